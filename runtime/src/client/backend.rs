@@ -47,16 +47,16 @@ impl StoreSettings {
     }
 
     fn at_url(&self, url: &str) -> Result<Arc<dyn Backend>, LockError> {
+        #[cfg(feature = "redis")]
+        if let Some(url) = url.strip_prefix(REDISSON) {
+            let settings = Self { format: LockFormat::Redisson, ..self.clone() };
+            return settings.backend(&Store::Url(url.to_owned()));
+        }
         let Some((scheme, _)) = url.split_once(':') else {
             return Err(LockError::config(format!("{url:?} is no URL: {SCHEMES}")));
         };
         match scheme {
             "memory" => self.memory(&MemoryStore::new()),
-            #[cfg(feature = "redis")]
-            _ if let Some(url) = url.strip_prefix(REDISSON) => {
-                let settings = Self { format: LockFormat::Redisson, ..self.clone() };
-                settings.backend(&Store::Url(url.to_owned()))
-            }
             #[cfg(feature = "etcd")]
             "etcd" | "etcds" => self.etcd(url, scheme == "etcds"),
             #[cfg(not(feature = "etcd"))]
