@@ -70,10 +70,10 @@ pub mod cluster {}
 pub use backend::memory::MemoryStore;
 #[cfg(feature = "redis")]
 pub use backend::redis::Credentials;
+#[cfg(feature = "redis")]
+pub use backend::redis::LockFormat;
 pub use call::detached::DetachedLock;
 pub use call::guard::{GuardScope, LockGuard};
-#[cfg(feature = "redis")]
-pub use client::LockFormat;
 #[cfg(feature = "blocking")]
 pub use client::blocking::{BlockingClient, BlockingGuard, BlockingRequest};
 pub use client::{

@@ -3,6 +3,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod fleet;
 mod plain;
 mod program;
 mod redisson;

@@ -1,5 +1,6 @@
 //! A program with another lock library, which does what it is told by lines.
 
+use std::env;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::{Arc, Condvar, Mutex};
@@ -80,6 +81,15 @@ impl Drop for Program {
     fn drop(&mut self) {
         self.kill();
     }
+}
+
+/// The class `Peer` of the class path that this variable has.
+pub(crate) fn java(variable: &str) -> Command {
+    let mut java = Command::new("java");
+    // It runs for seconds: to optimise would take longer.
+    java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp"]);
+    java.arg(env::var_os(variable).expect("run by ./tests/peers/run")).arg("Peer");
+    java
 }
 
 /// Longer than anything takes on a busy machine.

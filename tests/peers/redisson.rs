@@ -1,21 +1,16 @@
 //! Redisson's locks and ours are one lock.
 
-use std::env;
-use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use distlock::{LockClient, LockErrorKind, LockFormat, LockKey};
 use tokio::time::sleep;
 
-use super::program::Program;
-use crate::support::{Orders, Process, RedisServer, eventually};
+use super::fleet::{Fleet, WATCHDOG};
+use crate::support::{Orders, Process, eventually};
 
-/// How long a lock of Redisson's lasts without a renewal.
-const WATCHDOG: Duration = Duration::from_secs(6);
-
-/// A waiter that is woken is there long before that, and without a message it comes after a lease.
-const WOKEN: Duration = Duration::from_secs(4);
+/// A waiter that is woken is there long before that. Without a message one of ours looks after 3.75 seconds, and
+/// one in Java after the lease.
+const WOKEN: Duration = Duration::from_secs(2);
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -23,18 +18,30 @@ fn key() -> LockKey {
     LockKey::literal("stock:7")
 }
 
-fn start_java(server: &RedisServer) -> Program {
-    let classes = env::var_os("DISTLOCK_PEERS_CLASSPATH").expect("run by ./tests/peers/run");
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/peers/redisson/Peer.java");
-    let mut java = Command::new("java");
-    java.arg("-cp").arg(classes).arg(source);
-    java.args([server.url(), WATCHDOG.as_millis().to_string()]);
-    Program::start(java)
+fn client(fleet: &Fleet) -> LockClient {
+    fleet.rust().wait(LONG).build().unwrap()
 }
 
-fn client(server: &RedisServer) -> LockClient {
-    let client = LockClient::builder().url(format!("redisson+{}", server.url()));
-    client.wait(LONG).build().unwrap()
+/// Makes a test of each behaviour for each topology that is named behind it.
+macro_rules! on_topologies {
+    ($($behaviour:ident: $($topology:ident)+;)+) => {$(
+        mod $behaviour {$(
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[ignore = "needs Java: ./tests/peers/run"]
+            async fn $topology() {
+                super::$behaviour(&super::Fleet::$topology()).await;
+            }
+        )+}
+    )+};
+}
+
+on_topologies! {
+    nobody_is_ever_inside_beside_another: server sentinels cluster;
+    each_waits_for_the_other_and_is_woken_by_its_release: server sentinels cluster unsharded;
+    each_gets_in_after_the_crash_of_the_other: server sentinels cluster;
+    fencing_tokens_grow_from_one_to_the_other: server sentinels cluster;
+    lock_that_redisson_takes_away_is_lost: server sentinels cluster;
+    busy_java_service_leaves_us_a_share: server cluster;
 }
 
 /// Not a test, but the life of another process.
@@ -50,40 +57,30 @@ fn child() {
     });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs Java: ./tests/peers/run"]
-async fn nobody_is_ever_inside_beside_another() {
-    let server = RedisServer::start();
-    let mut java = start_java(&server);
+async fn nobody_is_ever_inside_beside_another(fleet: &Fleet) {
+    let mut java = fleet.java(WATCHDOG);
     java.tell("one", "work stock:7 300");
     java.tell("two", "work stock:7 300");
-    let connection = redis::Client::open(server.url()).unwrap();
-    let mut connection = connection.get_multiplexed_async_connection().await.unwrap();
-    for client in [client(&server), client(&server)] {
+    for client in [client(fleet), client(fleet)] {
         for _ in 0..150 {
             let guard = client.lock(key()).acquire().await.unwrap();
-            let inside: i64 =
-                redis::cmd("INCR").arg("inside").query_async(&mut connection).await.unwrap();
-            assert_eq!(inside, 1);
+            assert_eq!(fleet.count_inside("INCR").await, 1);
             sleep(Duration::from_millis(1)).await;
-            redis::cmd("DECR").arg("inside").exec_async(&mut connection).await.unwrap();
+            fleet.count_inside("DECR").await;
             guard.release().await.unwrap();
         }
     }
     assert_eq!([java.answer("one"), java.answer("two")], ["done", "done"]);
 }
 
-#[tokio::test]
-#[ignore = "needs Java: ./tests/peers/run"]
-async fn each_waits_for_the_other_and_is_woken_by_its_release() {
-    let server = RedisServer::start();
-    let (mut java, client) = (start_java(&server), client(&server));
+async fn each_waits_for_the_other_and_is_woken_by_its_release(fleet: &Fleet) {
+    let (mut java, client) = (fleet.java(LONG), client(fleet));
 
     assert_eq!(java.ask("a", "lock stock:7"), "locked");
     assert!(client.lock(key()).try_acquire().await.unwrap().is_none());
     let waiting = tokio::spawn(client.lock(key()).lease(LONG).acquire());
-    // Longer than the lock lasts: both are renewed.
-    sleep(WATCHDOG + Duration::from_secs(1)).await;
+    // It has not got in, and will not look by itself for longer than it may take to wake it.
+    sleep(Duration::from_secs(1)).await;
     assert!(!waiting.is_finished());
     let released = Instant::now();
     assert_eq!(java.ask("a", "unlock stock:7"), "unlocked");
@@ -99,13 +96,10 @@ async fn each_waits_for_the_other_and_is_woken_by_its_release() {
     assert!(released.elapsed() < WOKEN, "{:?}", released.elapsed());
 }
 
-#[tokio::test]
-#[ignore = "needs Java: ./tests/peers/run"]
-async fn each_gets_in_after_the_crash_of_the_other() {
-    let server = RedisServer::start();
-    let (mut java, client) = (start_java(&server), client(&server));
+async fn each_gets_in_after_the_crash_of_the_other(fleet: &Fleet) {
+    let (mut java, client) = (fleet.java(WATCHDOG), client(fleet));
 
-    let orders = [("url", server.url())];
+    let orders = [("url", fleet.url())];
     let mut holder = Process::start("redisson::child", &orders);
     eventually("our process has it", LONG, async || client.holder(key()).await.unwrap().is_some())
         .await;
@@ -118,11 +112,8 @@ async fn each_gets_in_after_the_crash_of_the_other() {
     client.lock(key()).acquire().await.unwrap().release().await.unwrap();
 }
 
-#[tokio::test]
-#[ignore = "needs Java: ./tests/peers/run"]
-async fn fencing_tokens_grow_from_one_to_the_other() {
-    let server = RedisServer::start();
-    let (mut java, client) = (start_java(&server), client(&server));
+async fn fencing_tokens_grow_from_one_to_the_other(fleet: &Fleet) {
+    let (mut java, client) = (fleet.java(WATCHDOG), client(fleet));
     let mut last = 0;
     for _ in 0..3 {
         let theirs: u64 = java.ask("a", "token stock:7").parse().unwrap();
@@ -135,16 +126,27 @@ async fn fencing_tokens_grow_from_one_to_the_other() {
     }
 }
 
-#[tokio::test]
-#[ignore = "needs Java: ./tests/peers/run"]
-async fn lock_that_redisson_takes_away_is_lost() {
+async fn lock_that_redisson_takes_away_is_lost(fleet: &Fleet) {
+    let (mut java, client) = (fleet.java(WATCHDOG), client(fleet));
     for order in ["force stock:7", "read stock:7"] {
-        let server = RedisServer::start();
-        let (mut java, client) = (start_java(&server), client(&server));
         let guard = client.lock(key()).lease(Duration::from_secs(3)).acquire().await.unwrap();
         java.ask("a", order);
         guard.lost().await;
         let error = guard.check().unwrap_err();
         assert!(matches!(error.kind(), LockErrorKind::Lost { .. }), "{error}");
+    }
+    let error = client.lock(key()).wait(Duration::from_secs(1)).acquire().await.unwrap_err();
+    assert!(error.to_string().contains("a read-write lock of Redisson"), "{error}");
+}
+
+async fn busy_java_service_leaves_us_a_share(fleet: &Fleet) {
+    let (mut java, client) = (fleet.java(WATCHDOG), client(fleet));
+    // For longer than the test takes.
+    java.tell("one", "work stock:7 1000000");
+    java.tell("two", "work stock:7 1000000");
+    for _ in 0..10 {
+        eventually("Java has it", LONG, async || client.holder(key()).await.unwrap().is_some())
+            .await;
+        client.lock(key()).run(async |_| ()).await.unwrap();
     }
 }

@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-#[cfg(feature = "redis")]
-use super::format::LockFormat;
 use super::quorum;
 use super::store::{Store, StoreSettings};
 use crate::backend::Backend;
@@ -21,7 +19,7 @@ use crate::backend::quorum::QuorumBackend;
 use crate::backend::redis::{ClusterBackend, ClusterConfig, cluster_from_url};
 #[cfg(feature = "redis")]
 use crate::backend::redis::{
-    RedisBackend, RedisConfig, RedissonBackend, ReplicatedBackend, config_from_url,
+    LockFormat, RedisBackend, RedisConfig, RedissonBackend, ReplicatedBackend, config_from_url,
 };
 #[cfg(feature = "zookeeper")]
 use crate::backend::zookeeper::{ZookeeperBackend, ZookeeperConfig};
@@ -221,32 +219,22 @@ impl StoreSettings {
 
     fn quorum(&self, nodes: &[Store]) -> Result<Arc<dyn Backend>, LockError> {
         quorum::check(nodes).map_err(LockError::config)?;
+        #[cfg(feature = "redis")]
+        if nodes.iter().any(|node| matches!(node, Store::Url(url) if url.starts_with(REDISSON))) {
+            return Err(LockError::config(format!("{REDISSON} {FOR_ONE_REDIS}")));
+        }
         // So that a round with silent nodes still ends within one response time-out.
         let node = Self { response_timeout: self.response_timeout / 4, ..self.clone() };
         let backends: Result<Vec<_>, _> = nodes.iter().map(|store| node.backend(store)).collect();
         Ok(Arc::new(QuorumBackend::new(backends?, node.response_timeout)))
     }
 
-    /// Redisson's locks are those of one master.
     #[cfg(feature = "redis")]
     fn check_format(&self, store: &Store) -> Result<(), LockError> {
-        let has_one_master = match store {
-            Store::Memory(_) | Store::Quorum(_) => false,
-            Store::Redis(_) => true,
-            Store::Url(url) => {
-                let url = url.strip_prefix(REDISSON).unwrap_or(url);
-                let schemes =
-                    ["redis", "rediss", "redis+unix", "unix", "redis-sentinel", "rediss-sentinel"];
-                url.split_once(':').is_some_and(|(scheme, _)| schemes.contains(&scheme))
-            }
-        };
-        if self.format == LockFormat::Distlock || has_one_master {
+        if self.format == LockFormat::Distlock || store.is_one_redis() {
             return Ok(());
         }
-        Err(LockError::config(
-            "LockFormat::Redisson is for one Redis server, or one that sentinels watch: use redis://host:port/, \
-             rediss://host:port/ or redis-sentinel://host:port,host:port/service",
-        ))
+        Err(LockError::config(format!("LockFormat::Redisson {FOR_ONE_REDIS}")))
     }
 
     #[cfg(feature = "redis")]
@@ -269,6 +257,7 @@ impl StoreSettings {
     #[cfg(feature = "cluster")]
     fn cluster(&self, mut cluster: ClusterConfig) -> Result<Arc<dyn Backend>, LockError> {
         cluster.node = self.applied_to(cluster.node)?;
+        cluster.has_sharded_channels = self.has_sharded_channels;
         let main = Arc::new(ClusterBackend::new(cluster.clone()));
         if self.min_replicas == 0 {
             return Ok(main);
@@ -283,7 +272,7 @@ impl StoreSettings {
         let config =
             config.secured(&self.pem).map_err(|error| LockError::config(error.to_string()))?;
         let (credentials, claim) = (self.credentials.clone(), self.claim);
-        let config = RedisConfig { credentials, claim, ..config };
+        let config = RedisConfig { credentials, claim, format: self.format, ..config };
         Ok(config.with_timeouts(self.connect_timeout, self.response_timeout))
     }
 }
@@ -291,6 +280,10 @@ impl StoreSettings {
 /// Stands before the URL of a server whose locks are those of Redisson.
 #[cfg(feature = "redis")]
 const REDISSON: &str = "redisson+";
+
+#[cfg(feature = "redis")]
+const FOR_ONE_REDIS: &str = "is for one Redis server, one that sentinels watch, or a cluster: use \
+    redis://host:port/, redis-sentinel://host:port,host:port/service or redis-cluster://host:port,host:port";
 
 const SCHEMES: &str = "use redis://host:port/, rediss://host:port/, \
     redis-sentinel://host:port,host:port/service, redis-cluster://host:port,host:port, \

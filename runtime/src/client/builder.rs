@@ -7,15 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::connect::connect;
-#[cfg(feature = "redis")]
-use super::format::LockFormat;
 use super::quorum::QuorumNode;
 use super::store::{Store, StoreSettings};
 use super::{Handle, LockClient};
 use crate::backend::Backend;
 use crate::backend::memory::MemoryStore;
 #[cfg(feature = "redis")]
-use crate::backend::redis::{AskCredentials, Credentials};
+use crate::backend::redis::{AskCredentials, Credentials, LockFormat};
 #[cfg(feature = "tls")]
 use crate::backend::tls::ClientPem;
 use crate::driver::{Core, Tuning};
@@ -304,6 +302,24 @@ impl LockClientBuilder {
     #[cfg(feature = "redis")]
     pub fn format(mut self, format: LockFormat) -> Self {
         self.store_settings.format = format;
+        self
+    }
+
+    /// Has waiters in a Redis Cluster woken on ordinary channels, which reach every node. Needed
+    /// [beside Redisson](crate::guide::redisson) if its `shardedSubscriptionMode` is `OFF`.
+    ///
+    /// Defaults to sharded channels where the servers have them.
+    ///
+    /// ```
+    /// let locks = distlock::LockClient::builder()
+    ///     .url("redisson+redis-cluster://node1.example,node2.example")
+    ///     .without_sharded_channels()
+    ///     .build()?;
+    /// # Ok::<(), distlock::LockError>(())
+    /// ```
+    #[cfg(feature = "cluster")]
+    pub fn without_sharded_channels(mut self) -> Self {
+        self.store_settings.has_sharded_channels = false;
         self
     }
 

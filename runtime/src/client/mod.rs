@@ -23,8 +23,6 @@ mod builder;
 mod connect;
 mod default;
 mod force_unlock;
-#[cfg(feature = "redis")]
-mod format;
 mod look;
 mod occupancy;
 #[cfg(feature = "page")]
@@ -38,8 +36,6 @@ mod store;
 pub use builder::LockClientBuilder;
 pub use default::default_client;
 pub use force_unlock::{ForcedUnlock, UnlockTarget};
-#[cfg(feature = "redis")]
-pub use format::LockFormat;
 pub use look::LockPages;
 pub use occupancy::{LocalLocks, LocalWait, LockHolder, LockKind, LockOwner, LockStatus};
 pub use quorum::QuorumNode;

@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-#[cfg(feature = "redis")]
-use super::format::LockFormat;
 use crate::backend::memory::MemoryStore;
 #[cfg(feature = "redis")]
-use crate::backend::redis::AskCredentials;
+use crate::backend::redis::{AskCredentials, LockFormat};
 #[cfg(feature = "tls")]
 use crate::backend::tls::Pem;
 
@@ -16,6 +14,18 @@ pub(super) enum Store {
     #[cfg(feature = "redis")]
     Redis(Box<redis::Client>),
     Url(String),
+}
+
+impl Store {
+    /// Whether each key has one Redis master.
+    #[cfg(feature = "redis")]
+    pub(super) fn is_one_redis(&self) -> bool {
+        match self {
+            Self::Memory(_) | Self::Quorum(_) => false,
+            Self::Redis(_) => true,
+            Self::Url(url) => url.starts_with("redis") || url.starts_with("unix:"),
+        }
+    }
 }
 
 /// What holds for each server of a store.
@@ -32,6 +42,9 @@ pub(super) struct StoreSettings {
     pub(super) credentials: Option<AskCredentials>,
     #[cfg(feature = "redis")]
     pub(super) format: LockFormat,
+    /// Whether messages in a cluster go by sharded channels where the servers have them.
+    #[cfg(feature = "cluster")]
+    pub(super) has_sharded_channels: bool,
 }
 
 impl Default for StoreSettings {
@@ -47,6 +60,8 @@ impl Default for StoreSettings {
             credentials: None,
             #[cfg(feature = "redis")]
             format: LockFormat::default(),
+            #[cfg(feature = "cluster")]
+            has_sharded_channels: true,
         }
     }
 }

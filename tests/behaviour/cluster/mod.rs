@@ -2,6 +2,7 @@
 
 mod failover;
 mod groups;
+mod java_format;
 mod moving_slots;
 mod requests;
 
@@ -29,6 +30,10 @@ struct Load {
 
 impl Load {
     fn start(cluster: &Cluster, key: &str) -> Self {
+        Self::start_at(&cluster.url(), key)
+    }
+
+    fn start_at(url: &str, key: &str) -> Self {
         let mut load = Self {
             witness: Witness::start(),
             stop: Arc::default(),
@@ -36,7 +41,7 @@ impl Load {
             tasks: JoinSet::new(),
         };
         for _ in 0..CLIENTS {
-            let client = LockClient::builder().url(cluster.url()).lease(ms(5_000));
+            let client = LockClient::builder().url(url).lease(ms(5_000));
             let client = client.wait(ms(20_000)).build().unwrap();
             load.add(client, key.to_owned(), Reporter::connect(load.witness.address()));
         }

@@ -1,3 +1,4 @@
+import java.util.Arrays;
 import java.util.Map;
 import java.util.Scanner;
 import java.util.concurrent.ConcurrentHashMap;
@@ -9,6 +10,7 @@ import org.redisson.api.RAtomicLong;
 import org.redisson.api.RLock;
 import org.redisson.api.RedissonClient;
 import org.redisson.config.Config;
+import org.redisson.config.ShardedSubscriptionMode;
 
 /**
  * A service with Redisson that does what lines on its input say: {@code <thread> <verb> <key> [<number>]}. Each thread
@@ -17,7 +19,7 @@ import org.redisson.config.Config;
 public class Peer {
     public static void main(String[] arguments) {
         Config config = new Config();
-        config.useSingleServer().setAddress(arguments[0]);
+        useServers(config, arguments[0], ShardedSubscriptionMode.valueOf(arguments[2]));
         config.setLockWatchdogTimeout(Long.parseLong(arguments[1]));
         RedissonClient redisson = Redisson.create(config);
         Map<String, ExecutorService> threads = new ConcurrentHashMap<>();
@@ -35,6 +37,17 @@ public class Peer {
         }
         // The test is over, however it ended.
         System.exit(0);
+    }
+
+    /** Reads a URL of distlock: {@code <scheme>://<host>,<host>/<service>}. */
+    private static void useServers(Config config, String url, ShardedSubscriptionMode channels) {
+        String[] parts = url.split("://|/");
+        String[] hosts = Arrays.stream(parts[1].split(",")).map(host -> "redis://" + host).toArray(String[]::new);
+        switch (parts[0]) {
+            case "redis-cluster" -> config.useClusterServers().addNodeAddress(hosts).setShardedSubscriptionMode(channels);
+            case "redis-sentinel" -> config.useSentinelServers().addSentinelAddress(hosts).setMasterName(parts[2]);
+            default -> config.useSingleServer().setAddress(hosts[0]);
+        }
     }
 
     private static String answer(RedissonClient redisson, String[] words) throws InterruptedException {

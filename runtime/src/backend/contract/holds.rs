@@ -126,10 +126,11 @@ async fn any_key_works(store: &dyn TestStore) {
     let (holder, other) = (store.channel().await, store.channel().await);
     let keys = ["{a}b", "a}b", "a{b", "}{", "{}x", "{a", "a", "A", "stock:<7>", "é\n🔒", " ", "\0"];
     let paths = ["..", "/", "../../a", "/etc/passwd", "a/b", "%2e%2e"];
-    for key in keys.into_iter().chain(paths) {
+    let keys = keys.into_iter().chain(paths).filter(|key| !store.refuses_key(key));
+    for key in keys.clone() {
         hold(&*holder, &lock(key, "first")).await;
     }
-    for key in keys.into_iter().chain(paths) {
+    for key in keys {
         let (first, second) = (lock(key, "first"), lock(key, "second"));
         let refused = other.acquire(&second, LEASE).await.unwrap();
         assert_eq!(refused, Acquired::HeldBy("first".into()), "{key:?}");

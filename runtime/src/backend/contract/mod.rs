@@ -55,6 +55,11 @@ macro_rules! on_every_store {
         on_store! { redisson: crate::backend::redis::RedissonServer::start(), $($behaviours)* }
         #[cfg(feature = "cluster")]
         on_store! { cluster: crate::backend::contract::cluster::Visit::begin(), $($behaviours)* }
+        #[cfg(feature = "cluster")]
+        on_store! {
+            redisson_cluster: crate::backend::redis::RedissonCluster(crate::backend::contract::cluster::Visit::begin()),
+            $($behaviours)*
+        }
         #[cfg(feature = "zookeeper")]
         on_store! { zookeeper: crate::backend::contract::zookeeper::Path::new(), $($behaviours)* }
     };
@@ -127,6 +132,11 @@ pub(crate) trait TestStore {
     /// A lease that is as short as the store can have it, and ends within twice that time.
     fn short(&self) -> Duration {
         SHORT
+    }
+
+    /// Whether the store is documented to refuse this key.
+    fn refuses_key(&self, _key: &str) -> bool {
+        false
     }
 
     /// How many clients receive events. `None` if the store forgets those that left at once.

@@ -110,7 +110,7 @@ impl RedisChannel {
     /// Remembers what `releasing` released for the next master, where there may be one. `released` is its part
     /// of the answer.
     #[cfg_attr(not(feature = "sentinel"), expect(clippy::unused_self))]
-    fn remembered<T: Send + 'static>(
+    pub(super) fn remembered<T: Send + 'static>(
         &self,
         lock: &Lock,
         claim: Duration,

@@ -10,6 +10,7 @@ use redis::{IntoConnectionInfo, RedisError};
 
 use super::credentials::AskCredentials;
 use super::endpoint::Endpoint;
+use super::format::LockFormat;
 #[cfg(feature = "tls")]
 use super::url::over_tls;
 use super::url::{reason, unusable, with_our_settings};
@@ -34,6 +35,7 @@ pub(crate) struct RedisConfig {
     pub(crate) response_timeout: Duration,
     /// How long a client has to confirm a place beside others that it is granted.
     pub(crate) claim: Duration,
+    pub(crate) format: LockFormat,
 }
 
 impl RedisConfig {
@@ -51,6 +53,7 @@ impl RedisConfig {
             connect_timeout: DEFAULT_CONNECT_TIMEOUT,
             response_timeout: DEFAULT_RESPONSE_TIMEOUT,
             claim: DEFAULT_CLAIM,
+            format: LockFormat::default(),
         }
     }
 

@@ -29,6 +29,7 @@ mod config;
 mod connection;
 mod credentials;
 mod endpoint;
+mod format;
 mod found;
 mod list;
 mod listener;
@@ -51,7 +52,10 @@ pub(crate) use self::cluster::config::{ClusterConfig, cluster_from_url};
 pub(crate) use self::config::{RedisConfig, config_from_url};
 pub(crate) use self::credentials::AskCredentials;
 pub use self::credentials::Credentials;
+pub use self::format::LockFormat;
 pub(crate) use self::redisson::RedissonBackend;
+#[cfg(all(test, feature = "cluster"))]
+pub(crate) use self::redisson::tests::RedissonCluster;
 #[cfg(test)]
 pub(crate) use self::redisson::tests::RedissonServer;
 pub(crate) use self::replicas::ReplicatedBackend;

@@ -4,7 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::batch::{LARGEST_BATCH, release};
+use super::command::request::Request;
 use super::connection::Connection;
+use super::format::LockFormat;
+use super::redisson::names::channel_of;
 use crate::backend::{Lock, Released, StoreError, StoreErrorKind, StoreResult};
 use crate::util::instance::limit_of;
 use crate::util::task;
@@ -36,10 +39,16 @@ pub(crate) fn release_again(connection: &Arc<Connection>) {
     }
     let connection = Arc::clone(connection);
     task::spawn(Box::pin(async move {
-        let (groups, locks): (Vec<_>, Vec<_>) =
-            locks.into_iter().partition(|lock| limit_of(&lock.owner).is_some());
-        for locks in locks.chunks(LARGEST_BATCH).chain(groups.chunks(1)) {
+        let is_redisson = connection.server.config.format == LockFormat::Redisson;
+        let (singly, locks): (Vec<_>, Vec<_>) =
+            locks.into_iter().partition(|lock| is_redisson || limit_of(&lock.owner).is_some());
+        for locks in locks.chunks(LARGEST_BATCH).chain(singly.chunks(1)) {
             let answered = match locks {
+                [lock] if is_redisson => {
+                    let request =
+                        Request::redisson_release(lock, &channel_of(&lock.key), "PUBLISH");
+                    connection.request(request, |_, _| Ok(())).await
+                }
                 [lock] => release::one(&connection, lock, claim).await.map(drop),
                 locks => release::several(&connection, locks, claim).await.map(drop),
             };

@@ -23,7 +23,7 @@ pub(crate) fn of(name: Name) -> Option<Command> {
         }
         Name::Redisson => {
             let mut java = Command::new("java");
-            java.arg("-cp").arg(found).arg(source("../peers/redisson/Bench.java"));
+            java.arg("-cp").arg(found).arg("Bench");
             java
         }
         _ => Command::new(found),
@@ -33,7 +33,7 @@ pub(crate) fn of(name: Name) -> Option<Command> {
 fn variable_of(name: Name) -> Option<&'static str> {
     match name {
         Name::PythonRedisLock => Some("DISTLOCK_PEERS_PYTHON"),
-        Name::Redisson => Some("DISTLOCK_PEERS_CLASSPATH"),
+        Name::Redisson => Some("DISTLOCK_PEERS_REDISSON"),
         Name::Redislock | Name::Redsync => Some("DISTLOCK_PEERS_GO"),
         _ => None,
     }

@@ -34,7 +34,7 @@ pub(crate) fn together(
 ) -> impl Future<Output = StoreResult<Vec<Renewed>>> + Send + use<> {
     let count = batch.len();
     let read = move |reply: Value, address: &str| reply::renewed(&reply, count, address);
-    connection.request(Request::renew(batch), read)
+    connection.request(Request::renew(batch, connection.server.config.format), read)
 }
 
 /// Renews the locks of each hash slot by a script of their own, all at once: for a node of a cluster, or a

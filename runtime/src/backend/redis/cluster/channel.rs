@@ -11,7 +11,6 @@ use super::renew;
 use super::replicas;
 use super::router::{ClusterRouter, Trouble};
 use super::send_order::Turn;
-use super::subscriptions::Subscription;
 use crate::backend::redis::channel::not_listening;
 use crate::backend::redis::command::fence::FenceKey;
 use crate::backend::redis::command::reply;
@@ -28,7 +27,7 @@ use crate::util::instance::limit_of;
 use crate::util::timeout::within;
 
 #[derive(Clone, Debug)]
-pub(super) struct ClusterChannel(ClusterRouter);
+pub(super) struct ClusterChannel(pub(super) ClusterRouter);
 
 impl ClusterChannel {
     pub(super) fn new(nodes: Arc<Nodes>, connections: Arc<ConnectionSet>) -> Self {
@@ -63,14 +62,7 @@ impl ClusterRouter {
     ) -> Result<Contended, Trouble> {
         let slot = slot(lock.key.as_bytes());
         let turn = self.nodes.order.turn(&lock.owner, Role::Takes).late();
-        let address = &self.connections.topology().primaries()[self.primary_of(slot)?];
-        let subscription = match &self.nodes.subscriptions {
-            None => None,
-            Some(subscriptions) => {
-                let subscribing = async { Ok(subscriptions.subscribe(address, slot).await?) };
-                self.in_time(subscribing).await?
-            }
-        };
+        let subscription = self.subscribe(slot, None).await?;
         let channel = subscription.as_ref().map_or("", |subscription| &subscription.channel);
         let is_alone = limit_of(&lock.owner).is_none();
         let request = if is_alone {
@@ -80,9 +72,7 @@ impl ClusterRouter {
         };
         match self.request(slot, &request, turn).await {
             Ok((reply, node)) => {
-                let is_heard = subscription.is_none_or(|Subscription { connection, .. }| {
-                    connection.state().is_open() && connection.server.name == node
-                });
+                let is_heard = subscription.is_none_or(|it| it.hears(&node));
                 Ok(match reply::contended(reply, &node)? {
                     // Messages would go to another node than the subscription. The next try mends that.
                     Contended::Queued { holder, remaining, .. } if !is_heard => {
@@ -229,7 +219,7 @@ impl ClusterChannel {
     }
 
     /// Has a request for `key` written at its first poll.
-    fn at_once<T: 'static>(
+    pub(super) fn at_once<T: 'static>(
         &self,
         key: &str,
         request: BoxFuture<StoreResult<T>>,

@@ -16,6 +16,8 @@ pub(crate) struct ClusterConfig {
     pub(super) seeds: Vec<Address>,
     /// How long the driver stays subscribed to the grants of slots in which nobody waits.
     pub(super) subscribed_for: Duration,
+    /// Whether sharded channels are tried before ordinary ones.
+    pub(crate) has_sharded_channels: bool,
 }
 
 /// Reads `redis-cluster://[user:password@]host[:port],host[:port]...`, or the same with
@@ -57,7 +59,12 @@ pub(crate) fn cluster_from_url(url: &str) -> StoreResult<ClusterConfig> {
         node.get_or_insert(config);
     }
     match node {
-        Some(node) => Ok(ClusterConfig { node, seeds, subscribed_for: SUBSCRIBED_FOR }),
+        Some(node) => Ok(ClusterConfig {
+            node,
+            seeds,
+            subscribed_for: SUBSCRIBED_FOR,
+            has_sharded_channels: true,
+        }),
         None => fail("it names no host"),
     }
 }

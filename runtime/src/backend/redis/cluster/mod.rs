@@ -16,11 +16,13 @@ use uuid::Uuid;
 use self::channel::ClusterChannel;
 use self::config::ClusterConfig;
 use self::nodes::{Nodes, RuntimeNodes};
+use self::redisson::RedissonClusterChannel;
 use self::state::ClusterState;
+use super::format::LockFormat;
 use super::per_runtime::no_runtime;
 use crate::backend::{
-    Backend, BoxFuture, Channel, DriverHome, Events, StoreError, StoreErrorKind, StoreResult,
-    StoreWarning,
+    Backend, BoxFuture, Channel, DriverHome, Events, SpecialKind, StoreError, StoreErrorKind,
+    StoreResult, StoreWarning,
 };
 use crate::util::clock::Clock;
 
@@ -32,6 +34,7 @@ mod discovery;
 mod first_success;
 mod node_connections;
 mod nodes;
+mod redisson;
 mod renew;
 mod replicas;
 mod router;
@@ -84,6 +87,18 @@ impl Backend for ClusterBackend {
         DriverHome::OwnThread
     }
 
+    fn refuses(&self, kind: SpecialKind) -> Option<&'static str> {
+        self.state.format().refuses(kind)
+    }
+
+    fn has_queue(&self) -> bool {
+        self.state.format() == LockFormat::Distlock
+    }
+
+    fn lacks_admin(&self) -> Option<&'static str> {
+        self.state.format().lacks_admin()
+    }
+
     fn channel(&self) -> Option<Arc<dyn Channel>> {
         channel_of(&self.runtimes.current()?)
     }
@@ -123,7 +138,11 @@ impl Backend for ClusterBackend {
 
 fn channel_of(nodes: &Arc<Nodes>) -> Option<Arc<dyn Channel>> {
     let connections = nodes.connections.current_set()?;
-    Some(Arc::new(ClusterChannel::new(Arc::clone(nodes), connections)))
+    let channel = ClusterChannel::new(Arc::clone(nodes), connections);
+    Some(match nodes.cluster().format() {
+        LockFormat::Distlock => Arc::new(channel),
+        LockFormat::Redisson => Arc::new(RedissonClusterChannel(channel)),
+    })
 }
 
 fn no_topology() -> StoreError {

@@ -17,6 +17,7 @@ use crate::backend::redis::command::messages;
 use crate::backend::redis::connection::Connection;
 use crate::backend::redis::connection::open::open;
 use crate::backend::redis::connection::state::{ConnectionState, Owner};
+use crate::backend::redis::format::LockFormat;
 use crate::backend::redis::per_runtime::{given_up, no_runtime};
 use crate::backend::{Events, StoreError, StoreResult};
 use crate::util::pool::{Pool, Pooled};
@@ -177,10 +178,11 @@ impl Owner for NodeOwner {
     }
 
     fn message(&self, push: &[Value]) {
-        let connections = self.connections.upgrade();
-        let events = connections.and_then(|connections| connections.events.as_ref()?.upgrade());
-        if let Some(events) = events {
-            messages::deliver(push, &*events);
+        let Some(connections) = self.connections.upgrade() else { return };
+        let Some(events) = connections.events().and_then(Weak::upgrade) else { return };
+        match connections.cluster.format() {
+            LockFormat::Distlock => messages::deliver(push, &*events),
+            LockFormat::Redisson => connections.cluster.contenders.wake(push, &*events),
         }
     }
 }

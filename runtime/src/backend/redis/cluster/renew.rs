@@ -2,7 +2,7 @@
 //!
 //! A node lets a script use keys of any slots that it serves, if none of them is declared. Some providers refuse
 //! such scripts: there each slot gets a script that declares its keys. So do keys that the node does not serve,
-//! or whose slot is moving.
+//! or whose slot is moving, and Redisson's locks.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use super::router::{ClusterRouter, Trouble};
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::slot::slot;
+use crate::backend::redis::format::LockFormat;
 use crate::backend::{Renewal, Renewed, StoreError, StoreErrorKind, StoreResult};
 use crate::util::group::{by_group, pick};
 use crate::util::instance::limit_of;
@@ -67,7 +68,7 @@ pub(super) async fn renew_on_node(
     let server = router.server(slot_of(first))?;
     let (mut renewed, mut nodes) = (vec![Renewed::Unanswered; batch.len()], Vec::new());
     let mut refusal = None;
-    if !server.declares_keys() {
+    if !server.declares_keys() && server.config.format == LockFormat::Distlock {
         match renew_together(router, batch).await {
             Ok((answers, node)) => {
                 renewed = answers;
@@ -186,7 +187,7 @@ async fn renew_in_slot(
     router: &ClusterRouter,
     batch: &[Renewal],
 ) -> Result<(Vec<Renewed>, Arc<str>), Trouble> {
-    let request = Request::renew(batch);
+    let request = Request::renew(batch, router.nodes.cluster().format());
     let turn = router.nodes.order.turn("", request.role);
     let slot = slot(batch[0].lock.key.as_bytes());
     let (reply, address) = router.request(slot, &request, turn).await?;

@@ -12,6 +12,7 @@ use super::connection_set::ConnectionSet;
 use super::node_connections::Purpose;
 use super::nodes::Nodes;
 use super::send_order::Turn;
+use super::subscriptions::Subscription;
 use super::topology::Address;
 use crate::backend::redis::command::error::Redirect;
 use crate::backend::redis::command::request::{Claim, Request};
@@ -139,6 +140,18 @@ impl ClusterRouter {
                 })
             }
         }
+    }
+
+    /// Subscribes at the node of `slot`: to this client's grants, or to the channel that is `named`. `None` if no
+    /// messages arrive here.
+    pub(super) async fn subscribe(
+        &self,
+        slot: u16,
+        named: Option<&str>,
+    ) -> Result<Option<Subscription>, Trouble> {
+        let address = &self.connections.topology().primaries()[self.primary_of(slot)?];
+        let Some(subscriptions) = &self.nodes.subscriptions else { return Ok(None) };
+        self.in_time(async { Ok(subscriptions.subscribe(address, slot, named).await?) }).await
     }
 
     /// What those have who are let in beside others.

@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use super::config::ClusterConfig;
 use super::topology::{Address, Layout, Topology};
+use crate::backend::redis::format::LockFormat;
+use crate::backend::redis::redisson::contenders::Contenders;
 use crate::backend::redis::server::Server;
 use crate::backend::{Events, StoreWarning};
 
@@ -15,6 +17,8 @@ pub(super) struct ClusterState {
     name: Arc<str>,
     /// Told when a connection is lost.
     losses: OnceLock<Weak<dyn Events>>,
+    /// Who waits for which of Redisson's locks.
+    pub(super) contenders: Contenders,
     known: Mutex<Known>,
     readers: Mutex<Vec<Weak<dyn TopologyReader>>>,
 }
@@ -59,15 +63,30 @@ impl ClusterState {
         let known = Known {
             topology: None,
             servers: HashMap::new(),
-            messages: Messages::Sharded,
+            messages: if config.has_sharded_channels {
+                Messages::Sharded
+            } else {
+                Messages::Ordinary
+            },
             messages_tried: false,
         };
         let known = Mutex::new(known);
-        Self { config, name, losses: OnceLock::new(), known, readers: Mutex::default() }
+        Self {
+            config,
+            name,
+            losses: OnceLock::new(),
+            contenders: Contenders::default(),
+            known,
+            readers: Mutex::default(),
+        }
     }
 
     pub(super) fn config(&self) -> &ClusterConfig {
         &self.config
+    }
+
+    pub(super) fn format(&self) -> LockFormat {
+        self.config.node.format
     }
 
     pub(super) fn name(&self) -> &str {

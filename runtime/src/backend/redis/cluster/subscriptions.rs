@@ -24,6 +24,7 @@ use super::topology::Address;
 use crate::backend::redis::command::error::{self, Redirect};
 use crate::backend::redis::command::slot::shard_channel;
 use crate::backend::redis::connection::Connection;
+use crate::backend::redis::format::LockFormat;
 use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::task;
@@ -61,7 +62,14 @@ struct Node {
 pub(super) struct Subscription {
     /// The name of the channel, for whoever grants the lock.
     pub(super) channel: Arc<str>,
-    pub(super) connection: Arc<Connection>,
+    connection: Arc<Connection>,
+}
+
+impl Subscription {
+    /// Whether messages of the node with this name arrive.
+    pub(super) fn hears(&self, node: &Arc<str>) -> bool {
+        self.connection.state().is_open() && self.connection.server.name == *node
+    }
 }
 
 /// Why there is no subscription.
@@ -98,18 +106,19 @@ impl Subscriptions {
             Box::pin(async move {
                 let index = topology.primaries().iter().position(|primary| *primary == address);
                 let slot = index.and_then(|index| topology.slot_of(index)).unwrap_or_default();
-                subscriptions.subscribe(&address, slot).await
+                subscriptions.subscribe(&address, slot, None).await
             }) as BoxFuture<_>
         };
         drop(first_success(primaries, attempt).await);
     }
 
-    /// Subscribes to the grants in `slot`, which the node at `address` serves. `None` if no messages arrive
-    /// here.
+    /// Subscribes to the grants in `slot`, which the node at `address` serves, or to the channel of that slot
+    /// that is `named`. `None` if no messages arrive here.
     pub(super) async fn subscribe(
         self: &Arc<Self>,
         address: &Address,
         slot: u16,
+        named: Option<&str>,
     ) -> StoreResult<Option<Subscription>> {
         self.note_use();
         self.discovery.refresh_while_subscribed();
@@ -117,11 +126,12 @@ impl Subscriptions {
         let mut address = address.clone();
         for _ in 0..ATTEMPTS {
             let messages = cluster.messages();
-            let channel: Arc<str> = match messages {
-                Messages::Sharded => shard_channel(slot, cluster.name()).into(),
+            let channel: Arc<str> = match (messages, named) {
+                (Messages::None, _) => return Ok(None),
+                (_, Some(name)) => name.into(),
+                (Messages::Sharded, None) => shard_channel(slot, cluster.name()).into(),
                 // One for each node, since nodes pass messages on: they would be heard several times.
-                Messages::Ordinary => format!("{}:{address}", cluster.name()).into(),
-                Messages::None => return Ok(None),
+                (Messages::Ordinary, None) => format!("{}:{address}", cluster.name()).into(),
             };
             match self.subscribe_at(&address, messages, &channel).await {
                 // No release could publish there.
@@ -220,7 +230,11 @@ impl Node {
     fn subscription(&self, channel: &Arc<str>) -> Arc<OnceCell<()>> {
         // Each change is one insertion.
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
-        let too_many = channels.len() >= MOST_SUBSCRIPTIONS;
+        let most = match self.connection.server.config.format {
+            LockFormat::Distlock => MOST_SUBSCRIPTIONS,
+            LockFormat::Redisson => MOST_KEYS,
+        };
+        let too_many = channels.len() >= most;
         let subscription = Arc::clone(channels.entry(Arc::clone(channel)).or_default());
         drop(channels);
         if too_many {
@@ -296,5 +310,7 @@ fn publishes(connection: &Connection, messages: Messages) -> bool {
 const CLOCK: Clock = Clock::Boot;
 /// Each costs the server a few hundred bytes, and is bound to a slot in which this client contended.
 const MOST_SUBSCRIPTIONS: usize = 4096;
+/// Redisson has a channel for each key.
+const MOST_KEYS: usize = 50_000;
 /// One for a slot that moved, and two for kinds of messages that are refused.
 const ATTEMPTS: usize = 4;

@@ -12,6 +12,7 @@ use super::messages;
 use super::role::Role;
 use super::script::{self, Script};
 use super::side_keys::SideKey;
+use crate::backend::redis::format::LockFormat;
 use crate::backend::{Lock, Renewal};
 
 #[derive(Debug)]
@@ -108,11 +109,11 @@ impl Request {
         Self { command, role, form: Form::Script(&script::DRAW) }
     }
 
-    pub(crate) fn renew(batch: &[Renewal]) -> Self {
-        Self::renew_by(&script::RENEW, batch)
-    }
-
-    fn renew_by(script: &'static Script, batch: &[Renewal]) -> Self {
+    pub(crate) fn renew(batch: &[Renewal], format: LockFormat) -> Self {
+        let script = match format {
+            LockFormat::Distlock => &script::RENEW,
+            LockFormat::Redisson => &script::REDISSON_RENEW,
+        };
         let mut command = script.call(batch.len());
         for renewal in batch {
             command.arg(&*renewal.lock.key);
@@ -268,15 +269,11 @@ impl Request {
         Self { command, role: Role::Harmless, form: Form::Script(&script::REDISSON_INSPECT) }
     }
 
-    /// `channel` is where those listen who wait.
-    pub(crate) fn redisson_release(lock: &Lock, channel: &str) -> Self {
+    /// `channel` is where those listen who wait, and `publish` the command that tells them.
+    pub(crate) fn redisson_release(lock: &Lock, channel: &str, publish: &str) -> Self {
         let mut command = script::REDISSON_RELEASE.call(1);
-        command.arg(&*lock.key).arg(&*lock.owner).arg(channel).arg("PUBLISH");
+        command.arg(&*lock.key).arg(&*lock.owner).arg(channel).arg(publish);
         Self { command, role: Role::Ends, form: Form::Script(&script::REDISSON_RELEASE) }
-    }
-
-    pub(crate) fn redisson_renew(batch: &[Renewal]) -> Self {
-        Self::renew_by(&script::REDISSON_RENEW, batch)
     }
 
     /// Another command for the request, if `error` says that the server does not know the first one. The server

@@ -4,6 +4,8 @@ use std::sync::LazyLock;
 
 use redis::{Arg, Cmd};
 
+use crate::backend::redis::format::LockFormat;
+
 /// A script. A server knows it by its hash once it was loaded or sent in full.
 #[derive(Debug)]
 pub(crate) struct Script {
@@ -22,14 +24,14 @@ macro_rules! script {
 }
 
 macro_rules! scripts {
-    ($($name:ident = $($file:literal)+;)*) => {
+    ($list:ident: $($name:ident = $($file:literal)+;)*) => {
         $(script! { $name = $($file)+ })*
 
-        pub(crate) static ALL: &[&Script] = &[$(&$name),*];
+        static $list: &[&Script] = &[$(&$name),*];
     };
 }
 
-scripts! {
+scripts! { OF_DISTLOCK:
     ACQUIRE = "../lua/acquire.lua";
     CONTEND = "../lua/now.lua" "../lua/contend.lua" "../lua/queue.lua";
     DRAW = "../lua/draw.lua";
@@ -43,20 +45,31 @@ scripts! {
     WAKE = "../lua/now.lua" "../lua/wake.lua";
 }
 
+scripts! { OF_REDISSON:
+    REDISSON_ACQUIRE = "../lua/redisson/holder.lua" "../lua/redisson/acquire.lua";
+    REDISSON_DRAW = "../lua/redisson/holder.lua" "../lua/redisson/draw.lua";
+    REDISSON_INSPECT = "../lua/redisson/holder.lua" "../lua/redisson/inspect.lua";
+    REDISSON_RELEASE = "../lua/redisson/holder.lua" "../lua/redisson/release.lua";
+    REDISSON_RENEW = "../lua/redisson/holder.lua" "../lua/redisson/renew.lua";
+}
+
 // Not loaded beforehand: they may be sent again out of their turn, and some are needed rarely.
 script! { HELD = "../lua/held.lua" }
 script! { LOOK = "../lua/now.lua" "../lua/look.lua" }
 script! { REPLACE = "../lua/now.lua" "../lua/replace.lua" }
 script! { RIGHTS = "../lua/rights.lua" }
-script! { REDISSON_ACQUIRE = "../lua/redisson/holder.lua" "../lua/redisson/acquire.lua" }
-script! { REDISSON_DRAW = "../lua/redisson/holder.lua" "../lua/redisson/draw.lua" }
-script! { REDISSON_INSPECT = "../lua/redisson/holder.lua" "../lua/redisson/inspect.lua" }
-script! { REDISSON_RELEASE = "../lua/redisson/holder.lua" "../lua/redisson/release.lua" }
-script! { REDISSON_RENEW = "../lua/redisson/holder.lua" "../lua/redisson/renew.lua" }
 #[cfg(feature = "cluster")]
 script! { RELEASE_ALONE = "../lua/release_alone.lua" }
 #[cfg(feature = "cluster")]
 script! { RENEW_TOGETHER = "../lua/renew_together.lua" }
+
+/// The scripts that a new connection loads.
+pub(crate) fn loaded_for(format: LockFormat) -> &'static [&'static Script] {
+    match format {
+        LockFormat::Distlock => OF_DISTLOCK,
+        LockFormat::Redisson => OF_REDISSON,
+    }
+}
 
 impl Script {
     /// Begins a call by hash. `keys` keys and the script's arguments must follow.
@@ -95,9 +108,8 @@ mod tests {
 
     #[test]
     fn every_script_says_what_its_keys_arguments_and_returns_are() {
-        let all = ALL.iter().copied().chain([&HELD, &LOOK, &REPLACE, &RIGHTS]);
-        let all = all.chain([&REDISSON_ACQUIRE, &REDISSON_DRAW, &REDISSON_INSPECT]);
-        let all = all.chain([&REDISSON_RELEASE, &REDISSON_RENEW]);
+        let all =
+            OF_DISTLOCK.iter().chain(OF_REDISSON).copied().chain([&HELD, &LOOK, &REPLACE, &RIGHTS]);
         #[cfg(feature = "cluster")]
         let all = all.chain([&RELEASE_ALONE, &RENEW_TOGETHER]);
         for script in all {

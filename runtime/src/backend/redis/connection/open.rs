@@ -174,8 +174,9 @@ async fn introduce(
     if server.speaks_resp3() {
         hello.arg(3);
     }
-    for command in script::ALL.iter().map(|script| script.load()) {
-        introduction.add_command(command);
+    let scripts = script::loaded_for(server.config.format);
+    for script in scripts {
+        introduction.add_command(script.load());
     }
     // Once for each server: what follows a failover may know other rights.
     let asks_rights = server.wants_rights(address);
@@ -203,7 +204,7 @@ async fn introduce(
     if !greeting.has_role {
         server.mark_role_hidden();
     }
-    let mut replies = replies.skip(script::ALL.len());
+    let mut replies = replies.skip(scripts.len());
     let mut is_replica = greeting.is_replica;
     if asks_rights && let (Some(in_full), Some(by_hash)) = (replies.next(), replies.next()) {
         let rights = Rights::read([&in_full, &by_hash], address)?;

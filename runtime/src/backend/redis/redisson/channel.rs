@@ -60,11 +60,7 @@ impl Channel for RedissonChannel {
     }
 
     fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
-        let acquiring = self.request(Request::redisson_acquire(lock, lease), reply::holder);
-        Box::pin(async move {
-            let holder = acquiring.await?;
-            Ok(holder.map_or(Acquired::Granted, |holder| Acquired::HeldBy(holder.owner)))
-        })
+        self.request(Request::redisson_acquire(lock, lease), reply::acquired)
     }
 
     fn contend(
@@ -82,20 +78,7 @@ impl Channel for RedissonChannel {
             if hears {
                 contenders.add(&lock, keep);
             }
-            let Some(Holder { owner, remaining }) = acquiring.await? else {
-                contenders.remove(&lock);
-                return Ok(Contended::Granted);
-            };
-            if owner == lock.owner {
-                contenders.remove(&lock);
-                return Ok(Contended::Mine);
-            }
-            Ok(if hears {
-                // It is told of every release, as if it were the next one.
-                Contended::Queued { holder: owner, remaining, ahead: 0 }
-            } else {
-                Contended::Held { holder: owner, remaining }
-            })
+            Ok(contenders.answered(&lock, acquiring.await?, || hears))
         })
     }
 
@@ -105,26 +88,20 @@ impl Channel for RedissonChannel {
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
-        if batch.is_empty() {
-            return Box::pin(async { Ok(Vec::new()) });
-        }
-        let (connection, count) = (Arc::clone(self.redis.connection()), batch.len());
-        let request = Request::redisson_renew(batch);
-        let read = move |reply, address: &str| redis_reply::renewed(&reply, count, address);
-        Box::pin(async move { connection.request(request, read).await })
+        self.redis.renew(batch)
     }
 
-    fn release(&self, lock: &Lock, _claim: Duration) -> BoxFuture<StoreResult<Released>> {
+    fn release(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
         if let Some(contenders) = &self.contenders {
             contenders.remove(lock);
         }
-        self.request(Request::redisson_release(lock, &channel_of(&lock.key)), reply::released)
+        let request = Request::redisson_release(lock, &channel_of(&lock.key), "PUBLISH");
+        let releasing = self.request(request, reply::released);
+        self.redis.remembered(lock, claim, releasing, |released| released)
     }
 
-    fn release_in_order(&self, lock: &Lock, _claim: Duration) -> BoxFuture<StoreResult<Released>> {
-        let connection = self.redis.connection();
-        let request = Request::redisson_release(lock, &channel_of(&lock.key));
-        Box::pin(connection.at_once(connection.request(request, reply::released)))
+    fn release_in_order(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
+        Box::pin(self.redis.connection().at_once(self.release(lock, claim)))
     }
 
     fn inspect(&self, key: &Arc<str>) -> BoxFuture<StoreResult<Option<Holder>>> {
@@ -143,12 +120,7 @@ impl PrimaryChannel for RedissonChannel {
         replicas: u32,
         within: Duration,
     ) -> BoxFuture<StoreResult<(Vec<Renewed>, u32)>> {
-        let (connection, renewing) = (Arc::clone(self.redis.connection()), self.renew(batch));
-        Box::pin(async move {
-            let renewed = renewing.await?;
-            let wait = Request::wait(replicas, within);
-            Ok((renewed, connection.request(wait, redis_reply::acknowledged).await?))
-        })
+        self.redis.renew_on_replicas(batch, replicas, within)
     }
 }
 

@@ -4,14 +4,15 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use redis::Value;
 use tokio::time::Instant;
 
 use super::names::channel_of;
-use crate::backend::{Events, Lock};
+use crate::backend::{Contended, Events, Holder, Lock};
 
 /// The contenders that were refused and listen, by the channel of their lock.
 #[derive(Debug, Default)]
-pub(super) struct Contenders(Mutex<Waiting>);
+pub(crate) struct Contenders(Mutex<Waiting>);
 
 #[derive(Debug, Default)]
 struct Waiting {
@@ -28,7 +29,7 @@ struct Place {
 
 impl Contenders {
     /// Remembers a contender for the time `keep`, before it asks: a message may overtake the answer.
-    pub(super) fn add(&self, lock: &Lock, keep: Duration) {
+    pub(crate) fn add(&self, lock: &Lock, keep: Duration) {
         let now = Instant::now();
         let mut waiting = self.lock();
         if waiting.by_channel.len() >= waiting.tidy_at.max(TIDY_FROM) {
@@ -39,12 +40,36 @@ impl Contenders {
             waiting.tidy_at = 2 * waiting.by_channel.len();
         }
         let places = waiting.by_channel.entry(channel_of(&lock.key)).or_default();
-        places.retain(|place| place.lock != *lock);
+        places.retain(|place| place.lock != *lock && place.until > now);
         places.push(Place { lock: lock.clone(), until: now + keep });
     }
 
+    /// What it means for a contender that the server named `holder`, or none if the lock was free. `hears` says
+    /// whether the next release reaches it.
+    pub(crate) fn answered(
+        &self,
+        lock: &Lock,
+        holder: Option<Holder>,
+        hears: impl FnOnce() -> bool,
+    ) -> Contended {
+        let won = match holder {
+            None => Contended::Granted,
+            Some(holder) if holder.owner == lock.owner => Contended::Mine,
+            Some(Holder { owner: holder, remaining }) => {
+                return if hears() {
+                    // It is told of every release, as if it were the next one.
+                    Contended::Queued { holder, remaining, ahead: 0 }
+                } else {
+                    Contended::Held { holder, remaining }
+                };
+            }
+        };
+        self.remove(lock);
+        won
+    }
+
     /// Forgets a contender that has its lock, or gave up.
-    pub(super) fn remove(&self, lock: &Lock) {
+    pub(crate) fn remove(&self, lock: &Lock) {
         let mut waiting = self.lock();
         let channel = channel_of(&lock.key);
         if let Some(places) = waiting.by_channel.get_mut(&channel) {
@@ -55,8 +80,11 @@ impl Contenders {
         }
     }
 
-    /// Has those look who wait for the lock of this channel.
-    pub(super) fn wake(&self, channel: &str, events: &dyn Events) {
+    /// Has those look who wait for the lock of a message's channel, whatever it says: to look once too often does no
+    /// harm.
+    pub(crate) fn wake(&self, push: &[Value], events: &dyn Events) {
+        let [.., Value::BulkString(channel), _text] = push else { return };
+        let Ok(channel) = str::from_utf8(channel) else { return };
         let locks: Vec<Lock> = self
             .lock()
             .by_channel

@@ -1,6 +1,5 @@
 //! The driver's connection, on which Redisson and others like us tell of releases.
 
-use std::str::from_utf8;
 use std::sync::{Arc, Weak};
 
 use redis::Value;
@@ -33,12 +32,8 @@ impl Owner for RedissonListener {
     }
 
     fn message(&self, push: &[Value]) {
-        // Whatever it says: to look once too often does no harm.
-        if let [_pattern, Value::BulkString(channel), _text] = push
-            && let Ok(channel) = from_utf8(channel)
-            && let Some(events) = self.events.upgrade()
-        {
-            self.contenders.wake(channel, &*events);
+        if let Some(events) = self.events.upgrade() {
+            self.contenders.wake(push, &*events);
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Redisson's lock, as Java services take it: who has it there has it here, and the other way round.
 //!
 //! A lock is a hash under the key. There is no queue: whoever hears of a release tries again, and so does Redisson. The
-//! connections are those of the other format; only what is sent on them differs.
+//! connections are those of the other format; only what is sent on them differs. For a cluster see
+//! `cluster/redisson.rs`.
 
 use std::sync::{Arc, Weak};
 
@@ -12,6 +13,7 @@ use self::contenders::Contenders;
 use self::listener::RedissonListener;
 use super::channel::RedisChannel;
 use super::config::RedisConfig;
+use super::format::LockFormat;
 use super::per_runtime::{RuntimeChannels, no_runtime};
 use super::server::Server;
 use crate::backend::{
@@ -20,10 +22,10 @@ use crate::backend::{
 use crate::util::clock::Clock;
 
 mod channel;
-mod contenders;
+pub(super) mod contenders;
 mod listener;
-mod names;
-mod reply;
+pub(super) mod names;
+pub(super) mod reply;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -51,18 +53,7 @@ impl Backend for RedissonBackend {
     }
 
     fn refuses(&self, kind: SpecialKind) -> Option<&'static str> {
-        Some(match kind {
-            SpecialKind::Group => {
-                "a lock that is shared with Redisson has one holder at a time: for others use a client without \
-                 LockFormat::Redisson"
-            }
-            SpecialKind::Lasting => {
-                "min_hold is not for locks that are shared with Redisson: use a client without LockFormat::Redisson"
-            }
-            SpecialKind::Inherited => {
-                "a lock that is shared with Redisson cannot be handed over: use a client without LockFormat::Redisson"
-            }
-        })
+        LockFormat::Redisson.refuses(kind)
     }
 
     fn has_queue(&self) -> bool {
@@ -95,10 +86,7 @@ impl Backend for RedissonBackend {
     }
 
     fn lacks_admin(&self) -> Option<&'static str> {
-        Some(
-            "a lock that is shared with Redisson can be inspected, but not listed or taken from its holder: Redisson's \
-             forceUnlock() does that",
-        )
+        LockFormat::Redisson.lacks_admin()
     }
 
     fn take_warnings(&self) -> Vec<StoreWarning> {

@@ -1,15 +1,15 @@
 //! The names that Redisson derives from a key.
 
 /// The channels of all locks, as a pattern.
-pub(super) const EVERY_CHANNEL: &str = "redisson_lock__channel:*";
+pub(crate) const EVERY_CHANNEL: &str = "redisson_lock__channel:*";
 
 /// Where a release of `key` is told.
-pub(super) fn channel_of(key: &str) -> String {
+pub(crate) fn channel_of(key: &str) -> String {
     with_prefix("redisson_lock__channel", key)
 }
 
 /// The counter that the fencing tokens of `key` come from.
-pub(super) fn token_of(key: &str) -> String {
+pub(crate) fn token_of(key: &str) -> String {
     with_prefix("redisson_lock_token", key)
 }
 

@@ -3,10 +3,10 @@
 use redis::Value;
 
 use crate::backend::redis::command::reply::{remaining, text, unexpected};
-use crate::backend::{Holder, Released, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{Acquired, Holder, Released, StoreError, StoreErrorKind, StoreResult};
 
 /// Who has the lock; `None` if it was free.
-pub(super) fn holder(reply: Value, address: &str) -> StoreResult<Option<Holder>> {
+pub(crate) fn holder(reply: Value, address: &str) -> StoreResult<Option<Holder>> {
     match reply {
         Value::Nil => Ok(None),
         Value::Int(4) => Err(foreign(address)),
@@ -20,7 +20,11 @@ pub(super) fn holder(reply: Value, address: &str) -> StoreResult<Option<Holder>>
     }
 }
 
-pub(super) fn released(reply: Value, address: &str) -> StoreResult<Released> {
+pub(crate) fn acquired(reply: Value, address: &str) -> StoreResult<Acquired> {
+    Ok(holder(reply, address)?.map_or(Acquired::Granted, |holder| Acquired::HeldBy(holder.owner)))
+}
+
+pub(crate) fn released(reply: Value, address: &str) -> StoreResult<Released> {
     match reply {
         Value::Int(1) => Ok(Released::Freed),
         Value::Int(2) => Ok(Released::Gone),
@@ -31,7 +35,7 @@ pub(super) fn released(reply: Value, address: &str) -> StoreResult<Released> {
 }
 
 /// Says which value is in the way, where the error of the server speaks of types.
-pub(super) fn explained(error: StoreError, address: &str) -> StoreError {
+pub(crate) fn explained(error: StoreError, address: &str) -> StoreError {
     if error.kind == StoreErrorKind::Foreign { foreign(address) } else { error }
 }
 

@@ -4,10 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::*;
+#[cfg(feature = "cluster")]
+use crate::backend::contract::cluster::Visit;
 use crate::backend::contract::server::RedisServer;
 use crate::backend::contract::{
     Ability, CLAIM, Contender, Heard, KEEP, LEASE, TestStore, hold, lock,
 };
+#[cfg(feature = "cluster")]
+use crate::backend::redis::{ClusterBackend, cluster_from_url};
 use crate::backend::{Acquired, Contended, Drawn, Released, Renewal, Renewed};
 
 /// A server whose locks are those of Redisson.
@@ -19,38 +23,62 @@ impl RedissonServer {
     }
 }
 
-impl TestStore for RedissonServer {
-    fn abilities(&self) -> &'static [Ability] {
-        &[Ability::ForeignValues, Ability::Leases]
-    }
+/// Redisson's locks in a store that the contract knows: `$backend` makes a client for it.
+macro_rules! test_store {
+    ($store:ty, $refused_keys:expr, $backend:expr) => {
+        impl TestStore for $store {
+            fn abilities(&self) -> &'static [Ability] {
+                &[Ability::ForeignValues, Ability::Leases]
+            }
 
-    fn backend(&self) -> Arc<dyn Backend> {
-        Arc::new(RedissonBackend::new(self.0.config()))
-    }
+            fn backend(&self) -> Arc<dyn Backend> {
+                Arc::new($backend(&self.0))
+            }
 
-    fn get(&self, key: &str) -> Option<String> {
-        self.0.run::<Vec<String>>(&["HKEYS", key]).pop()
-    }
+            fn refuses_key(&self, key: &str) -> bool {
+                $refused_keys.contains(&key)
+            }
 
-    fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
+            fn get(&self, key: &str) -> Option<String> {
+                self.0.run::<Vec<String>>(&["HKEYS", key]).pop()
+            }
 
-    fn put(&self, key: &str, value: &str, ttl: Option<Duration>) {
-        self.0.run::<()>(&["HSET", key, value, "1"]);
-        if let Some(ttl) = ttl {
-            self.0.run::<()>(&["PEXPIRE", key, &ttl.as_millis().to_string()]);
+            fn is_empty(&self) -> bool {
+                self.0.is_empty()
+            }
+
+            fn put(&self, key: &str, value: &str, ttl: Option<Duration>) {
+                self.0.run::<()>(&["HSET", key, value, "1"]);
+                if let Some(ttl) = ttl {
+                    self.0.run::<()>(&["PEXPIRE", key, &ttl.as_millis().to_string()]);
+                }
+            }
+
+            fn put_other_type(&self, key: &str) {
+                self.0.put_other_type(key);
+            }
+
+            fn remove(&self, key: &str) {
+                self.0.remove(key);
+            }
         }
-    }
-
-    fn put_other_type(&self, key: &str) {
-        self.0.put_other_type(key);
-    }
-
-    fn remove(&self, key: &str) {
-        self.0.remove(key);
-    }
+    };
 }
+
+test_store!(RedissonServer, [], |server: &RedisServer| {
+    RedissonBackend::new(RedisConfig { format: LockFormat::Redisson, ..server.config() })
+});
+
+/// A cluster whose locks are those of Redisson.
+#[cfg(feature = "cluster")]
+pub(crate) struct RedissonCluster(pub(crate) Visit);
+
+#[cfg(feature = "cluster")]
+test_store!(RedissonCluster, ["a}b", "a{b", "}{", "{}x", "{a"], |cluster: &Visit| {
+    let mut config = cluster_from_url(&cluster.url()).unwrap();
+    config.node.format = LockFormat::Redisson;
+    ClusterBackend::new(config)
+});
 
 /// Redisson's read-write lock looks only for its own field, and enters a hash that an ordinary lock holds.
 #[tokio::test]

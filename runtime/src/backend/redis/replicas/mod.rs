@@ -18,7 +18,7 @@ use self::rounds::{Requirement, WaitConnection, WaitConnections};
 use crate::backend::{
     Acquired, AdminChannel, Backend, BoxFuture, Channel, Contended, Drawn, DriverHome, Events,
     Freed, Holder, ListPage, ListPosition, Lock, NodeChannel, Occupancy, Released, Renewal,
-    Renewed, Replaced, StoreResult, StoreWarning,
+    Renewed, Replaced, SpecialKind, StoreResult, StoreWarning,
 };
 use crate::util::clock::Clock;
 
@@ -65,6 +65,18 @@ impl Backend for ReplicatedBackend {
 
     fn take_warnings(&self) -> Vec<StoreWarning> {
         self.main.take_warnings()
+    }
+
+    fn refuses(&self, kind: SpecialKind) -> Option<&'static str> {
+        self.main.refuses(kind)
+    }
+
+    fn has_queue(&self) -> bool {
+        self.main.has_queue()
+    }
+
+    fn lacks_admin(&self) -> Option<&'static str> {
+        self.main.lacks_admin()
     }
 
     fn clock(&self) -> Clock {

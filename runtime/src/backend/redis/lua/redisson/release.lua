@@ -3,7 +3,7 @@
 -- KEYS[1]  lock     hash: owner -> entries
 -- ARGV[1]  owner
 -- ARGV[2]  channel  where those listen who wait for this lock
--- ARGV[3]  command  PUBLISH, or SPUBLISH in a cluster that has it
+-- ARGV[3]  command  PUBLISH, or SPUBLISH in a cluster
 --
 -- Returns 1  the lock was the owner's and is free now
 --         2  nobody holds it
@@ -13,6 +13,13 @@
 -- Publishes "0", the one text by which a thread that waits in Redisson wakes up.
 
 local lock, owner, channel, publish = KEYS[1], ARGV[1], ARGV[2], ARGV[3]
+
+local function tell()
+  if type(redis.pcall(publish, channel, '0')) == 'table' and publish == 'SPUBLISH' then
+    -- Before Redis 7 there are no sharded channels, and Redisson listens to ordinary ones.
+    redis.pcall('PUBLISH', channel, '0')
+  end
+end
 
 local state = state_of(lock)
 if type(state) == 'table' then
@@ -26,11 +33,11 @@ elseif state == FREE then
     return reply
   end
   -- It ended, or somebody deleted it: nobody else would tell those who wait.
-  redis.pcall(publish, channel, '0')
+  tell()
   return 2
 end
 if redis.call('HDEL', lock, owner) == 0 or redis.call('EXISTS', lock) == 1 then
   return 3
 end
-redis.pcall(publish, channel, '0')
+tell()
 return 1

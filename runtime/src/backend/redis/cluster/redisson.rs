@@ -1,0 +1,162 @@
+//! Redisson's locks in a cluster. Sharded channels know no patterns, so a contender subscribes to the channel of its
+//! key before it asks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use redis::Value;
+
+use super::channel::ClusterChannel;
+use super::router::{ClusterRouter, Reply};
+use super::send_order::Turn;
+use crate::backend::redis::channel::not_listening;
+use crate::backend::redis::command::reply::drawn;
+use crate::backend::redis::command::request::Request;
+use crate::backend::redis::command::role::Role;
+use crate::backend::redis::command::slot::slot;
+use crate::backend::redis::redisson::names::{channel_of, token_of};
+use crate::backend::redis::redisson::reply;
+use crate::backend::{
+    Acquired, BoxFuture, Channel, Contended, Drawn, Holder, Lock, PrimaryChannel, Released,
+    Renewal, Renewed, StoreError, StoreErrorKind, StoreResult,
+};
+
+#[derive(Debug)]
+pub(super) struct RedissonClusterChannel(pub(super) ClusterChannel);
+
+impl RedissonClusterChannel {
+    fn router(&self) -> &ClusterRouter {
+        &self.0.0
+    }
+
+    fn request<T: 'static>(
+        &self,
+        lock: &Lock,
+        request: Request,
+        read: fn(Value, &str) -> StoreResult<T>,
+    ) -> BoxFuture<StoreResult<T>> {
+        let (router, lock) = (self.router().clone(), lock.clone());
+        Box::pin(async move {
+            if request.role == Role::Takes {
+                check_slot(&lock.key)?;
+            }
+            let turn = router.nodes.order.turn(&lock.owner, request.role);
+            let (reply, node) = send(&router, &lock.key, &request, turn).await?;
+            read(reply, &node)
+        })
+    }
+}
+
+impl Channel for RedissonClusterChannel {
+    fn is_open(&self) -> bool {
+        self.0.is_open()
+    }
+
+    fn answers_within(&self) -> Duration {
+        self.0.answers_within()
+    }
+
+    fn retire(&self, key: &str) {
+        self.0.retire(key);
+    }
+
+    fn shard(&self, key: &str) -> usize {
+        self.0.shard(key)
+    }
+
+    fn delivers_events(&self) -> bool {
+        self.0.delivers_events()
+    }
+
+    fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
+        self.request(lock, Request::redisson_acquire(lock, lease), reply::acquired)
+    }
+
+    fn contend(
+        &self,
+        lock: &Lock,
+        lease: Duration,
+        keep: Duration,
+    ) -> BoxFuture<StoreResult<Contended>> {
+        let (router, lock) = (self.router().clone(), lock.clone());
+        Box::pin(async move {
+            if router.nodes.subscriptions.is_none() {
+                return Err(not_listening());
+            }
+            check_slot(&lock.key)?;
+            let request = Request::redisson_acquire(&lock, lease);
+            let turn = router.nodes.order.turn(&lock.owner, request.role).late();
+            let channel = channel_of(&lock.key);
+            let subscription = router.subscribe(slot(lock.key.as_bytes()), Some(&channel)).await?;
+            let contenders = &router.nodes.cluster().contenders;
+            contenders.add(&lock, keep);
+            let (reply, node) = send(&router, &lock.key, &request, turn).await?;
+            let hears = || subscription.is_some_and(|it| it.hears(&node));
+            Ok(contenders.answered(&lock, reply::holder(reply, &node)?, hears))
+        })
+    }
+
+    fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>> {
+        self.request(lock, Request::redisson_draw(lock, &token_of(&lock.key), take), drawn)
+    }
+
+    fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
+        self.0.renew(batch)
+    }
+
+    fn release(&self, lock: &Lock, _claim: Duration) -> BoxFuture<StoreResult<Released>> {
+        let cluster = self.router().nodes.cluster();
+        cluster.contenders.remove(lock);
+        let publish = if cluster.config().has_sharded_channels { "SPUBLISH" } else { "PUBLISH" };
+        let request = Request::redisson_release(lock, &channel_of(&lock.key), publish);
+        self.request(lock, request, reply::released)
+    }
+
+    fn release_in_order(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
+        self.0.at_once(&lock.key, self.release(lock, claim))
+    }
+
+    fn inspect(&self, key: &Arc<str>) -> BoxFuture<StoreResult<Option<Holder>>> {
+        let nobodys = Lock { key: Arc::clone(key), owner: Arc::default() };
+        self.request(&nobodys, Request::redisson_inspect(key), reply::holder)
+    }
+
+    fn into_primary(self: Arc<Self>) -> Option<Arc<dyn PrimaryChannel>> {
+        Some(self)
+    }
+}
+
+impl PrimaryChannel for RedissonClusterChannel {
+    fn renew_on_replicas(
+        &self,
+        batch: &[Renewal],
+        replicas: u32,
+        within: Duration,
+    ) -> BoxFuture<StoreResult<(Vec<Renewed>, u32)>> {
+        self.0.renew_on_replicas(batch, replicas, within)
+    }
+}
+
+/// Sends a request, and says of an error which value is in the way.
+async fn send(
+    router: &ClusterRouter,
+    key: &str,
+    request: &Request,
+    turn: Turn<'_>,
+) -> StoreResult<Reply> {
+    let slot = slot(key.as_bytes());
+    match router.request(slot, request, turn).await {
+        Ok(reply) => Ok(reply),
+        Err(trouble) => Err(reply::explained(trouble.into(), &router.server(slot)?.name)),
+    }
+}
+
+/// Refuses a key for which Redisson's other names are in another slot: Java could not release its lock.
+fn check_slot(key: &str) -> StoreResult<()> {
+    if !key.contains(['{', '}']) || slot(channel_of(key).as_bytes()) == slot(key.as_bytes()) {
+        return Ok(());
+    }
+    let text = "in a cluster Redisson cannot lock a key whose braces make no hash tag: leave them out, or write \
+                them as a pair with something in between";
+    Err(StoreError::new(StoreErrorKind::Refused, text))
+}

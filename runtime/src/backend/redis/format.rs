@@ -1,0 +1,41 @@
+//! In which form locks stand in the store.
+
+use crate::backend::SpecialKind;
+
+/// In which form locks stand in Redis, for [`LockClientBuilder::format`](crate::LockClientBuilder::format).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum LockFormat {
+    /// That of this library, with a queue in which those who wait take turns.
+    #[default]
+    Distlock,
+    /// That of `RLock` in [Redisson](https://redisson.pro): Java services and this client exclude each other, and wake
+    /// each other. See [beside Redisson](crate::guide::redisson).
+    Redisson,
+}
+
+impl LockFormat {
+    /// Why there are no locks of that kind in this format.
+    pub(super) fn refuses(self, kind: SpecialKind) -> Option<&'static str> {
+        (self == Self::Redisson).then_some(match kind {
+            SpecialKind::Group => {
+                "a lock that is shared with Redisson has one holder at a time: for others use a client without \
+                 LockFormat::Redisson"
+            }
+            SpecialKind::Lasting => {
+                "min_hold is not for locks that are shared with Redisson: use a client without LockFormat::Redisson"
+            }
+            SpecialKind::Inherited => {
+                "a lock that is shared with Redisson cannot be handed over: use a client without LockFormat::Redisson"
+            }
+        })
+    }
+
+    /// Why locks in this format cannot be listed or taken from their holders.
+    pub(super) fn lacks_admin(self) -> Option<&'static str> {
+        (self == Self::Redisson).then_some(
+            "a lock that is shared with Redisson can be inspected, but not listed or taken from its holder: Redisson's \
+             forceUnlock() does that",
+        )
+    }
+}
