@@ -276,7 +276,9 @@ impl Contender {
     pub(crate) fn next_in_line(&mut self, claim: Duration, now: Timestamp) {
         if let State::Queued { verify_at: at } | State::Asking { look_at: at, .. } = &mut self.state
         {
-            *at = (*at).min(now + claim + SETTLE);
+            // A lock that is free now has no TTL to outwait, and others may race for it.
+            let settle = if claim.is_zero() { Duration::ZERO } else { SETTLE };
+            *at = (*at).min(now + claim + settle);
         }
     }
 
@@ -438,6 +440,20 @@ mod tests {
         contender.contended(Ok(reply), granted, now, Chance::fixed(0.0)).unwrap();
 
         assert_eq!(contender.step(now, Some(lease)), Step::Wait(now + claim + SETTLE));
+    }
+
+    #[test]
+    fn contender_asks_at_once_when_it_hears_that_the_lock_is_free() {
+        let (now, lease) = (Timestamp::from_nanos(1), Duration::from_secs(10));
+        let mut contender =
+            Contender::new("a/1".into(), now, Pace { claim: lease, announced: true });
+        contender.step(now, Some(lease));
+        let reply = Contended::Queued { holder: "b/1".into(), remaining: lease, ahead: 0 };
+        contender.contended(Ok(reply), Granted::new(now, lease), now, Chance::fixed(0.0)).unwrap();
+
+        contender.next_in_line(Duration::ZERO, now);
+
+        assert_eq!(contender.step(now, Some(lease)), Step::Contend(lease));
     }
 
     #[test]
