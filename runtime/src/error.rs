@@ -45,7 +45,7 @@ pub enum LockErrorKind {
     /// A setting cannot work; the text names it. Fix the code.
     Config,
     /// Under the key stands a value that is no lock (another type, or a string without TTL). It is
-    /// left untouched. Choose another key or remove the value.
+    /// left untouched. It may be data, or the lock of another library.
     ForeignValue,
     /// `max_hold` ran out: the body was cancelled.
     HoldLimit,

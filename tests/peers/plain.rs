@@ -1,11 +1,13 @@
 //! Libraries whose lock is a text under the key, as ours is. They look again and again whether it is free.
 
 use std::env;
+use std::error::Error;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use distlock::{LockClient, LockKey};
+use distlock::{LockClient, LockErrorKind, LockKey};
+use redis::AsyncCommands;
 use tokio::time::sleep;
 
 use super::program::Program;
@@ -79,6 +81,9 @@ async fn each_waits_for_the_other(server: &RedisServer, mut theirs: Program) {
 
     assert_eq!(theirs.ask("a", "lock stock:7"), "locked");
     assert!(ours.lock(key()).try_acquire().await.unwrap().is_none());
+    let error = ours.lock(key()).wait(Duration::from_secs(1)).acquire().await.unwrap_err();
+    assert_eq!(error.kind(), LockErrorKind::Timeout);
+    assert_names_their_lock(&error.to_string(), server).await;
     let waiting = tokio::spawn(ours.lock(key()).acquire());
     sleep(Duration::from_millis(300)).await;
     assert!(!waiting.is_finished());
@@ -109,4 +114,30 @@ async fn nobody_is_ever_inside_beside_another(server: &RedisServer, mut theirs: 
         sleep(Duration::from_millis(10)).await;
     }
     assert_eq!([theirs.answer("a"), theirs.answer("b")], ["done", "done"]);
+}
+
+mod default_of_redis_py {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "needs the library: ./tests/peers/run"]
+    async fn lock_without_ttl_is_named_and_left_alone() {
+        let server = RedisServer::start();
+        let mut theirs = python(&server.url());
+        let ours = LockClient::builder().url(server.url()).wait(LONG).build().unwrap();
+        assert_eq!(theirs.ask("a", "lock-for-ever stock:7"), "locked");
+
+        let error = ours.lock(key()).acquire().await.unwrap_err();
+
+        assert_eq!(error.kind(), LockErrorKind::ForeignValue);
+        let text = format!("{error}: {}", error.source().unwrap());
+        assert!(text.contains("give that lock a timeout"), "{text}");
+        assert_names_their_lock(&text, &server).await;
+        assert_eq!(theirs.ask("a", "unlock stock:7"), "unlocked");
+    }
+}
+
+async fn assert_names_their_lock(error: &str, server: &RedisServer) {
+    let value: String = server.connection().await.get("stock:7").await.unwrap();
+    assert!(error.contains(&value) && !error.contains("remove"), "{value}: {error}");
 }

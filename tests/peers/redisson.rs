@@ -42,6 +42,7 @@ on_topologies! {
     fencing_tokens_grow_from_one_to_the_other: server sentinels cluster;
     lock_that_redisson_takes_away_is_lost: server sentinels cluster;
     busy_java_service_leaves_us_a_share: server cluster;
+    client_of_the_other_format_is_told_what_to_write: server;
 }
 
 /// Not a test, but the life of another process.
@@ -149,4 +150,16 @@ async fn busy_java_service_leaves_us_a_share(fleet: &Fleet) {
             .await;
         client.lock(key()).run(async |_| ()).await.unwrap();
     }
+}
+
+async fn client_of_the_other_format_is_told_what_to_write(fleet: &Fleet) {
+    let mut java = fleet.java(WATCHDOG);
+    let client = LockClient::builder().url(fleet.url()).wait(LONG).build().unwrap();
+    assert_eq!(java.ask("a", "lock stock:7"), "locked");
+
+    let error = client.lock(key()).acquire().await.unwrap_err();
+
+    let text = error.to_string();
+    assert!(text.contains("redisson+") && !text.contains("remove"), "{text}");
+    assert_eq!(java.ask("a", "unlock stock:7"), "unlocked");
 }

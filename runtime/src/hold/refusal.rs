@@ -112,8 +112,8 @@ pub(crate) fn store(error: StoreError) -> LockError {
     match error.kind {
         StoreErrorKind::Foreign => LockError::new(
             LockErrorKind::ForeignValue,
-            "the key holds a value that is no lock, which is left untouched: choose another key \
-             or remove the value",
+            "the key holds a value that is no lock of this client's format, and is left untouched: it may be data, \
+             or the lock of another library",
         ),
         StoreErrorKind::Refused => {
             LockError::new(LockErrorKind::Backend, "lock store unavailable").refused()

@@ -38,6 +38,10 @@ def serve(name, orders):
             if verb == "lock":
                 lock.acquire()
                 say(name, "locked")
+            elif verb == "lock-for-ever":
+                locks[key] = client.lock(key)
+                locks[key].acquire()
+                say(name, "locked")
             elif verb == "try":
                 say(name, "locked" if lock.acquire(blocking_timeout=number / 1000) else "busy")
             elif verb == "unlock":

@@ -343,7 +343,7 @@ pub(super) fn remaining(expires: Timestamp, now: Timestamp) -> Duration {
 pub(super) fn foreign(what: &str) -> StoreError {
     StoreError::new(
         StoreErrorKind::Foreign,
-        format!("under the key stands {what}: choose another key or remove it"),
+        format!("under the key stands {what}: choose another key"),
     )
 }
 

@@ -17,8 +17,8 @@ pub(crate) fn explain(error: &RedisError, address: &str) -> StoreError {
         ("WRONGTYPE", _) => (
             Foreign,
             format!(
-                "at redis {address} a value of another type stands under the key: choose another \
-                 key or remove the value"
+                "at redis {address} a value of another type stands under the key: if Java locks it \
+                 with Redisson, write redisson+ before the URL; otherwise choose another key"
             ),
         ),
         ("FENCE", _) => return no_token(address),

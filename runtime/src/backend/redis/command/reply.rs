@@ -26,6 +26,7 @@ pub(crate) fn contended(reply: Value, address: &str) -> StoreResult<Contended> {
         Value::Int(1) => return Ok(Contended::Granted),
         Value::Int(2) => return Ok(Contended::Mine),
         Value::Int(3) => return Err(foreign(address)),
+        Value::BulkString(value) => return Err(without_ttl(&text(&value), address)),
         Value::Array(places) => places,
         other => return Err(unexpected(&other, address)),
     };
@@ -165,7 +166,7 @@ pub(crate) fn holder(reply: Value, address: &str) -> StoreResult<Option<Holder>>
             let owner = text(owner);
             // A text without TTL is a lock only if it is an owner string, whose TTL somebody took away.
             if *remaining_ms == -1 && !is_owner(contender_of(&owner)) {
-                return Err(foreign(address));
+                return Err(without_ttl(&owner, address));
             }
             Ok(Some(Holder { owner, remaining: remaining(*remaining_ms) }))
         }
@@ -196,9 +197,22 @@ pub(super) fn foreign(address: &str) -> StoreError {
         StoreErrorKind::Foreign,
         format!(
             "at redis {address} no lock stands under the key, but a string without TTL or another \
-             type: choose another key or remove the value"
+             type: give the lock of another library a TTL, write redisson+ before the URL for that of \
+             Redisson, or choose another key"
         ),
     )
+}
+
+/// A string without TTL. Only what looks like the token of a lock is named: anything else may be somebody's data.
+fn without_ttl(value: &str, address: &str) -> StoreError {
+    if value.len() != 32 || !value.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return foreign(address);
+    }
+    let text = format!(
+        "at redis {address} the key holds {value:?} without TTL, as a lock of redis-py without a timeout does: \
+         give that lock a timeout, and it is waited for"
+    );
+    StoreError::new(StoreErrorKind::Foreign, text)
 }
 
 pub(crate) fn unexpected(reply: &Value, address: &str) -> StoreError {

@@ -12,6 +12,7 @@
 -- Returns 1  the lock was free and is the owner's now
 --         2  the lock is the owner's already
 --         3  the key holds no lock, but a string without TTL or another type
+--         a string  in place of 3: one without TTL that is as long as the token of a lock of redis-py
 --         {holder, remaining_ms, ahead}  queued behind `ahead` others; remaining_ms is -1 if somebody
 --                                        took the TTL of the lock away
 --
@@ -54,6 +55,6 @@ if remaining_ms == -1 then
   -- brings the TTL back.
   local id = string.match(string.match(holder, '^(.*)~%d+$') or holder, '^.+/(%x+)%+?%d*$')
   if not id or #id ~= 32 then
-    return FOREIGN
+    return #holder == 32 and holder or FOREIGN
   end
 end

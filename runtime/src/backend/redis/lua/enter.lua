@@ -8,6 +8,7 @@
 -- Returns 1  the owner is in
 --         2  it was in already
 --         3  the key holds no lock, but a string without TTL or another type
+--         a string  in place of 3: one without TTL that is as long as the token of a lock of redis-py
 --         {holder, remaining_ms, ahead}  there is no room, or others come first: with the holder whose place ends
 --                                        last, and the time until the first place ends; -1 if somebody took the TTL
 --                                        of the lock away
@@ -59,7 +60,7 @@ else
     -- As in contend.lua.
     local id = string.match(string.match(holder, '^(.*)~%d+$') or holder, '^.+/(%x+)%+?%d*$')
     if not id or #id ~= 32 then
-      return FOREIGN
+      return #holder == 32 and holder or FOREIGN
     end
   end
 end
