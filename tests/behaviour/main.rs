@@ -97,6 +97,7 @@ mod lost_wake_ups;
 #[cfg(feature = "mysql")]
 mod mysql;
 mod network;
+mod other_programs;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod processes;

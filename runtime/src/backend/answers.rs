@@ -39,8 +39,7 @@ pub(crate) enum Acquired {
 pub(crate) enum Contended {
     /// It was free, and is the owner's for the whole lease.
     Granted,
-    /// Another owner has it, and the store took no place in a queue: it has none, or not now.
-    #[cfg_attr(not(feature = "cluster"), allow(dead_code))]
+    /// Another owner has it, and no message will tell of its release: the store has no queue, or not now.
     Held { holder: Arc<str>, remaining: Duration },
     /// This very owner has it, for an unknown time.
     Mine,

@@ -14,7 +14,8 @@ use super::turn::Turn;
 use super::watchdog::HoldId;
 use super::window::Window;
 use crate::backend::{
-    BoxFuture, Channel, Lock, Released, Renewal, StoreError, StoreErrorKind, StoreResult,
+    BoxFuture, Channel, Contended, Lock, Released, Renewal, StoreError, StoreErrorKind,
+    StoreResult, contender_of,
 };
 use crate::protocol::contender::Pace;
 use crate::protocol::hold::Granted;
@@ -22,6 +23,7 @@ use crate::protocol::releases::{DueRelease, ReleaseId};
 use crate::protocol::waiters::Command;
 use crate::util::backoff::Chance;
 use crate::util::clock::Timestamp;
+use crate::util::instance::is_owner;
 
 /// What the jobs of a driver share.
 #[derive(Debug)]
@@ -114,11 +116,23 @@ async fn contend(core: &Arc<Core>, shared: &Shared, shard: usize) {
         let reply = match channel {
             Ok(channel) => {
                 sent_at = core.now();
-                channel.contend(&lock, lease, Pace::KEEP_PLACE).await
+                let reply = channel.contend(&lock, lease, Pace::KEEP_PLACE).await;
+                if core.has_queue() { reply.map(polling_behind_strangers) } else { reply }
             }
             Err(error) => Err(unreachable.insert(error).clone()),
         };
         core.change(|state| state.waiters.contended(&lock, reply, Granted::new(sent_at, lease)));
+    }
+}
+
+/// Another library that holds the lock knows nothing of the queue, and tells nobody of its release. So the contender
+/// looks by itself, as if it had no place.
+fn polling_behind_strangers(contended: Contended) -> Contended {
+    match contended {
+        Contended::Queued { holder, remaining, .. } if !is_owner(contender_of(&holder)) => {
+            Contended::Held { holder, remaining }
+        }
+        contended => contended,
     }
 }
 
