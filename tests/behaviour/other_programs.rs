@@ -1,9 +1,12 @@
 //! Beside programs that lock the same key by `SET NX PX`. Real libraries are in `tests/peers/`.
 
+use std::time::Duration;
+
+use distlock::{LockClient, LockErrorKind};
 use tokio::time::Instant;
 
-use crate::common::{LONG, LockText, WOKEN, queued};
-use crate::support::{Store, on_every_store, unique_key};
+use crate::common::{LONG, LOOKS_AGAIN, LockText, SOON, WOKEN, literal, ms, queued};
+use crate::support::{Cluster, Store, eventually, on_every_store, unique_key};
 
 on_every_store! { release_of_another_program_is_noticed_soon: foreign unwatched }
 
@@ -16,6 +19,59 @@ async fn release_of_another_program_is_noticed_soon(store: Store) {
 
     store.remove(&key).await;
 
-    waiting.await.unwrap().unwrap();
+    let _guard = waiting.await.unwrap().unwrap();
     assert!(start.elapsed() < WOKEN, "{:?}", start.elapsed());
+}
+
+const MOMENT: Duration = ms(500);
+
+#[tokio::test]
+async fn key_is_left_free_before_the_next_in_line_takes_it() {
+    let (store, cluster, key) = (Store::redis(), Cluster::shared(), unique_key("free"));
+    let url = cluster.url();
+    let in_cluster = || LockClient::builder().url(&url);
+    for builders in [[store.builder(), store.builder()], [in_cluster(), in_cluster()]] {
+        let [first, second] =
+            builders.map(|builder| builder.leave_free(MOMENT).wait(LONG).build().unwrap());
+        let guard = first.on(&key).lease(LONG).acquire().await.unwrap();
+        let waiting = tokio::spawn(second.on(&key).acquire());
+        let status = async || first.inspect(literal(&key)).await.unwrap();
+        eventually("it waits", SOON, async || status().await.waiting_total() == Some(1)).await;
+        let start = Instant::now();
+
+        guard.release().await.unwrap();
+
+        let _guard = waiting.await.unwrap().unwrap();
+        assert!((MOMENT..LOOKS_AGAIN).contains(&start.elapsed()), "{:?}", start.elapsed());
+    }
+}
+
+#[tokio::test]
+async fn client_that_released_leaves_the_key_free_too() {
+    let (store, key) = (Store::redis(), unique_key("free"));
+    for builder in [store.builder(), store.builder().fencing()] {
+        let client = builder.leave_free(MOMENT).wait(LONG).build().unwrap();
+        let guard = client.on(&key).acquire().await.unwrap();
+        let start = Instant::now();
+
+        guard.release().await.unwrap();
+
+        assert_eq!(store.owner_of(&key).await, None);
+        client.on(&key).run(async |_| ()).await.unwrap();
+        assert!((MOMENT..LOOKS_AGAIN).contains(&start.elapsed()), "{:?}", start.elapsed());
+    }
+}
+
+#[test]
+fn leave_free_is_refused_where_it_cannot_work() {
+    for (url, moment, remedy) in [
+        ("redis://redis.invalid/", ms(1_001), "1s at most"),
+        ("memory:", MOMENT, "one Redis server"),
+        ("redlock://a.invalid,b.invalid,c.invalid/", MOMENT, "one Redis server"),
+        ("redisson+redis://redis.invalid/", MOMENT, "leave it out"),
+    ] {
+        let error = LockClient::builder().url(url).leave_free(moment).build().unwrap_err();
+        assert_eq!(error.kind(), LockErrorKind::Config);
+        assert!(error.to_string().contains(remedy), "{error}");
+    }
 }

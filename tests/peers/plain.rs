@@ -4,14 +4,17 @@ use std::env;
 use std::error::Error;
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind, LockKey};
 use redis::AsyncCommands;
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::program::Program;
-use crate::support::RedisServer;
+use crate::support::{RedisServer, eventually};
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -59,7 +62,7 @@ macro_rules! with_each {
                 super::each_waits_for_the_other(&server, $start(&server.url())).await;
             }
 
-            #[tokio::test]
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             #[ignore = "needs the library: ./tests/peers/run"]
             async fn nobody_is_ever_inside_beside_another() {
                 let server = RedisServer::start();
@@ -96,24 +99,38 @@ async fn each_waits_for_the_other(server: &RedisServer, mut theirs: Program) {
     assert_eq!(theirs.answer("b"), "locked");
 }
 
-/// Ours pause between their rounds: a release gives the lock to the next of ours, so that those who look again and
-/// again would find it free only by chance.
+/// Two processes of ours want the lock all the time. Without `leave_free` the others would never find it free.
 async fn nobody_is_ever_inside_beside_another(server: &RedisServer, mut theirs: Program) {
-    let ours = LockClient::builder().url(server.url()).wait(LONG).build().unwrap();
-    let mut connection = server.connection().await;
-    theirs.tell("a", "work stock:7 30");
-    theirs.tell("b", "work stock:7 30");
-    for _ in 0..60 {
-        let guard = ours.lock(key()).acquire().await.unwrap();
-        let inside: i64 =
-            redis::cmd("INCR").arg("inside").query_async(&mut connection).await.unwrap();
-        assert_eq!(inside, 1);
-        sleep(Duration::from_millis(1)).await;
-        redis::cmd("DECR").arg("inside").exec_async(&mut connection).await.unwrap();
-        guard.release().await.unwrap();
-        sleep(Duration::from_millis(10)).await;
+    let (stop, mut tasks) = (Arc::new(AtomicBool::new(false)), JoinSet::new());
+    let client = || {
+        let builder = LockClient::builder().url(server.url()).wait(LONG);
+        builder.leave_free(Duration::from_millis(20)).build().unwrap()
+    };
+    let (one, other) = (client(), client());
+    for ours in [one.clone(), one, other.clone(), other] {
+        let (stop, mut connection) = (Arc::clone(&stop), server.connection().await);
+        tasks.spawn(async move {
+            while !stop.load(Ordering::Relaxed) {
+                let guard = ours.lock(key()).acquire().await.unwrap();
+                assert_eq!(connection.incr("inside", 1).await, Ok(1));
+                sleep(Duration::from_millis(1)).await;
+                assert_eq!(connection.decr("inside", 1).await, Ok(0));
+                assert!(connection.incr::<_, _, u64>("ours", 1).await.is_ok());
+                guard.release().await.unwrap();
+            }
+        });
     }
-    assert_eq!([theirs.answer("a"), theirs.answer("b")], ["done", "done"]);
+    let mut connection = server.connection().await;
+    for _ in 0..5 {
+        let () = connection.set("ours", 0).await.unwrap();
+        let are_busy = async || connection.get::<_, u64>("ours").await.unwrap() >= 30;
+        eventually("ours get their turns", LONG, are_busy).await;
+        theirs.tell("a", "work stock:7 5");
+        theirs.tell("b", "work stock:7 5");
+        assert_eq!([theirs.answer("a"), theirs.answer("b")], ["done", "done"]);
+    }
+    stop.store(true, Ordering::Relaxed);
+    tasks.join_all().await;
 }
 
 mod default_of_redis_py {

@@ -1,6 +1,8 @@
 //! From a store and its settings to the backend that sends requests to it.
 
 use std::sync::Arc;
+#[cfg(feature = "redis")]
+use std::time::Duration;
 
 use super::quorum;
 use super::store::{Store, StoreSettings};
@@ -19,7 +21,8 @@ use crate::backend::quorum::QuorumBackend;
 use crate::backend::redis::{ClusterBackend, ClusterConfig, cluster_from_url};
 #[cfg(feature = "redis")]
 use crate::backend::redis::{
-    LockFormat, RedisBackend, RedisConfig, RedissonBackend, ReplicatedBackend, config_from_url,
+    LeaveFreeBackend, LockFormat, RedisBackend, RedisConfig, RedissonBackend, ReplicatedBackend,
+    config_from_url,
 };
 #[cfg(feature = "zookeeper")]
 use crate::backend::zookeeper::{ZookeeperBackend, ZookeeperConfig};
@@ -275,6 +278,28 @@ impl StoreSettings {
         let config = RedisConfig { credentials, claim, format: self.format, ..config };
         Ok(config.with_timeouts(self.connect_timeout, self.response_timeout))
     }
+}
+
+/// The `backend` of `store`, whose locks stay free for `moment` after each release.
+#[cfg(feature = "redis")]
+pub(super) fn leaving_free(
+    backend: Arc<dyn Backend>,
+    store: &Store,
+    moment: Duration,
+) -> Result<Arc<dyn Backend>, LockError> {
+    if moment.is_zero() {
+        return Ok(backend);
+    }
+    let refusal = if moment > Duration::from_secs(1) {
+        &format!("is {moment:?}: use 1s at most")
+    } else if !store.is_one_redis() {
+        FOR_ONE_REDIS
+    } else if !backend.has_queue() {
+        "is not needed beside Redisson, which hears of every release: leave it out"
+    } else {
+        return Ok(Arc::new(LeaveFreeBackend::new(backend, moment)));
+    };
+    Err(LockError::config(format!("leave_free {refusal}")))
 }
 
 /// Stands before the URL of a server whose locks are those of Redisson.

@@ -67,6 +67,7 @@ impl LockClientBuilder {
             tuning: Tuning {
                 claim: Duration::from_millis(500),
                 hand_off: HandOff { passes: 1024, within: Duration::from_millis(20) },
+                leave_free: Duration::ZERO,
             },
             max_key_bytes: 512,
         }
@@ -280,6 +281,28 @@ impl LockClientBuilder {
         self
     }
 
+    /// Leaves a key free for `moment` after each release, so that
+    /// [programs that poll for it](crate::guide::waiting#other-programs-on-the-same-key) get their turn. For the
+    /// callers of this client the lock counts as held meanwhile. At most 1 second; for one Redis server, Sentinel or a
+    /// cluster.
+    ///
+    /// Defaults to zero: a release gives the lock to the next in line at once.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// let locks = distlock::LockClient::builder()
+    ///     .url("redis://redis.example/")
+    ///     .leave_free(Duration::from_millis(20))
+    ///     .build()?;
+    /// # Ok::<(), distlock::LockError>(())
+    /// ```
+    #[cfg(feature = "redis")]
+    pub fn leave_free(mut self, moment: Duration) -> Self {
+        self.tuning.leave_free = moment;
+        self
+    }
+
     /// Sets how long one attempt to connect may take.
     ///
     /// Defaults to 1 second.
@@ -356,6 +379,8 @@ impl LockClientBuilder {
             )
         })?;
         let backend = self.store_settings.backend(store)?;
+        #[cfg(feature = "redis")]
+        let backend = super::backend::leaving_free(backend, store, self.tuning.leave_free)?;
         let instance = self.instance.as_deref().map_or_else(Instance::of_process, Instance::named);
         Ok(LockClient(Arc::new(Handle {
             core: Core::new(backend, instance, self.tuning),

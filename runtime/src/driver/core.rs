@@ -60,6 +60,8 @@ pub(crate) struct Tuning {
     /// How long a grant stands before it is confirmed, and an offer before it is taken.
     pub(crate) claim: Duration,
     pub(crate) hand_off: HandOff,
+    /// How long a lock that is told to be free is left to other programs.
+    pub(crate) leave_free: Duration,
 }
 
 impl Core {
@@ -356,7 +358,8 @@ impl Events for Core {
     }
 
     fn next_in_line(&self, key: &str, owner: &str, claim: Duration) {
-        self.note_news(|state| state.waiters.next_in_line(key, owner, claim));
+        let after = claim.max(self.tuning().leave_free);
+        self.note_news(|state| state.waiters.next_in_line(key, owner, after));
     }
 
     fn replaced(&self, key: &str) {

@@ -31,6 +31,7 @@ mod credentials;
 mod endpoint;
 mod format;
 mod found;
+mod leave_free;
 mod list;
 mod listener;
 mod per_runtime;
@@ -53,6 +54,7 @@ pub(crate) use self::config::{RedisConfig, config_from_url};
 pub(crate) use self::credentials::AskCredentials;
 pub use self::credentials::Credentials;
 pub use self::format::LockFormat;
+pub(crate) use self::leave_free::LeaveFreeBackend;
 pub(crate) use self::redisson::RedissonBackend;
 #[cfg(all(test, feature = "cluster"))]
 pub(crate) use self::redisson::tests::RedissonCluster;

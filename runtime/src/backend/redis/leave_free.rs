@@ -1,0 +1,244 @@
+//! Leaves a key free for a moment after each release, for programs that poll for it.
+//!
+//! An ordinary release grants the lock to the next contender in the same step, so under load such programs never find
+//! it free. Here a release frees it and wakes the next contender, whose driver lets the moment pass before it asks. The
+//! client that released counts the lock as held for a little longer, so that it comes after that contender.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use crate::backend::{
+    Acquired, AdminChannel, Backend, BoxFuture, Channel, Contended, Drawn, DriverHome, Events,
+    Holder, Lock, Released, Renewal, Renewed, StoreResult, StoreWarning,
+};
+use crate::util::clock::{Clock, Timestamp};
+use crate::util::instance::limit_of;
+
+/// A store whose locks stay free for a moment after each release.
+#[derive(Debug)]
+pub(crate) struct LeaveFreeBackend {
+    store: Arc<dyn Backend>,
+    pauses: Arc<Pauses>,
+}
+
+#[derive(Debug)]
+struct LeaveFreeChannel {
+    store: Arc<dyn Channel>,
+    pauses: Arc<Pauses>,
+}
+
+/// The keys that this client leaves alone for now.
+#[derive(Debug)]
+struct Pauses {
+    length: Duration,
+    clock: Clock,
+    by_key: Mutex<HashMap<Arc<str>, Pause>>,
+}
+
+#[derive(Debug)]
+struct Pause {
+    /// The owner whose release began it.
+    owner: Arc<str>,
+    until: Timestamp,
+}
+
+impl LeaveFreeBackend {
+    pub(crate) fn new(store: Arc<dyn Backend>, moment: Duration) -> Self {
+        let pauses =
+            Pauses { length: moment + HEAD_START, clock: store.clock(), by_key: Mutex::default() };
+        Self { store, pauses: Arc::new(pauses) }
+    }
+
+    fn with_pauses(
+        &self,
+        opening: BoxFuture<StoreResult<Arc<dyn Channel>>>,
+    ) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
+        let pauses = Arc::clone(&self.pauses);
+        Box::pin(
+            async move { Ok(Arc::new(LeaveFreeChannel { store: opening.await?, pauses }) as _) },
+        )
+    }
+}
+
+impl Backend for LeaveFreeBackend {
+    fn clock(&self) -> Clock {
+        self.store.clock()
+    }
+
+    fn driver_home(&self) -> DriverHome {
+        self.store.driver_home()
+    }
+
+    fn channel(&self) -> Option<Arc<dyn Channel>> {
+        let (store, pauses) = (self.store.channel()?, Arc::clone(&self.pauses));
+        Some(Arc::new(LeaveFreeChannel { store, pauses }))
+    }
+
+    fn open(&self) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
+        self.with_pauses(self.store.open())
+    }
+
+    fn open_listening(&self, events: Weak<dyn Events>) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
+        self.with_pauses(self.store.open_listening(events))
+    }
+
+    fn tell_losses_to(&self, events: Weak<dyn Events>) {
+        self.store.tell_losses_to(events);
+    }
+
+    fn take_warnings(&self) -> Vec<StoreWarning> {
+        self.store.take_warnings()
+    }
+}
+
+impl LeaveFreeChannel {
+    /// Frees the lock by `release`, which takes a claim, and wakes the next contender.
+    fn free(
+        &self,
+        lock: &Lock,
+        claim: Duration,
+        release: &dyn Fn(Duration) -> BoxFuture<StoreResult<Released>>,
+    ) -> BoxFuture<StoreResult<Released>> {
+        if limit_of(&lock.owner).is_some() {
+            return release(claim);
+        }
+        let freeing = release(Duration::ZERO);
+        let waking = self.store.wake(&lock.key, claim + self.pauses.length);
+        let (pauses, lock) = (Arc::clone(&self.pauses), lock.clone());
+        Box::pin(async move {
+            // The next caller of this process does not wait for the answer.
+            pauses.begin(&lock);
+            let released = freeing.await?;
+            if released == Released::Freed {
+                // The moment counts from when the key is surely free.
+                pauses.begin(&lock);
+            } else {
+                pauses.cancel(&lock);
+            }
+            if matches!(released, Released::Freed | Released::Gone) {
+                // If this fails, contenders go by their timers, as when the message is lost.
+                drop(waking.await);
+            }
+            Ok(released)
+        })
+    }
+}
+
+impl Channel for LeaveFreeChannel {
+    fn is_open(&self) -> bool {
+        self.store.is_open()
+    }
+
+    /// A release is two requests.
+    fn answers_within(&self) -> Duration {
+        2 * self.store.answers_within()
+    }
+
+    fn retire(&self, key: &str) {
+        self.store.retire(key);
+    }
+
+    fn shard(&self, key: &str) -> usize {
+        self.store.shard(key)
+    }
+
+    fn delivers_events(&self) -> bool {
+        self.store.delivers_events()
+    }
+
+    fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
+        match self.pauses.holder(lock) {
+            Some(holder) => Box::pin(async { Ok(Acquired::HeldBy(holder.owner)) }),
+            None => self.store.acquire(lock, lease),
+        }
+    }
+
+    fn contend(
+        &self,
+        lock: &Lock,
+        lease: Duration,
+        keep: Duration,
+    ) -> BoxFuture<StoreResult<Contended>> {
+        match self.pauses.holder(lock) {
+            Some(Holder { owner: holder, remaining }) => {
+                Box::pin(async move { Ok(Contended::Held { holder, remaining }) })
+            }
+            None => self.store.contend(lock, lease, keep),
+        }
+    }
+
+    fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>> {
+        match take.and_then(|_| self.pauses.holder(lock)) {
+            Some(holder) => Box::pin(async { Ok(Drawn::HeldBy(holder.owner)) }),
+            None => self.store.draw(lock, take),
+        }
+    }
+
+    fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
+        self.store.renew(batch)
+    }
+
+    fn release(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
+        self.free(lock, claim, &|claim| self.store.release(lock, claim))
+    }
+
+    fn release_in_order(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
+        self.free(lock, claim, &|claim| self.store.release_in_order(lock, claim))
+    }
+
+    fn wake(&self, key: &Arc<str>, claim: Duration) -> BoxFuture<StoreResult<bool>> {
+        self.store.wake(key, claim)
+    }
+
+    fn inspect(&self, key: &Arc<str>) -> BoxFuture<StoreResult<Option<Holder>>> {
+        self.store.inspect(key)
+    }
+
+    fn into_admin(self: Arc<Self>) -> Option<Arc<dyn AdminChannel>> {
+        Arc::clone(&self.store).into_admin()
+    }
+}
+
+impl Pauses {
+    /// Begins a pause, or begins it anew. That of another owner goes on as it is: this one is a waiter that gave up.
+    fn begin(&self, lock: &Lock) {
+        if self.holder(lock).is_some() {
+            return;
+        }
+        let now = self.clock.now();
+        let mut by_key = self.by_key();
+        if by_key.len() == by_key.capacity() {
+            by_key.retain(|_, pause| pause.until > now);
+            // So that as many pauses begin until the next time as were looked at.
+            let left = by_key.len();
+            by_key.reserve(left);
+        }
+        let pause = Pause { owner: Arc::clone(&lock.owner), until: now + self.length };
+        by_key.insert(Arc::clone(&lock.key), pause);
+    }
+
+    /// The owner did not have the lock, so nothing became free.
+    fn cancel(&self, lock: &Lock) {
+        let mut by_key = self.by_key();
+        if by_key.get(&lock.key).is_some_and(|pause| pause.owner == lock.owner) {
+            by_key.remove(&lock.key);
+        }
+    }
+
+    /// The other owner that counts as the holder of the key during its pause.
+    fn holder(&self, lock: &Lock) -> Option<Holder> {
+        let by_key = self.by_key();
+        let pause = by_key.get(&lock.key).filter(|pause| pause.owner != lock.owner)?;
+        let remaining = pause.until.since(self.clock.now());
+        (!remaining.is_zero()).then(|| Holder { owner: Arc::clone(&pause.owner), remaining })
+    }
+
+    fn by_key(&self) -> MutexGuard<'_, HashMap<Arc<str>, Pause>> {
+        // Each change leaves it whole.
+        self.by_key.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The next contender has so long to hear of the release and to ask, before the client that released asks again.
+const HEAD_START: Duration = Duration::from_millis(5);
