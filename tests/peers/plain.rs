@@ -1,7 +1,6 @@
 //! Libraries whose lock is a text under the key, as ours is. They look again and again whether it is free.
 
 use std::env;
-use std::error::Error;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
@@ -13,7 +12,7 @@ use redis::AsyncCommands;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::program::Program;
+use super::program::{Program, java};
 use crate::support::{RedisServer, eventually};
 
 const LONG: Duration = Duration::from_secs(60);
@@ -49,6 +48,12 @@ fn go(library: &str, url: &str) -> Program {
     Program::start(command)
 }
 
+fn spring(kind: &str, url: &str) -> Program {
+    let mut command = java("DISTLOCK_PEERS_SPRING");
+    command.args([url, kind]);
+    Program::start(command)
+}
+
 /// Makes the tests for each library.
 macro_rules! with_each {
     ($($module:ident: $start:expr;)+) => {$(
@@ -77,6 +82,7 @@ with_each! {
     redis_py: python;
     redislock: |url: &str| go("redislock", url);
     redsync: |url: &str| go("redsync", url);
+    spring: |url: &str| spring("SPIN_LOCK", url);
 }
 
 async fn each_waits_for_the_other(server: &RedisServer, mut theirs: Program) {
@@ -147,10 +153,35 @@ mod default_of_redis_py {
         let error = ours.lock(key()).acquire().await.unwrap_err();
 
         assert_eq!(error.kind(), LockErrorKind::ForeignValue);
-        let text = format!("{error}: {}", error.source().unwrap());
+        let text = error.to_string();
         assert!(text.contains("give that lock a timeout"), "{text}");
         assert_names_their_lock(&text, &server).await;
         assert_eq!(theirs.ask("a", "unlock stock:7"), "unlocked");
+    }
+}
+
+mod messages_of_spring {
+    use super::*;
+
+    /// The manual advises `SPIN_LOCK` for this reason.
+    #[tokio::test]
+    #[ignore = "needs the library: ./tests/peers/run"]
+    async fn waiter_is_kept_out_but_not_woken() {
+        let server = RedisServer::start();
+        let mut theirs = spring("PUB_SUB_LOCK", &server.url());
+        let ours = LockClient::builder().url(server.url()).wait(LONG).build().unwrap();
+        assert_eq!(theirs.ask("a", "lock stock:7"), "locked");
+        assert!(ours.lock(key()).try_acquire().await.unwrap().is_none());
+        assert_eq!(theirs.ask("a", "unlock stock:7"), "unlocked");
+        let guard = ours.lock(key()).acquire().await.unwrap();
+        assert_eq!(theirs.ask("a", "try stock:7 1000"), "busy");
+        theirs.tell("a", "try stock:7 7000");
+        assert_eq!(theirs.answer_within("a", Duration::from_secs(3)), None);
+
+        guard.release().await.unwrap();
+
+        assert_eq!(theirs.answer_within("a", Duration::from_secs(1)), None);
+        assert_eq!(theirs.answer("a"), "locked", "at the end of its wait");
     }
 }
 
