@@ -10,7 +10,8 @@ macro_rules! text {
 
 pub(crate) const CONTEND: &str = text!("now.lua" "contend.lua" "queue.lua");
 pub(crate) const DRAW: &str = text!("draw.lua");
-pub(crate) const RELEASE: &str = text!("now.lua" "release.lua");
+pub(crate) const RELEASE: &str =
+    text!("now.lua" "release.lua" "release_one.lua" "release_each.lua");
 pub(crate) const RENEW: &str = text!("renew.lua");
 pub(crate) const RENEW_TOGETHER: &str = text!("renew_together.lua");
 

@@ -1,5 +1,6 @@
 //! A Redis Cluster.
 
+mod batches;
 mod failover;
 mod groups;
 mod java_format;

@@ -42,17 +42,20 @@ pub(crate) trait Batched: Sized + Send + 'static {
     /// Whether both can be sent together.
     fn fits(&self, other: &Self) -> bool;
 
-    /// Sends it at the first poll.
-    fn alone(
-        self,
-        connection: &Arc<Connection>,
-    ) -> impl Future<Output = StoreResult<Self::Answer>> + Send;
-
     /// Sends all of them at the first poll. One answer each, in order.
     fn together(
         requests: Vec<Self>,
         connection: Arc<Connection>,
     ) -> impl Future<Output = Vec<StoreResult<Self::Answer>>> + Send + 'static;
+}
+
+/// A request that needs nothing but its connection if it goes without others.
+pub(crate) trait SentAlone: Batched {
+    /// Sends it at the first poll.
+    fn alone(
+        self,
+        connection: &Arc<Connection>,
+    ) -> impl Future<Output = StoreResult<Self::Answer>> + Send;
 }
 
 /// The requests of one kind on one connection.
@@ -78,16 +81,15 @@ type Caller<R> = oneshot::Sender<StoreResult<<R as Batched>::Answer>>;
 type Answer<R> = oneshot::Receiver<StoreResult<<R as Batched>::Answer>>;
 
 /// How a request is sent.
-enum Joined<R: Batched> {
-    Alone(R),
-    /// With others.
+pub(crate) enum Joined<R: Batched> {
+    /// By its caller, at once.
+    Alone(R, UnderWay<R>),
+    /// With others: the caller waits by [`Batcher::answer`].
     Batch(Answer<R>),
-    /// With others, and this caller starts the task that sends them.
-    First(Answer<R>),
 }
 
 /// Counts so many requests as under way until it is dropped.
-struct UnderWay<R: Batched>(Arc<Batcher<R>>, usize);
+pub(crate) struct UnderWay<R: Batched>(Arc<Batcher<R>>, usize);
 
 /// Makes a caller that leaves wait until a batch that is being sent at that moment is sent. Dropped after the
 /// caller's end of the answer, so that the request is then either sent or never will be.
@@ -139,33 +141,23 @@ impl<R: Batched> Batcher<R> {
         connection: &Arc<Connection>,
         request: R,
         read: impl FnOnce(R::Answer, &Connection) -> StoreResult<T> + Send + 'static,
-    ) -> BoxFuture<StoreResult<T>> {
+    ) -> BoxFuture<StoreResult<T>>
+    where
+        R: SentAlone,
+    {
         let (batcher, connection) = (Arc::clone(self), Arc::clone(connection));
         Box::pin(async move {
-            let may_join = request.may_join(&connection);
-            let answer = match batcher.join(request, may_join) {
-                Joined::Alone(request) => {
-                    let _under_way = UnderWay(Arc::clone(&batcher), 1);
-                    return read(request.alone(&connection).await?, &connection);
-                }
-                Joined::Batch(answer) => answer,
-                Joined::First(answer) => {
-                    // The backup first: a worker can keep only the last task that it starts from the other
-                    // workers.
-                    if let Some(backup) = batcher.backup() {
-                        task::spawn(Box::pin(backup.run(Arc::clone(&connection))));
-                    }
-                    BatchSender::begin(Arc::clone(&batcher), Arc::clone(&connection));
-                    answer
-                }
+            let answer = match batcher.join(&connection, request) {
+                Joined::Alone(request, _under_way) => request.alone(&connection).await,
+                Joined::Batch(answer) => batcher.answer(answer).await,
             };
-            // In this order, since the answer must be dropped first.
-            let (_leaving, answer) = (Leaving(&batcher), answer);
-            read(answer.await.unwrap_or_else(|_| Err(runtime_ended()))?, &connection)
+            read(answer?, &connection)
         })
     }
 
-    fn join(&self, request: R, may_join: bool) -> Joined<R> {
+    /// Adds `request` to the next batch, if it is worth its wait.
+    pub(crate) fn join(self: &Arc<Self>, connection: &Arc<Connection>, request: R) -> Joined<R> {
+        let may_join = request.may_join(connection);
         let mut state = self.state();
         let joins = match state.waiting.first() {
             None => may_join && (state.under_way >= state.many || state.last > 1),
@@ -174,11 +166,27 @@ impl<R: Batched> Batcher<R> {
         if !joins {
             state.under_way += 1;
             state.last = 1;
-            return Joined::Alone(request);
+            return Joined::Alone(request, UnderWay(Arc::clone(self), 1));
         }
         let (caller, answer) = oneshot::channel();
         state.waiting.push((request, caller));
-        if state.waiting.len() == 1 { Joined::First(answer) } else { Joined::Batch(answer) }
+        let is_first = state.waiting.len() == 1;
+        drop(state);
+        if is_first {
+            // The backup first: a worker can keep only the last task that it starts from the other workers.
+            if let Some(backup) = self.backup() {
+                task::spawn(Box::pin(backup.run(Arc::clone(connection))));
+            }
+            BatchSender::begin(Arc::clone(self), Arc::clone(connection));
+        }
+        Joined::Batch(answer)
+    }
+
+    /// Waits for the answer to a request in a batch. After a drop the request is sent already, or never.
+    pub(crate) async fn answer(&self, answer: Answer<R>) -> StoreResult<R::Answer> {
+        // In this order, since the answer must be dropped first.
+        let (_leaving, answer) = (Leaving(self), answer);
+        answer.await.unwrap_or_else(|_| Err(runtime_ended()))
     }
 
     /// The backup to start, unless there is one.

@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use super::batch::NodeBatches;
 use super::topology::{Address, Topology};
 use crate::backend::redis::connection::Connection;
 
@@ -17,6 +18,8 @@ pub(super) struct ConnectionSet {
     closed: OnceLock<()>,
     /// The connections to the primaries, in the order of the topology.
     primaries: Vec<OnceLock<Arc<Connection>>>,
+    /// What waits to be sent on each of them.
+    batches: Vec<NodeBatches>,
     /// The connections to nodes that are not in the topology, but that a primary redirected to.
     others: Mutex<HashMap<Address, Arc<Connection>>>,
 }
@@ -24,7 +27,8 @@ pub(super) struct ConnectionSet {
 impl ConnectionSet {
     pub(super) fn new(topology: Arc<Topology>) -> Self {
         let primaries = topology.primaries().iter().map(|_| OnceLock::new()).collect();
-        Self { topology, closed: OnceLock::new(), primaries, others: Mutex::default() }
+        let batches = topology.primaries().iter().map(|_| NodeBatches::default()).collect();
+        Self { topology, closed: OnceLock::new(), primaries, batches, others: Mutex::default() }
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -51,6 +55,12 @@ impl ConnectionSet {
     /// As [`get`](Self::get), for the primary at `index`.
     pub(super) fn primary(&self, index: usize) -> Option<&Arc<Connection>> {
         self.primaries.get(index)?.get()
+    }
+
+    /// The connection to the node of `slot` with its batches, if there was a request before.
+    pub(super) fn of_slot(&self, slot: u16) -> Option<(&Arc<Connection>, &NodeBatches)> {
+        let index = self.topology.owner(slot)?;
+        Some((self.primary(index)?, &self.batches[index]))
     }
 
     /// From now on requests to the node take this connection, if they have taken none before.

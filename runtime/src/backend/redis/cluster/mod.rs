@@ -27,6 +27,7 @@ use crate::backend::{
 use crate::util::clock::Clock;
 
 mod admin;
+mod batch;
 mod channel;
 pub(crate) mod config;
 mod connection_set;
@@ -37,6 +38,7 @@ mod nodes;
 mod redisson;
 mod renew;
 mod replicas;
+mod requests;
 mod router;
 mod send_order;
 mod state;

@@ -129,16 +129,20 @@ impl ClusterRouter {
             Some(redirect) => Ok(Answer::Redirect(redirect)),
             None if failure.is_split => Err(Trouble::Split(failure.error)),
             None => {
-                if failure.error.kind == StoreErrorKind::Unavailable {
-                    // Perhaps another node serves the slot by now.
-                    self.nodes.discovery.refresh(None);
-                }
+                self.note_failure(&failure.error);
                 Err(if failure.is_answer {
                     Trouble::Refused(failure.error)
                 } else {
                     Trouble::Store(failure.error)
                 })
             }
+        }
+    }
+
+    /// A node failed a request: perhaps another one serves the slot by now.
+    pub(super) fn note_failure(&self, error: &StoreError) {
+        if error.kind == StoreErrorKind::Unavailable {
+            self.nodes.discovery.refresh(None);
         }
     }
 

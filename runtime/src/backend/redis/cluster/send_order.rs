@@ -6,10 +6,12 @@
 //! is late and finds a new one is not sent.
 
 use std::future::{Future, poll_fn};
-use std::hash::{BuildHasher, RandomState};
+use std::hash::BuildHasher;
 use std::pin::pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
+
+use foldhash::fast::RandomState;
 
 use crate::backend::redis::command::role::Role;
 
@@ -34,7 +36,7 @@ pub(super) struct Turn<'a> {
 impl SendOrder {
     pub(super) fn new() -> Self {
         let counters = std::iter::repeat_with(|| Mutex::new(0)).take(COUNTERS).collect();
-        Self { hasher: RandomState::new(), counters }
+        Self { hasher: RandomState::default(), counters }
     }
 
     pub(super) fn turn(&self, owner: &str, role: Role) -> Turn<'_> {

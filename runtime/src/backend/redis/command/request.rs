@@ -176,6 +176,17 @@ impl Request {
         Self { command, role: Role::Harmless, form: Form::Script(&script::RENEW_TOGETHER) }
     }
 
+    /// Releases locks in any slots of one node of a cluster.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn release_together(locks: &[Lock], claim: Duration) -> Self {
+        let mut command = script::RELEASE_TOGETHER.call(0);
+        command.arg(if claim.is_zero() { 0 } else { millis(claim) });
+        for lock in locks {
+            command.arg(&*lock.key).arg(SideKey::queue(&lock.key)).arg(&*lock.owner);
+        }
+        Self { command, role: Role::Ends, form: Form::Script(&script::RELEASE_TOGETHER) }
+    }
+
     /// Draws a token without a look at the lock.
     #[cfg(feature = "cluster")]
     pub(crate) fn draw_alone(fence: FenceKey) -> Self {

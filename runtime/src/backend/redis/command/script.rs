@@ -39,7 +39,7 @@ scripts! { OF_DISTLOCK:
     INSPECT = "../lua/inspect.lua";
     LEAVE = "../lua/now.lua" "../lua/group.lua" "../lua/leave.lua";
     RAISE = "../lua/raise.lua";
-    RELEASE = "../lua/now.lua" "../lua/release.lua";
+    RELEASE = "../lua/now.lua" "../lua/release.lua" "../lua/release_one.lua" "../lua/release_each.lua";
     RENEW = "../lua/renew.lua";
     STAY = "../lua/now.lua" "../lua/group.lua" "../lua/stay.lua";
     WAKE = "../lua/now.lua" "../lua/wake.lua";
@@ -60,6 +60,10 @@ script! { REPLACE = "../lua/now.lua" "../lua/replace.lua" }
 script! { RIGHTS = "../lua/rights.lua" }
 #[cfg(feature = "cluster")]
 script! { RELEASE_ALONE = "../lua/release_alone.lua" }
+#[cfg(feature = "cluster")]
+script! {
+    RELEASE_TOGETHER = "../lua/now.lua" "../lua/release_together.lua" "../lua/release_one.lua" "../lua/release_rest.lua"
+}
 #[cfg(feature = "cluster")]
 script! { RENEW_TOGETHER = "../lua/renew_together.lua" }
 
@@ -111,7 +115,7 @@ mod tests {
         let all =
             OF_DISTLOCK.iter().chain(OF_REDISSON).copied().chain([&HELD, &LOOK, &REPLACE, &RIGHTS]);
         #[cfg(feature = "cluster")]
-        let all = all.chain([&RELEASE_ALONE, &RENEW_TOGETHER]);
+        let all = all.chain([&RELEASE_ALONE, &RELEASE_TOGETHER, &RENEW_TOGETHER]);
         for script in all {
             let header: String =
                 script.text.lines().filter(|line| line.starts_with("--")).collect();

@@ -1,0 +1,143 @@
+//! Acquires and releases of the same moment go to their node together.
+//!
+//! A batch follows no redirects. What the node did not do, as for a slot that has moved, is left to its caller, who
+//! sends it by itself.
+
+use std::fmt;
+use std::slice;
+use std::sync::Arc;
+use std::time::Duration;
+
+use redis::{Pipeline, Value};
+
+use crate::backend::redis::batch::{Batched, Batcher};
+use crate::backend::redis::command::request::{AcquireMode, Request};
+use crate::backend::redis::command::role::Role;
+use crate::backend::redis::command::{error, reply};
+use crate::backend::redis::connection::{Connection, SendMode};
+use crate::backend::{Acquired, Freed, Lock, Released, StoreResult};
+use crate::util::instance::limit_of;
+
+/// The requests that wait for others, of one node.
+#[derive(Default)]
+pub(super) struct NodeBatches {
+    pub(super) acquires: Arc<Batcher<NodeAcquire>>,
+    pub(super) releases: Arc<Batcher<NodeRelease>>,
+}
+
+/// One owner's try to take a free lock.
+pub(super) struct NodeAcquire {
+    pub(super) lock: Lock,
+    pub(super) lease: Duration,
+}
+
+/// Ends one owner's hold.
+pub(super) struct NodeRelease {
+    pub(super) lock: Lock,
+    pub(super) claim: Duration,
+}
+
+impl Batched for NodeAcquire {
+    /// `None` if it is left to the caller.
+    type Answer = Option<Acquired>;
+
+    const OUTLIVES_ITS_CALLER: bool = false;
+
+    fn may_join(&self, connection: &Connection) -> bool {
+        connection.server.acquire_mode() != AcquireMode::Script
+            && limit_of(&self.lock.owner).is_none()
+    }
+
+    fn fits(&self, _other: &Self) -> bool {
+        true
+    }
+
+    async fn together(
+        acquires: Vec<Self>,
+        connection: Arc<Connection>,
+    ) -> Vec<StoreResult<Self::Answer>> {
+        let mut pipeline = Pipeline::with_capacity(acquires.len());
+        for Self { lock, lease } in &acquires {
+            pipeline.add_command(Request::set(lock, *lease));
+        }
+        let read = |reply| {
+            let Value::ServerError(refusal) = reply else {
+                return reply::acquired(reply, connection.address()).map(Some);
+            };
+            let refusal = refusal.into();
+            let is_left = error::redirect(&refusal).is_some() || error::is_syntax_error(&refusal);
+            if is_left { Ok(None) } else { Err(connection.failed(&refusal)) }
+        };
+        match connection.send_all(&pipeline, Role::Takes).await {
+            Ok(replies) => replies.into_iter().map(read).collect(),
+            Err(error) => vec![Err(error); acquires.len()],
+        }
+    }
+}
+
+impl Batched for NodeRelease {
+    /// `None` if it is left to the caller.
+    type Answer = Option<Freed>;
+
+    const OUTLIVES_ITS_CALLER: bool = true;
+
+    fn may_join(&self, _connection: &Connection) -> bool {
+        limit_of(&self.lock.owner).is_none()
+    }
+
+    fn fits(&self, other: &Self) -> bool {
+        self.claim == other.claim
+    }
+
+    async fn together(
+        releases: Vec<Self>,
+        connection: Arc<Connection>,
+    ) -> Vec<StoreResult<Self::Answer>> {
+        // They fit together.
+        let claim = releases.first().map_or(Duration::ZERO, |release| release.claim);
+        let locks: Vec<_> = releases.into_iter().map(|release| release.lock).collect();
+        let read = |reply: &Value| match reply {
+            Value::ServerError(_) | Value::Int(0) => Ok(None),
+            reply => reply::released_one(reply, connection.address()).map(Some),
+        };
+        let for_all = match release_all(&connection, &locks, claim).await {
+            Ok(Value::Int(1)) => Ok(Some(Freed { released: Released::Freed, is_awaited: false })),
+            Ok(Value::Array(replies)) if replies.len() == locks.len() => {
+                return replies.iter().map(read).collect();
+            }
+            Ok(other) => Err(reply::unexpected(&other, connection.address())),
+            Err(error) => Err(error),
+        };
+        vec![for_all; locks.len()]
+    }
+}
+
+/// By one script, or by a pipeline where the node refuses scripts that do not declare their keys.
+async fn release_all(
+    connection: &Connection,
+    locks: &[Lock],
+    claim: Duration,
+) -> StoreResult<Value> {
+    if !connection.server.declares_keys() {
+        match connection.send(&Request::release_together(locks, claim), SendMode::Plain).await {
+            Err(failure) if failure.is_answer => {}
+            reply => return reply.map_err(|failure| failure.error),
+        }
+    }
+    let mut pipeline = Pipeline::with_capacity(locks.len());
+    for lock in locks {
+        pipeline.add_command(Request::release(slice::from_ref(lock), claim).command);
+    }
+    let replies = connection.send_all(&pipeline, Role::Ends).await?;
+    // Otherwise the node serves nothing at the moment, whether keys are declared or not.
+    if replies.iter().any(|reply| !matches!(reply, Value::ServerError(_))) {
+        connection.server.mark_declares_keys();
+    }
+    Ok(Value::Array(replies))
+}
+
+impl fmt::Debug for NodeBatches {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NodeBatches").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,248 @@
+//! The steps of each request to a cluster, also while its slot is moving to another node.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::batch::{NodeAcquire, NodeRelease};
+use super::router::{ClusterRouter, Trouble};
+use super::send_order::Turn;
+use crate::backend::redis::batch::Joined;
+use crate::backend::redis::command::fence::FenceKey;
+use crate::backend::redis::command::reply;
+use crate::backend::redis::command::request::Request;
+use crate::backend::redis::command::role::Role;
+use crate::backend::redis::command::slot::slot;
+use crate::backend::{Acquired, Contended, Drawn, Freed, Holder, Lock, Released};
+use crate::util::instance::limit_of;
+use crate::util::timeout::within;
+
+impl ClusterRouter {
+    /// Takes a free lock, together with others that are due at its node.
+    pub(super) async fn acquire_in_batch(
+        &self,
+        lock: &Lock,
+        lease: Duration,
+    ) -> Result<Acquired, Trouble> {
+        let mut turn = self.nodes.order.turn(&lock.owner, Role::Takes);
+        let _under_way;
+        if let Some((connection, batches)) = self.connections.of_slot(slot(lock.key.as_bytes())) {
+            match batches.acquires.join(connection, NodeAcquire { lock: lock.clone(), lease }) {
+                Joined::Alone(_, counted) => _under_way = counted,
+                Joined::Batch(answer) => {
+                    let answer = batches.acquires.answer(answer).await;
+                    if let Some(acquired) = answer.inspect_err(|error| self.note_failure(error))? {
+                        return Ok(acquired);
+                    }
+                    turn = turn.late();
+                }
+            }
+        }
+        // Large, so its space is not in the future of a request in a batch.
+        Box::pin(self.acquire(lock, lease, turn)).await
+    }
+
+    /// Releases a lock, together with others that are due at its node.
+    pub(super) async fn release_in_batch(
+        &self,
+        lock: &Lock,
+        claim: Duration,
+    ) -> Result<Freed, Trouble> {
+        let _under_way;
+        if let Some((connection, batches)) = self.connections.of_slot(slot(lock.key.as_bytes())) {
+            let turn = self.nodes.order.turn(&lock.owner, Role::Ends);
+            match batches.releases.join(connection, NodeRelease { lock: lock.clone(), claim }) {
+                Joined::Alone(_, counted) => _under_way = counted,
+                Joined::Batch(answer) => {
+                    let answer = batches.releases.answer(answer).await;
+                    if let Some(freed) = answer.inspect_err(|error| self.note_failure(error))? {
+                        self.let_others_in(lock, &freed, turn).await;
+                        return Ok(freed);
+                    }
+                }
+            }
+        }
+        Box::pin(self.release(lock, claim)).await
+    }
+
+    /// Takes a free lock by one key alone.
+    async fn acquire(
+        &self,
+        lock: &Lock,
+        lease: Duration,
+        turn: Turn<'_>,
+    ) -> Result<Acquired, Trouble> {
+        let slot = slot(lock.key.as_bytes());
+        if limit_of(&lock.owner).is_some() {
+            let request = Request::enter(lock, lease, None, self.claim());
+            let (reply, address) = self.request(slot, &request, turn).await?;
+            return Ok(reply::entered(reply, lock, &address)?);
+        }
+        let request = Request::acquire(lock, lease, self.server(slot)?.acquire_mode());
+        let (reply, address) = self.request(slot, &request, turn).await?;
+        Ok(reply::acquired(reply, &address)?)
+    }
+
+    pub(super) async fn contend(
+        &self,
+        lock: &Lock,
+        lease: Duration,
+        keep: Duration,
+    ) -> Result<Contended, Trouble> {
+        let slot = slot(lock.key.as_bytes());
+        let turn = self.nodes.order.turn(&lock.owner, Role::Takes).late();
+        let subscription = self.subscribe(slot, None).await?;
+        let channel = subscription.as_ref().map_or("", |subscription| &subscription.channel);
+        let is_alone = limit_of(&lock.owner).is_none();
+        let request = if is_alone {
+            Request::contend(lock, lease, keep, channel)
+        } else {
+            Request::enter(lock, lease, Some((keep, channel)), self.claim())
+        };
+        match self.request(slot, &request, turn).await {
+            Ok((reply, node)) => {
+                let is_heard = subscription.is_none_or(|it| it.hears(&node));
+                Ok(match reply::contended(reply, &node)? {
+                    // Messages would go to another node than the subscription. The next try mends that.
+                    Contended::Queued { holder, remaining, .. } if !is_heard => {
+                        Contended::Held { holder, remaining }
+                    }
+                    contended => contended,
+                })
+            }
+            // Who holds the lock with others needs all of its keys at one node.
+            Err(Trouble::Split(_)) if is_alone => {
+                self.in_time(self.contend_alone(lock, lease, turn)).await
+            }
+            Err(trouble) => Err(trouble),
+        }
+    }
+
+    /// Contends without a place in the queue. While the slot is moving to another node, no script can use the
+    /// lock and its queue, unless both have arrived there.
+    async fn contend_alone(
+        &self,
+        lock: &Lock,
+        lease: Duration,
+        turn: Turn<'_>,
+    ) -> Result<Contended, Trouble> {
+        let holder = match self.acquire(lock, lease, turn).await? {
+            Acquired::Granted => return Ok(Contended::Granted),
+            Acquired::HeldBy(owner) if owner == lock.owner => return Ok(Contended::Mine),
+            Acquired::HeldBy(owner) => owner,
+        };
+        match self.inspect(&lock.key).await? {
+            // The hold ended in between.
+            None => Ok(Contended::Held { holder, remaining: Duration::ZERO }),
+            Some(Holder { owner, remaining }) => Ok(Contended::Held { holder: owner, remaining }),
+        }
+    }
+
+    pub(super) async fn draw(&self, lock: &Lock, take: Option<Duration>) -> Result<Drawn, Trouble> {
+        let request = Request::draw(lock, FenceKey::in_slot_of(&lock.key), take);
+        let turn = self.nodes.order.turn(&lock.owner, request.role);
+        match self.request(slot(lock.key.as_bytes()), &request, turn).await {
+            Ok((reply, address)) => Ok(reply::drawn(reply, &address)?),
+            Err(Trouble::Split(_)) => {
+                let turn = turn.late();
+                self.in_time(self.draw_alone(lock, take, turn)).await
+            }
+            Err(trouble) => Err(trouble),
+        }
+    }
+
+    /// Draws in steps, while no script can use the lock and its counter. If the lock is ours after the draw, it
+    /// was ours at the draw, since an owner takes a lock only once.
+    async fn draw_alone(
+        &self,
+        lock: &Lock,
+        take: Option<Duration>,
+        turn: Turn<'_>,
+    ) -> Result<Drawn, Trouble> {
+        if let Some(lease) = take
+            && let Acquired::HeldBy(owner) = self.acquire(lock, lease, turn).await?
+            && owner != lock.owner
+        {
+            return Ok(Drawn::HeldBy(owner));
+        }
+        let slot = slot(lock.key.as_bytes());
+        let request = Request::draw_alone(FenceKey::Slot(slot));
+        let (reply, address) = self.request(slot, &request, turn).await?;
+        let drawn = Drawn::Token(reply::drawn_alone(&reply, &address)?);
+        Ok(match self.inspect(&lock.key).await? {
+            None => Drawn::Gone,
+            Some(holder) if holder.owner == lock.owner => drawn,
+            Some(holder) => Drawn::HeldBy(holder.owner),
+        })
+    }
+
+    pub(super) async fn release(&self, lock: &Lock, claim: Duration) -> Result<Freed, Trouble> {
+        let slot = slot(lock.key.as_bytes());
+        let request = Request::release(std::slice::from_ref(lock), claim);
+        let mut turn = self.nodes.order.turn(&lock.owner, request.role);
+        if limit_of(&lock.owner).is_some() {
+            if let Some(released) = self.leave(lock, turn).await? {
+                return Ok(Freed { released, is_awaited: false });
+            }
+            turn = turn.late();
+        }
+        match self.request(slot, &request, turn).await {
+            Ok((reply, address)) => {
+                let freed = reply::released_one(&reply, &address)?;
+                self.let_others_in(lock, &freed, turn).await;
+                Ok(freed)
+            }
+            Err(Trouble::Split(_)) => {
+                let turn = turn.late();
+                let request = Request::release_alone(lock);
+                let (reply, address) = self.request(slot, &request, turn).await?;
+                let freed = reply::released_one(&reply, &address)?;
+                if freed.released == Released::Freed {
+                    Box::pin(self.wake(&lock.key, claim)).await;
+                }
+                Ok(freed)
+            }
+            Err(trouble) => Err(trouble),
+        }
+    }
+
+    /// A waiter for the whole lock has left the queue: those behind it may come in beside others. If this is not
+    /// answered, they find out when they look again.
+    async fn let_others_in(&self, lock: &Lock, freed: &Freed, turn: Turn<'_>) {
+        if freed.released == Released::Taken && freed.is_awaited {
+            drop(Box::pin(self.leave(lock, turn.late())).await);
+        }
+    }
+
+    /// Takes an owner out of those who hold the lock together. `None` if it is to release the lock as its only
+    /// holder.
+    async fn leave(&self, lock: &Lock, turn: Turn<'_>) -> Result<Option<Released>, Trouble> {
+        let request = Request::leave(lock, self.claim());
+        let (reply, address) = self.request(slot(lock.key.as_bytes()), &request, turn).await?;
+        Ok(reply::left(&reply, &address)?)
+    }
+
+    /// Tells the next contender that the lock is free, if the whole queue is at one node. Otherwise the
+    /// contender finds out by its timer, as it does if the message is lost.
+    async fn wake(&self, key: &str, claim: Duration) {
+        let request = Request::wake(key, claim);
+        let turn = self.nodes.order.turn("", request.role).late();
+        let asked = self.request(slot(key.as_bytes()), &request, turn);
+        drop(within(WAKE_WITHIN, pin!(asked)).await);
+    }
+
+    pub(super) async fn inspect(&self, key: &Arc<str>) -> Result<Option<Holder>, Trouble> {
+        let (slot, request) = (slot(key.as_bytes()), Request::inspect(key));
+        let turn = self.nodes.order.turn("", request.role);
+        let (reply, address) = match self.request(slot, &request, turn).await {
+            Err(Trouble::Split(_)) => {
+                self.request(slot, &Request::inspect_alone(key), turn.late()).await?
+            }
+            answer => answer?,
+        };
+        Ok(reply::holder(reply, &address)?)
+    }
+}
+
+/// How much longer a release may take to tell the next contender.
+pub(super) const WAKE_WITHIN: Duration = Duration::from_millis(100);

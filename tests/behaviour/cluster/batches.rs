@@ -1,0 +1,88 @@
+//! Requests of the same moment go to each node together.
+
+use std::time::Instant;
+
+use distlock::{LockClient, LockGuard};
+use futures_util::future::{join_all, try_join_all};
+
+use crate::common::{LONG, LockText, SOON, WOKEN};
+use crate::support::{Cluster, eventually, unique_key};
+
+const LOCKS: usize = 90;
+
+fn client(cluster: &Cluster) -> LockClient {
+    let client = LockClient::builder().url(cluster.url()).lease(LONG).wait(LONG);
+    client.response_timeout(LONG).strict().build().unwrap()
+}
+
+fn keys() -> Vec<String> {
+    (0..LOCKS).map(|_| unique_key("batch")).collect()
+}
+
+async fn take(client: &LockClient, keys: &[String]) -> Vec<LockGuard> {
+    try_join_all(keys.iter().map(|key| client.on(key).acquire())).await.unwrap()
+}
+
+async fn take_and_release(cluster: &Cluster, client: &LockClient, keys: &[String]) {
+    try_join_all(take(client, keys).await.into_iter().map(LockGuard::release)).await.unwrap();
+    assert!(keys.iter().all(|key| cluster.get(key).is_none()));
+}
+
+#[tokio::test]
+async fn releases_of_many_slots_share_scripts_and_each_gets_its_own_answer() {
+    let (cluster, keys) = (Cluster::start(), keys());
+    let (client, other) = (client(&cluster), client(&cluster));
+    let guards = take(&client, &keys).await;
+    let (taken, gone, awaited) = (40, 50, 60);
+    cluster.run::<()>(&["SET", &keys[taken], "theirs", "PX", "60000"]);
+    cluster.run::<()>(&["DEL", &keys[gone]]);
+    let waiting = tokio::spawn(other.on(&keys[awaited]).acquire());
+    let queue = format!("distlock:{{{}}}:queue", keys[awaited]);
+    eventually("it waits", SOON, async || cluster.run::<u64>(&["ZCARD", &queue]) == 1).await;
+    let (before, start) = (cluster.calls_of("evalsha"), Instant::now());
+
+    let answers = join_all(guards.into_iter().map(LockGuard::release)).await;
+
+    let heir = waiting.await.unwrap().unwrap();
+    assert!(start.elapsed() < WOKEN, "no timer is that early: {:?}", start.elapsed());
+    let scripts = cluster.calls_of("evalsha") - before;
+    assert!(scripts < LOCKS as u64 / 3, "{scripts}");
+    let failed: Vec<_> = (0..LOCKS).filter(|at| answers[*at].is_err()).collect();
+    assert_eq!(failed, [taken, gone]);
+    let left: Vec<_> = keys.iter().filter_map(|key| cluster.get(key)).collect();
+    assert_eq!(left, ["theirs", heir.owner()]);
+}
+
+#[tokio::test]
+async fn slots_that_move_spoil_no_batch() {
+    let (cluster, mut keys) = (Cluster::start(), keys());
+    let client = client(&cluster);
+    let key = cluster.key_at(0, "moves");
+    keys[LOCKS / 2].clone_from(&key);
+    let guards = take(&client, &keys).await;
+
+    let migration = cluster.begin_to_move(&key, 0, 1);
+    try_join_all(guards.into_iter().map(LockGuard::release)).await.unwrap();
+    let guards = take(&client, &keys).await;
+    try_join_all(guards.into_iter().map(LockGuard::release)).await.unwrap();
+    migration.finish();
+
+    take_and_release(&cluster, &client, &keys).await;
+}
+
+#[tokio::test]
+async fn node_that_refuses_the_script_for_many_slots_gets_pipelines() {
+    let (cluster, keys) = (Cluster::start(), keys());
+    let client = client(&cluster);
+    let guards = take(&client, &keys).await;
+    // That script alone is not loaded yet.
+    for server in cluster.primaries() {
+        let mut connection = server.connection().await;
+        let rules = ["SETUSER", "default", "-eval"];
+        redis::cmd("ACL").arg(&rules).exec_async(&mut connection).await.unwrap();
+    }
+
+    try_join_all(guards.into_iter().map(LockGuard::release)).await.unwrap();
+
+    take_and_release(&cluster, &client, &keys).await;
+}
