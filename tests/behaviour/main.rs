@@ -107,6 +107,7 @@ mod reentrancy;
 mod release;
 mod replicas;
 mod restricted;
+mod roll_call;
 mod runtimes;
 mod sentinel;
 mod server;

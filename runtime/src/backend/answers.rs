@@ -165,6 +165,21 @@ pub(crate) struct ListPosition {
     pub(crate) cursor: u64,
 }
 
+/// A step of a roll call, in which clients name their locks to a viewer.
+#[derive(Debug)]
+#[cfg_attr(not(feature = "redis"), expect(dead_code))]
+pub(crate) enum RollStep<'a> {
+    /// Asks all clients that can hear for their keys with this prefix.
+    Call { prefix: &'a str },
+    /// Names keys, each with the time for which it has been held or waited for.
+    Answer(&'a [(Duration, Arc<str>)]),
+    /// Reads the [`ROLL_LENGTH`] oldest keys of the answers so far.
+    Read,
+}
+
+/// So many locks are named in a roll call.
+pub(crate) const ROLL_LENGTH: usize = 100;
+
 /// The answer to [`AdminChannel::replace`](super::AdminChannel::replace).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Replaced {

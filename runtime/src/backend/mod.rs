@@ -69,8 +69,9 @@ pub(crate) mod tls;
 pub(crate) mod zookeeper;
 
 pub(crate) use self::answers::{
-    Acquired, Contended, Drawn, Freed, Holder, ListPage, ListPosition, Lock, Occupancy, Released,
-    Renewal, Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
+    Acquired, Contended, Drawn, Freed, Holder, ListPage, ListPosition, Lock, Occupancy,
+    ROLL_LENGTH, Released, Renewal, Renewed, Replaced, RollStep, StoreError, StoreErrorKind,
+    StoreResult,
 };
 
 /// A future that owns all that it needs.
@@ -332,6 +333,18 @@ pub(crate) trait AdminChannel: Channel {
     /// of them, perhaps on two.
     fn list(&self, prefix: &Arc<str>, from: ListPosition) -> BoxFuture<StoreResult<ListPage>>;
 
+    /// Takes a step of the roll call `id`; only the last one answers with keys. To be implemented where a list takes
+    /// long, since it looks at all data of the store.
+    fn roll(&self, _id: &str, _step: RollStep<'_>) -> BoxFuture<StoreResult<Vec<Arc<str>>>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// A count that grows with the requests of all clients to the [`part`](ListPosition::part) of the store. To be
+    /// implemented where a list keeps others waiting.
+    fn traffic(&self, _part: &Arc<str>) -> BoxFuture<StoreResult<u64>> {
+        Box::pin(async { Ok(0) })
+    }
+
     /// Makes the hold of `former` that of `lock.owner`, for `lease` from now on, in one step. If that owner has it
     /// already, an earlier send of this request did so, and the lease only gets longer. Where several hold the
     /// lock, the others keep their places, and both owners must have the same
@@ -363,6 +376,10 @@ pub(crate) trait Events: Send + Sync {
 
     /// Somebody [replaced](AdminChannel::replace) an owner of `key`: whoever holds it must verify that.
     fn replaced(&self, _key: &str) {}
+
+    /// A viewer [calls the roll](AdminChannel::roll) of the keys with this prefix.
+    #[cfg(feature = "redis")]
+    fn roll_called(&self, _id: &str, _prefix: &str) {}
 
     /// Events may have been missed, or the store may have forgotten what it knew: whatever waits and
     /// whatever is held must be verified. To be called after each reconnect and failover.

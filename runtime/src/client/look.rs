@@ -9,6 +9,7 @@ use tokio::task::coop::consume_budget;
 
 use super::LockClient;
 use super::occupancy::{LocalLocks, LocalWait, LockHolder, LockStatus};
+use super::pace::Pace;
 use crate::backend::{AdminChannel, Holder, ListPosition, StoreResult};
 use crate::error::LockError;
 use crate::hold::refusal;
@@ -71,7 +72,7 @@ impl LockClient {
     /// prefix lists all of them.
     ///
     /// On Redis this needs the right `+scan`, and looks at all keys of the server, 1500 for each page. So a
-    /// page may be empty, and somebody who lists again and again should pause between pages.
+    /// page may be empty, and somebody who lists again and again should have them [`paced`](LockPages::paced).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -96,7 +97,7 @@ impl LockClient {
             Some(namespace) => format!("{namespace}:{prefix}").into(),
             None => prefix.into(),
         };
-        LockPages { client: self.clone(), prefix, next: Some(ListPosition::default()) }
+        LockPages { client: self.clone(), prefix, next: Some(ListPosition::default()), pace: None }
     }
 
     /// Says what this client holds and what its callers wait for. It asks no store: a lock that was lost a moment
@@ -163,9 +164,30 @@ pub struct LockPages {
     client: LockClient,
     prefix: Arc<str>,
     next: Option<ListPosition>,
+    pace: Option<Pace>,
 }
 
 impl LockPages {
+    /// Keeps the list out of the way of those who use the store, for a view that lists again and again.
+    ///
+    /// [`next`](Self::next) then pauses between pages, for longer where Redis is busy. While such a search goes on,
+    /// clients are asked for their oldest locks, which come on pages in between, again and again:
+    /// see [operating](crate::guide::operating).
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
+    /// # let locks = distlock::LockClient::in_memory();
+    /// let mut pages = locks.locks("jobs:").paced();
+    /// while let Some(page) = pages.next().await? {
+    ///     println!("{page:?}");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn paced(self) -> Self {
+        Self { pace: Some(Pace::default()), ..self }
+    }
+
     /// The next page: each holder of each lock, at most 100 of one lock. `None` after the last page.
     ///
     /// A lock that is held from the first page to the last is on one of them, and may be on two. In a cluster one is
@@ -183,10 +205,21 @@ impl LockPages {
         consume_budget().await;
         let Some(from) = self.next.clone() else { return Ok(None) };
         let admin = self.client.admin().await?;
-        let page = admin.list(&self.prefix, from).await.map_err(refusal::store)?;
-        self.next = page.next;
+        let core = &self.client.0.core;
+        let mut locks = match &mut self.pace {
+            Some(pace) => pace.wait(core, &*admin, &self.prefix, &from.part).await,
+            None => Vec::new(),
+        };
+        if locks.is_empty() {
+            let asked_at = core.now();
+            let page = admin.list(&self.prefix, from).await.map_err(refusal::store)?;
+            if let Some(pace) = &mut self.pace {
+                pace.note_page(core.now().since(asked_at), core.now());
+            }
+            (locks, self.next) = (page.locks, page.next);
+        }
         let ages = self.client.ages();
-        let locks = page.locks.into_iter().flat_map(|(key, holders)| {
+        let locks = locks.into_iter().flat_map(|(key, holders)| {
             let holders = holders.into_iter().map(|holder| with_age(&key, holder, &ages));
             holders.collect::<Vec<_>>()
         });

@@ -25,6 +25,7 @@ mod default;
 mod force_unlock;
 mod look;
 mod occupancy;
+mod pace;
 #[cfg(feature = "page")]
 mod page_source;
 mod quorum;

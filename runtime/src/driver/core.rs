@@ -367,6 +367,13 @@ impl Events for Core {
         self.note_news(|state| state.watchdog.verify(key, now));
     }
 
+    #[cfg(feature = "redis")]
+    fn roll_called(&self, id: &str, prefix: &str) {
+        let call = super::state::RollCall { id: id.to_owned(), prefix: prefix.to_owned() };
+        let now = self.now();
+        self.note_news(|state| state.note_roll_call(call, now));
+    }
+
     fn interrupted(&self) {
         let now = self.now();
         self.note_news(|state| {

@@ -14,7 +14,7 @@ use super::turn::Turn;
 use super::watchdog::HoldId;
 use super::window::Window;
 use crate::backend::{
-    BoxFuture, Channel, Contended, Lock, Released, Renewal, StoreError, StoreErrorKind,
+    BoxFuture, Channel, Contended, Lock, Released, Renewal, RollStep, StoreError, StoreErrorKind,
     StoreResult, contender_of,
 };
 use crate::protocol::contender::Pace;
@@ -75,6 +75,15 @@ pub(super) fn jobs(core: &Arc<Core>, shared: &Arc<Shared>, turn: Turn) -> Vec<Bo
                 jobs.push(Box::pin(async move { confirm(&core, &shared.channel, renewal).await }));
             }
             Command::GiveUp { .. } => unreachable!("the turn has made a release of it"),
+        }
+    }
+    for call in &turn.roll_calls {
+        let keys = core.oldest_keys(&call.prefix);
+        let admin = channel.clone().and_then(Channel::into_admin);
+        if let Some(admin) = admin.filter(|_| !keys.is_empty()) {
+            let answering = admin.roll(&call.id, RollStep::Answer(&keys));
+            // If this fails, the viewer finds the locks by its next call, or by its search.
+            jobs.push(Box::pin(async { drop(answering.await) }));
         }
     }
     if turn.connect {

@@ -1,8 +1,10 @@
 //! What a client holds and waits for, for people who look.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::core::Core;
+use crate::backend::ROLL_LENGTH;
 use crate::lease::Lease;
 use crate::observe::by_name::Snapshot;
 #[cfg(feature = "page")]
@@ -44,6 +46,27 @@ impl Core {
             snapshot.oldest_hold = (held > 0).then(|| now.since(first));
         }
         snapshots
+    }
+
+    /// The answer to a roll call: the keys that this client has held or waited for the longest.
+    pub(super) fn oldest_keys(&self, prefix: &str) -> Vec<(Duration, Arc<str>)> {
+        let now = self.now();
+        let mut oldest: Vec<(Duration, Arc<str>)> = Vec::new();
+        let mut note = |key: &Arc<str>, since| {
+            let age = now.since(since);
+            let at = oldest.partition_point(|(other, _)| *other >= age);
+            if at < ROLL_LENGTH && key.starts_with(prefix) {
+                oldest.insert(at, (age, Arc::clone(key)));
+                oldest.truncate(ROLL_LENGTH);
+            }
+        };
+        for lease in &self.leases() {
+            note(lease.key(), lease.begun_at());
+        }
+        for (key, _, since) in &self.awaited() {
+            note(key, *since);
+        }
+        oldest
     }
 
     /// Whether a call of this client holds a lock as `owner`.

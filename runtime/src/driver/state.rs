@@ -17,6 +17,11 @@ pub(crate) struct State {
     pub(crate) waiters: Waiters,
     pub(crate) watchdog: Watchdog,
     pub(crate) releases: Releases,
+    /// What viewers have asked, and was not answered yet.
+    pub(super) roll_calls: Vec<RollCall>,
+    /// Until when the roll calls so far have used up the time for them.
+    #[cfg(feature = "redis")]
+    rolls_paid_at: Timestamp,
     pub(super) phase: Phase,
     pub(super) connection: DriverConnection,
     /// How many holds are not dropped yet. Lost ones count, since their code may still be at work.
@@ -29,6 +34,13 @@ pub(crate) struct State {
     pub(super) drivers: Vec<DriverLocation>,
     /// Whether the driver's channel tells which holds are lost.
     watches_holds: bool,
+}
+
+/// A viewer's question for the keys with a prefix that this client holds or waits for.
+#[derive(Debug)]
+pub(super) struct RollCall {
+    pub(super) id: String,
+    pub(super) prefix: String,
 }
 
 /// Where a driver runs.
@@ -68,6 +80,9 @@ impl State {
             watches_holds,
             watchdog: Watchdog::new(),
             releases: Releases::new(),
+            roll_calls: Vec::new(),
+            #[cfg(feature = "redis")]
+            rolls_paid_at: Timestamp::ZERO,
             phase: Phase::Open,
             connection: DriverConnection::Unknown { retry_from: Timestamp::ZERO },
             holds: 0,
@@ -90,7 +105,9 @@ impl State {
         now: Timestamp,
     ) -> HoldId {
         self.holds += 1;
-        if self.watches_holds || hold.next_look() < now + CONNECTS_WITHIN {
+        if self.watches_holds
+            || !(now + CONNECTS_WITHIN..now + LISTENS_WITHIN).contains(&hold.next_look())
+        {
             self.want_connection(now);
         }
         self.watchdog.insert(hold, lease, name)
@@ -108,6 +125,15 @@ impl State {
         } else {
             DriverConnection::Unknown { retry_from: now + RETRY_AFTER }
         };
+    }
+
+    /// Has the driver answer a roll call, but only ten a second: each looks at all holds, and renewals come first.
+    #[cfg(feature = "redis")]
+    pub(super) fn note_roll_call(&mut self, call: RollCall, now: Timestamp) {
+        if self.rolls_paid_at < now + Duration::from_secs(1) {
+            self.rolls_paid_at = self.rolls_paid_at.max(now) + Duration::from_millis(100);
+            self.roll_calls.push(call);
+        }
     }
 
     pub(super) fn is_quiet(&self) -> bool {
@@ -138,7 +164,7 @@ impl State {
     }
 
     pub(super) fn next_due(&self) -> Timestamp {
-        if self.connection == DriverConnection::Wanted {
+        if self.connection == DriverConnection::Wanted || !self.roll_calls.is_empty() {
             return Timestamp::ZERO;
         }
         self.waiters.next_due().min(self.watchdog.next_due()).min(self.releases.next_due())
@@ -148,6 +174,10 @@ impl State {
 /// For a hold that is to be renewed sooner the driver connects at once: that takes several round
 /// trips, for which the lease may not have the time.
 const CONNECTS_WITHIN: Duration = Duration::from_secs(1);
+
+/// For a hold that is to be renewed later the driver connects at once, too: until then it would hear no roll call, and
+/// nothing of a forced unlock.
+const LISTENS_WITHIN: Duration = Duration::from_secs(25);
 
 /// How long a driver that could not connect waits until it tries again, if it only might need the
 /// connection.

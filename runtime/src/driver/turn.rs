@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::core::Core;
-use super::state::{DriverConnection, DriverLocation, Phase};
+use super::state::{DriverConnection, DriverLocation, Phase, RollCall};
 use super::watchdog::{EndedHold, HoldId, OverlongHold};
 use crate::backend::HoldsEnd;
 use crate::protocol::releases::{DueRelease, Release};
@@ -22,6 +22,7 @@ pub(super) struct Turn {
     pub(super) renewals: Vec<(HoldId, Arc<str>)>,
     pub(super) commands: Vec<Command>,
     pub(super) releases: Vec<DueRelease>,
+    pub(super) roll_calls: Vec<RollCall>,
     /// Whether to open the driver's channel, for what may come.
     pub(super) connect: bool,
     pub(super) wakers: Option<Wakers>,
@@ -41,6 +42,7 @@ impl Core {
             renewals: Vec::new(),
             commands: Vec::new(),
             releases: Vec::new(),
+            roll_calls: std::mem::take(&mut state.roll_calls),
             connect: false,
             wakers: None,
             sleep_until: Timestamp::NEVER,

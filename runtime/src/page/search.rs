@@ -101,32 +101,27 @@ impl Running {
                 drop(search);
                 return std::future::pending().await;
             }
-            let asked_at = search.client.now();
-            let pause = match pages.get_or_insert_with(|| search.client.locks("")).next().await {
+            match pages.get_or_insert_with(|| search.client.locks("").paced()).next().await {
                 Ok(Some(page)) => {
                     let mut progress = search.progress();
                     let now = search.client.now();
                     progress.found.note_page(&page, now);
                     progress.trouble = None;
-                    // A server that is slow gets as much time for others.
-                    let took = now.since(asked_at);
-                    PAGE_EVERY.saturating_sub(took).max(took)
+                    continue;
                 }
                 Ok(None) => {
                     pages = None;
                     let mut progress = search.progress();
                     progress.found.note_end_of_search();
                     progress.is_complete = true;
-                    BETWEEN_SEARCHES
                 }
                 Err(error) => {
                     search.progress().trouble = Some(error.to_string());
-                    BETWEEN_SEARCHES
                 }
-            };
+            }
             // While it sleeps, the page may go.
             drop(search);
-            sleep(pause).await;
+            sleep(BETWEEN_SEARCHES).await;
         }
     }
 
@@ -192,9 +187,6 @@ impl fmt::Debug for Search {
     }
 }
 
-/// A server with a million keys has 670 pages: they take half a minute. Three viewers with the command may search beside
-/// this one, and all of them ask a hundred times a second at most.
-const PAGE_EVERY: Duration = Duration::from_millis(40);
 const BETWEEN_SEARCHES: Duration = Duration::from_secs(1);
 
 const BETWEEN_LOOKS: Duration = Duration::from_secs(1);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockError, LockHolder, LockStatus};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 /// What was found.
 #[derive(Debug)]
@@ -31,18 +31,16 @@ pub(super) fn start(
 
 /// One search through the whole store. Whether somebody still listens.
 async fn search(locks: &LockClient, prefix: &str, tell: &UnboundedSender<Found>) -> bool {
-    let mut pages = locks.locks(prefix);
+    let mut pages = locks.locks(prefix).paced();
     loop {
-        let asked = Instant::now();
-        let (found, pause) = match pages.next().await {
-            Ok(Some(page)) => (Found::Page(page), BETWEEN_PAGES.max(asked.elapsed() * SHARE)),
+        let is_heard = match pages.next().await {
+            Ok(Some(page)) => tell.send(Found::Page(page)).is_ok(),
             Ok(None) => return tell.send(Found::All).is_ok() && rest().await,
-            Err(error) => (Found::Failed(error), BETWEEN_SEARCHES),
+            Err(error) => tell.send(Found::Failed(error)).is_ok() && rest().await,
         };
-        if tell.send(found).is_err() {
+        if !is_heard {
             return false;
         }
-        sleep(pause).await;
     }
 }
 
@@ -51,8 +49,4 @@ async fn rest() -> bool {
     true
 }
 
-/// A server with a million keys has 670 pages: half a minute. Four viewers ask a hundred times a second at most.
-const BETWEEN_PAGES: Duration = Duration::from_millis(40);
-/// One part in twenty of a server's time is for a viewer. If it is slow, because it is busy, the search takes longer.
-const SHARE: u32 = 19;
 const BETWEEN_SEARCHES: Duration = Duration::from_secs(1);

@@ -25,7 +25,7 @@ use super::server::Server;
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Freed, Holder, ListPage,
     ListPosition, Lock, NodeChannel, Occupancy, PrimaryChannel, Released, Renewal, Renewed,
-    Replaced, StoreError, StoreErrorKind, StoreResult,
+    Replaced, RollStep, StoreError, StoreErrorKind, StoreResult,
 };
 use crate::util::group::{by_group, pick, put_back};
 use crate::util::instance::limit_of;
@@ -283,6 +283,16 @@ impl AdminChannel for RedisChannel {
             let next = (cursor != 0).then_some(ListPosition { cursor, ..from });
             Ok(ListPage { locks, next })
         })
+    }
+
+    fn roll(&self, id: &str, step: RollStep<'_>) -> BoxFuture<StoreResult<Vec<Arc<str>>>> {
+        let read = |reply, _: &str| Ok(admin_reply::roll(&reply));
+        Box::pin(self.connection.request(Request::roll(id, &step), read))
+    }
+
+    fn traffic(&self, _part: &Arc<str>) -> BoxFuture<StoreResult<u64>> {
+        let read = |reply, address: &str| admin_reply::traffic(&reply, address);
+        Box::pin(self.connection.request(Request::statistics(), read))
     }
 
     fn replace(

@@ -1,12 +1,13 @@
 //! Looking at the locks of a cluster, and replacing their owners.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::router::{ClusterRouter, Trouble};
-use crate::backend::redis::command::admin_reply;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::slot::slot;
+use crate::backend::redis::command::{admin_reply, messages};
 use crate::backend::redis::list;
 use crate::backend::{ListPage, ListPosition, Lock, Occupancy, Replaced};
 
@@ -42,6 +43,25 @@ pub(super) async fn list(
         cursor => Some(ListPosition { part: name.into(), cursor }),
     };
     Ok(ListPage { locks, next })
+}
+
+/// Takes a step of a roll call at the node that has its answers.
+pub(super) async fn roll(
+    router: &ClusterRouter,
+    id: &str,
+    request: &Request,
+) -> Result<Vec<Arc<str>>, Trouble> {
+    let turn = router.nodes.order.turn("", request.role);
+    let (reply, _) = router.request(slot(messages::roll_key(id).as_bytes()), request, turn).await?;
+    Ok(admin_reply::roll(&reply))
+}
+
+/// The traffic of the node that a list calls `name`. One that is gone has none.
+pub(super) async fn traffic(router: &ClusterRouter, name: &str) -> Result<u64, Trouble> {
+    let mut primaries = router.connections.topology().primaries().iter();
+    let Some(address) = primaries.find(|address| address.to_string() == name) else { return Ok(0) };
+    let read = |reply, address: &str| admin_reply::traffic(&reply, address);
+    Ok(router.connection(address).await?.request(Request::statistics(), read).await?)
 }
 
 pub(super) async fn replace(

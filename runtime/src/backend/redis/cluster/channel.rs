@@ -19,7 +19,7 @@ use crate::backend::redis::connection::Connection;
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Freed, Holder, ListPage,
     ListPosition, Lock, NodeChannel, Occupancy, PrimaryChannel, Released, Renewal, Renewed,
-    Replaced, StoreResult,
+    Replaced, RollStep, StoreResult,
 };
 
 #[derive(Clone, Debug)]
@@ -151,6 +151,16 @@ impl AdminChannel for ClusterChannel {
     fn list(&self, prefix: &Arc<str>, from: ListPosition) -> BoxFuture<StoreResult<ListPage>> {
         let (router, prefix) = (self.0.clone(), Arc::clone(prefix));
         Box::pin(async move { Ok(admin::list(&router, &prefix, from).await?) })
+    }
+
+    fn roll(&self, id: &str, step: RollStep<'_>) -> BoxFuture<StoreResult<Vec<Arc<str>>>> {
+        let (router, id, request) = (self.0.clone(), id.to_owned(), Request::roll(id, &step));
+        Box::pin(async move { Ok(admin::roll(&router, &id, &request).await?) })
+    }
+
+    fn traffic(&self, part: &Arc<str>) -> BoxFuture<StoreResult<u64>> {
+        let (router, part) = (self.0.clone(), Arc::clone(part));
+        Box::pin(async move { Ok(admin::traffic(&router, &part).await?) })
     }
 
     fn replace(

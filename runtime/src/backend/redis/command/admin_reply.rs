@@ -47,6 +47,24 @@ pub(crate) fn scanned(reply: Value, address: &str) -> StoreResult<(Vec<String>, 
     }
 }
 
+/// The keys in the reply to a step of a roll call. Only the last step has any.
+pub(crate) fn roll(reply: &Value) -> Vec<Arc<str>> {
+    let mut keys = Vec::new();
+    for key in reply.as_sequence().unwrap_or_default() {
+        if let Value::BulkString(key) = key {
+            keys.push(text(key));
+        }
+    }
+    keys
+}
+
+/// How often the server has read from its clients. Its count of commands would include those of a list's scripts.
+pub(crate) fn traffic(reply: &Value, address: &str) -> StoreResult<u64> {
+    let statistics: String = redis::from_redis_value_ref(reply).unwrap_or_default();
+    let reads = statistics.lines().find_map(|line| line.strip_prefix("total_reads_processed:"));
+    reads.and_then(|reads| reads.trim().parse().ok()).ok_or_else(|| unexpected(reply, address))
+}
+
 /// The positions of locks among the keys that were asked for, with their holders.
 pub(crate) fn held(reply: Value, address: &str) -> StoreResult<Vec<(usize, Holder)>> {
     let found = |found: &[Value]| {

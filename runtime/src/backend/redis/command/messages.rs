@@ -1,4 +1,4 @@
-//! The messages that scripts publish to contenders, and one that clients publish to all others.
+//! The messages that scripts publish to contenders, and those that clients publish to all others.
 
 use std::time::Duration;
 
@@ -14,6 +14,16 @@ pub(crate) fn replaced(key: &str) -> String {
     format!("replaced\n{key}")
 }
 
+/// Asks for the keys that begin with `prefix`.
+pub(crate) fn roll_call(id: &str, prefix: &str) -> String {
+    format!("roll\n{id}\n{prefix}")
+}
+
+/// The key under which clients answer a roll call.
+pub(crate) fn roll_key(id: &str) -> String {
+    format!("distlock:roll:{id}")
+}
+
 /// Tells `events` what a message says. Messages of other programs are ignored: anyone can publish.
 pub(crate) fn deliver(push: &[Value], events: &dyn Events) {
     let [_channel, Value::BulkString(payload)] = push else { return };
@@ -22,6 +32,7 @@ pub(crate) fn deliver(push: &[Value], events: &dyn Events) {
         Some(Message::Granted { key, owner }) => events.granted(key, owner),
         Some(Message::NextInLine { key, owner, claim }) => events.next_in_line(key, owner, claim),
         Some(Message::Replaced { key }) => events.replaced(key),
+        Some(Message::RollCall { id, prefix }) => events.roll_called(id, prefix),
     }
 }
 
@@ -30,10 +41,11 @@ enum Message<'a> {
     Granted { key: &'a str, owner: &'a str },
     NextInLine { key: &'a str, owner: &'a str, claim: Duration },
     Replaced { key: &'a str },
+    RollCall { id: &'a str, prefix: &'a str },
 }
 
-/// Reads `grant\n<owner>\n<key>`, `next\n<claim_ms>\n<owner>\n<key>` or `replaced\n<key>`. The key comes
-/// last, for it may contain anything.
+/// Reads `grant\n<owner>\n<key>`, `next\n<claim_ms>\n<owner>\n<key>`, `replaced\n<key>` or `roll\n<id>\n<prefix>`.
+/// The key comes last, for it may contain anything.
 fn parse(payload: &[u8]) -> Option<Message<'_>> {
     let (what, rest) = std::str::from_utf8(payload).ok()?.split_once('\n')?;
     match what {
@@ -48,6 +60,12 @@ fn parse(payload: &[u8]) -> Option<Message<'_>> {
             Some(Message::NextInLine { key, owner, claim })
         }
         "replaced" => Some(Message::Replaced { key: rest }),
+        "roll" => {
+            let (id, prefix) = rest.split_once('\n')?;
+            // It becomes a part of a key.
+            let is_id = id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+            is_id.then_some(Message::RollCall { id, prefix })
+        }
         _ => None,
     }
 }
@@ -83,6 +101,7 @@ mod tests {
         for payload in [
             &b""[..],
             b"grant",
+            b"roll\n{other}\n",
             b"grant\nowner",
             b"next\nsoon\no\nk",
             b"next\n-1\no\nk",

@@ -13,7 +13,7 @@ use super::role::Role;
 use super::script::{self, Script};
 use super::side_keys::SideKey;
 use crate::backend::redis::format::LockFormat;
-use crate::backend::{Lock, Renewal};
+use crate::backend::{Lock, ROLL_LENGTH, Renewal, RollStep};
 
 #[derive(Debug)]
 pub(crate) struct Request {
@@ -245,6 +245,36 @@ impl Request {
         Self { command, role: Role::Harmless, form: Form::Script(&script::HELD) }
     }
 
+    pub(crate) fn roll(id: &str, step: &RollStep<'_>) -> Self {
+        let (mut command, mut form) = (Cmd::new(), Form::Plain);
+        match step {
+            RollStep::Call { prefix } => {
+                command
+                    .arg("PUBLISH")
+                    .arg(messages::ALL_CLIENTS)
+                    .arg(messages::roll_call(id, prefix));
+            }
+            RollStep::Answer(keys) => {
+                (command, form) = (script::ROLL.call(1), Form::Script(&script::ROLL));
+                command.arg(messages::roll_key(id));
+                for (age, key) in *keys {
+                    command.arg(millis(*age)).arg(&**key);
+                }
+            }
+            RollStep::Read => {
+                command.arg("ZREVRANGE").arg(messages::roll_key(id)).arg(0).arg(ROLL_LENGTH - 1);
+            }
+        }
+        Self { command, role: Role::Harmless, form }
+    }
+
+    /// What the server has counted.
+    pub(crate) fn statistics() -> Self {
+        let mut command = redis::cmd("INFO");
+        command.arg("stats");
+        Self { command, role: Role::Harmless, form: Form::Plain }
+    }
+
     /// Gives the hold of `former` to another owner; without it that of whoever has the lock.
     pub(crate) fn replace(former: Option<&str>, lock: &Lock, lease: Duration) -> Self {
         let mut command = script::REPLACE.call(2);
@@ -354,7 +384,7 @@ fn renewal_millis(renewal: &Renewal) -> i64 {
     if renewal.shortens { -lease_ms } else { lease_ms }
 }
 
-/// How many keys a server looks at for one page of a list: it does nothing else for some 0.3 ms.
+/// How many keys a server looks at for one page of a list: it does nothing else for a millisecond or two.
 const SCANNED_AT_ONCE: usize = 1500;
 
 const MAX_MILLIS: u64 = 1 << 48;

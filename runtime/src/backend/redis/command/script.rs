@@ -58,6 +58,7 @@ script! { HELD = "../lua/held.lua" }
 script! { LOOK = "../lua/now.lua" "../lua/look.lua" }
 script! { REPLACE = "../lua/now.lua" "../lua/replace.lua" }
 script! { RIGHTS = "../lua/rights.lua" }
+script! { ROLL = "../lua/roll.lua" }
 #[cfg(feature = "cluster")]
 script! { RELEASE_ALONE = "../lua/release_alone.lua" }
 #[cfg(feature = "cluster")]
@@ -112,8 +113,11 @@ mod tests {
 
     #[test]
     fn every_script_says_what_its_keys_arguments_and_returns_are() {
-        let all =
-            OF_DISTLOCK.iter().chain(OF_REDISSON).copied().chain([&HELD, &LOOK, &REPLACE, &RIGHTS]);
+        let all = OF_DISTLOCK
+            .iter()
+            .chain(OF_REDISSON)
+            .copied()
+            .chain([&HELD, &LOOK, &REPLACE, &RIGHTS, &ROLL]);
         #[cfg(feature = "cluster")]
         let all = all.chain([&RELEASE_ALONE, &RELEASE_TOGETHER, &RENEW_TOGETHER]);
         for script in all {

@@ -18,7 +18,7 @@ use self::rounds::{Requirement, WaitConnection, WaitConnections};
 use crate::backend::{
     Acquired, AdminChannel, Backend, BoxFuture, Channel, Contended, Drawn, DriverHome, Events,
     Freed, Holder, ListPage, ListPosition, Lock, NodeChannel, Occupancy, Released, Renewal,
-    Renewed, Replaced, SpecialKind, StoreResult, StoreWarning,
+    Renewed, Replaced, RollStep, SpecialKind, StoreResult, StoreWarning,
 };
 use crate::util::clock::Clock;
 
@@ -197,6 +197,14 @@ impl AdminChannel for ReplicatedChannel<dyn AdminChannel> {
 
     fn list(&self, prefix: &Arc<str>, from: ListPosition) -> BoxFuture<StoreResult<ListPage>> {
         self.main.list(prefix, from)
+    }
+
+    fn roll(&self, id: &str, step: RollStep<'_>) -> BoxFuture<StoreResult<Vec<Arc<str>>>> {
+        self.main.roll(id, step)
+    }
+
+    fn traffic(&self, part: &Arc<str>) -> BoxFuture<StoreResult<u64>> {
+        self.main.traffic(part)
     }
 
     fn replace(

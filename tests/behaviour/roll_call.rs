@@ -1,0 +1,57 @@
+//! While a long search goes on, clients tell a viewer which locks they know of.
+
+use std::collections::BTreeMap;
+
+use distlock::LockClient;
+
+use crate::common::{LONG, LockText};
+use crate::support::{Cluster, RedisServer};
+
+#[tokio::test]
+async fn clients_of_redis_name_their_locks() {
+    let server = RedisServer::start();
+    fill(&server, "").await;
+    clients_name_their_locks(&server.url()).await;
+}
+
+#[tokio::test]
+async fn clients_of_a_redis_cluster_name_their_locks() {
+    let cluster = Cluster::start();
+    fill(cluster.server(0), &cluster.key_at(0, "cache")).await;
+    clients_name_their_locks(&cluster.url()).await;
+}
+
+/// With so many keys that a search takes eight seconds at least.
+async fn fill(server: &RedisServer, tag: &str) {
+    let mut connection = server.connection().await;
+    for part in 0..300 {
+        let mut command = redis::cmd("EVAL");
+        command.arg("for i = 1, 1000 do redis.call('SET', KEYS[1] .. i, '') end").arg(1);
+        command.arg(format!("{{{tag}}}:{part}:")).exec_async(&mut connection).await.unwrap();
+    }
+}
+
+async fn clients_name_their_locks(url: &str) {
+    // No renewal makes a client listen.
+    let client = || LockClient::builder().url(url).lease(10 * LONG).wait(LONG).build().unwrap();
+    let (holder, waiter, viewer) = (client(), client(), client());
+    let _guards = [
+        holder.on("jobs:held").acquire().await.unwrap(),
+        holder.on("other:held").acquire().await.unwrap(),
+    ];
+    // Its holder is gone, and only the waiter knows of it.
+    holder.on("jobs:stuck").min_hold(10 * LONG).wait(LONG).run(async |_| ()).await.unwrap();
+    let _waiting = tokio::spawn(waiter.on("jobs:stuck").acquire());
+
+    let mut seen = BTreeMap::<String, usize>::new();
+    let mut pages = viewer.locks("jobs:").paced();
+    // The search itself comes across each lock once.
+    while seen.values().filter(|times| **times > 1).count() < 2 {
+        let page = pages.next().await.unwrap().unwrap_or_else(|| panic!("no roll call: {seen:?}"));
+        for holder in page {
+            *seen.entry(holder.key().to_owned()).or_default() += 1;
+        }
+    }
+
+    assert_eq!(Vec::from_iter(seen.keys()), ["jobs:held", "jobs:stuck"]);
+}
