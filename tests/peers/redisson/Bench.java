@@ -92,8 +92,7 @@ public class Bench {
         return sum;
     }
 
-    private void contended() throws Exception {
-        int waiters = (int) setting("waiters");
+    private void warmUpWaiting(int waiters) throws Exception {
         // On locks of its own, since other processes are at it, too.
         long own = (1L << 32) + ProcessHandle.current().pid();
         long until = System.nanoTime() + WARM_UP_NS / 3;
@@ -103,6 +102,11 @@ public class Bench {
             }
             return 0;
         });
+    }
+
+    private void contended() throws Exception {
+        int waiters = (int) setting("waiters");
+        warmUpWaiting(waiters);
         ready();
         long cpu = cpu();
         List<List<long[]>> sections = inThreads(waiters, waiter -> {
@@ -135,6 +139,7 @@ public class Bench {
 
     private void handOver() throws Exception {
         int keys = (int) setting("keys");
+        warmUpWaiting(2);
         if (setting("holds") == 1) {
             for (int key = 0; key < keys; key++) {
                 lock(key).lock();
@@ -149,7 +154,6 @@ public class Bench {
             }
             return;
         }
-        pairs(keys, WARM_UP_NS / 10);
         ready();
         int waiters = (int) setting("waiters");
         List<long[]> began = inThreads(keys * waiters, waiter -> new long[] {waiter / waiters, section(waiter / waiters, 0)[0]});
