@@ -58,11 +58,25 @@ impl Figures {
 
     /// The median of what the first has for each one that the second has, round by round.
     pub(crate) fn ratio(&self, one: Name, other: Name, metric: &str) -> f64 {
-        let (Some(ones), Some(others)) = (self.rounds(one, metric), self.rounds(other, metric))
-        else {
-            return f64::NAN;
-        };
-        median(&ones.iter().zip(others).map(|(one, other)| one / other).collect::<Vec<_>>())
+        self.ratios(one, other, metric, 1).pop().unwrap_or(f64::NAN)
+    }
+
+    /// The [`ratio`](Self::ratio) of each of so many `runs`, in which both took several turns.
+    pub(crate) fn ratios(&self, one: Name, other: Name, metric: &str, runs: usize) -> Vec<f64> {
+        let [ones, others] = [one, other].map(|name| self.rounds(name, metric).unwrap_or_default());
+        let ratios: Vec<_> = ones.iter().zip(others).map(|(one, other)| one / other).collect();
+        // From the end: the first turn of the first run counts commands.
+        ratios.rchunks(ratios.len().div_ceil(runs).max(1)).map(median).collect()
+    }
+
+    /// Notes in a column how distlock compares with each of the others in the run that was worst for it.
+    pub(crate) fn add_worst_run(&mut self, metric: &str, runs: usize, worse: fn(f64, f64) -> f64) {
+        for other in self.contestants.clone() {
+            let worst = self.ratios(Name::Distlock, other, metric, runs).into_iter().reduce(worse);
+            if let Some(worst) = worst.filter(|_| other != Name::Distlock) {
+                self.add(other, &format!("distlock / this, {metric}, worst run"), worst);
+            }
+        }
     }
 
     /// The peer with the best value, if any peer took part.

@@ -9,9 +9,11 @@ pub(crate) struct Options {
     /// Timed rounds; the untimed one comes on top.
     pub(crate) rounds: usize,
     pub(crate) extent: Extent,
+    /// How many tasks take free locks; what the scenario says if there is none.
+    tasks: Vec<u64>,
     /// Who takes part; all if there is none.
     contestants: Vec<Name>,
-    /// Scenarios whose name begins with one of these; all if there is none.
+    /// Scenarios with one of these names, or whose name begins so; all if there is none.
     scenarios: Vec<String>,
 }
 
@@ -28,6 +30,7 @@ impl Options {
         let mut options = Self {
             rounds: 0,
             extent: Extent::Full,
+            tasks: Vec::new(),
             contestants: Vec::new(),
             scenarios: Vec::new(),
         };
@@ -40,6 +43,12 @@ impl Options {
                 "--rounds" => {
                     let rounds = arguments.next().and_then(|rounds| rounds.parse().ok());
                     options.rounds = rounds.filter(|rounds| *rounds > 0).ok_or_else(usage)?;
+                }
+                "--tasks" => {
+                    for text in arguments.next().ok_or_else(usage)?.split(',') {
+                        let tasks = text.parse().ok().filter(|tasks| *tasks > 0);
+                        options.tasks.push(tasks.ok_or_else(usage)?);
+                    }
                 }
                 "--only" => {
                     let names = arguments.next().ok_or_else(usage)?;
@@ -65,7 +74,16 @@ impl Options {
     }
 
     pub(crate) fn wants(&self, scenario: &str) -> bool {
-        self.scenarios.is_empty() || self.scenarios.iter().any(|name| scenario.starts_with(name))
+        let is_meant = |name: &String| {
+            let is_whole = scenario::names().contains(&name.as_str());
+            if is_whole { scenario == name } else { scenario.starts_with(name) }
+        };
+        self.scenarios.is_empty() || self.scenarios.iter().any(is_meant)
+    }
+
+    /// The numbers of tasks that were asked for, or else the `usual` ones.
+    pub(crate) fn tasks(&self, usual: &[u64]) -> Vec<u64> {
+        if self.tasks.is_empty() { usual.to_vec() } else { self.tasks.clone() }
     }
 
     pub(crate) fn admits(&self, contestant: Name) -> bool {
@@ -85,8 +103,8 @@ impl Options {
 fn usage() -> String {
     format!(
         "cargo bench -p distlock-bench --bench versus \
-         [-- [--quick] [--rounds N] [--only contestant,...] [scenario ...]]\n\
-         scenarios, by the beginning of their names: {}\n\
+         [-- [--quick] [--rounds N] [--tasks N,...] [--only contestant,...] [scenario ...]]\n\
+         scenarios, by their names or the beginning of several: {}\n\
          contestants: {}",
         scenario::names().join(", "),
         Name::ALL.map(Name::text).join(", ")

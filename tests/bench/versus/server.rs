@@ -31,9 +31,9 @@ impl Server {
     }
 
     /// The only node of a cluster.
-    pub(crate) fn start_clustered() -> Self {
+    pub(crate) fn start_clustered(more: &[&str]) -> Self {
         let options = ["--cluster-enabled", "yes", "--cluster-announce-ip", "127.0.0.1"];
-        let mut server = Self::start_as(Kind::Clustered, &options);
+        let mut server = Self::start_as(Kind::Clustered, &[&options, more].concat());
         server.ask("CLUSTER ADDSLOTSRANGE 0 16383");
         let begun_at = Instant::now();
         while !server.ask("CLUSTER INFO").contains("cluster_state:ok") {
@@ -71,14 +71,6 @@ impl Server {
             Kind::Single => "redis",
         };
         format!("{scheme}://127.0.0.1:{}/", self.port)
-    }
-
-    /// What it is, in a word.
-    pub(crate) fn kind(&self) -> &'static str {
-        match self.kind {
-            Kind::Clustered => "cluster",
-            Kind::Single => "server",
-        }
     }
 
     pub(crate) fn port(&self) -> u16 {

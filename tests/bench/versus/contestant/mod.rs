@@ -29,6 +29,12 @@ use self::raw::Words;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Name {
     Distlock,
+    /// On the only node of a cluster.
+    DistlockCluster,
+    /// On such a node that refuses the script for several slots.
+    DistlockPipelines,
+    /// While viewers look at the server.
+    DistlockViewed,
     /// Its locks that [`LIMIT`] may hold at once.
     DistlockLimited,
     /// Its locks that any number may hold at once.
@@ -87,8 +93,11 @@ pub(crate) enum Hold {
 }
 
 impl Name {
-    pub(crate) const ALL: [Self; 17] = [
+    pub(crate) const ALL: [Self; 20] = [
         Self::Distlock,
+        Self::DistlockCluster,
+        Self::DistlockPipelines,
+        Self::DistlockViewed,
         Self::DistlockLimited,
         Self::DistlockShared,
         Self::Raw,
@@ -159,6 +168,9 @@ impl Name {
     pub(crate) const fn text(self) -> &'static str {
         match self {
             Self::Distlock => "distlock",
+            Self::DistlockCluster => "distlock-cluster",
+            Self::DistlockPipelines => "distlock-cluster-pipelines",
+            Self::DistlockViewed => "distlock-viewed",
             Self::DistlockLimited => "distlock-limited",
             Self::DistlockShared => "distlock-shared",
             Self::Raw => "raw",
@@ -206,7 +218,10 @@ impl Contestant {
             Self::DistributedLockRedis(DistributedLockRedis::connect(url, lease, kind).await)
         };
         match name {
-            Name::Distlock => Self::Distlock(Distlock::connect(url, lease).await),
+            Name::Distlock
+            | Name::DistlockCluster
+            | Name::DistlockPipelines
+            | Name::DistlockViewed => Self::Distlock(Distlock::connect(url, lease).await),
             Name::DistlockLimited => {
                 let options = LockOptions::new().max_holders(LIMIT);
                 Self::Distlock(Distlock::connect_with(url, lease, options).await)

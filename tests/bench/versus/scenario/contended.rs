@@ -33,6 +33,7 @@ pub(super) fn measure_share(scenario: &'static str, bench: &mut Bench) {
         let title = format!("{scenario}-{processes}x{waiters}");
         let mut figures =
             observe_share(title, bench, (processes, waiters, share), 0, &Name::SHARING);
+        figures.add_worst_run("of ideal", bench.options.rounds, f64::max);
         let value = |metric| figures.value(Name::Distlock, metric);
         let judged = [
             ("of ideal", value("of ideal"), Limit::AtMost(crowd.of_ideal)),

@@ -54,6 +54,7 @@ pub(super) fn measure(scenario: &'static str, bench: &mut Bench) {
         figures.add(*name, "p99 ms", percentile(samples, 0.99));
         figures.add(*name, "samples", samples.len() as f64);
     }
+    figures.add_worst_run("p50 ms", bench.options.rounds, f64::max);
     let of_raw = figures.ratio(Name::Distlock, Name::RawGrant, "p50 ms");
     figures.judge("p50 of raw-grant", of_raw, Limit::AtMost(1.3));
     if let Some(best) = figures.best_peer("p50 ms", |one, other| one < other) {

@@ -13,6 +13,7 @@ use crate::job::Job;
 use crate::station;
 
 mod background;
+mod cluster;
 mod contended;
 mod crash;
 mod handover;
@@ -23,6 +24,7 @@ mod reentry;
 mod scale;
 mod sections;
 mod uncontended;
+mod viewers;
 mod waiters;
 mod watchdog;
 
@@ -92,7 +94,7 @@ fn with_contestant<F: Future<Output = ()>>(job: &Job, body: impl FnOnce(Contesta
 const LEASE: Duration = Duration::from_secs(10);
 const LONGEST_JOB: Duration = Duration::from_secs(90);
 
-static ALL: [Scenario; 16] = [
+static ALL: [Scenario; 18] = [
     Scenario { name: "uncontended", measure: uncontended::measure, work: uncontended::work },
     Scenario {
         name: "uncontended-one-thread",
@@ -112,5 +114,7 @@ static ALL: [Scenario; 16] = [
     Scenario { name: "watchdog", measure: watchdog::measure, work: watchdog::work },
     Scenario { name: "waiters", measure: waiters::measure, work: waiters::work },
     Scenario { name: "scale", measure: scale::measure, work: scale::work },
+    Scenario { name: "cluster", measure: cluster::measure, work: uncontended::work },
+    Scenario { name: "viewers", measure: viewers::measure, work: viewers::work },
     Scenario { name: "hostile", measure: hostile::measure, work: hostile::work },
 ];

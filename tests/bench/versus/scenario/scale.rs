@@ -1,11 +1,10 @@
 //! How cost grows: with keys, with processes that want one, with held locks, with waiters of a key, and
-//! with keys that are waited for; and what a cluster adds.
+//! with keys that are waited for.
 
 use super::{contended, uncontended, waiters, watchdog};
 use crate::bench::Bench;
 use crate::contestant::Name;
 use crate::job::Job;
-use crate::server::Server;
 
 pub(super) fn measure(scenario: &'static str, bench: &mut Bench) {
     let ourselves = &[Name::Distlock];
@@ -25,18 +24,6 @@ pub(super) fn measure(scenario: &'static str, bench: &mut Bench) {
     for (waiting, keys) in [(100, 1), (1_000, 1), (10_000, 1), (10_000, 10), (10_000, 100)] {
         let title = format!("{scenario}-waiting-{waiting}-on-{keys}");
         waiters::observe(title, bench, (waiting, keys), ourselves).print();
-    }
-    if !cfg!(feature = "cluster") {
-        eprintln!("  what a cluster adds: by --features cluster");
-        return;
-    }
-    for server in [Server::start as fn() -> Server, Server::start_clustered] {
-        let usual = std::mem::replace(&mut bench.server, server());
-        for tasks in [1, 16, 64] {
-            let title = format!("{scenario}-{}-{tasks}", bench.server.kind());
-            uncontended::observe(title, bench, (0, tasks, tasks), ourselves).print();
-        }
-        bench.server = usual;
     }
 }
 

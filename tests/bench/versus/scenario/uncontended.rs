@@ -46,9 +46,10 @@ pub(super) fn measure_kinds(scenario: &'static str, bench: &mut Bench) {
 }
 
 fn measure_on(scenario: &'static str, bench: &mut Bench, threads: u64) {
-    for tasks in bench.options.pick(&[1, 16, 64, 256][..], &[1, 64]) {
+    for tasks in &bench.options.tasks(bench.options.pick(&[1, 16, 64, 256][..], &[1, 64])) {
         let title = format!("{scenario}-{tasks}");
         let mut figures = observe(title, bench, (threads, *tasks, *tasks), &Name::TAKING);
+        figures.add_worst_run("pairs/s", bench.options.rounds, f64::min);
         judge(&mut figures);
         figures.print();
     }

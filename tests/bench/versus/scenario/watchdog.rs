@@ -31,6 +31,7 @@ fn measure_size(
     contestants: &[Name],
 ) -> Figures {
     let mut figures = observe(format!("{scenario}-{locks}"), bench, locks, contestants);
+    figures.add_worst_run("client % of a core", bench.options.rounds, f64::max);
     let scale = locks as f64 / 10_000.0;
     let limits = [
         ("client % of a core", 1.5 * scale),

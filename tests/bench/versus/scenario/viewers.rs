@@ -1,0 +1,102 @@
+//! Free locks beside four viewers, as a page and three of `distlock watch` are, on a server with a million other keys.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use distlock::{LockClient, LockKey};
+use futures_util::future::join_all;
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::runtime;
+use crate::bench::Bench;
+use crate::child::Child;
+use crate::contestant::Name;
+use crate::figures::{Figures, Limit};
+use crate::job::Job;
+use crate::station;
+
+pub(super) fn measure(scenario: &'static str, bench: &mut Bench) {
+    let fill = r#"EVAL "for i = 1, 1e6 do redis.call('SET', 'cache:' .. i, ('x'):rep(100) .. i) end return 1" 0"#;
+    assert_eq!(bench.server.ask(fill), ":1");
+    for tasks in bench.options.tasks(&[1, 64]) {
+        let mut figures = Figures::new(format!("{scenario}-{tasks}"));
+        for _ in 0..bench.options.rounds {
+            let job = bench.job("uncontended", Name::Distlock);
+            let mut locks = Child::start(&job.with("tasks", tasks).with("keys", tasks));
+            let mut viewers = Child::start(&bench.job(scenario, Name::DistlockViewed));
+            viewers.go();
+            pairs_a_second(&mut locks, 4 * TURN);
+            let process = Pid::from_child(viewers.process());
+            for _ in 0..TURNS {
+                for (signal, name) in
+                    [(Signal::STOP, Name::Distlock), (Signal::CONT, Name::DistlockViewed)]
+                {
+                    kill_process(process, signal).expect("the viewers run");
+                    figures.add(name, "pairs/s", pairs_a_second(&mut locks, TURN));
+                }
+            }
+            figures.add(
+                Name::DistlockViewed,
+                "all seen after s",
+                viewers.await_ready().one("seconds"),
+            );
+            // So that it leaves no locks behind.
+            viewers.go();
+            viewers.finish();
+        }
+        let of_alone = figures.ratio(Name::DistlockViewed, Name::Distlock, "pairs/s");
+        figures.judge("pairs/s of those without viewers", of_alone, Limit::AtLeast(0.9));
+        let seconds = figures.value(Name::DistlockViewed, "all seen after s");
+        figures.judge("all seen after s", seconds, Limit::AtMost(30.0));
+        figures.print();
+    }
+    bench.server.forget_everything();
+}
+
+/// The mean, since viewers disturb now and then.
+fn pairs_a_second(locks: &mut Child, time: Duration) -> f64 {
+    let (begun_at, mut pairs) = (Instant::now(), 0.0);
+    while begun_at.elapsed() < time {
+        locks.go();
+        pairs += locks.await_ready().one("pairs");
+    }
+    pairs / begun_at.elapsed().as_secs_f64()
+}
+
+pub(super) fn work(job: &Job) {
+    runtime(job).block_on(async {
+        let client = || {
+            // It outlasts the times in which this process is stopped.
+            let builder = LockClient::builder().response_timeout(3 * TURN);
+            builder.url(&job.url).build().expect("the URL of the server")
+        };
+        let holder = client();
+        let lock = |number| holder.lock(LockKey::literal(format!("held:{number}"))).acquire();
+        let guards = join_all((0..HELD).map(lock)).await;
+        station::ready();
+        let begun_at = Instant::now();
+        join_all((0..VIEWERS).map(|_| view(client()))).await;
+        station::report("seconds", &[begun_at.elapsed().as_secs_f64()]);
+        station::ready();
+        for guard in guards {
+            guard.expect("it was free").release().await.expect("it was renewed");
+        }
+    });
+}
+
+/// Returns when it has seen all locks that are held, and searches on.
+async fn view(client: LockClient) {
+    let (mut pages, mut seen) = (client.locks("").paced(), HashSet::new());
+    while seen.len() < HELD {
+        let page = pages.next().await.expect("the server runs").expect("a search finds all");
+        let keys = page.iter().map(|holder| holder.key().to_owned());
+        seen.extend(keys.filter(|key| key.starts_with("held:")));
+    }
+    tokio::spawn(async move { while let Ok(Some(_)) = pages.next().await {} });
+}
+
+const HELD: usize = 10;
+const VIEWERS: usize = 4;
+const TURNS: usize = 8;
+/// As long as a roll call takes.
+const TURN: Duration = Duration::from_secs(2);
