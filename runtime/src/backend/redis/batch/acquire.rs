@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use redis::{Pipeline, RedisError, Value};
 
-use super::{Batched, SentAlone};
+use super::Batched;
 use crate::backend::redis::command::fence::{self, CounterReply, FenceKey};
 use crate::backend::redis::command::request::{AcquireMode, Request};
 use crate::backend::redis::command::role::Role;
@@ -34,19 +34,6 @@ pub(crate) struct Taken {
     pub(crate) token: Option<CounterReply>,
 }
 
-impl SentAlone for Acquire {
-    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Option<Taken>> {
-        if self.fenced {
-            let nothing = || StoreError::new(StoreErrorKind::Unavailable, "no answer to a draw");
-            let took = Self::together(vec![self], Arc::clone(connection)).await.pop();
-            return took.ok_or_else(nothing)?;
-        }
-        let request = Request::acquire(&self.lock, self.lease, self.mode);
-        let acquired = connection.request(request, reply::acquired).await?;
-        Ok(Some(Taken { acquired, token: None }))
-    }
-}
-
 impl Batched for Acquire {
     /// `None` if the transaction did nothing because of another acquire in it.
     type Answer = Option<Taken>;
@@ -59,6 +46,17 @@ impl Batched for Acquire {
 
     fn fits(&self, other: &Self) -> bool {
         self.fenced == other.fenced
+    }
+
+    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Option<Taken>> {
+        if self.fenced {
+            let nothing = || StoreError::new(StoreErrorKind::Unavailable, "no answer to a draw");
+            let took = Self::together(vec![self], Arc::clone(connection)).await.pop();
+            return took.ok_or_else(nothing)?;
+        }
+        let request = Request::acquire(&self.lock, self.lease, self.mode);
+        let acquired = connection.request(request, reply::acquired).await?;
+        Ok(Some(Taken { acquired, token: None }))
     }
 
     async fn together(

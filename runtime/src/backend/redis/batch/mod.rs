@@ -42,20 +42,17 @@ pub(crate) trait Batched: Sized + Send + 'static {
     /// Whether both can be sent together.
     fn fits(&self, other: &Self) -> bool;
 
-    /// Sends all of them at the first poll. One answer each, in order.
-    fn together(
-        requests: Vec<Self>,
-        connection: Arc<Connection>,
-    ) -> impl Future<Output = Vec<StoreResult<Self::Answer>>> + Send + 'static;
-}
-
-/// A request that needs nothing but its connection if it goes without others.
-pub(crate) trait SentAlone: Batched {
     /// Sends it at the first poll.
     fn alone(
         self,
         connection: &Arc<Connection>,
     ) -> impl Future<Output = StoreResult<Self::Answer>> + Send;
+
+    /// Sends all of them at the first poll. One answer each, in order.
+    fn together(
+        requests: Vec<Self>,
+        connection: Arc<Connection>,
+    ) -> impl Future<Output = Vec<StoreResult<Self::Answer>>> + Send + 'static;
 }
 
 /// The requests of one kind on one connection.
@@ -81,15 +78,16 @@ type Caller<R> = oneshot::Sender<StoreResult<<R as Batched>::Answer>>;
 type Answer<R> = oneshot::Receiver<StoreResult<<R as Batched>::Answer>>;
 
 /// How a request is sent.
-pub(crate) enum Joined<R: Batched> {
-    /// By its caller, at once.
-    Alone(R, UnderWay<R>),
-    /// With others: the caller waits by [`Batcher::answer`].
+enum Joined<R: Batched> {
+    Alone(R),
+    /// With others.
     Batch(Answer<R>),
+    /// With others, and this caller starts the task that sends them.
+    First(Answer<R>),
 }
 
 /// Counts so many requests as under way until it is dropped.
-pub(crate) struct UnderWay<R: Batched>(Arc<Batcher<R>>, usize);
+struct UnderWay<R: Batched>(Arc<Batcher<R>>, usize);
 
 /// Makes a caller that leaves wait until a batch that is being sent at that moment is sent. Dropped after the
 /// caller's end of the answer, so that the request is then either sent or never will be.
@@ -141,23 +139,40 @@ impl<R: Batched> Batcher<R> {
         connection: &Arc<Connection>,
         request: R,
         read: impl FnOnce(R::Answer, &Connection) -> StoreResult<T> + Send + 'static,
-    ) -> BoxFuture<StoreResult<T>>
-    where
-        R: SentAlone,
-    {
+    ) -> BoxFuture<StoreResult<T>> {
         let (batcher, connection) = (Arc::clone(self), Arc::clone(connection));
-        Box::pin(async move {
-            let answer = match batcher.join(&connection, request) {
-                Joined::Alone(request, _under_way) => request.alone(&connection).await,
-                Joined::Batch(answer) => batcher.answer(answer).await,
-            };
-            read(answer?, &connection)
-        })
+        Box::pin(async move { read(batcher.request(&connection, request).await?, &connection) })
     }
 
-    /// Adds `request` to the next batch, if it is worth its wait.
-    pub(crate) fn join(self: &Arc<Self>, connection: &Arc<Connection>, request: R) -> Joined<R> {
+    /// As [`send`](Self::send), inside of the caller's future.
+    pub(crate) async fn request(
+        self: &Arc<Self>,
+        connection: &Arc<Connection>,
+        request: R,
+    ) -> StoreResult<R::Answer> {
         let may_join = request.may_join(connection);
+        let answer = match self.join(request, may_join) {
+            Joined::Alone(request) => {
+                let _under_way = UnderWay(Arc::clone(self), 1);
+                // Large, so its space is not in the future of each request of a batch.
+                return Box::pin(request.alone(connection)).await;
+            }
+            Joined::Batch(answer) => answer,
+            Joined::First(answer) => {
+                // The backup first: a worker can keep only the last task that it starts from the other workers.
+                if let Some(backup) = self.backup() {
+                    task::spawn(Box::pin(backup.run(Arc::clone(connection))));
+                }
+                BatchSender::begin(Arc::clone(self), Arc::clone(connection));
+                answer
+            }
+        };
+        // In this order, since the answer must be dropped first.
+        let (_leaving, answer) = (Leaving(self), answer);
+        answer.await.unwrap_or_else(|_| Err(runtime_ended()))
+    }
+
+    fn join(&self, request: R, may_join: bool) -> Joined<R> {
         let mut state = self.state();
         let joins = match state.waiting.first() {
             None => may_join && (state.under_way >= state.many || state.last > 1),
@@ -166,27 +181,11 @@ impl<R: Batched> Batcher<R> {
         if !joins {
             state.under_way += 1;
             state.last = 1;
-            return Joined::Alone(request, UnderWay(Arc::clone(self), 1));
+            return Joined::Alone(request);
         }
         let (caller, answer) = oneshot::channel();
         state.waiting.push((request, caller));
-        let is_first = state.waiting.len() == 1;
-        drop(state);
-        if is_first {
-            // The backup first: a worker can keep only the last task that it starts from the other workers.
-            if let Some(backup) = self.backup() {
-                task::spawn(Box::pin(backup.run(Arc::clone(connection))));
-            }
-            BatchSender::begin(Arc::clone(self), Arc::clone(connection));
-        }
-        Joined::Batch(answer)
-    }
-
-    /// Waits for the answer to a request in a batch. After a drop the request is sent already, or never.
-    pub(crate) async fn answer(&self, answer: Answer<R>) -> StoreResult<R::Answer> {
-        // In this order, since the answer must be dropped first.
-        let (_leaving, answer) = (Leaving(self), answer);
-        answer.await.unwrap_or_else(|_| Err(runtime_ended()))
+        if state.waiting.len() == 1 { Joined::First(answer) } else { Joined::Batch(answer) }
     }
 
     /// The backup to start, unless there is one.

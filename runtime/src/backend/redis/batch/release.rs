@@ -5,7 +5,7 @@ use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Batched, SentAlone};
+use super::Batched;
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::connection::Connection;
@@ -19,20 +19,6 @@ pub(crate) struct Release {
     pub(crate) claim: Duration,
 }
 
-impl SentAlone for Release {
-    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Freed> {
-        let Self { lock, claim } = &self;
-        if limit_of(&lock.owner).is_some()
-            && let Some(released) = Box::pin(leave(connection, lock)).await?
-        {
-            return Ok(Freed { released, is_awaited: false });
-        }
-        let freed = of_one_holder(connection, lock, *claim).await?;
-        let_others_in(connection, lock, &freed).await;
-        Ok(freed)
-    }
-}
-
 impl Batched for Release {
     type Answer = Freed;
 
@@ -44,6 +30,18 @@ impl Batched for Release {
 
     fn fits(&self, other: &Self) -> bool {
         self.claim == other.claim
+    }
+
+    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Freed> {
+        let Self { lock, claim } = &self;
+        if limit_of(&lock.owner).is_some()
+            && let Some(released) = Box::pin(leave(connection, lock)).await?
+        {
+            return Ok(Freed { released, is_awaited: false });
+        }
+        let freed = of_one_holder(connection, lock, *claim).await?;
+        let_others_in(connection, lock, &freed).await;
+        Ok(freed)
     }
 
     /// In one script. If the server refuses that because of one of them, each goes by itself.

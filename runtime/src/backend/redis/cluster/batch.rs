@@ -14,9 +14,8 @@ use crate::backend::redis::batch::{Batched, Batcher};
 use crate::backend::redis::command::request::{AcquireMode, Request};
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::{error, reply};
-use crate::backend::redis::connection::{Connection, SendMode};
+use crate::backend::redis::connection::{Connection, Failure, SendMode};
 use crate::backend::{Acquired, Freed, Lock, Released, StoreResult};
-use crate::util::instance::limit_of;
 
 /// The requests that wait for others, of one node.
 #[derive(Default)]
@@ -25,13 +24,13 @@ pub(super) struct NodeBatches {
     pub(super) releases: Arc<Batcher<NodeRelease>>,
 }
 
-/// One owner's try to take a free lock.
+/// One owner's try to take a free lock for itself alone.
 pub(super) struct NodeAcquire {
     pub(super) lock: Lock,
     pub(super) lease: Duration,
 }
 
-/// Ends one owner's hold.
+/// Ends the hold of an owner that has its lock alone.
 pub(super) struct NodeRelease {
     pub(super) lock: Lock,
     pub(super) claim: Duration,
@@ -45,11 +44,16 @@ impl Batched for NodeAcquire {
 
     fn may_join(&self, connection: &Connection) -> bool {
         connection.server.acquire_mode() != AcquireMode::Script
-            && limit_of(&self.lock.owner).is_none()
     }
 
     fn fits(&self, _other: &Self) -> bool {
         true
+    }
+
+    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Answer> {
+        let request = Request::acquire(&self.lock, self.lease, connection.server.acquire_mode());
+        let reply = unless_left(connection.send(&request, SendMode::Plain).await)?;
+        reply.map(|reply| reply::acquired(reply, connection.address())).transpose()
     }
 
     async fn together(
@@ -82,11 +86,17 @@ impl Batched for NodeRelease {
     const OUTLIVES_ITS_CALLER: bool = true;
 
     fn may_join(&self, _connection: &Connection) -> bool {
-        limit_of(&self.lock.owner).is_none()
+        true
     }
 
     fn fits(&self, other: &Self) -> bool {
         self.claim == other.claim
+    }
+
+    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Answer> {
+        let request = Request::release(slice::from_ref(&self.lock), self.claim);
+        let reply = unless_left(connection.send(&request, SendMode::Plain).await)?;
+        reply.map(|reply| reply::released_one(&reply, connection.address())).transpose()
     }
 
     async fn together(
@@ -109,6 +119,15 @@ impl Batched for NodeRelease {
             Err(error) => Err(error),
         };
         vec![for_all; locks.len()]
+    }
+}
+
+/// `None` if the node did not execute the request, since it does not serve all of the slot.
+fn unless_left(reply: Result<Value, Failure>) -> StoreResult<Option<Value>> {
+    match reply {
+        Ok(reply) => Ok(Some(reply)),
+        Err(failure) if failure.redirect.is_some() || failure.is_split => Ok(None),
+        Err(failure) => Err(failure.error),
     }
 }
 

@@ -102,7 +102,7 @@ impl Backend for ClusterBackend {
     }
 
     fn channel(&self) -> Option<Arc<dyn Channel>> {
-        channel_of(&self.runtimes.current()?)
+        channel_of(self.runtimes.current()?)
     }
 
     fn open(&self) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
@@ -110,7 +110,7 @@ impl Backend for ClusterBackend {
         Box::pin(async move {
             let nodes = nodes?;
             nodes.discovery.ready().await?;
-            channel_of(&nodes).ok_or_else(no_topology)
+            channel_of(nodes).ok_or_else(no_topology)
         })
     }
 
@@ -125,7 +125,7 @@ impl Backend for ClusterBackend {
             {
                 subscriptions.try_out().await;
             }
-            channel_of(&nodes).ok_or_else(no_topology)
+            channel_of(nodes).ok_or_else(no_topology)
         })
     }
 
@@ -138,10 +138,10 @@ impl Backend for ClusterBackend {
     }
 }
 
-fn channel_of(nodes: &Arc<Nodes>) -> Option<Arc<dyn Channel>> {
+fn channel_of(nodes: Arc<Nodes>) -> Option<Arc<dyn Channel>> {
     let connections = nodes.connections.current_set()?;
-    let channel = ClusterChannel::new(Arc::clone(nodes), connections);
-    Some(match nodes.cluster().format() {
+    let channel = ClusterChannel::new(nodes, connections);
+    Some(match channel.0.nodes.cluster().format() {
         LockFormat::Distlock => Arc::new(channel),
         LockFormat::Redisson => Arc::new(RedissonClusterChannel(channel)),
     })

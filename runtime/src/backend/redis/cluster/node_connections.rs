@@ -97,12 +97,11 @@ impl NodeConnections {
 
     /// The connections that a new channel takes, by the newest topology, if there is one.
     pub(super) fn current_set(&self) -> Option<Arc<ConnectionSet>> {
-        let topology = self.cluster.topology()?;
         let mut current = self.set();
         if let Some(set) = current.as_ref().filter(|set| set.is_open()) {
             return Some(Arc::clone(set));
         }
-        let set = Arc::new(ConnectionSet::new(topology));
+        let set = Arc::new(ConnectionSet::new(self.cluster.topology()?));
         let before = current.replace(Arc::clone(&set));
         drop(current);
         // Not under the mutex: the end of a connection comes back here.

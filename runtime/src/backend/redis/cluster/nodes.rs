@@ -1,8 +1,8 @@
 //! The nodes of a cluster as one runtime reaches them.
 
-use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use foldhash::HashMap;
 use tokio::runtime::{self, Handle};
 
 use super::discovery::Discovery;

@@ -4,15 +4,15 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::batch::{NodeAcquire, NodeRelease};
+use super::batch::{NodeAcquire, NodeBatches, NodeRelease};
 use super::router::{ClusterRouter, Trouble};
 use super::send_order::Turn;
-use crate::backend::redis::batch::Joined;
 use crate::backend::redis::command::fence::FenceKey;
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::slot::slot;
+use crate::backend::redis::connection::Connection;
 use crate::backend::{Acquired, Contended, Drawn, Freed, Holder, Lock, Released};
 use crate::util::instance::limit_of;
 use crate::util::timeout::within;
@@ -25,20 +25,15 @@ impl ClusterRouter {
         lease: Duration,
     ) -> Result<Acquired, Trouble> {
         let mut turn = self.nodes.order.turn(&lock.owner, Role::Takes);
-        let _under_way;
-        if let Some((connection, batches)) = self.connections.of_slot(slot(lock.key.as_bytes())) {
-            match batches.acquires.join(connection, NodeAcquire { lock: lock.clone(), lease }) {
-                Joined::Alone(_, counted) => _under_way = counted,
-                Joined::Batch(answer) => {
-                    let answer = batches.acquires.answer(answer).await;
-                    if let Some(acquired) = answer.inspect_err(|error| self.note_failure(error))? {
-                        return Ok(acquired);
-                    }
-                    turn = turn.late();
-                }
+        if let Some((connection, batches)) = self.batches_for(lock) {
+            let acquire = NodeAcquire { lock: lock.clone(), lease };
+            let answer = batches.acquires.request(connection, acquire).await;
+            if let Some(acquired) = answer.inspect_err(|error| self.note_failure(error))? {
+                return Ok(acquired);
             }
+            turn = turn.late();
         }
-        // Large, so its space is not in the future of a request in a batch.
+        // Rare, so its space is not in every request's future.
         Box::pin(self.acquire(lock, lease, turn)).await
     }
 
@@ -48,21 +43,23 @@ impl ClusterRouter {
         lock: &Lock,
         claim: Duration,
     ) -> Result<Freed, Trouble> {
-        let _under_way;
-        if let Some((connection, batches)) = self.connections.of_slot(slot(lock.key.as_bytes())) {
+        if let Some((connection, batches)) = self.batches_for(lock) {
             let turn = self.nodes.order.turn(&lock.owner, Role::Ends);
-            match batches.releases.join(connection, NodeRelease { lock: lock.clone(), claim }) {
-                Joined::Alone(_, counted) => _under_way = counted,
-                Joined::Batch(answer) => {
-                    let answer = batches.releases.answer(answer).await;
-                    if let Some(freed) = answer.inspect_err(|error| self.note_failure(error))? {
-                        self.let_others_in(lock, &freed, turn).await;
-                        return Ok(freed);
-                    }
-                }
+            let release = NodeRelease { lock: lock.clone(), claim };
+            let answer = batches.releases.request(connection, release).await;
+            if let Some(freed) = answer.inspect_err(|error| self.note_failure(error))? {
+                self.let_others_in(lock, &freed, turn).await;
+                return Ok(freed);
             }
         }
         Box::pin(self.release(lock, claim)).await
+    }
+
+    /// `None` before there is a connection to the node, and for a lock that several may hold.
+    fn batches_for(&self, lock: &Lock) -> Option<(&Arc<Connection>, &NodeBatches)> {
+        self.connections
+            .of_slot(slot(lock.key.as_bytes()))
+            .filter(|_| limit_of(&lock.owner).is_none())
     }
 
     /// Takes a free lock by one key alone.
