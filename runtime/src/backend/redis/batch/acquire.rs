@@ -75,7 +75,7 @@ impl Batched for Acquire {
 }
 
 fn pipeline(acquires: &[Acquire], fenced: bool) -> Pipeline {
-    let mut pipeline = Pipeline::with_capacity(acquires.len() + 3);
+    let mut pipeline = Pipeline::with_capacity(acquires.len() + if fenced { 3 } else { 0 });
     if fenced {
         pipeline.cmd("MULTI");
     }

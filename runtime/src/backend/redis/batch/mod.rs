@@ -1,7 +1,7 @@
 //! Sends requests of the same moment together.
 //!
-//! A request that is alone goes at once. One that comes while others of its kind are under way, or after a
-//! batch of several, waits until every task that is ready by now had its turn, and goes with theirs. Under
+//! A request that is alone goes at once. One that comes while others of its kind are under way, or soon
+//! after that, waits until every task that is ready by now had its turn, and goes with theirs. Under
 //! load that is all of them, and client and server have half of the work. If a task blocks its worker in its
 //! turn, another worker sends the batch.
 //!
@@ -65,8 +65,9 @@ struct State<R: Batched> {
     many: usize,
     /// How many requests were sent and not answered.
     under_way: usize,
-    /// How many were sent together the last time.
-    last: usize,
+    /// For how many more batches requests wait for others, however few are under way. Tasks that run in step leave
+    /// none under way for a moment, and each that went alone then would cost a write.
+    crowded_for: usize,
     batches_sent: u64,
     /// Whether there is a [`BackupSender`].
     has_backup: bool,
@@ -121,7 +122,7 @@ impl<R: Batched> Default for Batcher<R> {
         Self(Mutex::new(State {
             many: many_here(),
             under_way: 0,
-            last: 0,
+            crowded_for: 0,
             batches_sent: 0,
             has_backup: false,
             waiting: Vec::new(),
@@ -175,17 +176,25 @@ impl<R: Batched> Batcher<R> {
     fn join(&self, request: R, may_join: bool) -> Joined<R> {
         let mut state = self.state();
         let joins = match state.waiting.first() {
-            None => may_join && (state.under_way >= state.many || state.last > 1),
+            None => may_join && (state.under_way >= state.many || state.crowded_for > 0),
             Some((first, _)) => may_join && first.fits(&request),
         };
         if !joins {
             state.under_way += 1;
-            state.last = 1;
             return Joined::Alone(request);
         }
         let (caller, answer) = oneshot::channel();
+        if state.waiting.is_empty() {
+            state.waiting.reserve(2 * MANY);
+        }
         state.waiting.push((request, caller));
         if state.waiting.len() == 1 { Joined::First(answer) } else { Joined::Batch(answer) }
+    }
+
+    /// Whether the next batch is small, while tasks on other workers may be about to join it.
+    fn expects_more(&self) -> bool {
+        let state = self.state();
+        state.many > 1 && state.waiting.len() < state.many
     }
 
     /// The backup to start, unless there is one.
@@ -208,6 +217,12 @@ impl<R: Batched> BatchSender<R> {
 
     async fn send_in_turn(self, connection: Arc<Connection>) {
         yield_now().await;
+        for _ in 0..MORE_TURNS {
+            if !self.batcher.expects_more() {
+                break;
+            }
+            yield_now().await;
+        }
         self.send(connection).await;
     }
 
@@ -248,14 +263,24 @@ impl<R: Batched> BatchSender<R> {
         let rest = state.waiting.split_off(share.min(LARGEST_BATCH));
         let waiting = std::mem::replace(&mut state.waiting, rest);
         let is_rest = !state.waiting.is_empty();
-        let wanted = |(_, caller): &(R, Caller<R>)| R::OUTLIVES_ITS_CALLER || !caller.is_closed();
-        let (requests, callers): (Vec<_>, Vec<_>) = waiting.into_iter().filter(wanted).unzip();
+        let mut requests = Vec::with_capacity(waiting.len());
+        let mut callers = Vec::with_capacity(waiting.len());
+        for (request, caller) in waiting {
+            if R::OUTLIVES_ITS_CALLER || !caller.is_closed() {
+                requests.push(request);
+                callers.push(caller);
+            }
+        }
         if requests.is_empty() {
             return (None, is_rest);
         }
         let count = requests.len();
         state.under_way += count;
-        state.last = count;
+        state.crowded_for = match state.many {
+            1 => usize::from(count > 1),
+            many if state.under_way > many => CROWDED_FOR,
+            _ => state.crowded_for.saturating_sub(1),
+        };
         state.batches_sent += 1;
         let mut answers: BoxFuture<_> = Box::pin(R::together(requests, Arc::clone(connection)));
         let first_poll = answers.as_mut().poll(context);
@@ -332,9 +357,15 @@ fn runtime_ended() -> StoreError {
     StoreError::new(StoreErrorKind::Unavailable, "the request ended unanswered with its runtime")
 }
 
-/// On several threads. Measured on two: with 8 tasks a third more gets done one by one, with 32 as much, with
-/// 64 a quarter less.
-pub(crate) const MANY: usize = 24;
+/// On several threads. Measured on two: with 4 tasks a third more gets done one by one, with 8 a tenth less, with
+/// 16 a sixth less.
+pub(crate) const MANY: usize = 5;
+
+/// On several threads, so many batches follow the last moment with [`MANY`] requests.
+const CROWDED_FOR: usize = 32;
+
+/// How often a small batch yields once more. A turn takes microseconds; more of them bring nothing.
+const MORE_TURNS: usize = 3;
 
 /// Smaller batches are not split.
 const SMALLEST_SHARE: usize = 16;

@@ -108,8 +108,8 @@ pub(crate) fn released_one(reply: &Value, address: &str) -> StoreResult<Freed> {
 }
 
 pub(crate) fn released(reply: &Value, count: usize, address: &str) -> StoreResult<Vec<Freed>> {
-    if count == 1 {
-        return released_one(reply, address).map(|released| vec![released]);
+    if count == 1 || *reply == Value::Int(1) {
+        return released_one(reply, address).map(|released| vec![released; count]);
     }
     each(reply, count, address, release_found)
 }

@@ -126,7 +126,7 @@ impl Request {
 
     /// With a `claim` of zero nobody is granted a lock or told of it.
     pub(crate) fn release(locks: &[Lock], claim: Duration) -> Self {
-        let mut command = script::RELEASE.call(3 * locks.len());
+        let mut command = script::RELEASE.call_for(locks.len(), 3 * locks.len());
         // Each kind of key together, as the script expects them.
         for lock in locks {
             command.arg(&*lock.key);
@@ -179,7 +179,7 @@ impl Request {
     /// Releases locks in any slots of one node of a cluster.
     #[cfg(feature = "cluster")]
     pub(crate) fn release_together(locks: &[Lock], claim: Duration) -> Self {
-        let mut command = script::RELEASE_TOGETHER.call(0);
+        let mut command = script::RELEASE_TOGETHER.call_for(locks.len(), 0);
         command.arg(if claim.is_zero() { 0 } else { millis(claim) });
         for lock in locks {
             command.arg(&*lock.key).arg(SideKey::queue(&lock.key)).arg(&*lock.owner);

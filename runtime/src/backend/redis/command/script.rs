@@ -79,7 +79,13 @@ pub(crate) fn loaded_for(format: LockFormat) -> &'static [&'static Script] {
 impl Script {
     /// Begins a call by hash. `keys` keys and the script's arguments must follow.
     pub(crate) fn call(&self, keys: usize) -> Cmd {
-        let mut command = Cmd::with_capacity(CALL_ARGS, CALL_BYTES);
+        self.call_for(1, keys)
+    }
+
+    /// A [`call`](Self::call) with room for the keys and arguments of so many `locks`.
+    pub(crate) fn call_for(&self, locks: usize, keys: usize) -> Cmd {
+        let mut command =
+            Cmd::with_capacity(CALL_ARGS + locks * LOCK_ARGS, CALL_BYTES + locks * LOCK_BYTES);
         command.arg("EVALSHA").arg(self.hash.as_str()).arg(keys);
         command
     }
@@ -104,8 +110,10 @@ impl Script {
 }
 
 // Enough for a release, which is called most often.
-const CALL_ARGS: usize = 9;
-const CALL_BYTES: usize = 384;
+const CALL_ARGS: usize = 5;
+const CALL_BYTES: usize = 224;
+const LOCK_ARGS: usize = 4;
+const LOCK_BYTES: usize = 160;
 
 #[cfg(test)]
 mod tests {

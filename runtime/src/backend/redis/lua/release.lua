@@ -11,7 +11,7 @@
 -- ARGV[i + 1]   owner     who gives up KEYS[i]; on a quorum "<contender>~<round>": the lock is that of the
 --                         whole, the place that of the contender
 --
--- Returns one answer for each lock, in order, or the answer itself for a single lock:
+-- Returns one answer for each lock, in order, or the answer itself for a single lock, or 1 for all of them:
 --         1  the lock was the owner's and is free now
 --         2  nobody holds it; it is granted to the next contender all the same
 --         3  another owner holds it
@@ -78,22 +78,20 @@ else
     -- Shows no owner for a key that holds another type, and none at all where MGET is forbidden. Then all is
     -- decided below, from the beginning.
     local holders = redis.pcall('MGET', unpack(KEYS, 1, count))
-    local answers = {}
-    for i = 1, count do
-      if holders[i] ~= ARGV[i + 1] then
-        break
-      end
-      answers[i] = FREED
+    local owned = 0
+    while owned < count and holders[owned + 1] == ARGV[owned + 2] do
+      owned = owned + 1
     end
-    if #answers == count then
-      if redis.call('DEL', unpack(KEYS, 1, count)) < count then
-        -- A lock that is named twice is gone for the second release.
-        local freed = {}
-        for i = 1, count do
-          local lock = KEYS[i]
-          answers[i] = freed[lock] and GONE or FREED
-          freed[lock] = true
-        end
+    if owned == count then
+      if redis.call('DEL', unpack(KEYS, 1, count)) == count then
+        return FREED
+      end
+      -- A lock that is named twice is gone for the second release.
+      local answers, freed = {}, {}
+      for i = 1, count do
+        local lock = KEYS[i]
+        answers[i] = freed[lock] and GONE or FREED
+        freed[lock] = true
       end
       return answers
     end
