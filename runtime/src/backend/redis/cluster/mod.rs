@@ -13,10 +13,9 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tokio::runtime::Handle;
 use uuid::Uuid;
 
-use self::channel::ClusterChannel;
 use self::config::ClusterConfig;
-use self::nodes::{Nodes, RuntimeNodes};
-use self::redisson::RedissonClusterChannel;
+use self::nodes::Nodes;
+use self::per_runtime::{RuntimeNodes, channel_of};
 use self::state::ClusterState;
 use super::format::LockFormat;
 use super::per_runtime::no_runtime;
@@ -35,6 +34,7 @@ mod discovery;
 mod first_success;
 mod node_connections;
 mod nodes;
+mod per_runtime;
 mod redisson;
 mod renew;
 mod replicas;
@@ -102,7 +102,7 @@ impl Backend for ClusterBackend {
     }
 
     fn channel(&self) -> Option<Arc<dyn Channel>> {
-        channel_of(self.runtimes.current()?)
+        self.runtimes.channel()
     }
 
     fn open(&self) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
@@ -136,15 +136,6 @@ impl Backend for ClusterBackend {
     fn take_warnings(&self) -> Vec<StoreWarning> {
         self.state.take_warnings()
     }
-}
-
-fn channel_of(nodes: Arc<Nodes>) -> Option<Arc<dyn Channel>> {
-    let connections = nodes.connections.current_set()?;
-    let channel = ClusterChannel::new(nodes, connections);
-    Some(match channel.0.nodes.cluster().format() {
-        LockFormat::Distlock => Arc::new(channel),
-        LockFormat::Redisson => Arc::new(RedissonClusterChannel(channel)),
-    })
 }
 
 fn no_topology() -> StoreError {

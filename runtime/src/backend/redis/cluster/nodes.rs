@@ -1,17 +1,15 @@
 //! The nodes of a cluster as one runtime reaches them.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
-use foldhash::HashMap;
-use tokio::runtime::{self, Handle};
+use tokio::runtime;
 
 use super::discovery::Discovery;
 use super::node_connections::NodeConnections;
 use super::send_order::SendOrder;
 use super::state::{ClusterState, Messages};
 use super::subscriptions::Subscriptions;
-use crate::backend::redis::per_runtime::no_runtime;
-use crate::backend::{Events, StoreResult};
+use crate::backend::Events;
 
 #[derive(Debug)]
 pub(super) struct Nodes {
@@ -23,10 +21,6 @@ pub(super) struct Nodes {
     pub(super) order: SendOrder,
     runtime: runtime::Id,
 }
-
-/// The nodes of each runtime that calls.
-#[derive(Debug, Default)]
-pub(super) struct RuntimeNodes(Mutex<HashMap<runtime::Id, Arc<Nodes>>>);
 
 impl Nodes {
     /// The nodes of the driver, which hears of grants by `events`, or of a caller's runtime.
@@ -58,41 +52,5 @@ impl Nodes {
     pub(super) fn belong_to(&self, events: &Weak<dyn Events>, runtime: runtime::Id) -> bool {
         let is_same = |ours: &Weak<dyn Events>| Weak::ptr_eq(ours, events);
         self.connections.events().is_some_and(is_same) && self.runtime == runtime
-    }
-}
-
-impl RuntimeNodes {
-    pub(super) fn current(&self) -> Option<Arc<Nodes>> {
-        let runtime = Handle::try_current().ok()?.id();
-        self.runtimes().get(&runtime).cloned()
-    }
-
-    /// The nodes of the calling runtime.
-    pub(super) fn join(&self, cluster: &Arc<ClusterState>) -> StoreResult<Arc<Nodes>> {
-        let runtime = Handle::try_current().map_err(|_| no_runtime())?.id();
-        let mut runtimes = self.runtimes();
-        if let Some(nodes) = runtimes.get(&runtime) {
-            return Ok(Arc::clone(nodes));
-        }
-        // Connections end with their runtime.
-        let is_unused =
-            |nodes: &Arc<Nodes>| nodes.connections.len() == 0 && Arc::strong_count(nodes) == 1;
-        let ended: Vec<_> = runtimes.extract_if(|_, nodes| is_unused(nodes)).collect();
-        let nodes = Nodes::new(cluster, None, runtime);
-        runtimes.insert(runtime, Arc::clone(&nodes));
-        drop(runtimes);
-        drop(ended);
-        Ok(nodes)
-    }
-
-    fn runtimes(&self) -> MutexGuard<'_, HashMap<runtime::Id, Arc<Nodes>>> {
-        // Each change is one insertion or removal, so the map is whole even if the mutex is poisoned.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// How many runtimes have connections.
-    #[cfg(test)]
-    pub(super) fn connected(&self) -> usize {
-        self.runtimes().values().filter(|nodes| nodes.connections.len() > 0).count()
     }
 }

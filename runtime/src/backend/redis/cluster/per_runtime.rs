@@ -1,0 +1,89 @@
+//! The nodes and the channel of each runtime that calls.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::runtime::{self, Handle};
+
+use super::channel::ClusterChannel;
+use super::nodes::Nodes;
+use super::redisson::RedissonClusterChannel;
+use super::state::ClusterState;
+use crate::backend::redis::format::LockFormat;
+use crate::backend::redis::per_runtime::no_runtime;
+use crate::backend::{Channel, StoreResult};
+
+/// Runtimes are few.
+#[derive(Debug, Default)]
+pub(super) struct RuntimeNodes(Mutex<Vec<OfRuntime>>);
+
+#[derive(Debug)]
+struct OfRuntime {
+    runtime: runtime::Id,
+    nodes: Arc<Nodes>,
+    /// The latest one, which serves every call while it is open.
+    channel: Option<Arc<dyn Channel>>,
+}
+
+impl RuntimeNodes {
+    /// The channel of the calling runtime, if it has joined and the topology is known.
+    pub(super) fn channel(&self) -> Option<Arc<dyn Channel>> {
+        let runtime = Handle::try_current().ok()?.id();
+        let nodes = match self.runtimes().iter().find(|it| it.runtime == runtime)? {
+            OfRuntime { channel: Some(channel), .. } if channel.is_open() => {
+                return Some(Arc::clone(channel));
+            }
+            OfRuntime { nodes, .. } => Arc::clone(nodes),
+        };
+        // Neither made nor dropped under the mutex: that may end connections, which tell others.
+        let channel = channel_of(nodes)?;
+        let replace = |it: &mut OfRuntime| it.channel.replace(Arc::clone(&channel));
+        let before = self.runtimes().iter_mut().find(|it| it.runtime == runtime).map(replace);
+        drop(before);
+        Some(channel)
+    }
+
+    /// The nodes of the calling runtime.
+    pub(super) fn join(&self, cluster: &Arc<ClusterState>) -> StoreResult<Arc<Nodes>> {
+        let runtime = Handle::try_current().map_err(|_| no_runtime())?.id();
+        let mut runtimes = self.runtimes();
+        if let Some(known) = runtimes.iter().find(|it| it.runtime == runtime) {
+            return Ok(Arc::clone(&known.nodes));
+        }
+        let ended: Vec<_> = runtimes.extract_if(.., |it| it.is_unused()).collect();
+        let nodes = Nodes::new(cluster, None, runtime);
+        runtimes.push(OfRuntime { runtime, nodes: Arc::clone(&nodes), channel: None });
+        drop(runtimes);
+        drop(ended);
+        Ok(nodes)
+    }
+
+    fn runtimes(&self) -> MutexGuard<'_, Vec<OfRuntime>> {
+        // Each change leaves it whole.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// How many runtimes have connections.
+    #[cfg(test)]
+    pub(super) fn connected(&self) -> usize {
+        self.runtimes().iter().filter(|it| it.nodes.connections.len() > 0).count()
+    }
+}
+
+impl OfRuntime {
+    /// Whether it has no connections, which end with their runtime, and nobody else has its nodes or its channel.
+    fn is_unused(&self) -> bool {
+        self.nodes.connections.len() == 0
+            && Arc::strong_count(&self.nodes) == 1 + usize::from(self.channel.is_some())
+            && self.channel.as_ref().is_none_or(|channel| Arc::strong_count(channel) == 1)
+    }
+}
+
+/// A channel by the newest topology, if there is one.
+pub(super) fn channel_of(nodes: Arc<Nodes>) -> Option<Arc<dyn Channel>> {
+    let connections = nodes.connections.current_set()?;
+    let channel = ClusterChannel::new(nodes, connections);
+    Some(match channel.0.nodes.cluster().format() {
+        LockFormat::Distlock => Arc::new(channel),
+        LockFormat::Redisson => Arc::new(RedissonClusterChannel(channel)),
+    })
+}
