@@ -123,8 +123,10 @@ impl LockClient {
         let core = &self.0.core;
         let mut leases = core.leases();
         leases.retain(|lease| lease.over().is_none());
-        leases
-            .sort_unstable_by(|one, other| (other.age(), one.key()).cmp(&(one.age(), other.key())));
+        // Not by age, which changes from one comparison to the next.
+        leases.sort_unstable_by(|one, other| {
+            (one.begun_at(), one.key()).cmp(&(other.begun_at(), other.key()))
+        });
         let holder = |lease: &Arc<Lease>| {
             let holder =
                 Holder { owner: Arc::clone(&lease.lock().owner), remaining: lease.remaining() };
