@@ -10,16 +10,18 @@ mod locks;
 mod postgres;
 mod redis;
 mod rights;
+mod servers;
 
 pub(crate) async fn examine(
     store: &StoreArguments,
     arguments: &DoctorArguments,
 ) -> Result<u8, String> {
     let url = store::url(store)?;
+    // A URL that cannot work is refused before anything is sent.
+    store::builder(store)?.build().map_err(|error| error.to_string())?;
     let mut findings = match url.split(':').next() {
-        Some("redis" | "unix" | "redis+unix") => redis::check(&url).await,
         Some("postgres" | "postgresql") => postgres::check(&url).await,
-        _ => Vec::new(),
+        _ => redis::check(&url).await,
     };
     findings.extend(locks::check(|| store::builder(store)).await?);
     written(finding::print(&findings, arguments.json))?;

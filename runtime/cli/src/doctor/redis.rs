@@ -3,30 +3,39 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Client, RedisResult, cmd};
+use redis::cmd;
 
 use super::finding::Finding;
 use super::rights;
+use super::servers::{self, Server};
 use crate::text::time;
 
-/// Looks at the server as its user may. What the user may not ask is left out, except for the missing right.
+/// Looks at each Redis server of the store, if it has any.
 pub(super) async fn check(url: &str) -> Vec<Finding> {
-    let connected = async {
-        let client = Client::open(url)?;
-        let config = AsyncConnectionConfig::new()
-            .set_connection_timeout(Some(PATIENCE))
-            .set_response_timeout(Some(PATIENCE));
-        let connection = client.get_multiplexed_async_connection_with_config(&config).await?;
-        RedisResult::Ok((client, connection))
+    let servers = match servers::find(url).await {
+        Ok(servers) => servers,
+        Err(error) => return vec![Finding::wrong("server", format!("not found: {error}"))],
     };
-    // If it fails, the client of the locks says better why.
-    let Ok((client, mut connection)) = connected.await else { return Vec::new() };
+    let mut findings = Vec::new();
+    for server in &servers {
+        findings.extend(server.name.as_ref().map(|name| Finding::note("server", name)));
+        findings.extend(check_server(server, url).await);
+    }
+    findings
+}
+
+/// Looks at the server as its user may. What the user may not ask is left out, except for the missing right.
+async fn check_server(server: &Server, url: &str) -> Vec<Finding> {
+    let mut connection = match server.connect().await {
+        Ok(connection) => connection,
+        Err(error) => return vec![Finding::wrong("settings", format!("cannot be read: {error}"))],
+    };
     let info = cmd("INFO").query_async(&mut connection).await.map(Info);
     let mut findings = Vec::new();
     if let Ok(info) = &info {
         findings.extend(info.version());
     }
-    findings.push(rights::check(&client, &mut connection).await);
+    findings.push(rights::check(server, url, &mut connection).await);
     if let Ok(info) = &info {
         findings.push(info.eviction());
         findings.push(info.replicas());
@@ -155,7 +164,6 @@ pub(super) fn compare_clocks(theirs: Duration) -> Finding {
 }
 
 const OLDEST: (u32, u32) = (6, 2);
-const PATIENCE: Duration = Duration::from_secs(3);
 /// Replicas tell each second how far they are.
 const LATE: u64 = 3;
 const MUCH: u64 = 1 << 20;

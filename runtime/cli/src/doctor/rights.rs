@@ -1,10 +1,11 @@
 //! What the user may do at a Redis server. Each command is tried in a way that changes nothing.
 
 use redis::aio::MultiplexedConnection;
-use redis::{Client, RedisResult, cmd};
+use redis::{RedisResult, cmd};
 
 use super::finding::Finding;
 use super::locks::KEYS;
+use super::servers::Server;
 
 /// Each right that locks need, and a command that shows whether it is there. `K` stands for a key of our own.
 const RIGHTS: &[(&str, &str)] = &[
@@ -34,19 +35,26 @@ const RIGHTS: &[(&str, &str)] = &[
     ("+evalsha", "EVALSHA 0000000000000000000000000000000000000000 0"),
     ("+script|load", "SCRIPT LOAD return(1)"),
     ("+publish", "PUBLISH K x"),
+    ("+subscribe", "SUBSCRIBE K"),
     ("+info", "INFO server"),
 ];
 
 /// Lists of locks need it, locks do not.
 const TO_LIST: (&str, &str) = ("+scan", "SCAN 0 COUNT 1");
 
-pub(super) async fn check(client: &Client, connection: &mut MultiplexedConnection) -> Finding {
+pub(super) async fn check(
+    server: &Server,
+    url: &str,
+    connection: &mut MultiplexedConnection,
+) -> Finding {
     let key = format!("{KEYS}{}", std::process::id());
     let mut missing = Vec::new();
-    for (right, command) in RIGHTS {
+    for (right, command) in needed(url.split(':').next().unwrap_or_default()) {
+        // A connection that has subscribed takes no other commands.
+        let mut own = if right.ends_with("subscribe") { server.connect().await.ok() } else { None };
+        let connection = own.as_mut().unwrap_or(connection);
         missing.extend(refusal(&attempt(connection, command, &key).await, right));
     }
-    missing.extend(refusal(&subscribe(client, &key).await, "+subscribe"));
     missing.sort_unstable();
     missing.dedup();
     if !missing.is_empty() {
@@ -78,8 +86,26 @@ async fn attempt(
     request.exec_async(connection).await
 }
 
-async fn subscribe(client: &Client, channel: &str) -> RedisResult<()> {
-    client.get_async_pubsub().await?.subscribe(channel).await
+/// The rights that a store with this scheme needs.
+fn needed(scheme: &str) -> Vec<(&'static str, &'static str)> {
+    let (is_cluster, is_redisson) = (scheme.ends_with("-cluster"), scheme.starts_with("redisson+"));
+    let mut rights = RIGHTS.to_vec();
+    if is_cluster {
+        rights.retain(|(right, _)| !["+mget", "+multi", "+exec"].contains(right));
+        rights.extend([
+            ("+asking", "ASKING"),
+            ("+spublish", "SPUBLISH K x"),
+            ("+ssubscribe", "SSUBSCRIBE K"),
+        ]);
+    }
+    if is_redisson {
+        rights.extend([("+hlen", "HLEN K"), ("+hexists", "HEXISTS K x"), ("+hscan", "HSCAN K 0")]);
+        rights.extend([("+incr", "INCR K"), ("+del", "DEL K")]);
+    }
+    if is_redisson && !is_cluster {
+        rights.push(("+psubscribe", "PSUBSCRIBE distlock:*"));
+    }
+    rights
 }
 
 /// What is to be granted, if the server has refused. Any other answer says that it would not.
@@ -106,8 +132,7 @@ mod tests {
         let Ok(page) = std::fs::read_to_string(page) else { return };
         let line = page.lines().find(|line| line.starts_with("ACL SETUSER app ")).unwrap();
         let mut documented: Vec<_> = line.split(' ').filter(|word| word.starts_with('+')).collect();
-        let mut tried: Vec<_> =
-            RIGHTS.iter().map(|(right, _)| *right).chain(["+subscribe"]).collect();
+        let mut tried: Vec<_> = RIGHTS.iter().map(|(right, _)| *right).collect();
         documented.sort_unstable();
         tried.sort_unstable();
         assert_eq!(tried, documented);

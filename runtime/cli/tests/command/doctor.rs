@@ -4,6 +4,7 @@ use std::process::Command;
 
 use crate::kit::{Place, output, text};
 use crate::support::postgres_server::{PostgresServer, query};
+use crate::support::redis_server::RedisServer;
 
 /// What `doctor` says, and whether all is well. How fast the store is depends on what else this machine does.
 fn examine(place: &Place, url: &str) -> (String, bool) {
@@ -83,4 +84,70 @@ fn store_that_does_not_answer_is_wrong() {
     place.server.kill();
     let (said, is_well) = examine(&place, &place.server.url());
     assert!(!is_well && said.contains("WRONG  connection"), "{said}");
+}
+
+const EVICTS: [&str; 2] = ["--maxmemory-policy", "allkeys-lru"];
+
+#[track_caller]
+fn assert_evicts(said: &str, servers: usize) {
+    assert_eq!(said.matches("WRONG  eviction").count(), 1, "{said}");
+    assert_eq!(said.matches("all that are needed").count(), servers, "{said}");
+}
+
+#[test]
+fn each_node_of_a_quorum_and_the_server_of_redisson_are_looked_at() {
+    let place = Place::shared();
+    let (healthy, evicting) = (RedisServer::start(), RedisServer::with_arguments(&EVICTS));
+    let nodes = [place.server.address(), healthy.address(), evicting.address()];
+    let quorum = format!("redlock://{}/", nodes.map(|node| node.to_string()).join(","));
+    assert_evicts(&examine(&place, &quorum).0, 3);
+    assert_evicts(&examine(&place, &format!("redisson+{}", evicting.url())).0, 1);
+}
+
+#[cfg(feature = "cluster")]
+#[test]
+fn primaries_of_a_cluster_are_looked_at() {
+    let cluster = ["--cluster-enabled", "yes", "--cluster-announce-ip", "127.0.0.1"];
+    let node = RedisServer::with_arguments(&[&cluster[..], &EVICTS].concat());
+    let mut connection = redis::Client::open(node.url()).unwrap();
+    redis::cmd("CLUSTER")
+        .arg("ADDSLOTS")
+        .arg(Vec::from_iter(0..16_384))
+        .exec(&mut connection)
+        .unwrap();
+    assert_evicts(&examine(&Place::shared(), &format!("redis-cluster://{}", node.address())).0, 1);
+}
+
+#[cfg(feature = "sentinel")]
+#[test]
+fn master_that_sentinels_name_is_looked_at() {
+    use crate::support::sentinel::{SentinelOptions, SentinelSetup};
+
+    let setup = SentinelSetup::with(SentinelOptions {
+        down_after: std::time::Duration::from_secs(30),
+        passwords: Some(("ours".into(), "theirs".into())),
+        ..Default::default()
+    });
+    setup.run_at::<()>(&setup.servers()[0], &["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
+    assert_evicts(&examine(&Place::shared(), &setup.url()).0, 1);
+}
+
+#[cfg(feature = "tls")]
+#[test]
+fn server_behind_tls_is_looked_at() {
+    let (place, port) = (Place::shared(), crate::support::port::free_port().to_string());
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let [cert, key] = [("cert", made.cert.pem()), ("key", made.signing_key.serialize_pem())].map(
+        |(name, pem)| {
+            let file = place.folder.path().join(name);
+            std::fs::write(&file, pem).unwrap();
+            file.display().to_string()
+        },
+    );
+    let tls = ["--tls-port", &port, "--tls-cert-file", &cert, "--tls-key-file", &key];
+    let _server =
+        RedisServer::with_arguments(&[&tls[..], &["--tls-auth-clients", "no"], &EVICTS].concat());
+    let mut doctor = place.distlock("doctor");
+    doctor.env("DISTLOCK_URL", format!("rediss://localhost:{port}/")).env("SSL_CERT_FILE", &cert);
+    assert_evicts(&text(&output(&mut doctor).stdout), 1);
 }

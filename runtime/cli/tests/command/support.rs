@@ -18,6 +18,9 @@ pub(crate) mod postgres_server;
 pub(crate) mod process;
 #[path = "../../../../tests/support/redis_server.rs"]
 pub(crate) mod redis_server;
+#[cfg(feature = "sentinel")]
+#[path = "../../../../tests/support/sentinel.rs"]
+pub(crate) mod sentinel;
 #[path = "../../../../tests/support/server_clock.rs"]
 pub(crate) mod server_clock;
 #[path = "../../../../tests/support/storage.rs"]

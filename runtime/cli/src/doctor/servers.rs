@@ -1,0 +1,143 @@
+//! The Redis servers that have the locks of a store, and a connection to each.
+
+use std::error::Error;
+use std::time::Duration;
+
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncConnectionConfig, Client, cmd};
+use tokio::time::timeout;
+
+type Found<T> = Result<T, Box<dyn Error>>;
+
+pub(super) struct Server {
+    /// Host and port, where the store has several servers.
+    pub(super) name: Option<String>,
+    /// Its scheme is that without TLS.
+    url: String,
+    has_tls: bool,
+}
+
+/// The masters behind a URL that the library has accepted. Other stores have none.
+pub(super) async fn find(url: &str) -> Found<Vec<Server>> {
+    let url = url.strip_prefix("redisson+").unwrap_or(url);
+    let (scheme, rest) = url.split_once("://").unwrap_or_default();
+    let has_tls = scheme.starts_with("rediss");
+    let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
+    let (authority, path) = place.split_once('/').unwrap_or((place, ""));
+    let (login, hosts) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
+    let at = |login: &str, host: &str, database: &str| Server {
+        name: Some(host.to_owned()),
+        url: format!("redis://{login}{host}/{database}"),
+        has_tls,
+    };
+    let hosts = hosts.split(',').map(str::trim);
+    Ok(match scheme {
+        "unix" | "redis+unix" => vec![Server { name: None, url: url.to_owned(), has_tls }],
+        "redis" | "rediss" => vec![Server { name: None, url: format!("redis://{rest}"), has_tls }],
+        "redlock" => hosts.map(|host| at(login, host, path)).collect(),
+        "redis-cluster" | "rediss-cluster" => {
+            let mut seed = first_that_answers(hosts.map(|host| at(login, host, ""))).await?;
+            let ranges: Vec<Vec<redis::Value>> =
+                cmd("CLUSTER").arg("SLOTS").query_async(&mut seed).await?;
+            let mut primaries: Vec<_> =
+                ranges.iter().filter_map(|range| address(range.get(2)?)).collect();
+            primaries.sort_unstable();
+            primaries.dedup();
+            primaries.iter().map(|host| at(login, host, "")).collect()
+        }
+        "redis-sentinel" | "rediss-sentinel" => {
+            let setting = |name| query.split('&').find_map(|pair| pair.strip_prefix(name));
+            let user = setting("sentinel_user=").unwrap_or_default();
+            let theirs =
+                setting("sentinel_password=").map(|password| format!("{user}:{password}@"));
+            let has_tls = setting("sentinel_tls=").map_or(has_tls, |value| value == "yes");
+            let sentinels = hosts.map(|host| {
+                let port = if host.ends_with(']') || !host.contains(':') { ":26379" } else { "" };
+                Server {
+                    has_tls,
+                    ..at(theirs.as_deref().unwrap_or_default(), &format!("{host}{port}"), "")
+                }
+            });
+            let mut sentinel = first_that_answers(sentinels).await?;
+            let (service, database) = path.split_once('/').unwrap_or((path, ""));
+            let words = ["GET-MASTER-ADDR-BY-NAME", service];
+            let master = cmd("SENTINEL").arg(&words).query_async(&mut sentinel).await?;
+            vec![at(
+                login,
+                &address(&master).ok_or("the sentinels know no such service")?,
+                database,
+            )]
+        }
+        _ => Vec::new(),
+    })
+}
+
+impl Server {
+    pub(super) async fn connect(&self) -> Found<MultiplexedConnection> {
+        let client = Client::open(&*self.url)?;
+        let config = AsyncConnectionConfig::new()
+            .set_connection_timeout(None)
+            .set_response_timeout(Some(PATIENCE));
+        let connecting = async {
+            if self.has_tls {
+                // Without the feature the library has refused the URL.
+                #[cfg(feature = "tls")]
+                return connect_by_tls(&client, config).await;
+            }
+            Ok(client.get_multiplexed_async_connection_with_config(&config).await?)
+        };
+        timeout(PATIENCE, connecting).await?
+    }
+}
+
+/// Trusts the authorities of this machine, as the library does.
+#[cfg(feature = "tls")]
+async fn connect_by_tls(
+    client: &Client,
+    config: AsyncConnectionConfig,
+) -> Found<MultiplexedConnection> {
+    use std::sync::Arc;
+
+    use tokio_rustls::TlsConnector;
+    use tokio_rustls::rustls::crypto::ring::default_provider;
+    use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+
+    let info = client.get_connection_info();
+    let redis::ConnectionAddr::Tcp(host, port) = info.addr() else {
+        return Err("TLS needs a host".into());
+    };
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    let tls = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    let stream = tokio::net::TcpStream::connect((&**host, *port)).await?;
+    let stream =
+        TlsConnector::from(Arc::new(tls)).connect(host.clone().try_into()?, stream).await?;
+    let (connection, io) =
+        MultiplexedConnection::new_with_config(info.redis_settings(), stream, config).await?;
+    tokio::spawn(io);
+    Ok(connection)
+}
+
+async fn first_that_answers(servers: impl Iterator<Item = Server>) -> Found<MultiplexedConnection> {
+    let mut outcome = Err("the URL names no host".into());
+    for server in servers {
+        outcome = server.connect().await;
+        if outcome.is_ok() {
+            break;
+        }
+    }
+    outcome
+}
+
+/// Of a reply that begins with a host and a port.
+fn address(reply: &redis::Value) -> Option<String> {
+    let [host, port, ..] = reply.as_sequence()? else { return None };
+    let host: String = redis::from_redis_value_ref(host).ok()?;
+    let port: u16 = redis::from_redis_value_ref(port).ok()?;
+    Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
+}
+
+const PATIENCE: Duration = Duration::from_secs(3);
