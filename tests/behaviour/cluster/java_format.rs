@@ -56,7 +56,11 @@ async fn slot_moves_under_load() {
     let loads = [Load::start_at(&format!("redisson+{}", cluster.url()), &key)];
     for (from, to) in [(0, 1), (1, 0), (0, 2)] {
         go_on(&loads).await;
-        cluster.begin_to_move(&key, from, to).finish();
+        let migration = cluster.begin_to_move(&key, from, to);
+        go_on(&loads).await;
+        migration.move_keys();
+        go_on(&loads).await;
+        migration.finish();
     }
     go_on(&loads).await;
     let [load] = loads;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use redis::Value;
 
 use super::channel::ClusterChannel;
-use super::router::{ClusterRouter, Reply};
+use super::router::{ClusterRouter, Reply, Trouble};
 use super::send_order::Turn;
 use crate::backend::redis::channel::not_listening;
 use crate::backend::redis::command::reply::drawn;
@@ -97,7 +97,19 @@ impl Channel for RedissonClusterChannel {
     }
 
     fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>> {
-        self.request(lock, Request::redisson_draw(lock, &token_of(&lock.key), take), drawn)
+        let (router, lock) = (self.router().clone(), lock.clone());
+        Box::pin(async move {
+            check_slot(&lock.key)?;
+            let request = Request::redisson_draw(&lock, &token_of(&lock.key), take);
+            let turn = router.nodes.order.turn(&lock.owner, request.role);
+            match send(&router, &lock.key, &request, turn).await {
+                Ok((reply, node)) => drawn(reply, &node),
+                Err(Trouble::Split(_)) => {
+                    Ok(router.in_time(draw_in_steps(&router, &lock, take, turn.late())).await?)
+                }
+                Err(trouble) => Err(trouble.into()),
+            }
+        })
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
@@ -137,17 +149,44 @@ impl PrimaryChannel for RedissonClusterChannel {
     }
 }
 
+/// While a slot is moving, no script can use the lock and its counter. If the lock is ours after the draw, it was ours
+/// at the draw, since an owner takes a lock only once.
+async fn draw_in_steps(
+    router: &ClusterRouter,
+    lock: &Lock,
+    take: Option<Duration>,
+    turn: Turn<'_>,
+) -> Result<Drawn, Trouble> {
+    let key = &lock.key;
+    if let Some(lease) = take {
+        let (reply, node) =
+            send(router, key, &Request::redisson_acquire(lock, lease), turn).await?;
+        if let Some(other) = reply::holder(reply, &node)?.filter(|it| it.owner != lock.owner) {
+            return Ok(Drawn::HeldBy(other.owner));
+        }
+    }
+    let (token, _) = send(router, key, &Request::redisson_draw_alone(&token_of(key)), turn).await?;
+    let (reply, node) = send(router, key, &Request::redisson_inspect(key), turn).await?;
+    Ok(match reply::holder(reply, &node)? {
+        None => Drawn::Gone,
+        Some(holder) if holder.owner == lock.owner => drawn(token, &node)?,
+        Some(other) => Drawn::HeldBy(other.owner),
+    })
+}
+
 /// Sends a request, and says of an error which value is in the way.
 async fn send(
     router: &ClusterRouter,
     key: &str,
     request: &Request,
     turn: Turn<'_>,
-) -> StoreResult<Reply> {
+) -> Result<Reply, Trouble> {
     let slot = slot(key.as_bytes());
     match router.request(slot, request, turn).await {
-        Ok(reply) => Ok(reply),
-        Err(trouble) => Err(reply::explained(trouble.into(), &router.server(slot)?.name)),
+        Err(Trouble::Refused(error)) => {
+            Err(reply::explained(error, &router.server(slot)?.name).into())
+        }
+        answer => answer,
     }
 }
 

@@ -304,6 +304,14 @@ impl Request {
         Self { command, role, form: Form::Script(&script::REDISSON_DRAW) }
     }
 
+    /// Draws a token without a look at the lock.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn redisson_draw_alone(fence: &str) -> Self {
+        let mut command = redis::cmd("INCR");
+        command.arg(fence);
+        Self { command, role: Role::Harmless, form: Form::Plain }
+    }
+
     pub(crate) fn redisson_inspect(key: &str) -> Self {
         let mut command = script::REDISSON_INSPECT.call(1);
         command.arg(key);
