@@ -136,7 +136,9 @@ async fn cancelled_call_over_a_slow_network_is_settled_by_one_answer() {
 
     let mark = log.mark();
     tokio::time::sleep(ms(1_200)).await;
-    assert_eq!(log.since(mark), [""; 0], "nothing is sent again and again");
+    // But for the question whether the slow connection is dead.
+    let sent: Vec<_> = log.since(mark).into_iter().filter(|command| command != "PING").collect();
+    assert_eq!(sent, [""; 0], "nothing is sent again and again");
 }
 
 /// A call whose first request is under way, and that nobody polls any more, holds up no other one.

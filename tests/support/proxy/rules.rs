@@ -43,6 +43,9 @@ pub(super) struct Rules {
     pub(super) forget_idle: Option<Duration>,
     pub(super) requests: Vec<String>,
     next: Vec<(Vec<String>, RequestFault)>,
+    /// Whether a single request or reply was to be late. The library takes a connection for dead if another one
+    /// answers its `PING` meanwhile, so none does.
+    is_slow: bool,
     /// Replies in place of the server's, for as long as the fault lasts.
     replies: Vec<(Vec<String>, Vec<u8>)>,
 }
@@ -88,6 +91,9 @@ impl Shared {
 
 impl Rules {
     pub(super) fn add(&mut self, command: &str, fault: RequestFault) {
+        use RequestFault::{DelayReply, DelayRequest, HoldReply, HoldRequest};
+        self.is_slow |=
+            matches!(fault, DelayReply(_) | DelayRequest(_) | HoldReply(_) | HoldRequest(_));
         self.next.push((words_of(command), fault));
     }
 
@@ -104,6 +110,7 @@ impl Rules {
         };
         match self.next.iter().position(|(rule, _)| meets(rule)) {
             Some(index) => Some(self.next.remove(index).1),
+            None if self.is_slow && words == ["PING"] => Some(RequestFault::CutRequest),
             None => {
                 let reply = self.replies.iter().find(|(rule, _)| meets(rule));
                 reply.map(|(_, reply)| RequestFault::Answer(reply.clone()))

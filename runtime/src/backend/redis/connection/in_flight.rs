@@ -290,7 +290,8 @@ impl InFlight {
         }
         let reads = self.reads();
         if self.on_silence.get().is_none() || state.silent_at == Some(reads) {
-            return Look::Wait(rest);
+            // Either may have changed by then, and a later request must not wait for this one's time-out.
+            return Look::Wait(rest.min(SILENT_AFTER));
         }
         let usual = (state.last_trip * SILENT_TRIPS).max(SILENT_AFTER);
         let silent_for = now.since(oldest.max(state.counted));
