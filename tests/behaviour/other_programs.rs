@@ -5,8 +5,8 @@ use std::time::Duration;
 use distlock::{LockClient, LockErrorKind};
 use tokio::time::Instant;
 
-use crate::common::{LONG, LOOKS_AGAIN, LockText, SOON, WOKEN, literal, ms, queued};
-use crate::support::{Cluster, Store, eventually, on_every_store, unique_key};
+use crate::common::{LONG, LOOKS_AGAIN, LockText, SOON, WOKEN, literal, ms, queued, queued_at};
+use crate::support::{Cluster, Proxy, RedisServer, Store, eventually, on_every_store, unique_key};
 
 on_every_store! { release_of_another_program_is_noticed_soon: foreign unwatched }
 
@@ -60,6 +60,27 @@ async fn client_that_released_leaves_the_key_free_too() {
         client.on(&key).run(async |_| ()).await.unwrap();
         assert!((MOMENT..LOOKS_AGAIN).contains(&start.elapsed()), "{:?}", start.elapsed());
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn busy_client_lets_the_next_in_line_in_over_a_slow_network() {
+    let (server, key) = (RedisServer::shared(), unique_key("free"));
+    let proxy = Proxy::start(server.address());
+    proxy.delay_replies(ms(30));
+    let client =
+        || LockClient::builder().url(proxy.url()).leave_free(ms(100)).wait(LONG).lease(LONG);
+    let (busy, next) = (client().build().unwrap(), client().build().unwrap());
+    let mut guard = busy.on(&key).acquire().await.unwrap();
+    let waiting = tokio::spawn(next.on(&key).run(async |_| ()));
+    queued_at(&server, &key, 1).await;
+
+    // Once is enough, unless the machine holds the waiter up.
+    for _ in 0..5 {
+        guard.release().await.unwrap();
+        guard = busy.on(&key).acquire().await.unwrap();
+    }
+
+    assert!(waiting.is_finished());
 }
 
 #[test]

@@ -108,11 +108,13 @@ impl LeaveFreeChannel {
         let (pauses, lock) = (Arc::clone(&self.pauses), lock.clone());
         Box::pin(async move {
             // The next caller of this process does not wait for the answer.
-            pauses.begin(&lock);
-            let released = freeing.await?;
+            pauses.begin(&lock, Duration::ZERO);
+            let sent_at = pauses.clock.now();
+            let released = freeing.await.inspect_err(|_| pauses.cancel(&lock))?;
             if released == Released::Freed {
-                // The moment counts from when the key is surely free.
-                pauses.begin(&lock);
+                // The moment counts from when the key is surely free. The next contender's begins a round trip later,
+                // and its request takes another.
+                pauses.begin(&lock, 2 * pauses.clock.now().since(sent_at));
             } else {
                 pauses.cancel(&lock);
             }
@@ -184,7 +186,11 @@ impl Channel for LeaveFreeChannel {
     }
 
     fn release_in_order(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
-        self.free(lock, claim, &|claim| self.store.release_in_order(lock, claim))
+        // Nobody may be left to read the answer, as when the program ends: the next contender is also told in the same
+        // write, and looks only after the moment.
+        let telling = self.store.wake(&lock.key, claim + self.pauses.length);
+        let freeing = self.free(lock, claim, &|claim| self.store.release_in_order(lock, claim));
+        Box::pin(async move { tokio::join!(biased; telling, freeing).1 })
     }
 
     fn wake(&self, key: &Arc<str>, claim: Duration) -> BoxFuture<StoreResult<bool>> {
@@ -202,7 +208,7 @@ impl Channel for LeaveFreeChannel {
 
 impl Pauses {
     /// Begins a pause, or begins it anew. That of another owner goes on as it is: this one is a waiter that gave up.
-    fn begin(&self, lock: &Lock) {
+    fn begin(&self, lock: &Lock, longer: Duration) {
         if self.holder(lock).is_some() {
             return;
         }
@@ -214,7 +220,7 @@ impl Pauses {
             let left = by_key.len();
             by_key.reserve(left);
         }
-        let pause = Pause { owner: Arc::clone(&lock.owner), until: now + self.length };
+        let pause = Pause { owner: Arc::clone(&lock.owner), until: now + self.length + longer };
         by_key.insert(Arc::clone(&lock.key), pause);
     }
 
