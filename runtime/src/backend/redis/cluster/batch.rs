@@ -139,7 +139,7 @@ async fn release_all(
 ) -> StoreResult<Value> {
     if !connection.server.declares_keys() {
         match connection.send(&Request::release_together(locks, claim), SendMode::Plain).await {
-            Err(failure) if failure.is_answer => {}
+            Err(failure) if failure.is_refusal => {}
             reply => return reply.map_err(|failure| failure.error),
         }
     }

@@ -34,7 +34,7 @@ pub(super) type Reply = (Value, Arc<str>);
 /// Why a request had no effect that is known.
 #[derive(Debug)]
 pub(super) enum Trouble {
-    /// The node answered with an error.
+    /// The node does not take this request.
     Refused(StoreError),
     /// The keys of the request are on two nodes for the moment. It was not executed.
     Split(StoreError),
@@ -130,7 +130,7 @@ impl ClusterRouter {
             None if failure.is_split => Err(Trouble::Split(failure.error)),
             None => {
                 self.note_failure(&failure.error);
-                Err(if failure.is_answer {
+                Err(if failure.is_refusal {
                     Trouble::Refused(failure.error)
                 } else {
                     Trouble::Store(failure.error)

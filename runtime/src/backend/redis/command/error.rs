@@ -152,6 +152,12 @@ pub(crate) fn is_split(error: &RedisError) -> bool {
     code(error) == "TRYAGAIN"
 }
 
+/// Whether the server answered with an error that another request would not have got.
+#[cfg(feature = "cluster")]
+pub(crate) fn is_about_request(error: &RedisError) -> bool {
+    !matches!(code(error), "" | "BUSY" | "CLUSTERDOWN" | "LOADING" | "MASTERDOWN")
+}
+
 /// How a single server answers questions about a cluster.
 #[cfg(feature = "cluster")]
 pub(crate) fn is_no_cluster(error: &RedisError) -> bool {

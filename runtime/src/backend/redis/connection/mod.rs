@@ -61,9 +61,9 @@ pub(crate) struct Failure {
     /// A node of a cluster has only some of the keys, and did not execute the request.
     #[cfg(feature = "cluster")]
     pub(crate) is_split: bool,
-    /// The server answered with an error.
+    /// The server answered with an error that is about this request, and not about its own state.
     #[cfg(feature = "cluster")]
-    pub(crate) is_answer: bool,
+    pub(crate) is_refusal: bool,
 }
 
 impl Connection {
@@ -188,7 +188,7 @@ impl Connection {
                     #[cfg(feature = "cluster")]
                     is_split: error::is_split(&error),
                     #[cfg(feature = "cluster")]
-                    is_answer: error.code().is_some(),
+                    is_refusal: error::is_about_request(&error),
                     error: self.failed(&error),
                 })
             }
@@ -284,7 +284,7 @@ impl From<StoreError> for Failure {
             #[cfg(feature = "cluster")]
             is_split: false,
             #[cfg(feature = "cluster")]
-            is_answer: false,
+            is_refusal: false,
         }
     }
 }
