@@ -58,11 +58,16 @@ pub(super) async fn check(
     missing.sort_unstable();
     missing.dedup();
     if !missing.is_empty() {
+        // A shell has its own ideas of patterns.
+        let quoted = |right: &&str| {
+            if right.contains(['*', '|']) { format!("'{right}'") } else { (*right).to_owned() }
+        };
+        let words = missing.iter().map(quoted).collect::<Vec<_>>().join(" ");
         let missing = missing.join(" ");
         let user: RedisResult<String> = cmd("ACL").arg("WHOAMI").query_async(connection).await;
         let user = user.unwrap_or_else(|_| "NAME".to_owned());
         return Finding::wrong("rights", format!("missing: {missing}"))
-            .mend(format!("redis-cli ACL SETUSER {user} {missing}"));
+            .mend(format!("redis-cli ACL SETUSER {user} {words}"));
     }
     if refusal(&attempt(connection, TO_LIST.1, &key).await, TO_LIST.0).is_some() {
         return Finding::note(
@@ -101,6 +106,11 @@ fn needed(scheme: &str) -> Vec<(&'static str, &'static str)> {
     if is_redisson {
         rights.extend([("+hlen", "HLEN K"), ("+hexists", "HEXISTS K x"), ("+hscan", "HSCAN K 0")]);
         rights.extend([("+incr", "INCR K"), ("+del", "DEL K")]);
+        rights.push(("~redisson_lock_token:*", "EXISTS redisson_lock_token:{distlock:doctor}"));
+        rights.push((
+            "&redisson_lock__channel:*",
+            "PUBLISH redisson_lock__channel:{distlock:doctor} x",
+        ));
     }
     if is_redisson && !is_cluster {
         rights.push(("+psubscribe", "PSUBSCRIBE distlock:*"));
@@ -112,7 +122,9 @@ fn needed(scheme: &str) -> Vec<(&'static str, &'static str)> {
 fn refusal<'r>(answer: &RedisResult<()>, right: &'r str) -> Option<&'r str> {
     let error = answer.as_ref().err().filter(|error| error.code() == Some("NOPERM"))?;
     let text = error.detail().unwrap_or_default();
-    Some(if text.contains("channel") {
+    Some(if !right.starts_with('+') {
+        right
+    } else if text.contains("channel") {
         "&distlock:*"
     } else if text.contains("key") {
         "~distlock:*"

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Client, cmd};
+use redis::{AsyncConnectionConfig, Client, Cmd, Value, cmd};
 use tokio::time::timeout;
 
 type Found<T> = Result<T, Box<dyn Error>>;
@@ -36,11 +36,11 @@ pub(super) async fn find(url: &str) -> Found<Vec<Server>> {
         "redis" | "rediss" => vec![Server { name: None, url: format!("redis://{rest}"), has_tls }],
         "redlock" => hosts.map(|host| at(login, host, path)).collect(),
         "redis-cluster" | "rediss-cluster" => {
-            let mut seed = first_that_answers(hosts.map(|host| at(login, host, ""))).await?;
-            let ranges: Vec<Vec<redis::Value>> =
-                cmd("CLUSTER").arg("SLOTS").query_async(&mut seed).await?;
+            let seeds = hosts.map(|host| at(login, host, ""));
+            let (seed, ranges) = first_answer(seeds, cmd("CLUSTER").arg("SLOTS")).await?;
+            let primary = |range: &Value| address(range.as_sequence()?.get(2)?, &seed);
             let mut primaries: Vec<_> =
-                ranges.iter().filter_map(|range| address(range.get(2)?)).collect();
+                ranges.as_sequence().unwrap_or_default().iter().filter_map(primary).collect();
             primaries.sort_unstable();
             primaries.dedup();
             primaries.iter().map(|host| at(login, host, "")).collect()
@@ -58,13 +58,12 @@ pub(super) async fn find(url: &str) -> Found<Vec<Server>> {
                     ..at(theirs.as_deref().unwrap_or_default(), &format!("{host}{port}"), "")
                 }
             });
-            let mut sentinel = first_that_answers(sentinels).await?;
             let (service, database) = path.split_once('/').unwrap_or((path, ""));
             let words = ["GET-MASTER-ADDR-BY-NAME", service];
-            let master = cmd("SENTINEL").arg(&words).query_async(&mut sentinel).await?;
+            let (sentinel, master) = first_answer(sentinels, cmd("SENTINEL").arg(&words)).await?;
             vec![at(
                 login,
-                &address(&master).ok_or("the sentinels know no such service")?,
+                &address(&master, &sentinel).ok_or("the sentinels know no such service")?,
                 database,
             )]
         }
@@ -121,21 +120,32 @@ async fn connect_by_tls(
     Ok(connection)
 }
 
-async fn first_that_answers(servers: impl Iterator<Item = Server>) -> Found<MultiplexedConnection> {
+/// The first of the servers that knows an answer, with that answer.
+async fn first_answer(
+    servers: impl Iterator<Item = Server>,
+    question: &Cmd,
+) -> Found<(Server, Value)> {
     let mut outcome = Err("the URL names no host".into());
     for server in servers {
-        outcome = server.connect().await;
-        if outcome.is_ok() {
+        outcome = async {
+            let answer = question.query_async(&mut server.connect().await?).await?;
+            Ok((server, answer))
+        }
+        .await;
+        if outcome.as_ref().is_ok_and(|(_, answer)| *answer != Value::Nil) {
             break;
         }
     }
     outcome
 }
 
-/// Of a reply that begins with a host and a port.
-fn address(reply: &redis::Value) -> Option<String> {
+/// Of a reply that begins with a host and a port. Without a host it means that of the server that was `asked`.
+fn address(reply: &Value, asked: &Server) -> Option<String> {
     let [host, port, ..] = reply.as_sequence()? else { return None };
-    let host: String = redis::from_redis_value_ref(host).ok()?;
+    let mut host: String = redis::from_redis_value_ref(host).unwrap_or_default();
+    if host.is_empty() {
+        host = redis::parse_redis_url(&asked.url)?.host_str()?.trim_matches(['[', ']']).to_owned();
+    }
     let port: u16 = redis::from_redis_value_ref(port).ok()?;
     Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
 }

@@ -104,10 +104,25 @@ fn each_node_of_a_quorum_and_the_server_of_redisson_are_looked_at() {
     assert_evicts(&examine(&place, &format!("redisson+{}", evicting.url())).0, 1);
 }
 
+#[test]
+fn names_of_redisson_are_asked_for_and_mended() {
+    let place = Place::alone();
+    let mut connection = redis::Client::open(place.server.url()).unwrap();
+    let user =
+        ["SETUSER", "app", "on", ">secret", "+@all", "~distlock:*", "resetchannels", "&distlock:*"];
+    redis::cmd("ACL").arg(&user).exec(&mut connection).unwrap();
+    let url = format!("redisson+redis://app:secret@{}/", place.server.address());
+    let (said, _) = examine(&place, &url);
+    assert!(said.contains("missing: &redisson_lock__channel:* ~redisson_lock_token:*"), "{said}");
+    mend(&place, &said);
+    let (said, is_well) = examine(&place, &url);
+    assert!(is_well, "{said}");
+}
+
 #[cfg(feature = "cluster")]
 #[test]
 fn primaries_of_a_cluster_are_looked_at() {
-    let cluster = ["--cluster-enabled", "yes", "--cluster-announce-ip", "127.0.0.1"];
+    let cluster = ["--cluster-enabled", "yes"];
     let node = RedisServer::with_arguments(&[&cluster[..], &EVICTS].concat());
     let mut connection = redis::Client::open(node.url()).unwrap();
     redis::cmd("CLUSTER")
