@@ -309,9 +309,7 @@ impl InFlight {
         while let Some(oldest) = state.under_way.front_mut()
             && oldest.sent_at + self.limit <= now
         {
-            if let Phase::Waits(waker) = &mut oldest.phase {
-                wakers.extend(waker.take());
-            }
+            wakers.extend(oldest.take_waker());
             state.under_way.pop_front();
             state.first += 1;
         }
@@ -349,9 +347,9 @@ impl State {
 }
 
 impl Waiting {
-    fn waker(&self) -> Option<Waker> {
-        match &self.phase {
-            Phase::Waits(waker) => waker.clone(),
+    fn take_waker(&mut self) -> Option<Waker> {
+        match &mut self.phase {
+            Phase::Waits(waker) => waker.take(),
             Phase::Ended => None,
         }
     }
@@ -383,10 +381,16 @@ impl Timer {
 impl Drop for Timer {
     fn drop(&mut self) {
         // If it is done, there may be another timer by now.
-        if !self.done {
+        if self.done {
+            return;
+        }
+        // Some wakers poll their request in place. It must not start a timer yet: on a runtime that ends, that would be
+        // dropped at once, one frame deeper for each request. Those that still wait are woken again, and start one.
+        for has_timer in [true, false] {
             let mut state = self.in_flight.state();
-            state.has_timer = false;
-            let wakers: Vec<_> = state.under_way.iter().filter_map(Waiting::waker).collect();
+            state.has_timer = has_timer;
+            let wakers: Vec<_> =
+                state.under_way.iter_mut().filter_map(Waiting::take_waker).collect();
             drop(state);
             wake_all(wakers);
         }

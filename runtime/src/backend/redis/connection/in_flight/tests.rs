@@ -95,3 +95,48 @@ async fn a_connection_is_silent_only_after_longer_than_it_took_to_answer() {
     in_flight.given_up(lost);
     assert!(in_flight.is_silent());
 }
+
+/// Polls its request from within its first wake-up, as the waker of a release in the background does.
+struct PollsInPlace {
+    in_flight: Arc<InFlight>,
+    sent: Mutex<Option<Sent>>,
+    /// How many such polls are on the stack, and were at most.
+    depth: Arc<[AtomicU64; 2]>,
+}
+
+impl PollsInPlace {
+    fn poll(&self, sent: Sent, waker: &Waker) {
+        let reply = pin!(pending::<()>());
+        let waiting = pin!(self.in_flight.within_limit(sent, reply));
+        assert!(waiting.poll(&mut Context::from_waker(waker)).is_pending());
+    }
+}
+
+impl std::task::Wake for PollsInPlace {
+    fn wake(self: Arc<Self>) {
+        let Some(sent) = self.sent.lock().unwrap().take() else { return };
+        let [now, most] = &*self.depth;
+        most.fetch_max(now.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
+        self.poll(sent, Waker::noop());
+        now.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// With a frame for each of them, a program that ends with thousands of guards would overflow its stack.
+#[test]
+fn requests_are_woken_one_after_the_other_when_their_runtime_ends() {
+    let runtime = runtime::Builder::new_current_thread().enable_time().build().unwrap();
+    let (in_flight, depth) = (InFlight::new(Duration::from_secs(60)), Arc::default());
+    runtime.block_on(async {
+        for _ in 0..50 {
+            let sent = in_flight.begin(Role::Ends);
+            let (in_flight, depth) = (Arc::clone(&in_flight), Arc::clone(&depth));
+            let request = Arc::new(PollsInPlace { in_flight, sent: Mutex::new(Some(sent)), depth });
+            request.poll(sent, &Arc::clone(&request).into());
+        }
+    });
+
+    drop(runtime);
+
+    assert_eq!(depth[1].load(Ordering::Relaxed), 1);
+}
