@@ -70,12 +70,15 @@ async fn busy_client_lets_the_next_in_line_in_over_a_slow_network() {
     let client =
         || LockClient::builder().url(proxy.url()).leave_free(ms(100)).wait(LONG).lease(LONG);
     let (busy, next) = (client().build().unwrap(), client().build().unwrap());
+    busy.listen();
     let mut guard = busy.on(&key).acquire().await.unwrap();
     let waiting = tokio::spawn(next.on(&key).run(async |_| ()));
     queued_at(&server, &key, 1).await;
 
     // Once is enough, unless the machine holds the waiter up.
     for _ in 0..5 {
+        // Its work.
+        tokio::time::sleep(ms(200)).await;
         guard.release().await.unwrap();
         guard = busy.on(&key).acquire().await.unwrap();
     }
