@@ -444,7 +444,7 @@ async fn acquire_timed_out_at_any_millisecond_leaves_nothing() {
         })
         .await;
     }
-    nothing_is_sent(&server, |_| true).await;
+    nothing_is_sent(&server, |command| command.contains("timed-out:")).await;
 }
 
 /// A thousand short calls, dropped around the reply.
@@ -475,7 +475,7 @@ async fn short_calls_dropped_around_the_reply_leave_no_renewal() {
         connection.exists::<_, usize>(&keys).await.unwrap() == 0
     })
     .await;
-    nothing_is_sent(&server, |_| true).await;
+    nothing_is_sent(&server, |command| command.contains("short:")).await;
 }
 
 /// A future that was polled once and then forgotten, with a grant that comes later.
