@@ -96,8 +96,9 @@ fn outside_a_runtime_there_is_an_error_and_no_panic() {
 async fn callers_at_once_join_one_attempt() {
     let server = RedisServer::start();
     let backend = Arc::new(server.backend());
-    let count = || server.run::<String>(&["CLIENT", "LIST"]).lines().count();
-    let before = count();
+    // Each connection gets the next id.
+    let next_id = || server.run::<u64>(&["CLIENT", "ID"]);
+    let before = next_id();
     let mut callers = tokio::task::JoinSet::new();
     for _ in 0..50 {
         callers.spawn(backend.open());
@@ -106,7 +107,7 @@ async fn callers_at_once_join_one_attempt() {
     drop(backend.open());
     let channels: Vec<_> = callers.join_all().await.into_iter().map(Result::unwrap).collect();
     assert!(channels.iter().all(|channel| Arc::ptr_eq(channel, &channels[0])));
-    assert_eq!(count(), before + 1);
+    assert_eq!(next_id(), before + 2, "one for the callers, and one for this question");
 }
 
 #[tokio::test]
