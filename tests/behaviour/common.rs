@@ -13,9 +13,11 @@ use std::task::Poll;
 use std::thread;
 use std::time::Duration;
 
-use distlock::{HeldLock, LockClient, LockKey, LockRequest};
+use distlock::{HeldLock, LockClient, LockError, LockKey, LockRequest};
 use redis::AsyncCommands;
 use tokio::runtime::Builder;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 
 use crate::support::{RedisServer, Store, eventually};
 
@@ -78,6 +80,21 @@ pub(crate) fn literal(key: &str) -> LockKey {
 /// Polls a future once.
 pub(crate) async fn poll_once<F: Future + ?Sized>(mut future: Pin<&mut F>) -> Poll<F::Output> {
     poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await
+}
+
+/// Spawns a call, and waits until its body has begun. The key shows in the store earlier: if a test removes it then,
+/// the call may rightly take it again.
+pub(crate) async fn begun<B: Future<Output = ()> + Send + 'static>(
+    request: LockRequest,
+    body: impl FnOnce(HeldLock) -> B + Send + 'static,
+) -> JoinHandle<Result<(), LockError>> {
+    let (tell, has_begun) = oneshot::channel();
+    let call = tokio::spawn(request.wait(LONG).run(|held| async {
+        tell.send(()).expect("the test waits");
+        body(held).await;
+    }));
+    assert!(has_begun.await.is_ok(), "the body did not begin: {:?}", call.await);
+    call
 }
 
 /// A body that never ends by itself, but panics when it is polled on after its lock was lost: so a test

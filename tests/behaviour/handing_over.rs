@@ -5,8 +5,8 @@ use std::time::Duration;
 use distlock::{DetachedLock, LockErrorKind, LockOptions, LockScope};
 use tokio::time::sleep;
 
-use crate::common::{LONG, LockText, SOON, freed, literal, ms, queued};
-use crate::support::{Store, eventually, on_every_store, unique_key};
+use crate::common::{LONG, LockText, SOON, begun, freed, literal, ms, queued};
+use crate::support::{Store, on_every_store, unique_key};
 
 const LOST: LockErrorKind = LockErrorKind::Lost { completed: false };
 const SHARED: LockOptions = LockOptions::new().shared();
@@ -149,11 +149,7 @@ async fn token_is_higher_after_the_lock_was_handed_over(store: Store) {
 async fn lock_taken_from_its_holder_goes_to_the_next_in_line(store: Store) {
     let (key, holder, operator) = (unique_key("stuck"), store.client(), store.client());
     holder.listen();
-    let (client, locked) = (holder.clone(), key.clone());
-    let stuck = tokio::spawn(async move {
-        client.on(&locked).lease(LONG).run(|_| std::future::pending::<()>()).await
-    });
-    eventually("it is held", SOON, async || store.owner_of(&key).await.is_some()).await;
+    let stuck = begun(holder.on(&key).lease(LONG), |_| std::future::pending()).await;
     let waiter = tokio::spawn(store.client().on(&key).wait(LONG).acquire());
     queued(&store, &key, 1).await;
 

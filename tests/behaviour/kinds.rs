@@ -10,8 +10,8 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::common::{
-    Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, freed, literal, ms, never_ends, queued,
-    slack,
+    Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, begun, freed, literal, ms, never_ends,
+    queued, slack,
 };
 use crate::support::{Store, eventually, on_every_store, unique_key};
 
@@ -229,9 +229,7 @@ async fn holders_are_renewed(store: Store) {
 
 async fn holder_that_is_removed_is_lost_and_the_others_are_not_alone(store: Store) {
     let (key, client) = (unique_key("removed"), store.client());
-    let body = client.on(&key).options(SHARED).lease(RENEWED).run(never_ends);
-    let body = tokio::spawn(body);
-    eventually("it is in", SOON, async || store.owner_of(&key).await.is_some()).await;
+    let body = begun(client.on(&key).options(SHARED).lease(RENEWED), never_ends).await;
     store.remove(&key).await;
     let error = timeout(LONG, body).await.expect("the loss is found").unwrap().unwrap_err();
     assert_eq!(error.kind(), LockErrorKind::Lost { completed: false }, "{error}");

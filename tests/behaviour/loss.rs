@@ -6,7 +6,7 @@ use distlock::{LockClient, LockError, LockErrorKind, LockKey, OnLost};
 use tokio::time::Instant;
 
 use crate::common::{
-    Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, bound, ms, never_ends, slack,
+    Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, begun, bound, ms, never_ends, slack,
 };
 use crate::support::{Store, eventually, on_every_store, unique_key};
 
@@ -41,12 +41,11 @@ fn assert_found_at_a_renewal(error: &LockError) {
 async fn body_is_dropped_when_another_owner_has_the_key(store: Store) {
     let (key, client, inside) = (unique_key("overwritten"), store.client(), Inside::default());
     let visit = inside.enter();
-    let call = client.on(&key).lease(LEASE).run(move |held| async move {
+    let call = begun(client.on(&key).lease(LEASE), move |held| async move {
         let _visit = visit;
         never_ends(held).await;
-    });
-    let call = tokio::spawn(call);
-    eventually("it is held", SOON, async || store.owner_of(&key).await.is_some()).await;
+    })
+    .await;
 
     store.put_foreign(&key, "intruder", Some(ms(60_000))).await;
     let error = call.await.unwrap().unwrap_err();
@@ -60,9 +59,7 @@ async fn body_is_dropped_when_another_owner_has_the_key(store: Store) {
 
 async fn body_is_dropped_when_the_key_is_gone(store: Store) {
     let (key, client) = (unique_key("deleted"), store.client());
-    let call = client.on(&key).lease(LEASE).run(never_ends);
-    let call = tokio::spawn(call);
-    eventually("it is held", SOON, async || store.owner_of(&key).await.is_some()).await;
+    let call = begun(client.on(&key).lease(LEASE), never_ends).await;
 
     store.remove(&key).await;
 

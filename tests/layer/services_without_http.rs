@@ -44,7 +44,15 @@ on_every_store! {
     async fn refusal_and_loss_are_made_an_outcome_by_the_fallback(store: Store) {
         let key = unique_key("layer");
         let fixed = key.clone();
-        let service = service_fn(|()| std::future::pending::<Result<_, Infallible>>());
+        let door = Door::open();
+        let at_door = door.clone();
+        let service = service_fn(move |()| {
+            let door = at_door.clone();
+            async move {
+                door.pass().await;
+                std::future::pending::<Result<_, Infallible>>().await
+            }
+        });
         let layer = LockCallsLayer::new(
             &store.client(),
             move |(): &()| Ok::<_, LockError>(LockKey::literal(fixed.clone())),
@@ -57,7 +65,7 @@ on_every_store! {
         assert_eq!(service.clone().oneshot(()).await, Ok(LockErrorKind::Timeout));
         held.release().await.unwrap();
         let running = tokio::spawn(service.clone().oneshot(()));
-        eventually("it runs", SOON, async || store.owner_of(&key).await.is_some()).await;
+        door.wait_for_entry(1).await;
         store.remove(&key).await;
         let lost = running.await.unwrap();
         assert_eq!(lost, Ok(LockErrorKind::Lost { completed: false }));
