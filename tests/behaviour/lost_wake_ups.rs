@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind, LockGuard};
 use redis::AsyncCommands;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::common::{ANSWERED, LONG, LockText, SOON, WOKEN, bound, ms, queued, waits_for_its_own};
 use crate::support::{Proxy, RedisServer, Store, eventually, on_every_store, unique_key};
@@ -90,14 +90,18 @@ async fn key_deleted_before_a_hold_passes_on_is_noticed_soon(store: Store) {
     // So long ago the store has confirmed the lock.
     tokio::time::sleep(LONG / 50).await;
     store.remove(&key).await;
-    let start = Instant::now();
+    let deleted = guard.owner().to_owned();
 
     guard.release().await.unwrap();
-    let next = waiter.await.unwrap().unwrap();
-    next.lost().await;
 
-    let took = start.elapsed();
-    assert!(took < bound(&store, LONG / 50, SOON), "{took:?}");
+    let next = waiter.await.unwrap().unwrap();
+    if next.owner() == deleted {
+        timeout(bound(&store, LONG / 50, SOON), next.lost()).await.expect("the loss is noticed");
+    } else {
+        // The client found the key free before the release, and has taken it anew.
+        assert!(!store.has_paused_time(), "no time has passed for that");
+        assert_eq!(store.owner_of(&key).await.as_deref(), Some(next.owner()));
+    }
 }
 
 /// Somebody deletes one of the two keys that a queue has on Redis.
