@@ -47,12 +47,13 @@ async fn shared_lock_has_many_holders_and_excludes_a_plain_one(store: Store) {
     let together = Arc::new(Barrier::new(6));
     let mut readers = JoinSet::new();
     for at in 0..6 {
-        let (request, together) = (clients[at % 3].on(&key).options(SHARED), Arc::clone(&together));
+        let (request, together) =
+            (clients[at % 3].on(&key).options(SHARED).wait(LONG), Arc::clone(&together));
         // Nobody goes on before all are inside.
         readers.spawn(async move { request.run(|_| async move { together.wait().await }).await });
     }
-    for reader in readers.join_all().await {
-        reader.unwrap();
+    while let Some(reader) = readers.join_next().await {
+        reader.unwrap().unwrap();
     }
 
     let reader = clients[0].on(&key).options(SHARED).acquire().await.unwrap();
@@ -103,11 +104,12 @@ async fn callers_of_both_limits_work_side_by_side_up_to_the_lower_one(store: Sto
     let both = Arc::new(Barrier::new(2));
     let mut calls = JoinSet::new();
     for (client, limit) in clients.iter().zip([2, 5]) {
-        let (request, both) = (client.on(&key).options(limited(limit)), Arc::clone(&both));
+        let (request, both) =
+            (client.on(&key).options(limited(limit)).wait(LONG), Arc::clone(&both));
         calls.spawn(async move { request.run(|_| async move { both.wait().await }).await });
     }
-    for call in calls.join_all().await {
-        call.unwrap();
+    while let Some(call) = calls.join_next().await {
+        call.unwrap().unwrap();
     }
 
     let guards = [

@@ -66,6 +66,9 @@ impl Cluster {
                     "yes",
                     "--cluster-node-timeout",
                     "1000",
+                    // A replica stands for election, however long a busy machine takes for one.
+                    "--cluster-replica-validity-factor",
+                    "0",
                     // A slot without a primary is nothing to the others.
                     "--cluster-require-full-coverage",
                     "no",
@@ -286,15 +289,12 @@ impl Migration<'_> {
 
     /// Moves what is left, and the slot with it.
     pub(crate) fn finish(self) {
-        loop {
+        wait("the slot has moved", || {
             self.move_keys();
             // Refused as long as a key came in between.
-            if self.set(self.to, "NODE", self.to).is_ok()
+            self.set(self.to, "NODE", self.to).is_ok()
                 && self.set(self.from, "NODE", self.to).is_ok()
-            {
-                break;
-            }
-        }
+        });
         for index in 0..PRIMARIES {
             if index != self.from && index != self.to {
                 let _ = self.set(index, "NODE", self.to);
@@ -339,6 +339,7 @@ fn run_on<T: FromRedisValue>(server: &RedisServer, words: &[&str]) -> T {
 fn try_on<T: FromRedisValue>(server: &RedisServer, words: &[&str]) -> RedisResult<T> {
     let client = redis::Client::open(server.url())?;
     let mut connection = client.get_connection_with_timeout(Duration::from_secs(5))?;
+    connection.set_read_timeout(Some(LIMIT))?;
     redis::cmd(words[0]).arg(&words[1..]).query(&mut connection)
 }
 

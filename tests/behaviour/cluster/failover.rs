@@ -5,7 +5,7 @@ use std::time::Instant;
 use distlock::LockClient;
 
 use super::{CLIENTS, Load, client, go_on};
-use crate::common::{LockText, SOON, WOKEN, literal, ms};
+use crate::common::{LONG, LockText, SOON, WOKEN, literal, ms};
 use crate::support::{Cluster, Plan, eventually};
 
 /// Replicas are never asked. The first request after the failover is a release, a renewal, an acquire.
@@ -69,9 +69,11 @@ async fn killed_primary_is_followed_by_its_replica_under_load() {
     hit.goes_on(10, SOON).await;
 
     cluster.server(0).kill();
-    while !cluster.is_primary(3) {
+    eventually("its replica is elected", LONG, async || {
         beside.goes_on(5, WOKEN).await;
-    }
+        cluster.is_primary(3)
+    })
+    .await;
     let start = Instant::now();
     hit.goes_on(10, SOON).await;
 

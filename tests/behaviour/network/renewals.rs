@@ -97,7 +97,7 @@ async fn lease_too_short_for_its_renewal_does_not_cost_the_others_their_connecti
             break guard;
         }
     };
-    short.lost().await;
+    tokio::time::timeout(LONG, short.lost()).await.expect("no renewal is in time");
 
     assert_eq!(scene.proxy.connections(), connections);
     assert!(!long.is_lost());
