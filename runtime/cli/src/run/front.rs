@@ -92,8 +92,7 @@ fn next(stage: Stage, keeper: Pid) -> Stage {
         }
         Stage::Starting => {
             if signals::is_pending(Signal::SIGTSTP) {
-                // Perhaps it was typed before the command could get it.
-                let _ = killpg(getpgrp(), Signal::SIGTSTP);
+                repeat_ctrl_z(keeper);
             }
             Stage::Running
         }
@@ -101,6 +100,15 @@ fn next(stage: Stage, keeper: Pid) -> Stage {
             let _ = stopping().thread_unblock();
             Stage::Ended
         }
+    }
+}
+
+/// Ctrl-Z may have been typed before the command could get it. A command with a handler does not get it again: if it
+/// has got it already, it would stop a second time, right after `fg`. If it has not, the key must be typed again.
+fn repeat_ctrl_z(keeper: Pid) {
+    let job = processes::below(&processes::all(), |one| one.parent == keeper);
+    if !job.iter().any(|one| signals::is_caught_by(one.id, Signal::SIGTSTP)) {
+        let _ = killpg(getpgrp(), Signal::SIGTSTP);
     }
 }
 

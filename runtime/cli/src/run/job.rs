@@ -160,7 +160,7 @@ async fn spawn(mut command: Command) -> io::Result<Child> {
         if let Ok(started) = timeout(TO_START, &mut starting).await {
             return started?;
         }
-        // Ctrl-Z may have come before it runs. The front has got that, too, and repeats it.
+        // Ctrl-Z may have come before it runs. The front has got that, too, and may repeat it.
         let is_stopped = |one: &Process| one.parent == Pid::this() && one.is_stopped;
         let stopped: Vec<_> = processes::all().into_iter().filter(is_stopped).collect();
         processes::signal(&stopped, Signal::SIGCONT);

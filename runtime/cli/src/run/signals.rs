@@ -64,7 +64,7 @@ impl Received {
 /// Takes the signals from now on that the front and the keeper need. What was ignored when we were started stays so, for
 /// us and for the command: by that `nohup` works.
 pub(super) fn listen() -> io::Result<SignalsInfo<WithOrigin>> {
-    let ending = ENDING.into_iter().filter(|signal| !is_in("SigIgn", *signal));
+    let ending = ENDING.into_iter().filter(|signal| !is_in("self", "SigIgn", *signal));
     let own = [Signal::SIGCHLD, Signal::SIGCONT, NOTICE, STOPPED];
     SignalsInfo::new(ending.chain(own).map(|signal| signal as i32))
 }
@@ -90,12 +90,17 @@ pub(super) fn each(signals: &mut SignalsInfo<WithOrigin>) -> impl Iterator<Item 
 
 /// Whether a signal has come that this process has blocked.
 pub(super) fn is_pending(signal: Signal) -> bool {
-    is_in("ShdPnd", signal)
+    is_in("self", "ShdPnd", signal)
 }
 
-/// Whether the system names the signal in this list of our process.
-fn is_in(list: &str, signal: Signal) -> bool {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+/// Whether `process` has a handler for the signal.
+pub(super) fn is_caught_by(process: Pid, signal: Signal) -> bool {
+    is_in(&process.to_string(), "SigCgt", signal)
+}
+
+/// Whether the system names the signal in this list of the process.
+fn is_in(process: &str, list: &str, signal: Signal) -> bool {
+    let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix(list)?.strip_prefix(':'));
     // A bit for each signal, the lowest for signal 1.
     let bits = line.and_then(|bits| u64::from_str_radix(bits.trim(), 16).ok()).unwrap_or_default();
