@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use distlock::LockClient;
 use tokio::time::Instant;
@@ -16,7 +17,8 @@ on_every_store! {
     waiters_that_leave_do_not_hold_up_the_others: order,
     local_waiter_inherits_the_place_of_the_first_one: order,
     many_waiters_of_many_clients_are_never_inside_together,
-    other_client_gets_its_turn_beside_a_busy_one,
+    other_client_gets_its_turn_beside_a_busy_one: order,
+    other_client_is_not_starved_by_a_busy_one,
 }
 
 /// Starts waiters one after the other; each notes its number when it is in.
@@ -155,6 +157,16 @@ async fn many_waiters_of_many_clients_are_never_inside_together(store: Store) {
 }
 
 async fn other_client_gets_its_turn_beside_a_busy_one(store: Store) {
+    // A turn lasts 20 ms.
+    gets_in_beside_a_busy_client(&store, bound(&store, ms(100), WOKEN)).await;
+}
+
+/// Without a queue in the store it is by chance which of its tries finds the lock free.
+async fn other_client_is_not_starved_by_a_busy_one(store: Store) {
+    gets_in_beside_a_busy_client(&store, LONG / 4).await;
+}
+
+async fn gets_in_beside_a_busy_client(store: &Store, within: Duration) {
     let (key, inside) = (unique_key("turns"), Inside::default());
     let (busy, other) = (store.client(), store.client());
     let tasks: Vec<_> = (0..6)
@@ -176,8 +188,7 @@ async fn other_client_gets_its_turn_beside_a_busy_one(store: Store) {
         let start = Instant::now();
         let call = other.on(&key).wait(LONG).run(|_| async { drop(inside.enter()) });
         call.await.unwrap();
-        // A turn lasts 20 ms.
-        assert!(start.elapsed() < bound(&store, ms(100), WOKEN), "{:?}", start.elapsed());
+        assert!(start.elapsed() < within, "{:?}", start.elapsed());
     }
     tasks.iter().for_each(tokio::task::JoinHandle::abort);
     assert_eq!(inside.most(), 1);
