@@ -24,6 +24,7 @@ use crate::observe::telemetry;
 use crate::options::{Capacity, Settings};
 use crate::scope::{self, Frame, Turn};
 use crate::util::instance::limit_of;
+use crate::util::sort::sort_by;
 
 /// The future of [`Entries`]: ready at the first poll for a nested call that need not wait.
 #[must_use = "futures do nothing unless polled"]
@@ -101,7 +102,7 @@ impl Acquire {
     /// that two callers never hold what the other one waits for.
     pub(crate) fn all(core: Arc<Core>, mut keys: Vec<NamedKey>, settings: Settings) -> Self {
         // Of one key that is named twice, the strictest lock is taken.
-        keys.sort_unstable_by(|one, other| {
+        sort_by(&mut keys, |one, other| {
             let strictness = |key: &NamedKey| key.capacity.at_most();
             one.text.cmp(&other.text).then_with(|| strictness(one).cmp(&strictness(other)))
         });

@@ -15,6 +15,7 @@ use crate::error::LockError;
 use crate::hold::refusal;
 use crate::key::IntoLockKey;
 use crate::lease::Lease;
+use crate::util::sort::sort_by;
 
 impl LockClient {
     /// Says who holds a lock, and who waits for it, asked from the store itself.
@@ -124,7 +125,7 @@ impl LockClient {
         let mut leases = core.leases();
         leases.retain(|lease| lease.over().is_none());
         // Not by age, which changes from one comparison to the next.
-        leases.sort_unstable_by(|one, other| {
+        sort_by(&mut leases, |one, other| {
             (one.begun_at(), one.key()).cmp(&(other.begun_at(), other.key()))
         });
         let holder = |lease: &Arc<Lease>| {

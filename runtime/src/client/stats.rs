@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::LockClient;
 use crate::observe::by_name::Snapshot;
+use crate::util::sort::sort_by;
 
 /// What a client does and has done: the answer of [`LockClient::stats`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,7 +66,7 @@ impl LockClient {
     pub fn stats(&self) -> ClientStats {
         let snapshots = self.0.core.by_name().into_iter().filter(Snapshot::is_used);
         let mut locks: Vec<_> = snapshots.map(LockStats::new).collect();
-        locks.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+        sort_by(&mut locks, |one, other| one.name.cmp(&other.name));
         ClientStats { locks }
     }
 }

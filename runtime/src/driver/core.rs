@@ -30,6 +30,7 @@ use crate::protocol::waiters::{Process, Waiters, Wakers};
 use crate::util::backoff::Chance;
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::instance::Instance;
+use crate::util::sort::sort_by;
 
 pub(crate) struct Core {
     pub(super) backend: Arc<dyn Backend>,
@@ -249,7 +250,7 @@ impl Core {
         state.releases.unsettled(&mut left);
         drop(state);
         for keys in [&mut held, &mut left] {
-            keys.sort_unstable();
+            sort_by(keys, Ord::cmp);
             keys.dedup();
         }
         left.retain(|key| held.binary_search(key).is_err());

@@ -10,6 +10,7 @@ use crate::observe::by_name::Snapshot;
 #[cfg(feature = "page")]
 use crate::observe::name::Name;
 use crate::util::clock::Timestamp;
+use crate::util::sort::sort_by;
 
 impl Core {
     /// What is held by this client.
@@ -84,7 +85,7 @@ impl Core {
     /// The keys for which callers of this client wait, in order: how many, and since when the first of them.
     pub(crate) fn awaited(&self) -> Vec<(Arc<str>, usize, Timestamp)> {
         let mut awaited = self.lock().waiters.awaited();
-        awaited.sort_unstable();
+        sort_by(&mut awaited, |(one, ..), (other, ..)| one.cmp(other));
         awaited.dedup_by(|(key, count, since), (first_key, all, first)| {
             let is_same = key == first_key;
             if is_same {

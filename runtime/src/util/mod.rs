@@ -12,5 +12,6 @@ pub(crate) mod json;
 #[cfg(feature = "tower")]
 pub(crate) mod percent;
 pub(crate) mod pool;
+pub(crate) mod sort;
 pub(crate) mod task;
 pub(crate) mod timeout;

@@ -9,6 +9,7 @@ use super::state::{State, Value, foreign, remaining};
 use crate::backend::{Holder, Lock, Occupancy, Replaced, StoreError, StoreResult, contender_of};
 use crate::util::clock::Timestamp;
 use crate::util::instance::is_owner;
+use crate::util::sort::sort_by;
 
 impl State {
     /// Who holds `key` and who waits for it, at most `most` of each.
@@ -43,7 +44,7 @@ impl State {
                 keys.push(Arc::clone(key));
             }
         }
-        keys.sort_unstable();
+        sort_by(&mut keys, Ord::cmp);
         let mut locks = Vec::new();
         for key in keys {
             // What is no lock is in no list of them.
