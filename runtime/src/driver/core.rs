@@ -100,7 +100,11 @@ impl Core {
 
     /// Changes the state, and sees to it that the driver acts on it.
     pub(crate) fn change<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
-        self.change_at(self.location(), change)
+        let location = self.location();
+        let mut state = self.lock();
+        let result = change(&mut state);
+        self.act_on(state, location);
+        result
     }
 
     /// Changes the state where that may leave nothing to do for the driver: the second value says whether it has to
@@ -117,18 +121,9 @@ impl Core {
     /// Changes the state by news from the store. They may come on a runtime of another client,
     /// which may end at any time: no driver is started there.
     fn note_news(&self, change: impl FnOnce(&mut State)) {
-        self.change_at(None, change);
-    }
-
-    fn change_at<R>(
-        &self,
-        location: Option<DriverLocation>,
-        change: impl FnOnce(&mut State) -> R,
-    ) -> R {
         let mut state = self.lock();
-        let result = change(&mut state);
-        self.act_on(state, location);
-        result
+        change(&mut state);
+        self.act_on(state, None);
     }
 
     /// Does what follows from a change. A function of its own, so that its code is there once and

@@ -1,7 +1,6 @@
 //! The driver's loop.
 
 use std::sync::Arc;
-use std::thread;
 
 use tokio::task::JoinSet;
 
@@ -34,13 +33,18 @@ impl Core {
 fn spawn_thread(mut driver: Driver) {
     // If no thread or no runtime can be made, the driver is dropped, which wakes the waiters. The
     // next change of the state tries again.
-    drop(thread::Builder::new().name("distlock-driver".to_owned()).spawn(move || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        #[cfg(feature = "blocking")]
-        driver.core.thread.set(Some(runtime.handle().clone()));
-        runtime.block_on(driver.run());
-        std::io::Result::Ok(())
-    }));
+    drop(task::spawn_thread(
+        "distlock-driver",
+        Box::new(move || {
+            let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build()
+            else {
+                return;
+            };
+            #[cfg(feature = "blocking")]
+            driver.core.thread.set(Some(runtime.handle().clone()));
+            runtime.block_on(driver.run());
+        }),
+    ));
 }
 
 /// A driver. Its drop tells the core that it is gone, however it ended.

@@ -290,7 +290,7 @@ impl Batch {
     pub(crate) fn split(&self, shard_of: impl Fn(&str) -> usize) -> Vec<Self> {
         let mut parts = Vec::new();
         for (_, positions) in
-            &by_group(self.renewals.iter().map(|renewal| shard_of(&renewal.lock.key)))
+            &by_group(&mut self.renewals.iter().map(|renewal| shard_of(&renewal.lock.key)))
         {
             let (ids, renewals) = (pick(&self.ids, positions), pick(&self.renewals, positions));
             parts.push(Self { ids, renewals, deadline: self.deadline });

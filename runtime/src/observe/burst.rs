@@ -5,6 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::util::clock::{Clock, Timestamp};
+use crate::util::task;
 
 /// Messages of one kind.
 #[derive(Debug)]
@@ -39,11 +40,14 @@ impl Burst {
         if verdict == Verdict::CountFirst {
             // The store is silent, and so may everybody be from now on: a thread of its own tells the rest.
             // Without one the number is lost, and the messages that were told are there.
-            drop(thread::Builder::new().name("distlock-summary".to_owned()).spawn(move || {
-                thread::sleep(PERIOD);
-                let untold = std::mem::replace(&mut *self.window(), Window::NONE).untold;
-                sum_up(untold);
-            }));
+            drop(task::spawn_thread(
+                "distlock-summary",
+                Box::new(move || {
+                    thread::sleep(PERIOD);
+                    let untold = std::mem::replace(&mut *self.window(), Window::NONE).untold;
+                    sum_up(untold);
+                }),
+            ));
         }
         verdict == Verdict::Tell
     }

@@ -1,38 +1,57 @@
 //! An attempt whose outcome several callers wait for.
 
-use tokio::sync::watch;
+use std::sync::{Arc, OnceLock};
+
+use tokio::sync::Semaphore;
+use tokio::task::coop::consume_budget;
 
 /// A caller's view of the attempt.
 #[derive(Clone, Debug)]
-pub(crate) struct Attempt<T>(watch::Receiver<Option<T>>);
+pub(crate) struct Attempt<T>(Arc<Shared<T>>);
 
-/// The attempt's end, by which it tells its outcome.
+/// The attempt's end, by which it tells its outcome. Its drop wakes the callers.
 #[derive(Debug)]
-pub(crate) struct Report<T>(watch::Sender<Option<T>>);
+pub(crate) struct Report<T>(Arc<Shared<T>>);
+
+#[derive(Debug)]
+struct Shared<T> {
+    outcome: OnceLock<T>,
+    /// Has no permits, and is closed when the attempt is over.
+    running: Semaphore,
+}
 
 impl<T: Clone> Attempt<T> {
     pub(crate) fn new() -> (Report<T>, Self) {
-        let (report, outcome) = watch::channel(None);
-        (Report(report), Self(outcome))
+        let shared = Arc::new(Shared { outcome: OnceLock::new(), running: Semaphore::new(0) });
+        (Report(Arc::clone(&shared)), Self(shared))
     }
 
     /// Waits for the outcome; `None` if the attempt was dropped, as at the end of its runtime.
-    pub(crate) async fn outcome(mut self) -> Option<T> {
-        self.0.wait_for(Option::is_some).await.ok()?.clone()
+    pub(crate) async fn outcome(self) -> Option<T> {
+        // A closed semaphore never yields, and a caller may try again and again.
+        consume_budget().await;
+        let _closed = self.0.running.acquire().await;
+        self.0.outcome.get().cloned()
     }
 
     #[cfg(feature = "cluster")]
     pub(crate) fn is_running(&self) -> bool {
-        self.0.has_changed().is_ok() && self.0.borrow().is_none()
+        !self.0.running.is_closed()
     }
 
     pub(crate) fn is_same_as(&self, other: &Self) -> bool {
-        self.0.same_channel(&other.0)
+        Arc::ptr_eq(&self.0, &other.0)
     }
 }
 
 impl<T> Report<T> {
     pub(crate) fn tell(self, outcome: T) {
-        self.0.send_replace(Some(outcome));
+        self.0.outcome.get_or_init(|| outcome);
+    }
+}
+
+impl<T> Drop for Report<T> {
+    fn drop(&mut self) {
+        self.0.running.close();
     }
 }

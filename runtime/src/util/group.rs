@@ -1,7 +1,7 @@
 //! Sorting the items of a batch into groups, and the answers back into the order of the batch.
 
 /// The positions of the items by the group that each belongs to. Groups are few.
-pub(crate) fn by_group(group_of: impl Iterator<Item = usize>) -> Vec<(usize, Vec<usize>)> {
+pub(crate) fn by_group(group_of: &mut dyn Iterator<Item = usize>) -> Vec<(usize, Vec<usize>)> {
     let mut groups: Vec<(usize, Vec<usize>)> = Vec::new();
     for (position, group) in group_of.enumerate() {
         match groups.iter_mut().find(|(known, _)| *known == group) {
@@ -34,7 +34,7 @@ mod tests {
 
     #[test]
     fn every_position_is_in_the_group_of_its_item() {
-        let groups = by_group([7, 3, 7, 7, 1].into_iter());
+        let groups = by_group(&mut [7, 3, 7, 7, 1].into_iter());
 
         assert_eq!(groups, [(7, vec![0, 2, 3]), (3, vec![1]), (1, vec![4])]);
         assert_eq!(pick(&["a", "b", "c", "d", "e"], &groups[0].1), ["a", "c", "d"]);

@@ -6,29 +6,34 @@ use std::task::Poll;
 
 /// Polls all futures together, so that their requests share a round trip. The outputs are in the
 /// order of the futures.
-pub(crate) async fn all<F: Future + ?Sized>(mut futures: Vec<Pin<Box<F>>>) -> Vec<F::Output> {
-    let mut outputs = Vec::new();
-    outputs.resize_with(futures.len(), || None);
-    poll_fn(|context| {
+pub(crate) fn all<F: Future + ?Sized>(
+    mut futures: Vec<Pin<Box<F>>>,
+) -> impl Future<Output = Vec<F::Output>> {
+    let mut outputs = Vec::with_capacity(futures.len());
+    for _ in 0..futures.len() {
+        outputs.push(None);
+    }
+    poll_fn(move |context| {
         let mut is_pending = false;
-        for (future, output) in futures.iter_mut().zip(&mut outputs) {
-            if output.is_none() {
-                match future.as_mut().poll(context) {
-                    Poll::Ready(ready) => *output = Some(ready),
+        for index in 0..futures.len() {
+            if outputs[index].is_none() {
+                match futures[index].as_mut().poll(context) {
+                    Poll::Ready(ready) => outputs[index] = Some(ready),
                     Poll::Pending => is_pending = true,
                 }
             }
         }
-        if is_pending { Poll::Pending } else { Poll::Ready(()) }
-    })
-    .await;
-    let mut ready = Vec::with_capacity(outputs.len());
-    for output in &mut outputs {
-        if let Some(output) = output.take() {
-            ready.push(output);
+        if is_pending {
+            return Poll::Pending;
         }
-    }
-    ready
+        let mut ready = Vec::with_capacity(outputs.len());
+        for output in &mut outputs {
+            if let Some(output) = output.take() {
+                ready.push(output);
+            }
+        }
+        Poll::Ready(ready)
+    })
 }
 
 /// Waits for the next one that is ready, and takes it out. `None` if none is left.

@@ -19,8 +19,8 @@ pub(crate) fn path(text: &str) -> Result<Cow<'_, str>, NotUtf8> {
 /// `plain` maps the bytes that are not encoded; `decodes` tells which of the encoded ones to decode.
 fn decode(
     text: &str,
-    plain: impl Fn(u8) -> u8,
-    decodes: impl Fn(u8) -> bool,
+    plain: fn(u8) -> u8,
+    decodes: fn(u8) -> bool,
 ) -> Result<Cow<'_, str>, NotUtf8> {
     if !text.bytes().any(|byte| byte == b'%' || plain(byte) != byte) {
         return Ok(Cow::Borrowed(text));

@@ -88,7 +88,7 @@ impl RedisChannel {
     /// Renews the places of those who hold their locks with others one by one, and all other locks together.
     fn renew_each_kind(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
         let is_place = |renewal: &Renewal| usize::from(limit_of(&renewal.lock.owner).is_some());
-        let kinds = by_group(batch.iter().map(is_place));
+        let kinds = by_group(&mut batch.iter().map(is_place));
         let mut requests = Vec::new();
         for (is_place, positions) in &kinds {
             let part = pick(batch, positions);

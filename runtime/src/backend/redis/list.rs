@@ -69,7 +69,7 @@ async fn held(connection: &Arc<Connection>, keys: &[&str]) -> StoreResult<Vec<(A
     }
     let is_clustered = connection.server.is_clustered();
     let slot_of = |key: &&str| if is_clustered { slot(key.as_bytes()).into() } else { 0 };
-    let slots = by_group(keys.iter().map(slot_of));
+    let slots = by_group(&mut keys.iter().map(slot_of));
     let mut scripts = Vec::new();
     for (_, positions) in &slots {
         let keys = pick(keys, positions);

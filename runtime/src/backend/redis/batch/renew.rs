@@ -43,7 +43,7 @@ pub(crate) async fn by_slot(
     connection: &Arc<Connection>,
     batch: &[Renewal],
 ) -> StoreResult<Vec<Renewed>> {
-    let slots = by_group(batch.iter().map(|renewal| slot(renewal.lock.key.as_bytes()).into()));
+    let slots = by_group(&mut batch.iter().map(|renewal| slot(renewal.lock.key.as_bytes()).into()));
     let mut scripts: Vec<BoxFuture<_>> = Vec::new();
     for (_, positions) in &slots {
         scripts.push(Box::pin(together(connection, &pick(batch, positions))));

@@ -25,7 +25,7 @@ use crate::util::timeout::within;
 pub(super) async fn renew(router: &ClusterRouter, batch: &[Renewal]) -> StoreResult<Vec<Renewed>> {
     let topology = router.connections.topology();
     let node_of = |renewal: &Renewal| topology.owner(slot(renewal.lock.key.as_bytes()));
-    let nodes = by_group(batch.iter().map(|renewal| node_of(renewal).unwrap_or(usize::MAX)));
+    let nodes = by_group(&mut batch.iter().map(|renewal| node_of(renewal).unwrap_or(usize::MAX)));
     let parts = nodes.iter().map(|(_, positions)| {
         let part = pick(batch, positions);
         Box::pin(async move { renew_on_node(router, &part).await })
@@ -80,7 +80,7 @@ pub(super) async fn renew_on_node(
     }
     let left = (0..batch.len()).filter(|index| renewed[*index] == Renewed::Unanswered);
     let left: Vec<usize> = left.collect();
-    let slots = by_group(left.iter().map(|index| slot_of(&batch[*index]).into()));
+    let slots = by_group(&mut left.iter().map(|index| slot_of(&batch[*index]).into()));
     // The answers for the other locks must not be late because of these.
     let patience = batch.iter().map(|renewal| renewal.lease / 8).min().unwrap_or(Duration::ZERO);
     let scripts = slots.iter().map(|(_, positions)| {

@@ -127,7 +127,7 @@ impl WaitConnection {
         self: &Arc<Self>,
         renewals: Vec<Renewal>,
     ) -> StoreResult<Vec<Renewed>> {
-        let shards = by_group(renewals.iter().map(|it| self.channel.shard(&it.lock.key)));
+        let shards = by_group(&mut renewals.iter().map(|it| self.channel.shard(&it.lock.key)));
         if shards.len() < 2 {
             let shard = shards.first().map_or(0, |(shard, _)| *shard);
             return self.acknowledge_on(shard, renewals).await;
