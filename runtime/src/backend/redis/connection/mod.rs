@@ -4,8 +4,9 @@ use std::fmt;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll, ready};
 
+use pin_project_lite::pin_project;
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, Pipeline, RedisError, RedisResult, Value};
 use tokio::task::unconstrained;
@@ -90,10 +91,16 @@ impl Connection {
     where
         R: FnOnce(Value, &str) -> StoreResult<T> + Send,
     {
-        let connection = Arc::clone(self);
+        Reading { reply: Arc::clone(self).reply(request), read: Some(read) }
+    }
+
+    #[expect(clippy::manual_async_fn, reason = "an async function keeps its arguments twice")]
+    fn reply(self: Arc<Self>, request: Request) -> impl Future<Output = Reply> + Send {
         async move {
-            let reply = connection.send(&request, SendMode::Plain).await;
-            read(reply.map_err(|failure| failure.error)?, connection.address())
+            match self.send(&request, SendMode::Plain).await {
+                Ok(reply) => Ok((reply, self)),
+                Err(failure) => Err(failure.error),
+            }
         }
     }
 
@@ -266,6 +273,35 @@ impl Connection {
             self.address()
         );
         StoreError::new(StoreErrorKind::Unavailable, message)
+    }
+}
+
+/// A reply, and the connection by which it came.
+type Reply = StoreResult<(Value, Arc<Connection>)>;
+
+pin_project! {
+    /// The future of [`Connection::request`]. Written by hand: there is one for each kind of reply, and an async block
+    /// takes the compiler several times as long.
+    struct Reading<F, R> {
+        #[pin]
+        reply: F,
+        read: Option<R>,
+    }
+}
+
+impl<T, F, R> Future for Reading<F, R>
+where
+    F: Future<Output = Reply>,
+    R: FnOnce(Value, &str) -> StoreResult<T>,
+{
+    type Output = StoreResult<T>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let this = self.project();
+        let (reply, connection) = ready!(this.reply.poll(context))?;
+        // Else polled again after it was ready.
+        let Some(read) = this.read.take() else { return Poll::Pending };
+        Poll::Ready(read(reply, connection.address()))
     }
 }
 
