@@ -100,12 +100,11 @@ impl NodeConnection {
         &self,
         request: impl Future<Output = StoreResult<T>>,
     ) -> StoreResult<T> {
-        let mut pending = PendingRequest { connection: self, answered: false };
         self.state().unanswered += 1;
         let answer = self.node.within(request).await;
-        pending.answered =
-            !matches!(&answer, Err(StoreError { kind: StoreErrorKind::Unavailable, .. }));
-        drop(pending);
+        if !matches!(&answer, Err(StoreError { kind: StoreErrorKind::Unavailable, .. })) {
+            self.state().unanswered = 0;
+        }
         answer
     }
 
@@ -123,19 +122,6 @@ impl NodeConnection {
     fn state(&self) -> MutexGuard<'_, ConnectionState> {
         // Each change is one assignment, so a poisoned state is a whole state.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// A request that counts as unanswered until it is answered.
-struct PendingRequest<'a> {
-    connection: &'a NodeConnection,
-    answered: bool,
-}
-
-impl Drop for PendingRequest<'_> {
-    fn drop(&mut self) {
-        let mut state = self.connection.state();
-        state.unanswered = if self.answered { 0 } else { state.unanswered };
     }
 }
 

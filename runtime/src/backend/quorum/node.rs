@@ -66,10 +66,15 @@ impl Node {
             // polled once, by which a store in this process has answered.
             return request.await;
         }
-        tokio::time::timeout(self.answers_within(), request).await.unwrap_or_else(|_| {
-            let text = format!("node {} did not answer within {:?}", self.index + 1, self.timeout);
-            Err(StoreError::new(StoreErrorKind::Unavailable, text))
-        })
+        match tokio::time::timeout(self.answers_within(), request).await {
+            Ok(answer) => answer,
+            Err(_) => Err(self.silent()),
+        }
+    }
+
+    fn silent(&self) -> StoreError {
+        let text = format!("node {} did not answer within {:?}", self.index + 1, self.timeout);
+        StoreError::new(StoreErrorKind::Unavailable, text)
     }
 
     /// The error for a request that is not sent because the node is down.

@@ -26,9 +26,8 @@ pub(super) fn release(
         let mut failures = Failures::new(connections.len());
         let mut requests: Requests<StoreResult<(Arc<dyn NodeChannel>, Freed)>> = Requests::new();
         for (node, connection) in connections.iter().enumerate() {
-            let deletes = [&ballot, &places].map(|what| {
-                what.as_ref().map(|what| DeleteRequest::begin(quorum, Arc::clone(what), node))
-            });
+            let begin = |what| DeleteRequest::begin(quorum, Arc::clone(what), node);
+            let deletes = [ballot.as_ref().map(begin), places.as_ref().map(begin)];
             let Some(channel) = connection.channel_or_open() else {
                 // Dropped, the guards have the delete repeated if the value may stand there.
                 drop(deletes);

@@ -1,11 +1,10 @@
 //! Several requests at once, and an answer to the caller before the last of them is answered.
 
 use std::future::{Future, poll_fn};
-use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use tokio::runtime::Handle;
-use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
 use crate::util::task;
@@ -27,7 +26,7 @@ impl<A> Requests<A> {
     }
 
     /// The next answer, and whose it is; `None` after the last.
-    pub(super) async fn next(&mut self) -> Option<(usize, A)> {
+    pub(super) fn next(&mut self) -> impl Future<Output = Option<(usize, A)>> {
         poll_fn(|context| {
             // All of them, however many are ready: each is sent at its first poll.
             let mut index = 0;
@@ -48,18 +47,19 @@ impl<A> Requests<A> {
                 Poll::Pending
             }
         })
-        .await
     }
 }
 
 /// Reports the outcome of a piece of work, once.
-pub(super) struct Decide<T>(Option<oneshot::Sender<StoreResult<T>>>);
+pub(super) struct Decide<T>(Option<Arc<Decision<T>>>);
+
+/// Where the caller finds the outcome. It needs no waking: it polls the work itself until then.
+type Decision<T> = Mutex<Option<StoreResult<T>>>;
 
 impl<T> Decide<T> {
     pub(super) fn decide(&mut self, outcome: StoreResult<T>) {
-        if let Some(sender) = self.0.take() {
-            // If the caller is gone, the work goes on all the same.
-            let _ = sender.send(outcome);
+        if let Some(decision) = self.0.take() {
+            *locked(&decision) = Some(outcome);
         }
     }
 
@@ -78,43 +78,47 @@ where
     T: Send + 'static,
     F: Future<Output = ()> + Send + 'static,
 {
-    let (sender, outcome) = oneshot::channel();
-    let work: BoxFuture<()> = Box::pin(work(Decide(Some(sender))));
-    Box::pin(Early { work: Some(work), begun: false, outcome })
+    let decision = Arc::new(Mutex::new(None));
+    let work: BoxFuture<()> = Box::pin(work(Decide(Some(Arc::clone(&decision)))));
+    let mut work = Unfinished { work: Some(work), begun: false };
+    Box::pin(poll_fn(move |context| {
+        let is_over = work.poll(context);
+        let Some(outcome) = locked(&decision).take() else {
+            return if is_over { Poll::Ready(Err(undecided())) } else { Poll::Pending };
+        };
+        work.leave_the_rest();
+        Poll::Ready(outcome)
+    }))
 }
 
-struct Early<T> {
+fn locked<T>(decision: &Decision<T>) -> MutexGuard<'_, Option<StoreResult<T>>> {
+    // Each change is one assignment.
+    decision.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn undecided() -> StoreError {
+    StoreError::new(StoreErrorKind::Unavailable, "the quorum came to no decision")
+}
+
+/// Work that goes on in the background when this is dropped.
+struct Unfinished {
     work: Option<BoxFuture<()>>,
     /// Whether it was polled: a request does nothing before that.
     begun: bool,
-    outcome: oneshot::Receiver<StoreResult<T>>,
 }
 
-impl<T> Future for Early<T> {
-    type Output = StoreResult<T>;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+impl Unfinished {
+    /// Returns whether the work is over.
+    fn poll(&mut self, context: &mut Context<'_>) -> bool {
         self.begun = true;
         if let Some(work) = &mut self.work
             && work.as_mut().poll(context).is_ready()
         {
             self.work = None;
         }
-        match self.outcome.try_recv() {
-            Ok(outcome) => {
-                self.leave_the_rest();
-                Poll::Ready(outcome)
-            }
-            Err(TryRecvError::Empty) => Poll::Pending,
-            Err(TryRecvError::Closed) => {
-                let text = "the quorum came to no decision";
-                Poll::Ready(Err(StoreError::new(StoreErrorKind::Unavailable, text)))
-            }
-        }
+        self.work.is_none()
     }
-}
 
-impl<T> Early<T> {
     fn leave_the_rest(&mut self) {
         if let Some(rest) = self.work.take()
             && self.begun
@@ -125,7 +129,7 @@ impl<T> Early<T> {
     }
 }
 
-impl<T> Drop for Early<T> {
+impl Drop for Unfinished {
     fn drop(&mut self) {
         self.leave_the_rest();
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend::{Released, Renewed, StoreErrorKind};
+use crate::util::sort::sort_by;
 
 /// How many of `nodes` are more than half.
 pub(super) const fn majority(nodes: usize) -> usize {
@@ -16,10 +17,9 @@ pub(super) const fn majority(nodes: usize) -> usize {
 
 /// The longest time for which more than half of `nodes` have a lock, by how long each node that has it will.
 pub(super) fn had_by_majority(nodes: usize, remaining: &[Duration]) -> Option<Duration> {
-    let is_had = |time: &&Duration| {
-        remaining.iter().filter(|other| other >= time).count() >= majority(nodes)
-    };
-    remaining.iter().filter(is_had).max().copied()
+    let mut longest_first = remaining.to_vec();
+    sort_by(&mut longest_first, |one, other| other.cmp(one));
+    longest_first.get(majority(nodes) - 1).copied()
 }
 
 /// One node's answer to a round that takes a lock.
@@ -115,7 +115,7 @@ impl Votes {
     }
 
     fn count(&self, vote: &Vote) -> usize {
-        self.votes.iter().filter(|given| *given == vote).count()
+        times(&self.votes, vote)
     }
 }
 
@@ -123,8 +123,8 @@ impl Votes {
 pub(super) fn renewed(nodes: usize, answers: &[Option<Renewed>]) -> Option<Renewed> {
     let majority = majority(nodes);
     let pending = nodes - answers.len();
-    let count = |answer| answers.iter().filter(|given| **given == Some(answer)).count();
-    let silent = answers.iter().filter(|given| given.is_none()).count();
+    let count = |answer| times(answers, &Some(answer));
+    let silent = times(answers, &None);
     let longer = count(Renewed::RenewedForLonger);
     let ours = count(Renewed::Renewed) + longer;
     if ours >= majority {
@@ -148,16 +148,15 @@ pub(super) fn renewed(nodes: usize, answers: &[Option<Renewed>]) -> Option<Renew
 pub(super) fn released(nodes: usize, answers: &[Option<Released>]) -> Option<Option<Released>> {
     let majority = majority(nodes);
     let pending = nodes - answers.len();
-    let count =
-        |answer: &Released| answers.iter().filter(|given| given.as_ref() == Some(answer)).count();
-    let silent = answers.iter().filter(|given| given.is_none()).count();
-    let freed = count(&Released::Freed);
+    let count = |answer| times(answers, &Some(answer));
+    let silent = times(answers, &None);
+    let freed = count(Released::Freed);
     if freed >= majority {
         return Some(Some(Released::Freed));
     }
     if freed + pending + silent < majority {
-        let taken = count(&Released::Taken) > 0;
-        let foreign = count(&Released::Foreign) > 0;
+        let taken = count(Released::Taken) > 0;
+        let foreign = count(Released::Foreign) > 0;
         return Some(Some(match (taken, foreign) {
             (true, _) => Released::Taken,
             (false, true) => Released::Foreign,
@@ -165,6 +164,15 @@ pub(super) fn released(nodes: usize, answers: &[Option<Released>]) -> Option<Opt
         }));
     }
     (pending == 0).then_some(None)
+}
+
+/// How often `answer` was given.
+fn times<T: PartialEq>(answers: &[T], answer: &T) -> usize {
+    let mut times = 0;
+    for given in answers {
+        times += usize::from(given == answer);
+    }
+    times
 }
 
 #[cfg(test)]
