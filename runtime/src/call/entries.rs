@@ -88,10 +88,13 @@ impl Entries {
         Self { entries: mem::take(&mut self.entries), scope: self.scope.take(), ..*self }
     }
 
-    /// Adds the entries of `others`, which were made inside of these.
-    pub(crate) fn add(&mut self, others: Self) {
-        self.entries.extend(others.entries);
-        self.scope = others.scope;
+    /// Adds the entry of one more key, which was made inside of these.
+    pub(crate) fn add(&mut self, mut next: Self) {
+        if let Some(entry) = next.entries.pop() {
+            self.entries.push(entry);
+        }
+        debug_assert!(next.entries.is_empty(), "one key at a time");
+        self.scope = next.scope;
     }
 
     /// A look at the lock, for the body.

@@ -86,7 +86,11 @@ impl StoreSettings {
                 let urls = quorum::node_urls(url).ok_or_else(|| {
                     LockError::config("a redlock: URL names no nodes: write redlock://h1,h2,h3/")
                 })?;
-                self.quorum(&urls.into_iter().map(Store::Url).collect::<Vec<_>>())
+                let mut nodes = Vec::new();
+                for url in urls {
+                    nodes.push(Store::Url(url));
+                }
+                self.quorum(&nodes)
             }
             #[cfg(feature = "redis")]
             "redis" | "rediss" | "redis+unix" | "unix" | "redis-sentinel" | "rediss-sentinel" => {
@@ -228,8 +232,11 @@ impl StoreSettings {
         }
         // So that a round with silent nodes still ends within one response time-out.
         let node = Self { response_timeout: self.response_timeout / 4, ..self.clone() };
-        let backends: Result<Vec<_>, _> = nodes.iter().map(|store| node.backend(store)).collect();
-        Ok(Arc::new(QuorumBackend::new(backends?, node.response_timeout)))
+        let mut backends = Vec::new();
+        for store in nodes {
+            backends.push(node.backend(store)?);
+        }
+        Ok(Arc::new(QuorumBackend::new(backends, node.response_timeout)))
     }
 
     #[cfg(feature = "redis")]

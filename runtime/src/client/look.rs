@@ -14,7 +14,6 @@ use crate::backend::{AdminChannel, Holder, ListPosition, StoreResult};
 use crate::error::LockError;
 use crate::hold::refusal;
 use crate::key::IntoLockKey;
-use crate::lease::Lease;
 use crate::util::sort::sort_by;
 
 impl LockClient {
@@ -128,18 +127,17 @@ impl LockClient {
         sort_by(&mut leases, |one, other| {
             (one.begun_at(), one.key()).cmp(&(other.begun_at(), other.key()))
         });
-        let holder = |lease: &Arc<Lease>| {
+        let mut local = LocalLocks { holders: Vec::new(), waiting: Vec::new() };
+        for lease in &leases {
             let holder =
                 Holder { owner: Arc::clone(&lease.lock().owner), remaining: lease.remaining() };
-            LockHolder::new(lease.key(), holder, Some(lease.age()))
-        };
+            local.holders.push(LockHolder::new(lease.key(), holder, Some(lease.age())));
+        }
         let now = core.now();
-        let waiting = core.awaited().into_iter().map(|(key, callers, since)| LocalWait {
-            key,
-            callers,
-            longest: now.since(since),
-        });
-        LocalLocks { holders: leases.iter().map(holder).collect(), waiting: waiting.collect() }
+        for (key, callers, since) in core.awaited() {
+            local.waiting.push(LocalWait { key, callers, longest: now.since(since) });
+        }
+        local
     }
 
     /// For how long each owner of this client has had its lock.

@@ -148,9 +148,11 @@ impl LockStatus {
     }
 
     /// Adds who waits, where the store says so.
-    pub(super) fn with_waiting(self, Occupancy { waiting, waiting_total, .. }: Occupancy) -> Self {
-        let waiting = waiting.into_iter().map(LockOwner).collect();
-        Self { waiting, waiting_total: Some(waiting_total), ..self }
+    pub(super) fn with_waiting(mut self, seen: Occupancy) -> Self {
+        for owner in seen.waiting {
+            self.waiting.push(LockOwner(owner));
+        }
+        Self { waiting_total: Some(seen.waiting_total), ..self }
     }
 
     /// The key, as it stands in the store.

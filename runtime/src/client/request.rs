@@ -336,7 +336,9 @@ fn declared<'a>(
     options: impl IntoIterator<Item = &'a LockOptions>,
 ) -> Settings {
     let mut settings = client.0.defaults;
-    options.into_iter().for_each(|options| settings.set(options));
+    for options in options {
+        settings.set(options);
+    }
     settings.capacity = Capacity::ONE;
     settings
 }

@@ -64,8 +64,12 @@ impl LockClient {
     /// ```
     #[must_use]
     pub fn stats(&self) -> ClientStats {
-        let snapshots = self.0.core.by_name().into_iter().filter(Snapshot::is_used);
-        let mut locks: Vec<_> = snapshots.map(LockStats::new).collect();
+        let mut locks = Vec::new();
+        for snapshot in self.0.core.by_name() {
+            if snapshot.is_used() {
+                locks.push(LockStats::new(snapshot));
+            }
+        }
         sort_by(&mut locks, |one, other| one.name.cmp(&other.name));
         ClientStats { locks }
     }

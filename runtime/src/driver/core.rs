@@ -138,7 +138,9 @@ impl Core {
         }
         let needed = next != Timestamp::NEVER;
         let start = location.filter(|location| needed && !state.drivers.contains(location));
-        state.drivers.extend(start);
+        if let Some(location) = start {
+            state.drivers.push(location);
+        }
         let wakers = state.waiters.take_wakers();
         let closing = state.phase != Phase::Open;
         drop(state);
@@ -261,14 +263,15 @@ impl Core {
         if settings.lease() < self.shortest_lease {
             return Err(self.too_short(settings.lease()));
         }
-        if !settings.is_ordinary() {
-            let is_group = settings.capacity.limit().is_some();
-            let group = is_group.then_some(SpecialKind::Group);
-            let lasting = (!settings.min_hold().is_zero()).then_some(SpecialKind::Lasting);
-            let mut kinds = group.into_iter().chain(lasting);
-            if let Some(reason) = kinds.find_map(|kind| self.refuses(kind)) {
-                return Err(LockError::config(reason));
-            }
+        if settings.capacity.limit().is_some()
+            && let Some(reason) = self.refuses(SpecialKind::Group)
+        {
+            return Err(LockError::config(reason));
+        }
+        if !settings.min_hold().is_zero()
+            && let Some(reason) = self.refuses(SpecialKind::Lasting)
+        {
+            return Err(LockError::config(reason));
         }
         Ok(match self.holds_end {
             HoldsEnd::WithLease => settings,

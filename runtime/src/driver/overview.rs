@@ -29,22 +29,16 @@ impl Core {
 
     /// What is known of this client's locks by name, in an order that stays.
     pub(crate) fn by_name(&self) -> Vec<Snapshot> {
-        let mut begun_at = Vec::new();
-        let mut snapshots: Vec<Snapshot> = {
-            let state = self.lock();
-            let counts = state.watchdog.by_name.all();
-            begun_at.resize(counts.len(), (0, Timestamp::NEVER));
-            for (name, lease) in state.watchdog.named_leases() {
-                let (held, first) = &mut begun_at[name.index()];
-                *held += 1;
-                *first = lease.begun_at().min(*first);
-            }
-            counts.iter().cloned().map(Snapshot::new).collect()
-        };
+        let state = self.lock();
+        let mut snapshots = Vec::new();
+        for counts in state.watchdog.by_name.all() {
+            snapshots.push(Snapshot::new(counts.clone()));
+        }
         let now = self.now();
-        for (snapshot, (held, first)) in snapshots.iter_mut().zip(begun_at) {
-            snapshot.held = held;
-            snapshot.oldest_hold = (held > 0).then(|| now.since(first));
+        for (name, lease) in state.watchdog.named_leases() {
+            let snapshot = &mut snapshots[name.index()];
+            snapshot.held += 1;
+            snapshot.oldest_hold = snapshot.oldest_hold.max(Some(now.since(lease.begun_at())));
         }
         snapshots
     }

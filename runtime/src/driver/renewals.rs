@@ -121,8 +121,10 @@ fn renewed(
             }
         }
     });
-    ended.iter().for_each(|lock| core.recent.lost(lock, End::Taken));
-    ended.into_iter().for_each(|lock| telemetry::ended(lock, End::Taken));
+    for lock in ended {
+        core.recent.lost(lock, End::Taken);
+        telemetry::ended(lock, End::Taken);
+    }
 }
 
 fn late() -> StoreError {

@@ -95,8 +95,10 @@ impl Driver {
                 wakers.wake();
             }
             let sleep_until = turn.sleep_until;
-            turn.ended.iter().for_each(|hold| telemetry::ended(&hold.lock, hold.end));
-            turn.ended.iter().for_each(|hold| core.recent.lost(&hold.lock, hold.end));
+            for hold in &turn.ended {
+                telemetry::ended(&hold.lock, hold.end);
+                core.recent.lost(&hold.lock, hold.end);
+            }
             for hold in &turn.overlong {
                 telemetry::overlong(hold.lease.lock(), hold.lease.age(), hold.usual);
             }
@@ -108,16 +110,17 @@ impl Driver {
                     DriverLocation::Runtime(_) => job.await,
                 }
             }
-            let finished = tokio::select! {
+            let mut finished = tokio::select! {
                 () = woken => None,
                 () = sleep(core, sleep_until) => None,
                 Some(finished) = under_way.join_next() => Some(finished),
             };
-            let more = std::iter::from_fn(|| under_way.try_join_next());
             // A job that panicked has noted no answer. The drop of the driver has everything tried
             // again.
-            if finished.into_iter().chain(more).any(|result| result.is_err()) {
-                return;
+            while let Some(result) = finished.take().or_else(|| under_way.try_join_next()) {
+                if result.is_err() {
+                    return;
+                }
             }
         }
     }

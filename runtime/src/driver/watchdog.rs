@@ -121,8 +121,9 @@ impl Watchdog {
             let counts = self.by_name.get_mut(watched.name);
             if watched.overlong_at <= now {
                 watched.overlong_at = Timestamp::NEVER;
-                let (lease, usual) = (Arc::clone(&watched.lease), counts.usual_hold());
-                overlong.extend(usual.map(|usual| OverlongHold { lease, usual }));
+                if let Some(usual) = counts.usual_hold() {
+                    overlong.push(OverlongHold { lease: Arc::clone(&watched.lease), usual });
+                }
             }
             match watched.hold.step(now) {
                 Step::End(end) => {
@@ -255,12 +256,13 @@ impl Watchdog {
     /// Ends every hold. Returns their locks.
     pub(crate) fn shut_down(&mut self) -> Vec<Lock> {
         self.due = Schedule::new();
-        let ended = self.holds.drain().map(|(_, watched)| {
+        let mut ended = Vec::new();
+        for (_, watched) in self.holds.drain() {
             watched.lease.end(End::ShutDown);
             self.by_name.get_mut(watched.name).lost += 1;
-            watched.lease.lock().clone()
-        });
-        ended.collect()
+            ended.push(watched.lease.lock().clone());
+        }
+        ended
     }
 
     pub(crate) fn next_due(&self) -> Timestamp {

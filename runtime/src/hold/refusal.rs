@@ -144,7 +144,10 @@ pub(crate) fn left_at_shut_down(held: &[Arc<str>], left: &[Arc<str>]) -> LockErr
 }
 
 fn named(keys: &[Arc<str>]) -> String {
-    let named: Vec<_> = keys.iter().take(NAMED).map(|key| format!("{key:?}")).collect();
+    let mut named = Vec::new();
+    for key in keys.iter().take(NAMED) {
+        named.push(format!("{key:?}"));
+    }
     match keys.len().saturating_sub(NAMED) {
         0 => named.join(", "),
         more => format!("{} and {more} more", named.join(", ")),

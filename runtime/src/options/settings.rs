@@ -139,11 +139,6 @@ impl Settings {
         Duration::from_nanos(self.min_hold)
     }
 
-    /// Whether every store has locks of this kind.
-    pub(crate) fn is_ordinary(&self) -> bool {
-        self.capacity.limit().is_none() && self.min_hold == 0
-    }
-
     /// For how long a call that does not wait tries again while the store cannot be asked.
     pub(crate) fn retry_errors(&self) -> Duration {
         Duration::from_nanos(self.retry_errors)

@@ -262,7 +262,11 @@ impl Channel for MemoryChannel {
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
         let (batch, claim) = (batch.to_vec(), self.claim);
         self.request(move |state, now| {
-            Ok(batch.iter().map(|renewal| state.renew(renewal, claim, now)).collect())
+            let mut renewed = Vec::with_capacity(batch.len());
+            for renewal in &batch {
+                renewed.push(state.renew(renewal, claim, now));
+            }
+            Ok(renewed)
         })
     }
 

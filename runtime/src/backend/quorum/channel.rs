@@ -101,7 +101,10 @@ impl Channel for QuorumChannel {
     fn wake(&self, key: &Arc<str>, claim: Duration) -> BoxFuture<StoreResult<bool>> {
         let (round, key) = (self.round(), Arc::clone(key));
         Box::pin(async move {
-            let open: Vec<_> = round.connections.iter().map(|it| it.channel()).collect();
+            let mut open = Vec::new();
+            for connection in &round.connections {
+                open.push(connection.channel());
+            }
             Ok(release::wake(&round, &open, &key, claim).await)
         })
     }

@@ -104,8 +104,10 @@ impl Backend for QuorumBackend {
     fn open_listening(&self, events: Weak<dyn Events>) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
         let quorum = Arc::clone(&self.0);
         Box::pin(async move {
-            let listen = |node| NodeConnection::listening(node, Weak::clone(&events));
-            let connections: Vec<_> = quorum.nodes.iter().map(listen).collect();
+            let mut connections = Vec::new();
+            for node in &quorum.nodes {
+                connections.push(NodeConnection::listening(node, Weak::clone(&events)));
+            }
             quorum.connect(&connections).await?;
             Ok(Arc::new(QuorumChannel::new(&quorum, connections)) as Arc<dyn Channel>)
         })

@@ -230,7 +230,9 @@ impl Taking {
                 }
                 match answer {
                     Answer::Granted(token) => {
-                        self.drawn.extend(token);
+                        if let Some(token) = token {
+                            self.drawn.push(token);
+                        }
                         Vote::Granted
                     }
                     Answer::Mine => Vote::Mine,

@@ -23,8 +23,11 @@ pub(super) async fn page(
     let (keys, next) = connection.request(request, admin_reply::scanned).await?;
     let mut found = Vec::new();
     for keys in keys.chunks(READ_AT_ONCE) {
-        let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
-        found.append(&mut held(connection, &keys).await?);
+        let mut texts = Vec::new();
+        for key in keys {
+            texts.push(key.as_str());
+        }
+        found.append(&mut held(connection, &texts).await?);
     }
     let mut requests = Vec::new();
     for (key, holder) in found {

@@ -51,7 +51,10 @@ pub(crate) fn time_left(parts: &Parts, protocol: &Protocol) -> Option<Duration> 
         Protocol::Http => None,
     };
     let by_header = by_header.and_then(|value| grpc_timeout(value.to_str().ok()?));
-    let left = by_extension.into_iter().chain(by_header).min()?;
+    let left = match (by_extension, by_header) {
+        (Some(one), Some(other)) => one.min(other),
+        (one, other) => one.or(other)?,
+    };
     Some(left - (left / 10).min(TIME_TO_ANSWER))
 }
 

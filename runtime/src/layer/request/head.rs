@@ -93,9 +93,8 @@ impl<'a> RequestHead<'a> {
         self.route.parameter(name)
     }
 
-    /// The names of the path parameters that are known here.
-    pub(crate) fn parameter_names(&self) -> impl Iterator<Item = &'a str> + use<'a> {
-        self.route.parameter_names()
+    pub(crate) fn route(&self) -> &'a Route {
+        self.route
     }
 
     /// The whole path, in one spelling: decoded but for `/` and `%` inside a segment.

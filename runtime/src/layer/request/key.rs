@@ -201,8 +201,8 @@ impl RouteKey {
 
     fn key(&self, request: &RequestHead<'_>) -> Result<LockKey, LockError> {
         // The names of the route's parameters are known only once there is a request.
-        if request.parameter_names().any(|name| self.suspects.iter().any(|word| word == name)) {
-            self.check_literals(&request.parameter_names().collect::<Vec<_>>())?;
+        if self.suspects.iter().any(|word| request.route().has_parameter(word)) {
+            self.check_literals(&request.route().parameter_names())?;
         }
         let mut key = KeyBuilder::new(self.template.clone()).options(self.options.clone());
         for piece in &self.pieces {
@@ -282,12 +282,17 @@ fn unusable(error: TemplateError) -> LockError {
 
 /// The names of the parameters in a route's path: `shop` and `file` in `/{shop}/files/{*file}`.
 fn parameters_of(path: &str) -> Vec<&str> {
-    let names = path.split('/').filter_map(|segment| {
-        let name = segment.strip_prefix('{')?.strip_suffix('}')?;
+    let mut names = Vec::new();
+    for segment in path.split('/') {
         // `{{` is a literal brace.
-        (!name.starts_with('{')).then(|| name.strip_prefix('*').unwrap_or(name))
-    });
-    names.collect()
+        if let Some(rest) = segment.strip_prefix('{')
+            && let Some(name) = rest.strip_suffix('}')
+            && !name.starts_with('{')
+        {
+            names.push(name.strip_prefix('*').unwrap_or(name));
+        }
+    }
+    names
 }
 
 impl Source {
@@ -305,7 +310,11 @@ impl Source {
 fn pieces(template: &str, parameters: PathParameters) -> Result<Vec<Piece>, TemplateError> {
     let parsed = Template::parse(template)?;
     parsed.check_literals([])?;
-    parsed.segments().iter().map(|segment| Piece::read(template, segment, parameters)).collect()
+    let mut pieces = Vec::new();
+    for segment in parsed.segments() {
+        pieces.push(Piece::read(template, segment, parameters)?);
+    }
+    Ok(pieces)
 }
 
 #[cfg(test)]

@@ -45,8 +45,12 @@ impl Route {
     }
 
     /// The names of the path parameters that are known here.
-    pub(crate) fn parameter_names(&self) -> impl Iterator<Item = &str> {
-        self.parameters().into_iter().flat_map(Parameters::names)
+    pub(crate) fn parameter_names(&self) -> Vec<&str> {
+        self.parameters().map_or_else(Vec::new, |parameters| parameters.names().collect())
+    }
+
+    pub(crate) fn has_parameter(&self, name: &str) -> bool {
+        self.parameters().is_some_and(|parameters| parameters.find(name).is_some())
     }
 
     fn parameters(&self) -> Option<&Parameters> {
@@ -69,7 +73,7 @@ impl Route {
             Self::NoRouter => "the layer stands where no route is matched yet",
             Self::Unmatched(_) => "no route matches, and the layer locks the fallback, too",
         };
-        unknown_parameter(name, place, &self.parameter_names().collect::<Vec<_>>())
+        unknown_parameter(name, place, &self.parameter_names())
     }
 }
 
@@ -78,8 +82,11 @@ pub(crate) fn unknown_parameter(name: &str, reason: &str, known: &[&str]) -> Loc
     let names = if known.is_empty() {
         "no parameter is known here".to_owned()
     } else {
-        let known: Vec<_> = known.iter().map(|name| format!("`{name}`")).collect();
-        format!("the parameters here are {}", known.join(", "))
+        let mut quoted = Vec::new();
+        for name in known {
+            quoted.push(format!("`{name}`"));
+        }
+        format!("the parameters here are {}", quoted.join(", "))
     };
     let remedy = nearest(name, known.iter().copied()).map_or_else(
         || "mount the layer on routes that have it, by MethodRouter::route_layer".to_owned(),

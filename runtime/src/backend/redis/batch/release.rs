@@ -48,18 +48,26 @@ impl Batched for Release {
     async fn together(releases: Vec<Self>, connection: Arc<Connection>) -> Vec<StoreResult<Freed>> {
         // They fit together.
         let claim = releases.first().map_or(Duration::ZERO, |release| release.claim);
-        let locks: Vec<_> = releases.into_iter().map(|release| release.lock).collect();
+        let mut locks = Vec::with_capacity(releases.len());
+        for release in releases {
+            locks.push(release.lock);
+        }
         let refused = match several(&connection, &locks, claim).await {
             Ok(answers) => {
-                for (lock, freed) in locks.iter().zip(&answers) {
-                    let_others_in(&connection, lock, freed).await;
+                let mut results = Vec::with_capacity(answers.len());
+                for (lock, freed) in locks.iter().zip(answers) {
+                    let_others_in(&connection, lock, &freed).await;
+                    results.push(Ok(freed));
                 }
-                return answers.into_iter().map(Ok).collect();
+                return results;
             }
             Err(error) if error.kind == StoreErrorKind::Refused => error,
             Err(error) => return vec![Err(error); locks.len()],
         };
-        let alone = locks.iter().map(|lock| one(&connection, lock, claim)).collect();
+        let mut alone = Vec::new();
+        for lock in &locks {
+            alone.push(one(&connection, lock, claim));
+        }
         let mut answers = all(alone).await;
         for answer in &mut answers {
             if let Ok(Freed { released, .. }) = answer

@@ -24,7 +24,13 @@ pub(crate) fn places(
         places.push(Box::pin(connection.request(request, reply::stayed)));
     }
     let places = all(places);
-    Box::pin(async move { places.await.into_iter().collect() })
+    Box::pin(async move {
+        let mut renewed = Vec::new();
+        for answer in places.await {
+            renewed.push(answer?);
+        }
+        Ok(renewed)
+    })
 }
 
 /// Renews all locks by one script, at the first poll.

@@ -17,11 +17,15 @@ pub(crate) fn occupancy(reply: Value, address: &str) -> StoreResult<Occupancy> {
             else {
                 return None;
             };
-            Some(Occupancy {
-                holders: holders.chunks(2).map(holder).collect::<Option<_>>()?,
-                waiting: waiting.iter().map(owner).collect::<Option<_>>()?,
-                waiting_total: usize::try_from(*total).unwrap_or(0),
-            })
+            let waiting_total = usize::try_from(*total).unwrap_or(0);
+            let mut seen = Occupancy { holders: Vec::new(), waiting: Vec::new(), waiting_total };
+            for one in holders.chunks(2) {
+                seen.holders.push(holder(one)?);
+            }
+            for one in waiting {
+                seen.waiting.push(owner(one)?);
+            }
+            Some(seen)
         }),
     }
 }
@@ -29,10 +33,6 @@ pub(crate) fn occupancy(reply: Value, address: &str) -> StoreResult<Occupancy> {
 /// The keys on one page, and where the next one begins: 0 after the last one. Keys that are no text are no
 /// locks.
 pub(crate) fn scanned(reply: Value, address: &str) -> StoreResult<(Vec<String>, u64)> {
-    let key = |key: Value| match key {
-        Value::BulkString(key) => String::from_utf8(key).ok(),
-        _ => None,
-    };
     let page = match reply {
         Value::Array(parts) => <[Value; 2]>::try_from(parts).map_err(Value::Array),
         other => Err(other),
@@ -41,7 +41,15 @@ pub(crate) fn scanned(reply: Value, address: &str) -> StoreResult<(Vec<String>, 
         Ok([Value::BulkString(cursor), Value::Array(keys)]) => {
             let next = from_utf8(&cursor).ok().and_then(|text| text.parse().ok());
             let next = next.ok_or_else(|| unexpected(&Value::BulkString(cursor), address))?;
-            Ok((keys.into_iter().filter_map(key).collect(), next))
+            let mut texts = Vec::new();
+            for key in keys {
+                if let Value::BulkString(key) = key
+                    && let Ok(text) = String::from_utf8(key)
+                {
+                    texts.push(text);
+                }
+            }
+            Ok((texts, next))
         }
         Ok([other, _]) | Err(other) => Err(unexpected(&other, address)),
     }
@@ -71,8 +79,15 @@ pub(crate) fn held(reply: Value, address: &str) -> StoreResult<Vec<(usize, Holde
         let (Value::Int(position), rest) = found.split_first()? else { return None };
         Some((usize::try_from(*position).ok()?.checked_sub(1)?, holder(rest)?))
     };
+    let each = |all: &[Value]| {
+        let mut held = Vec::new();
+        for one in all.chunks(3) {
+            held.push(found(one)?);
+        }
+        Some(held)
+    };
     let held = match &reply {
-        Value::Array(all) => all.chunks(3).map(found).collect::<Option<_>>(),
+        Value::Array(all) => each(all),
         _ => None,
     };
     held.ok_or(reply).map_err(|reply| unexpected(&reply, address))

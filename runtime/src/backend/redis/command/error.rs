@@ -204,7 +204,8 @@ fn detail(error: &RedisError) -> String {
 
 fn lower(text: &str) -> String {
     let mut chars = text.chars();
-    chars.next().map_or_else(String::new, |first| first.to_lowercase().chain(chars).collect())
+    let Some(first) = chars.next() else { return String::new() };
+    format!("{}{}", first.to_ascii_lowercase(), chars.as_str())
 }
 
 const WRAPPED: &[&str] = &["MISCONF", "NOREPLICAS", "OOM", "READONLY", "WRONGTYPE"];

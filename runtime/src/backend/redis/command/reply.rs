@@ -56,7 +56,7 @@ pub(crate) fn entered(reply: Value, lock: &Lock, address: &str) -> StoreResult<A
 /// The answer to a request to leave those who hold a lock together. `None` if the owner is the last one, and is to
 /// release the lock as its only holder.
 pub(crate) fn left(reply: &Value, address: &str) -> StoreResult<Option<Released>> {
-    if *reply == Value::Int(7) {
+    if matches!(reply, Value::Int(7)) {
         return Ok(None);
     }
     released_one(reply, address).map(|freed| Some(freed.released))
@@ -108,7 +108,7 @@ pub(crate) fn released_one(reply: &Value, address: &str) -> StoreResult<Freed> {
 }
 
 pub(crate) fn released(reply: &Value, count: usize, address: &str) -> StoreResult<Vec<Freed>> {
-    if count == 1 || *reply == Value::Int(1) {
+    if count == 1 || matches!(reply, Value::Int(1)) {
         return released_one(reply, address).map(|released| vec![released; count]);
     }
     each(reply, count, address, release_found)
@@ -135,8 +135,15 @@ fn each<T>(
     read: impl Fn(&Value) -> Option<T>,
 ) -> StoreResult<Vec<T>> {
     let Value::Array(answers) = reply else { return Err(unexpected(reply, address)) };
-    let read: Option<Vec<_>> = answers.iter().map(read).collect();
-    read.filter(|read| read.len() == count).ok_or_else(|| unexpected(reply, address))
+    if answers.len() != count {
+        return Err(unexpected(reply, address));
+    }
+    let mut all = Vec::with_capacity(count);
+    for answer in answers {
+        let Some(answer) = read(answer) else { return Err(unexpected(reply, address)) };
+        all.push(answer);
+    }
+    Ok(all)
 }
 
 /// How many replicas have it.

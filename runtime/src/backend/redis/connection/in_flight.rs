@@ -389,8 +389,10 @@ impl Drop for Timer {
         for has_timer in [true, false] {
             let mut state = self.in_flight.state();
             state.has_timer = has_timer;
-            let wakers: Vec<_> =
-                state.under_way.iter_mut().filter_map(Waiting::take_waker).collect();
+            let mut wakers = Vec::new();
+            for waiting in &mut state.under_way {
+                wakers.extend(waiting.take_waker());
+            }
             drop(state);
             wake_all(wakers);
         }

@@ -85,12 +85,12 @@ impl Contenders {
     pub(crate) fn wake(&self, push: &[Value], events: &dyn Events) {
         let [.., Value::BulkString(channel), _text] = push else { return };
         let Ok(channel) = str::from_utf8(channel) else { return };
-        let locks: Vec<Lock> = self
-            .lock()
-            .by_channel
-            .get(channel)
-            .map(|places| places.iter().map(|place| place.lock.clone()).collect())
-            .unwrap_or_default();
+        let mut locks = Vec::new();
+        if let Some(places) = self.lock().by_channel.get(channel) {
+            for place in places {
+                locks.push(place.lock.clone());
+            }
+        }
         for lock in locks {
             events.next_in_line(&lock.key, &lock.owner, Duration::ZERO);
         }
