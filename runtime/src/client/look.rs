@@ -1,6 +1,5 @@
 //! Looking at locks without taking them.
 
-use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +13,8 @@ use crate::backend::{AdminChannel, Holder, ListPosition, StoreResult};
 use crate::error::LockError;
 use crate::hold::refusal;
 use crate::key::IntoLockKey;
+use crate::util::clock::nanos;
+use crate::util::ids::NumbersByText;
 use crate::util::sort::sort_by;
 
 impl LockClient {
@@ -140,10 +141,13 @@ impl LockClient {
         local
     }
 
-    /// For how long each owner of this client has had its lock.
-    fn ages(&self) -> HashMap<Arc<str>, Duration> {
-        let leases = self.0.core.leases();
-        leases.iter().map(|lease| (Arc::clone(&lease.lock().owner), lease.age())).collect()
+    /// For how long each owner of this client has had its lock, in nanoseconds.
+    fn ages(&self) -> NumbersByText {
+        let mut ages = NumbersByText::default();
+        for lease in &self.0.core.leases() {
+            ages.insert(Arc::clone(&lease.lock().owner), nanos(lease.age()));
+        }
+        ages
     }
 
     /// The channel to a store that lets people look at locks and change their owners.
@@ -228,9 +232,9 @@ impl LockPages {
     }
 }
 
-/// `ages` are those of the owners of this client.
-fn with_age(key: &Arc<str>, holder: Holder, ages: &HashMap<Arc<str>, Duration>) -> LockHolder {
-    let age = ages.get(&holder.owner).copied();
+/// `ages` are those of the owners of this client, in nanoseconds.
+fn with_age(key: &Arc<str>, holder: Holder, ages: &NumbersByText) -> LockHolder {
+    let age = ages.get(&*holder.owner).copied().map(Duration::from_nanos);
     LockHolder::new(key, holder, age)
 }
 

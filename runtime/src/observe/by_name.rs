@@ -3,19 +3,17 @@
 //! Part of the state that each call changes anyway, under the same mutex: so it costs a call some dozens of
 //! instructions, and nobody waits for it.
 
-use std::collections::HashMap;
 use std::time::Duration;
-
-use foldhash::fast::RandomState;
 
 use super::name::Name;
 use crate::util::clock::Timestamp;
+use crate::util::ids::NumbersByText;
 
 /// The locks of a client, by name.
 #[derive(Debug)]
 pub(crate) struct LocksByName {
     counts: Vec<Counts>,
-    ids: HashMap<Name, NameId, RandomState>,
+    ids: NumbersByText,
     /// The name that was looked up last: most often the next one, too.
     last: NameId,
 }
@@ -66,7 +64,7 @@ struct UsualHold {
 
 impl LocksByName {
     pub(crate) fn new() -> Self {
-        let (counts, ids) = (Vec::new(), HashMap::default());
+        let (counts, ids) = (Vec::new(), NumbersByText::default());
         let mut this = Self { counts, ids, last: NameId::UNNAMED };
         this.add(Name::UNNAMED);
         this
@@ -85,7 +83,7 @@ impl LocksByName {
 
     fn find(&mut self, name: &Name) -> NameId {
         match self.ids.get(&**name) {
-            Some(id) => *id,
+            Some(id) => NameId(*id as u32),
             None if self.counts.len() < MOST_NAMES => self.add(name.clone()),
             None => NameId::UNNAMED,
         }
@@ -122,7 +120,7 @@ impl LocksByName {
     #[cold]
     fn add(&mut self, name: Name) -> NameId {
         let id = NameId(self.counts.len() as u32);
-        self.ids.insert(name.clone(), id);
+        self.ids.insert((*name).into(), id.0.into());
         self.counts.push(Counts::new(name));
         id
     }

@@ -1,6 +1,6 @@
 //! What a lock is called wherever locks are counted: never its key, of which there may be millions.
 
-use std::borrow::{Borrow, Cow};
+use std::borrow::Cow;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::ops::Deref;
@@ -50,13 +50,7 @@ impl Deref for Name {
     }
 }
 
-// A map whose keys are names finds them by their text, so these three go by the text alone.
-impl Borrow<str> for Name {
-    fn borrow(&self) -> &str {
-        self
-    }
-}
-
+// Names are equal by their text alone.
 impl PartialEq for Name {
     fn eq(&self, other: &Self) -> bool {
         **self == **other

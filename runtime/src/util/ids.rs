@@ -2,10 +2,14 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
+use std::sync::Arc;
 
 /// A map with a fast hasher. The usual one defends against keys that an outsider chooses, which
 /// these are not.
 pub(crate) type IdMap<K, V> = HashMap<K, V, BuildHasherDefault<IdHasher>>;
+
+/// Ids or other numbers by keys, owners or names. One type for all of them, since each type of map is compiled anew.
+pub(crate) type NumbersByText = HashMap<Arc<str>, u64, foldhash::fast::RandomState>;
 
 /// Spreads numbers that follow each other over all bits (Fibonacci hashing).
 #[derive(Clone, Copy, Debug, Default)]

@@ -12,7 +12,7 @@ use super::schedule::Schedule;
 use crate::backend::{Channel, Lock, Released, StoreResult};
 use crate::util::backoff::{self, Chance};
 use crate::util::clock::Timestamp;
-use crate::util::ids::IdMap;
+use crate::util::ids::{IdMap, NumbersByText};
 
 mod release;
 #[cfg(test)]
@@ -29,7 +29,7 @@ pub(crate) struct Releases<C = Arc<dyn Channel>> {
     due: Schedule<ReleaseId>,
     next_id: ReleaseId,
     /// By key, the releases that were [postponed](Self::postpone) and not sent yet.
-    postponed: HashMap<Arc<str>, ReleaseId, foldhash::fast::RandomState>,
+    postponed: NumbersByText,
     /// When the last answer came that settled a release.
     settled_at: Timestamp,
 }

@@ -19,6 +19,7 @@ use super::hold::Granted;
 use super::offer::{HandOff, Offer, Turn};
 use crate::backend::{Lock, StoreError};
 use crate::util::clock::Timestamp;
+use crate::util::ids::NumbersByText;
 
 mod context;
 mod environment;
@@ -46,7 +47,7 @@ pub(crate) struct Waiters<E = Process> {
     /// that outsiders who choose keys cannot make them collide.
     keys: HashMap<QueueId, KeyState, foldhash::fast::RandomState>,
     /// How many callers wait in queues of their own, by key.
-    waiting_alone: HashMap<Arc<str>, usize, foldhash::fast::RandomState>,
+    waiting_alone: NumbersByText,
     context: QueueContext<E>,
     next_ticket: Ticket,
 }
@@ -170,7 +171,10 @@ impl<E: Environment> Waiters<E> {
     /// directly. [`enter`](Self::enter) has looked at the others of the same queue.
     pub(crate) fn is_full(&self, queue: &QueueId, max_waiters: usize) -> bool {
         queue.owner.is_some()
-            && self.waiting_alone.get(&queue.key).is_some_and(|waiting| *waiting >= max_waiters)
+            && self
+                .waiting_alone
+                .get(&*queue.key)
+                .is_some_and(|waiting| *waiting >= max_waiters as u64)
     }
 
     /// The direct try of a caller ended; `granted` is the owner if it got the lock.
