@@ -92,48 +92,48 @@ impl LockLayer {
     /// See [`LockOptions::wait`]. Defaults to 3 seconds. The request's own [`Deadline`](super::Deadline)
     /// cuts it short.
     pub fn wait(self, wait: Duration) -> Self {
-        self.with_options(|options| options.wait(wait))
+        self.options(LockOptions::new().wait(wait))
     }
 
     /// See [`LockOptions::lease`]. Defaults to 10 seconds.
     pub fn lease(self, lease: Duration) -> Self {
-        self.with_options(|options| options.lease(lease))
+        self.options(LockOptions::new().lease(lease))
     }
 
     /// See [`LockOptions::max_hold`]. Defaults to no cap.
     pub fn max_hold(self, max_hold: Duration) -> Self {
-        self.with_options(|options| options.max_hold(max_hold))
+        self.options(LockOptions::new().max_hold(max_hold))
     }
 
     /// See [`LockOptions::on_lost`]. Defaults to [`OnLost::Cancel`]: the handler is dropped.
     pub fn on_lost(self, on_lost: OnLost) -> Self {
-        self.with_options(|options| options.on_lost(on_lost))
+        self.options(LockOptions::new().on_lost(on_lost))
     }
 
     /// See [`LockOptions::release`]. Defaults to [`Release::Await`]: the response goes out when the
     /// lock is released.
     pub fn release(self, release: Release) -> Self {
-        self.with_options(|options| options.release(release))
+        self.options(LockOptions::new().release(release))
     }
 
     /// See [`LockOptions::not_reentrant`]. Defaults to off.
     pub fn not_reentrant(self) -> Self {
-        self.with_options(LockOptions::not_reentrant)
+        self.options(LockOptions::new().not_reentrant())
     }
 
     /// See [`LockOptions::strict`]. Defaults to off.
     pub fn strict(self) -> Self {
-        self.with_options(LockOptions::strict)
+        self.options(LockOptions::new().strict())
     }
 
     /// See [`LockOptions::fencing`]. Defaults to off.
     pub fn fencing(self) -> Self {
-        self.with_options(LockOptions::fencing)
+        self.options(LockOptions::new().fencing())
     }
 
     /// See [`LockOptions::max_waiters`]. Defaults to no limit.
     pub fn max_waiters(self, max_waiters: usize) -> Self {
-        self.with_options(|options| options.max_waiters(max_waiters))
+        self.options(LockOptions::new().max_waiters(max_waiters))
     }
 
     /// See [`LockOptions::shared`]. Defaults to off.
@@ -149,32 +149,32 @@ impl LockLayer {
     /// # assert!(read.check().and(write.check()).is_ok());
     /// ```
     pub fn shared(self) -> Self {
-        self.with_options(LockOptions::shared)
+        self.options(LockOptions::new().shared())
     }
 
     /// See [`LockOptions::max_holders`]. Defaults to 1.
     pub fn max_holders(self, max_holders: u32) -> Self {
-        self.with_options(|options| options.max_holders(max_holders))
+        self.options(LockOptions::new().max_holders(max_holders))
     }
 
     /// See [`LockOptions::min_hold`]. Defaults to none.
     pub fn min_hold(self, min_hold: Duration) -> Self {
-        self.with_options(|options| options.min_hold(min_hold))
+        self.options(LockOptions::new().min_hold(min_hold))
     }
 
     /// See [`LockOptions::retry_errors`]. Defaults to zero.
     pub fn retry_errors(self, retry_errors: Duration) -> Self {
-        self.with_options(|options| options.retry_errors(retry_errors))
+        self.options(LockOptions::new().retry_errors(retry_errors))
     }
 
     /// See [`LockOptions::name`]. Defaults to the key template.
     pub fn name(self, name: impl Into<Cow<'static, str>>) -> Self {
-        self.with_options(|options| options.name(name))
+        self.options(LockOptions::new().name(name))
     }
 
     /// Sets everything that is set in `options`.
     pub fn options(self, options: LockOptions) -> Self {
-        self.with_options(|own| options.or(&own))
+        self.with(|settings| settings.options = options.or(&settings.options))
     }
 
     /// Sets until when the lock is held.
@@ -312,10 +312,6 @@ impl LockLayer {
     fn with(mut self, change: impl FnOnce(&mut LayerSettings)) -> Self {
         change(Arc::make_mut(&mut self.settings));
         self
-    }
-
-    fn with_options(self, change: impl FnOnce(LockOptions) -> LockOptions) -> Self {
-        self.with(|settings| settings.options = change(std::mem::take(&mut settings.options)))
     }
 }
 

@@ -1,17 +1,17 @@
 //! Reads what axum's router has found for a request.
 
-use std::future::Future;
+use std::convert::Infallible;
+use std::future::{Future, Ready, ready};
 use std::pin::pin;
 use std::sync::LazyLock;
 use std::task::{Context, Poll, Waker};
 
+use axum::Router;
 use axum::body::Body;
 use axum::extract::rejection::RawPathParamsRejection;
 use axum::extract::{FromRequestParts, MatchedPath, OriginalUri, RawPathParams};
-use axum::routing::any;
-use axum::{Extension, Router};
 use http::request::Parts;
-use http::{Extensions, Request, Uri};
+use http::{Extensions, Request, Response, Uri};
 use tower_service::Service;
 
 use super::{PathParameters, Route};
@@ -66,9 +66,8 @@ pub(crate) fn whole_uri(parts: &Parts) -> &Uri {
 /// puts that path in front of its own ones. So a router with the path `/` is asked, with a copy of the
 /// extensions.
 fn is_nested_service(extensions: &Extensions) -> bool {
-    static INNER: LazyLock<Router> = LazyLock::new(|| {
-        Router::new().route("/", any(|path: MatchedPath| async { Extension(path) }))
-    });
+    static INNER: LazyLock<Router> =
+        LazyLock::new(|| Router::new().route_service("/", EchoExtensions));
     let mut request = Request::new(Body::empty());
     *request.extensions_mut() = extensions.clone();
     let response = poll_once(INNER.clone().call(request));
@@ -76,6 +75,26 @@ fn is_nested_service(extensions: &Extensions) -> bool {
         response.and_then(|Ok(response)| response.extensions().get::<MatchedPath>().cloned());
     // Without an answer it counts as nested: the request is locked, or refused.
     path.is_none_or(|path| path.as_str() != "/")
+}
+
+/// Answers with the extensions of the request. A handler would be shorter, and take far longer to compile.
+#[derive(Clone)]
+struct EchoExtensions;
+
+impl Service<Request<Body>> for EchoExtensions {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = Ready<Result<Response<Body>, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let mut response = Response::new(Body::empty());
+        *response.extensions_mut() = request.into_parts().0.extensions;
+        ready(Ok(response))
+    }
 }
 
 /// The output of a future of axum that is async by its signature only, and never waits.
