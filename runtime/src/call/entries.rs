@@ -78,9 +78,8 @@ impl Entries {
     }
 
     fn one(settings: &Settings, entry: Entry, frame: Arc<Frame>) -> Self {
-        let mut one = Self::none(settings, Some(frame));
-        one.entries.push(entry);
-        one
+        let Settings { on_lost, release, strict, .. } = *settings;
+        Self { entries: SmallVec::from_buf([entry]), scope: Some(frame), on_lost, release, strict }
     }
 
     /// Takes the entries out, for the end of their body.

@@ -236,7 +236,7 @@ impl Contender {
     /// time just before it. That last request leaves time for two answers, since a claim must be
     /// confirmed.
     pub(crate) fn ask_before(&mut self, until: Timestamp) {
-        let last = until - (2 * self.answered_in + SCHEDULING);
+        let last = until - self.answered_in - self.answered_in - SCHEDULING;
         if until == Timestamp::NEVER || last < self.asked_at + BETWEEN_REQUESTS {
             // The last request was early enough. With thousands of waiters that give up one after
             // the other, one request must do for many of them.

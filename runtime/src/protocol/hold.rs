@@ -71,7 +71,7 @@ pub(crate) struct HoldState {
     /// in the store ends later.
     limit: Timestamp,
     renew_at: Timestamp,
-    failures: u32,
+    failures: u8,
     renewing: bool,
     /// Whether the TTL in the store is much longer than the lease, as after the store's clock was
     /// set back. If this process died, the lock would stay for that long.
@@ -134,7 +134,7 @@ impl HoldState {
             shortened_to: u64::MAX,
             doubted_at: Timestamp::ZERO,
         };
-        hold.renewed(granted.sent_at, granted.lease());
+        hold.plan_renewal(granted);
         // An old grant was another hold's before, in this process. If somebody deleted the key
         // meanwhile, that is found out soon. Most bodies are shorter, and cost no command for it.
         let soon = Duration::from_nanos(granted.lease / 100);
@@ -174,10 +174,16 @@ impl HoldState {
         if renewed.deadline() >= self.granted.deadline() {
             self.granted = renewed;
         }
+        self.plan_renewal(renewed);
+    }
+
+    /// Sets the time of the renewal that follows the `last` one.
+    fn plan_renewal(&mut self, last: Granted) {
         self.renew_at = if self.deadline() >= self.limit {
             Timestamp::NEVER
         } else {
-            sent_at + Duration::from_nanos(renewed.lease.min(self.lease)) / RENEWALS_PER_LEASE
+            let after = last.lease.min(self.lease) / u64::from(RENEWALS_PER_LEASE);
+            last.sent_at + Duration::from_nanos(after)
         };
     }
 
@@ -226,8 +232,8 @@ impl HoldState {
         // more frequent again, so that a store which comes back just in time is asked in time.
         let shortest = Duration::from_nanos(self.lease / 50);
         let left = self.deadline().since(now);
-        let pause = (shortest * 2u32.pow(self.failures.min(3))).min(left / 4).max(shortest);
-        self.failures += 1;
+        let pause = (shortest * 2u32.pow(self.failures.min(3).into())).min(left / 4).max(shortest);
+        self.failures = self.failures.saturating_add(1);
         self.renew_at = now + pause;
     }
 
