@@ -1,11 +1,12 @@
 //! What the attribute costs: a build, a crate that uses it often, and a call.
 //!
 //! ```sh
-//! cargo bench -p distlock-bench --bench attribute             # all three
+//! cargo bench -p distlock-bench --bench attribute             # all four
 //! cargo bench -p distlock-bench --bench attribute -- calls    # or those that are named
 //! ```
 //!
-//! `build`: a clean build of `distlock-macros` and all that it needs. `expansion`: a crate of 500
+//! `build`: a clean build of `distlock-macros` and all that it needs. `service`: clean debug builds of
+//! a service with axum, and how long distlock and tokio take in them. `expansion`: a crate of 500
 //! functions, checked with the attribute and without it; the compiler's own account tells the part of
 //! the expansion. `calls`: the memory store, nobody else there, so that what is left is the wrapper;
 //! by median and 90th percentile of batches.
@@ -26,7 +27,8 @@ type Part = (&'static str, fn() -> Outcome);
 
 fn main() -> Outcome {
     let named: Vec<String> = std::env::args().skip(1).filter(|arg| arg != "--bench").collect();
-    let parts: [Part; 3] = [("build", build), ("expansion", expansion), ("calls", calls)];
+    let parts: [Part; 4] =
+        [("build", build), ("service", service), ("expansion", expansion), ("calls", calls)];
     for (name, part) in parts {
         if named.is_empty() || named.iter().any(|wanted| wanted == name) {
             println!("\n{name}");
@@ -55,6 +57,35 @@ fn build() -> Outcome {
         row(&format!("clean, {profile} profile, {crates} crates"), &figure);
     }
     Ok(())
+}
+
+fn service() -> Outcome {
+    let package = TempDir::new()?;
+    let others = "axum = \"0.8\"\ntokio = { version = \"1\", features = [\"full\"] }\n";
+    write_manifest(package.path(), "axum", others)?;
+    fs::write(package.path().join("src/main.rs"), "fn main() {}")?;
+    let mut shares = Vec::new();
+    for _ in 0..SERVICE_BUILDS {
+        let target = TempDir::new()?;
+        // As for any dependency that is not taken from a folder.
+        let like_others = [("CARGO_INCREMENTAL", "0"), ("RUSTFLAGS", "--cap-lints allow")];
+        run(cargo(package.path(), target.path()).envs(like_others).args(["build", "--timings"]))?;
+        let report = fs::read_to_string(target.path().join("cargo-timings/cargo-timing.html"))?;
+        let seconds = |name| seconds_of(&report, name).ok_or("cargo's report has another form");
+        let (ours, tokio) = (seconds("distlock")?, seconds("tokio")?);
+        row("distlock / tokio", &format!("{ours:.1} / {tokio:.1} s"));
+        shares.push(ours / tokio);
+    }
+    shares.sort_unstable_by(f64::total_cmp);
+    row("of tokio's time, median", &format!("{:.2}", shares[SERVICE_BUILDS / 2]));
+    Ok(())
+}
+
+/// How long a crate without a build script took, by the report of `cargo build --timings`.
+fn seconds_of(report: &str, name: &str) -> Option<f64> {
+    let (_, unit) = report.split_once(&format!("\"name\": \"{name}\","))?;
+    let (_, duration) = unit.split_once("\"duration\": ")?;
+    duration.split_once(',')?.0.parse().ok()
 }
 
 fn expansion() -> Outcome {
@@ -91,15 +122,20 @@ fn expansion() -> Outcome {
     Ok(())
 }
 
-fn write_package(at: &Path) -> Outcome {
+/// Begins a package that depends on distlock with `feature`, and on `others`.
+fn write_manifest(at: &Path, feature: &str, others: &str) -> Outcome {
     let runtime = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../runtime");
     let manifest = format!(
         "[package]\nname = \"many\"\nversion = \"0.0.0\"\nedition = \"2024\"\n\n[workspace]\n\n\
-         [dependencies]\ndistlock = {{ path = {:?}, features = [\"blocking\"] }}\n",
+         [dependencies]\ndistlock = {{ path = {:?}, features = [{feature:?}] }}\n{others}",
         fs::canonicalize(runtime)?
     );
     fs::write(at.join("Cargo.toml"), manifest)?;
-    fs::create_dir_all(at.join("src/bin"))?;
+    Ok(fs::create_dir_all(at.join("src/bin"))?)
+}
+
+fn write_package(at: &Path) -> Outcome {
+    write_manifest(at, "blocking", "")?;
     for (name, locked, function) in
         [("plain", false, "async fn"), ("locked", true, "async fn"), ("locked_sync", true, "fn")]
     {
@@ -239,6 +275,7 @@ fn report(what: &str, mut times: Vec<Duration>) {
 }
 
 const FUNCTIONS: usize = 500;
+const SERVICE_BUILDS: usize = 5;
 const ROUNDS: usize = 3;
 const BATCHES: usize = 200;
 const BATCH: u32 = 100;
