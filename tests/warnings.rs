@@ -159,7 +159,9 @@ async fn failed_release_of_a_dropped_guard_is_told() {
         async |key: &str| client.lock(LockKey::literal(key.to_owned())).acquire().await.unwrap();
     let [taken, unanswered] = ["taken", "unanswered"].map(unique_key);
 
-    let guard = acquire(&taken).await;
+    // No renewal finds the intruder first.
+    let guard =
+        client.lock(LockKey::literal(taken.clone())).lease(30 * lease).acquire().await.unwrap();
     run(&server, &["SET", &taken, "intruder"]).await;
     drop(guard);
     eventually("it is told", Duration::from_secs(20), async || !about(&taken).is_empty()).await;

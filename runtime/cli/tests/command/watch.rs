@@ -60,11 +60,9 @@ fn watch_finds_two_that_wait_for_each_other() {
         .block_on(async { (ask(&one, "a").await.unwrap(), ask(&other, "b").await.unwrap()) });
     let _waiting = (runtime.spawn(ask(&one, "b")), runtime.spawn(ask(&other, "a")));
     terminal.enter("distlock watch");
-    runtime.block_on(async {
-        while !terminal.text().contains("web-1:5 wait for each other") {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    });
+    // The waiters run meanwhile.
+    let seen = runtime.spawn_blocking(move || terminal.wait_for("web-1:5 wait for each other"));
+    runtime.block_on(seen).unwrap();
 }
 
 #[test]
