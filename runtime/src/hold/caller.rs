@@ -270,7 +270,7 @@ impl Caller {
         lease: Duration,
         open: Option<(Arc<dyn Channel>, Timestamp)>,
     ) -> Result<Option<Claim>, Refusal> {
-        let (core, until) = (Arc::clone(&self.core), self.until);
+        let (core, until) = (&self.core, self.until);
         let may_wait = until.is_some() && self.settings.max_waiters > 0;
         let owner = self.queue.owner.clone().unwrap_or_else(|| core.instance.new_owner());
         let lock = Lock { key: Arc::clone(&self.queue.key), owner };
@@ -280,7 +280,7 @@ impl Caller {
         };
         let found = match &channel {
             Ok(channel) => {
-                let (core, lock, fencing) = (&core, &lock, self.settings.fencing);
+                let (lock, fencing) = (&lock, self.settings.fencing);
                 DirectTry { core, channel, lock, lease, fencing, may_wait, sent_at, until }
                     .send()
                     .await

@@ -71,6 +71,16 @@ enum Stage {
     Taken,
 }
 
+impl Stage {
+    /// Tells the local queue that this process has the lock, unless it knows.
+    fn note_grant(&mut self, lock: &Lock, state: &mut State) {
+        if *self == Self::Trying {
+            state.waiters.tried(&QueueId::of(lock), Some(Arc::clone(&lock.owner)));
+            *self = Self::Known;
+        }
+    }
+}
+
 impl Claim {
     /// The claim of a direct try that was granted.
     pub(crate) fn of_try(mut sent: Sent<'_>, granted: Granted, token: Option<u64>) -> Self {
@@ -87,7 +97,7 @@ impl Claim {
     /// Awaits what is missing before the hold: the fencing token, if one is wanted, and a renewal
     /// if less than half of the lease is left.
     pub(crate) async fn confirm(&mut self, settings: &Settings) -> Result<(), Refusal> {
-        self.note_grant();
+        self.core.change(|state| self.stage.note_grant(&self.lock, state));
         if settings.fencing && self.token.is_none() {
             self.token = Some(self.core.draw(&self.lock).await?.ok_or(Refusal::GrantGone)?);
         }
@@ -114,31 +124,17 @@ impl Claim {
         name: &Name,
         now: Timestamp,
     ) -> Result<Arc<Hold>, Refusal> {
-        let core = Arc::clone(&self.core);
         // The queue and the watchdog are told in one change, which costs the usual call less.
-        let hold = core.change(|state| {
+        let hold = self.core.change(|state| {
             if state.is_shut_down() {
                 return Err(Refusal::ShutDown);
             }
-            self.note_grant_in(state);
+            self.stage.note_grant(&self.lock, state);
             self.stage = Stage::Taken;
             let grant = (self.granted, self.token);
-            Ok(Hold::begin(&core, state, self.lock.clone(), grant, (settings, name, now)))
+            Ok(Hold::begin(&self.core, state, self.lock.clone(), grant, (settings, name, now)))
         })?;
         Ok(Arc::new(hold))
-    }
-
-    /// Tells the local queue that this process has the lock.
-    fn note_grant(&mut self) {
-        let core = Arc::clone(&self.core);
-        core.change(|state| self.note_grant_in(state));
-    }
-
-    fn note_grant_in(&mut self, state: &mut State) {
-        if self.stage == Stage::Trying {
-            state.waiters.tried(&QueueId::of(&self.lock), Some(Arc::clone(&self.lock.owner)));
-            self.stage = Stage::Known;
-        }
     }
 
     async fn renew(&mut self, lease: Duration) -> Result<(), Refusal> {

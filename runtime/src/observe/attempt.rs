@@ -23,8 +23,9 @@ pub(crate) struct Attempt {
 
 /// The time that a call has its lock, until it is dropped: after the hold, so that a loss is told from a
 /// release. What it has spawned may stay longer.
+// Boxed: it is moved with its call several times, and is empty unless somebody measures.
 #[derive(Debug)]
-pub(crate) struct Stay(Option<Begun>);
+pub(crate) struct Stay(Option<Box<Begun>>);
 
 #[derive(Debug)]
 struct Begun {
@@ -56,7 +57,7 @@ impl Attempt {
         }
         let at = lease.now();
         metrics::waited(&name, at.since(self.begun_at));
-        Stay(Some(Begun { name, at, lease: Arc::clone(lease), span }))
+        Stay(Some(Box::new(Begun { name, at, lease: Arc::clone(lease), span })))
     }
 
     pub(crate) fn refused(mut self, error: &LockError) {
@@ -102,8 +103,17 @@ impl Drop for Attempt {
 }
 
 impl Drop for Stay {
+    #[inline]
     fn drop(&mut self) {
-        let Some(Begun { name, at, lease, span }) = self.0.take() else { return };
+        if let Some(begun) = self.0.take() {
+            begun.end();
+        }
+    }
+}
+
+impl Begun {
+    fn end(self) {
+        let Self { name, at, lease, span } = self;
         // A guard may be kept for longer than its lock.
         let until = lease.now().min(lease.deadline()).min(lease.limit());
         metrics::held(&name, until.since(at));

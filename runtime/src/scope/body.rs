@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use pin_project_lite::pin_project;
+use smallvec::SmallVec;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
@@ -105,8 +106,10 @@ impl<F: Future> Future for Checked<F> {
 /// first poll needs no waking.
 #[derive(Default)]
 pub(crate) struct Watch {
-    ends: Vec<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
+    ends: SmallVec<[LockEnd; 1]>,
 }
+
+type LockEnd = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
 
 impl Watch {
     /// Has the task woken when one of `frames`, the same at each call, is over.

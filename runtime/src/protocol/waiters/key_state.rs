@@ -29,7 +29,7 @@ pub(super) struct KeyState {
 pub(super) struct Contention {
     pub(super) waiters: WaiterQueue,
     /// The lock, granted to this process and not yet taken by a waiter.
-    pub(super) offer: Option<Box<Offer>>,
+    pub(super) offer: Option<Offer>,
     pub(super) contender: Option<Box<Contender>>,
     /// Holds before the latest one: a lost hold stays until its loss is noticed.
     earlier_holds: Vec<HoldRecord>,

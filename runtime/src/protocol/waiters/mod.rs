@@ -227,7 +227,7 @@ impl<E: Environment> Waiters<E> {
         let context = &mut self.context;
         let is_first = contention.waiters.first_awake().is_some_and(|first| first.ticket == ticket);
         if let Some(offer) = contention.offer.take_if(|offer| is_first && offer.stands(now)) {
-            let Offer { owner, granted, turn, .. } = *offer;
+            let Offer { owner, granted, turn, .. } = offer;
             context.wakers.spent.extend(contention.waiters.leave(ticket));
             state.add_hold(Arc::clone(&owner), turn);
             // It is not idle now.
@@ -305,7 +305,7 @@ impl<E: Environment> Waiters<E> {
         }
         state.remove_hold(&lock.owner);
         state.note_owner(&lock.owner, now);
-        state.contention().offer = Some(offer.into());
+        state.contention().offer = Some(offer);
         context.wakers.wake.extend(state.offered_to());
         // It is not idle now.
         let _ = context.settle(&queue, state);
@@ -389,13 +389,10 @@ impl<E: Environment> Waiters<E> {
         queue: &QueueId,
         change: impl FnOnce(&mut KeyState, &mut QueueContext<E>) -> R,
     ) -> Option<R> {
-        // One look-up for the change and the removal, since every call comes here twice.
-        let hash_map::Entry::Occupied(mut entry) = self.keys.entry(queue.clone()) else {
-            return None;
-        };
-        let result = change(entry.get_mut(), &mut self.context);
-        if self.context.settle(queue, entry.get_mut()).is_idle() {
-            entry.remove();
+        let state = self.keys.get_mut(queue)?;
+        let result = change(state, &mut self.context);
+        if self.context.settle(queue, state).is_idle() {
+            self.keys.remove(queue);
         }
         Some(result)
     }

@@ -157,8 +157,7 @@ impl<E: Environment> QueueContext<E> {
     /// late. The other one is given back, in case it still stands in the store.
     fn offer(&mut self, lock: &Lock, state: &mut KeyState, granted: Granted, now: Timestamp) {
         let (owner, turn) = (Arc::clone(&lock.owner), Turn::begin_awaited(now));
-        let mut spare: Option<Box<Offer>> =
-            Some(Offer::new(owner, granted, turn, now, self.pace.claim).into());
+        let mut spare = Some(Offer::new(owner, granted, turn, now, self.pace.claim));
         let known = state.contention().offer.as_ref();
         if known.is_none_or(|offer| offer.granted.deadline() <= granted.deadline()) {
             state.note_owner(&lock.owner, now);
