@@ -73,9 +73,9 @@ enum Stage {
 
 impl Stage {
     /// Tells the local queue that this process has the lock, unless it knows.
-    fn note_grant(&mut self, lock: &Lock, state: &mut State) {
+    fn note_grant(&mut self, lock: &Lock, state: &mut State, now: Timestamp) {
         if *self == Self::Trying {
-            state.waiters.tried(&QueueId::of(lock), Some(Arc::clone(&lock.owner)));
+            state.waiters.tried(&QueueId::of(lock), Some((Arc::clone(&lock.owner), now)));
             *self = Self::Known;
         }
     }
@@ -97,7 +97,7 @@ impl Claim {
     /// Awaits what is missing before the hold: the fencing token, if one is wanted, and a renewal
     /// if less than half of the lease is left.
     pub(crate) async fn confirm(&mut self, settings: &Settings) -> Result<(), Refusal> {
-        self.core.change(|state| self.stage.note_grant(&self.lock, state));
+        self.core.change(|state| self.stage.note_grant(&self.lock, state, self.core.now()));
         if settings.fencing && self.token.is_none() {
             self.token = Some(self.core.draw(&self.lock).await?.ok_or(Refusal::GrantGone)?);
         }
@@ -129,7 +129,7 @@ impl Claim {
             if state.is_shut_down() {
                 return Err(Refusal::ShutDown);
             }
-            self.stage.note_grant(&self.lock, state);
+            self.stage.note_grant(&self.lock, state, now);
             self.stage = Stage::Taken;
             let grant = (self.granted, self.token);
             Ok(Hold::begin(&self.core, state, self.lock.clone(), grant, (settings, name, now)))

@@ -128,12 +128,13 @@ impl Hold {
     /// Awaits: the channel, the answer. If the hold is dropped at either, the release goes on in the
     /// background.
     pub(crate) async fn release(&mut self) -> ReleaseOutcome {
-        let asked_at = self.core.now();
+        // A request that takes effect after the release is not undone by it, however late the answer comes. As a
+        // rule there is none, which takes no look at the clock.
+        let is_certain =
+            self.granted.is_certain(Timestamp::ZERO) || self.granted.is_certain(self.core.now());
         self.pending = PendingRelease::Repeat;
         let reply = self.send_release().await;
-        // A request that takes effect after the release is not undone by it, however late the
-        // answer comes.
-        let is_settled = reply.is_ok() && self.granted.is_certain(asked_at);
+        let is_settled = reply.is_ok() && is_certain;
         self.pending = if is_settled { PendingRelease::None } else { PendingRelease::RepeatLogged };
         self.core.note_release(self.lease.lock(), &reply);
         if let Err(error) = &reply {

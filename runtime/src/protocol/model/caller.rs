@@ -198,7 +198,7 @@ impl Process {
             _ => None,
         };
         if let Some(granted) = granted {
-            self.waiters.tried(&self.queues[at], Some(lock.owner.clone()));
+            self.waiters.tried(&self.queues[at], Some((lock.owner.clone(), self.now())));
             return self.settle(at, lock, granted);
         }
         let holder = match reply {

@@ -177,16 +177,16 @@ impl<E: Environment> Waiters<E> {
                 .is_some_and(|waiting| *waiting >= max_waiters as u64)
     }
 
-    /// The direct try of a caller ended; `granted` is the owner if it got the lock.
-    pub(crate) fn tried(&mut self, queue: &QueueId, granted: Option<Arc<str>>) {
-        self.change(queue, |state, context| {
+    /// The direct try of a caller ended; `granted` is the owner and the time if it got the lock.
+    pub(crate) fn tried(&mut self, queue: &QueueId, granted: Option<(Arc<str>, Timestamp)>) {
+        self.change(queue, |state, _| {
             state.trying -= 1;
             // A contender that gave the try time begins anew, by what is known now.
             if let Some(contention) = &mut state.contention {
                 contention.contender.take_if(|contender| contender.has_sent_nothing());
             }
-            if let Some(owner) = granted {
-                state.add_hold(owner, Turn::begin(context.environment.now()));
+            if let Some((owner, now)) = granted {
+                state.add_hold(owner, Turn::begin(now));
             }
         });
     }
@@ -198,7 +198,7 @@ impl<E: Environment> Waiters<E> {
             hash_map::Entry::Occupied(mut entry) => entry.get_mut().trying += 1,
             hash_map::Entry::Vacant(entry) => drop(entry.insert(KeyState::tried())),
         }
-        self.tried(&queue, Some(Arc::clone(&lock.owner)));
+        self.tried(&queue, Some((Arc::clone(&lock.owner), self.context.environment.now())));
     }
 
     /// A waiter looks for its lock. Once this is ready, the caller is no waiter any more.

@@ -68,7 +68,7 @@ fn waiter_that_looks_just_after_its_offer_ended_is_told_to_look_again() {
         waiters.enter(&QueueId::of(&lock), SETTINGS, Waker::noop()),
         Admission::Try(_)
     ));
-    waiters.tried(&QueueId::of(&lock), Some(Arc::clone(&lock.owner)));
+    waiters.tried(&QueueId::of(&lock), Some((Arc::clone(&lock.owner), Timestamp::ZERO)));
     let Admission::Wait(ticket, _) = waiters.enter(&QueueId::of(&lock), SETTINGS, Waker::noop())
     else {
         panic!("no queue")
@@ -109,7 +109,7 @@ fn late_grant_does_not_replace_an_offer_that_reaches_further() {
     let Some(Command::Contend { lock: late, .. }) = commands.pop() else { panic!("no contender") };
     let now = sent_at + LEASE / 2;
     waiters.context.environment.now = now;
-    waiters.tried(&queue, Some(Arc::clone(&passed_on.owner)));
+    waiters.tried(&queue, Some((Arc::clone(&passed_on.owner), now)));
     assert!(waiters.pass_on(&passed_on, Granted::new(now, LEASE), now));
 
     waiters.contended(&late, Ok(Contended::Granted), Granted::new(sent_at, LEASE));
