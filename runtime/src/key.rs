@@ -10,20 +10,20 @@ use crate::options::LockOptions;
 
 /// The key of a lock, and the template that it was made by.
 ///
-/// Made by [`lock_key!`](crate::lock_key), by a [`lock_template!`](crate::lock_template) or, without
-/// placeholders, by [`LockKey::literal`]. A key that cannot be (an empty part, say) is refused where
-/// it is used, with an error of kind `InvalidKey`; [`check`](Self::check) tells earlier.
+/// Made by [`lock_key!`](crate::lock_key), by a [`lock_template!`](crate::lock_template) or,
+/// without placeholders, by [`LockKey::literal`]. An invalid key, such as one with an empty value,
+/// fails with `InvalidKey` when it is used. Call [`check`](Self::check) to find out earlier.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct LockKey {
     text: Cow<'static, str>,
-    // `None`: the text itself, of a literal that was put together while the program ran.
+    // `None` for a literal that was built at run time.
     template: Option<Cow<'static, str>>,
-    // Boxed: most keys have none, and a key is handed on a few times.
+    // Boxed: most keys have none, and a key is moved several times.
     extras: Option<Box<Extras>>,
 }
 
-/// What a key may have besides.
+/// The rare parts of a key: declared options, and the reason why it is invalid.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Extras {
     pub(crate) options: LockOptions,
@@ -45,10 +45,10 @@ enum Fault {
 }
 
 impl LockKey {
-    /// Creates a key from a text without placeholders. A `<` or `>` in it makes it invalid: a text
-    /// with placeholders is for [`lock_key!`](crate::lock_key), and so is a key that varies: a text that
-    /// is put together while the program runs has no name of its own in [metrics](crate::guide::metrics), unless
-    /// the request [sets one](crate::LockRequest::name).
+    /// Creates a key from a text without placeholders. A `<` or `>` makes it invalid. Use
+    /// [`lock_key!`](crate::lock_key) for a key that varies: a text built at run time has no name
+    /// in [metrics](crate::guide::metrics), unless the request [sets
+    /// one](crate::LockRequest::name).
     ///
     /// ```
     /// use distlock::LockKey;
@@ -102,8 +102,7 @@ impl LockKey {
         fault.map_or(Ok(()), |fault| Err(fault.error(self.template())))
     }
 
-    /// Tells whether a client can use the key that puts `namespace` in front of it, and whose keys have at most
-    /// `max_bytes`.
+    /// Checks that the key is valid, and has at most `max_bytes` together with `namespace`.
     fn check_in(&self, namespace: Option<&str>, max_bytes: usize) -> Result<(), LockError> {
         self.check()?;
         let bytes = self.text.len() + namespace.map_or(0, |namespace| namespace.len() + 1);
@@ -132,7 +131,7 @@ impl LockKey {
         self.declared_template().unwrap_or(&self.text)
     }
 
-    /// The template, unless the key is a text that was put together while the program ran.
+    /// The template, unless the key is a literal that was built at run time.
     pub(crate) fn declared_template(&self) -> Option<&Cow<'static, str>> {
         self.template.as_ref()
     }
@@ -143,8 +142,8 @@ impl LockKey {
         self.extras.as_ref().map(|extras| &extras.options)
     }
 
-    /// The key as it stands in the store of a client that puts `namespace` in front of its keys, which may have
-    /// `max_bytes`; and what was declared with it. A key that cannot be used there is given back.
+    /// Returns the key with `namespace` in front, and its declared options. Gives the key back if
+    /// it is invalid or longer than `max_bytes`.
     #[inline]
     pub(crate) fn into_stored(
         self,
@@ -164,7 +163,7 @@ impl LockKey {
 
 /// A [`LockKey`], or a reference to one.
 ///
-/// Texts are not among them: a text that `format!` puts together may be the same for different values.
+/// Strings do not implement it: `format!` can produce the same text from different values.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is no lock key",
     label = "expected a `LockKey`",
@@ -216,7 +215,7 @@ impl Fault {
     }
 }
 
-/// What can stand in a key.
+/// A value that can fill a placeholder.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be a part of a lock key",
     label = "has a placeholder whose value is not `Display`",
@@ -228,7 +227,7 @@ pub trait KeyPart: Display {}
 #[diagnostic::do_not_recommend]
 impl<T: Display + ?Sized> KeyPart for T {}
 
-/// Fills a template in, piece by piece. What the macros expand to.
+/// Fills in a template, piece by piece. The macros expand to calls of it.
 #[derive(Debug)]
 #[must_use]
 pub struct KeyBuilder {
@@ -268,7 +267,7 @@ impl KeyBuilder {
         self
     }
 
-    /// Sets what the template declares besides the key.
+    /// Sets the options declared with the template.
     pub fn options(mut self, options: LockOptions) -> Self {
         if options != LockOptions::new() {
             self.extras.get_or_insert_default().options = options;
@@ -286,7 +285,7 @@ impl KeyBuilder {
         LockKey { text: text.into(), template: Some(template), extras }
     }
 
-    /// The first fault counts.
+    /// Records a fault, unless there is an earlier one.
     #[cold]
     fn note(&mut self, fault: Fault) {
         self.extras.get_or_insert_default().fault.get_or_insert(fault);

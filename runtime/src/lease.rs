@@ -17,7 +17,7 @@ use crate::error::{LockError, LockErrorKind};
 use crate::protocol::hold::{End, HoldState};
 use crate::util::clock::{Clock, Timestamp};
 
-/// What is shared of one hold: its lock, how long it is valid, and how it ended.
+/// The shared state of one hold: its lock, how long it is valid, and how it ended.
 pub(crate) struct Lease {
     lock: Lock,
     clock: Clock,
@@ -43,10 +43,10 @@ pub(crate) struct Lease {
     ///
     /// Relaxed, since no other memory is read by it.
     stays_until: AtomicU64,
-    /// Wakes those who wait for the end. Made by the first of them.
+    /// Wakes the tasks that wait for the end. The first of them creates it.
     ///
-    /// A task that makes it looks at `state` afterwards. Code that changes `state` looks here
-    /// afterwards. There is a fence between the two steps of each, so one of them sees the other.
+    /// A waiter creates this and then reads `state`; `finish` writes `state` and then reads this.
+    /// Each has a fence between its two steps, so at least one sees the other.
     ended: OnceLock<Arc<Notify>>,
 }
 
@@ -149,8 +149,8 @@ impl Lease {
         Timestamp::from_nanos(self.deadline.load(Ordering::Relaxed))
     }
 
-    /// Is ready once the hold has ended. Look at [`over`](Self::over) after making it: an earlier
-    /// end is not noticed.
+    /// Completes when the hold ends. Check [`over`](Self::over) after calling this: the future
+    /// misses an earlier end.
     pub(crate) fn ended(&self) -> OwnedNotified {
         let ended = Arc::clone(self.ended.get_or_init(Arc::default));
         fence(Ordering::SeqCst);
@@ -184,13 +184,13 @@ impl Lease {
     /// For how long the key would stay in the store if the lock were released now.
     pub(crate) fn stays_for(&self) -> Duration {
         match self.stays_until() {
-            // No look at the clock for the usual lock.
+            // A lock without `min_hold` needs no clock reading.
             Timestamp::ZERO => Duration::ZERO,
             until => until.since(self.now()),
         }
     }
 
-    /// From now on the release frees the lock, however long the key was to stay.
+    /// Gives up `min_hold`: the release frees the lock at once.
     pub(crate) fn give_up_minimum(&self) {
         self.stays_until.store(0, Ordering::Relaxed);
     }

@@ -1,4 +1,4 @@
-//! What the macros' expansions may name. Not part of the API: it changes without notice.
+//! Items for the code that the macros generate. Not part of the API: they change without notice.
 
 use std::future::Future;
 use std::marker::PhantomData;
@@ -84,8 +84,8 @@ pub fn acquire_all_or_run_unlocked(
     acquire_all(client, keys, options).on_unavailable(OnUnavailable::RunUnlocked)
 }
 
-/// Begins a call in a closure of its own. What is borrowed for the key in the coroutine itself would
-/// have to be stored there as long as the call goes on.
+/// Begins a call inside a closure. Temporaries of the key would otherwise be stored in the caller's
+/// future for the whole call.
 pub fn start<T>(call: impl FnOnce() -> T) -> T {
     call()
 }
@@ -95,12 +95,12 @@ pub fn key<K: IntoLockKey>(key: K) -> LockKey {
     key.into_lock_key()
 }
 
-/// Calls what `fallback_with = ...` names; here closures learn the type of their argument.
+/// Calls the `fallback_with` function. The bound lets a closure infer its argument's type.
 pub fn fallback_with<T>(fallback: impl FnOnce(LockError) -> T, error: LockError) -> T {
     fallback(error)
 }
 
-/// What `client = ...` may be.
+/// The types that `client = ...` accepts.
 #[diagnostic::on_unimplemented(
     message = "`client = ...` needs a `LockClient`, not `{Self}`",
     note = "a `LockClient`, a reference to one, or an `Arc` of one"
@@ -130,7 +130,7 @@ impl<C: AsClient + ?Sized> AsClient for Arc<C> {
     }
 }
 
-/// What a function must return to say that it did not get the lock.
+/// A return type that can report a refused lock.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot carry a `LockError`, which the function returns when it does not get the lock",
     label = "needs a `Result<_, E>` with `E: From<LockError>`",
@@ -148,7 +148,7 @@ impl<T, E: From<LockError>> FromLockError for Result<T, E> {
     }
 }
 
-/// What a function with only a `fallback` must return to say that it lost the lock.
+/// A return type that can report a lost lock, which `fallback` does not cover.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot carry a `LockError`, and `fallback` has no answer for a lock that is lost while the body runs",
     label = "needs an answer for a lost lock",
@@ -166,7 +166,7 @@ impl<T: FromLockError> FromLostLock for T {
     }
 }
 
-/// What `<… as uuid>` in a `lock_template!` takes.
+/// The type that `<… as uuid>` accepts in a `lock_template!`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is no `uuid::Uuid`",
     label = "the template reads this as a UUID",
@@ -176,7 +176,7 @@ pub trait UuidPart: KeyPart {}
 
 impl UuidPart for uuid::Uuid {}
 
-/// The body of a call whose future has to be `Send`: method calls find out whether its value is `Send`, too.
+/// Detects by method resolution whether a body's value is `Send`, for a call whose future must be.
 #[derive(Debug)]
 pub struct Body<F>(PhantomData<F>, UnsentValue);
 
@@ -228,15 +228,15 @@ impl UnsentValue {
     }
 }
 
-/// The value of a function that is not async: method calls find out whether it is a future.
+/// Detects by method resolution whether a function that is not async returns a future.
 #[derive(Debug)]
 pub struct Returned<T>(PhantomData<T>, NoFuture);
 
-/// What is no future.
+/// The returned value is not a future.
 #[derive(Clone, Copy, Debug)]
 pub struct NoFuture;
 
-/// What is one.
+/// The returned value is a future.
 #[derive(Debug)]
 pub struct AFuture<T>(PhantomData<T>);
 
@@ -270,10 +270,10 @@ impl NoFuture {
     }
 }
 
-/// Refuses a future.
+/// Fails to compile for a future.
 pub fn no_future(_kind: impl IsNoFuture) {}
 
-/// What a function that is not async may return.
+/// Carries the compiler's message for a returned future.
 #[diagnostic::on_unimplemented(
     message = "a function that returns a future would release the lock before the future has done its work",
     label = "is a future",
@@ -288,7 +288,7 @@ pub fn keys<K: IntoLockKeys>(keys: K) -> Vec<LockKey> {
     keys.into_lock_keys()
 }
 
-/// What `keys = ...` takes besides a list of templates.
+/// The types that `keys = ...` accepts besides a list of templates.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is no list of lock keys",
     label = "expected `LockKey`s",

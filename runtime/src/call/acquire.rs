@@ -1,4 +1,4 @@
-//! Getting the locks of a call: a nested call enters holds of its own chain, any other gets new ones.
+//! Acquires the locks of a call. A nested call enters the hold of its caller instead.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -38,16 +38,16 @@ pub struct Acquire {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OnUnavailable {
     Error,
-    /// It goes on without a lock: only where a user wrote so at the site.
+    /// The body runs without a lock. The user must opt in at the call site.
     RunUnlocked,
 }
 
-/// A key as it stands in the store, and what its lock is called in metrics.
+/// A key as stored, and the name of its lock in metrics.
 #[derive(Clone, Debug)]
 pub(crate) struct NamedKey {
     pub(crate) text: Cow<'static, str>,
     pub(crate) name: Name,
-    /// How many may hold the lock at once, unless the request says that for all of its keys.
+    /// The number of holders allowed at once, unless the request sets it for all keys.
     pub(crate) capacity: Capacity,
 }
 
@@ -57,7 +57,7 @@ enum Progress {
     Waiting(Waiting),
 }
 
-/// What a call asks for.
+/// The locks that a call asks for.
 enum Request {
     All {
         core: Arc<Core>,
@@ -69,13 +69,13 @@ enum Request {
         key: NamedKey,
         settings: Settings,
     },
-    /// It failed before it began. It is counted if the name of the lock is known. `None` once it has begun.
+    /// An invalid request. Metrics count it if the lock's name is known. `begin` takes the value.
     Refused(Option<(LockError, Option<Name>)>),
     /// No lock.
     Unlocked,
 }
 
-/// What becomes of a request at its first poll.
+/// The result of a request's first poll.
 enum Begun {
     /// Neither the store nor a sibling had to be waited for.
     Decided(Result<Entries, Refused>),
@@ -86,7 +86,7 @@ enum Begun {
 // Boxed, so that a locked function's own future stays small.
 type Waiting = BoxFuture<Result<Entries, Refused>>;
 
-/// A call that got no lock, and is not counted yet: it may go on without one.
+/// A refusal that metrics have not counted yet, since the call may still run unlocked.
 struct Refused {
     error: LockError,
     attempt: Attempt,
@@ -98,10 +98,9 @@ impl Acquire {
         Self::new(Request::One { core, key, settings })
     }
 
-    /// Gets the locks of all `keys`, or none: in the order of their bytes, whatever order they come in, so
-    /// that two callers never hold what the other one waits for.
+    /// Acquires all `keys` or none. They are taken in byte order, so two callers cannot deadlock.
     pub(crate) fn all(core: Arc<Core>, mut keys: Vec<NamedKey>, settings: Settings) -> Self {
-        // Of one key that is named twice, the strictest lock is taken.
+        // If a key is named twice, the stricter lock wins.
         sort_by(&mut keys, |one, other| {
             let strictness = |key: &NamedKey| key.capacity.at_most();
             one.text.cmp(&other.text).then_with(|| strictness(one).cmp(&strictness(other)))
@@ -110,22 +109,23 @@ impl Acquire {
         Self::new(Request::All { core, keys, settings })
     }
 
-    /// Fails without a try for the lock of that name, if it is known.
+    /// Fails with `error` without asking the store. Metrics count it under `name`.
     pub(crate) fn refused(error: LockError, name: Option<Name>) -> Self {
         Self::new(Request::Refused(Some((error, name))))
     }
 
-    /// Gets no lock: the site says that this call needs none.
+    /// Acquires nothing, for a call that the attribute exempts from locking.
     pub fn unlocked() -> Self {
         Self::new(Request::Unlocked)
     }
 
-    /// Where the body finds the lock once it is there.
+    /// Returns the slot from which the body reads its lock.
     pub fn slot(&mut self) -> HeldSlot {
         self.slots.held()
     }
 
-    /// Has a refusal answered by the body, which must look here before it does anything else.
+    /// Passes a refusal to the body, which must check the returned slot before it does anything
+    /// else.
     pub fn refusal(&mut self) -> Refusal {
         self.slots.refusal()
     }
@@ -164,7 +164,7 @@ impl Acquire {
             return Ok(unlocked());
         }
         attempt.refused(&error);
-        // The body runs without the lock, only to answer.
+        // The body runs without the lock, but only to call its fallback.
         self.slots.refuse(error).map(|()| unlocked())
     }
 }
@@ -185,7 +185,7 @@ impl Future for Acquire {
             };
             this.progress = Progress::Waiting(waiting);
         }
-        // Else polled again after it was ready.
+        // `Done` means that the future was polled after completion.
         let Progress::Waiting(waiting) = &mut this.progress else { return Poll::Pending };
         let outcome = ready!(waiting.as_mut().poll(cx));
         this.progress = Progress::Done;
@@ -193,8 +193,7 @@ impl Future for Acquire {
     }
 }
 
-/// Lets other tasks run before a refusal that needed no wait: a caller that tries again and again would
-/// keep them from it.
+/// Uses up task budget before an immediate refusal, so that a retry loop cannot starve other tasks.
 fn refuse_in_turn(refused: Refused) -> Waiting {
     Box::pin(async move {
         consume_budget().await;
@@ -257,8 +256,8 @@ fn begin_one(
     }))
 }
 
-/// The locks that a call has got so far. If it does not get all of them, its body does not run: so none of them
-/// stays for its `min_hold`.
+/// The locks acquired so far by a call with several keys. If a later key fails, the body never
+/// runs, so the drop gives up their `min_hold`.
 struct SomeOfAll(Entries);
 
 impl Drop for SomeOfAll {
@@ -279,7 +278,7 @@ async fn enter_all(
     for key in keys {
         // One `wait` for all of them.
         let left = settings.wait().saturating_sub(core.now().since(begun_at));
-        // Zero would be one try, which may take longer than what is left: nothing.
+        // A zero `wait` means one full try, which would overrun the deadline.
         let left = left.max(settings.wait().min(Duration::from_nanos(1)));
         let mut settings = settings;
         settings.set_capacity(settings.capacity.or(key.capacity));
@@ -290,7 +289,7 @@ async fn enter_all(
             Begun::Waiting(waiting) => waiting.await?,
         });
     }
-    // The first ones were held while the last ones were waited for.
+    // An earlier lock may have been lost during the wait for a later one.
     match some.0.first_over() {
         Some(error) => Err(error.into()),
         None => Ok(mem::replace(&mut some.0, Entries::none(&settings, None))),
@@ -343,8 +342,8 @@ fn enter_nested(
     }))
 }
 
-/// Whether a lock that so many may hold can be entered inside of one that was taken with the limit `around`: as in
-/// owner strings, zero is no limit, and `None` is one holder.
+/// Whether a call with the holder limit `inside` may enter a hold with the limit `around`. As in
+/// owner strings, zero means no limit, and `None` means one holder.
 fn has_room_inside(around: Option<u32>, inside: Option<u32>) -> bool {
     match (around, inside) {
         (None, _) | (_, Some(0)) => true,
@@ -363,7 +362,7 @@ fn enter_in_turn(
     if let Some(over) = around.over() {
         return Err(error(over));
     }
-    // A frame outlives its hold only in a scope that somebody kept.
+    // A frame outlives its hold only in a `LockScope` that the user kept.
     let hold = around.hold().ok_or_else(|| error(Ended::Released))?;
     let frame = around.nested(settings.max_hold(), scope);
     Ok(Entries::nested(settings, hold, frame, turn))

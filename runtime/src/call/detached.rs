@@ -9,8 +9,8 @@ use crate::util::instance::is_owner;
 
 /// A lock that a process has left to another one: see [`LockGuard::detach`](crate::LockGuard::detach).
 ///
-/// Its text (`Display`, `FromStr`) has letters, digits and punctuation only, without spaces: it fits into a message, a
-/// header or a column. Whoever has the text can take the lock, once.
+/// Its text (`Display`, `FromStr`) has only letters, digits and punctuation, so it fits into a
+/// message, a header or a column. Any process that has the text can take the lock, once.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -32,7 +32,7 @@ pub struct DetachedLock {
 }
 
 impl DetachedLock {
-    /// The key, as it stands in the store.
+    /// The key as stored, namespace included.
     #[must_use]
     pub fn key(&self) -> &str {
         &self.key
@@ -64,7 +64,7 @@ impl FromStr for DetachedLock {
     }
 }
 
-/// Writes bytes that may be in the way of others as `%` and two digits.
+/// Percent-encodes all bytes that a message, header or column might treat specially.
 fn write_escaped(text: &str, out: &mut impl Write) -> fmt::Result {
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || b":/._+-~".contains(&byte) {
@@ -91,7 +91,7 @@ fn unescape(text: &str) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
-/// With the version of the format.
+/// The prefix of the text, which names the version of its format.
 const BEGINNING: &str = "distlock1;";
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The locks that a body runs under: entries into holds, and the way out of them.
+//! The locks that a body runs under, and their release.
 
 use std::fmt;
 use std::mem;
@@ -18,13 +18,13 @@ use crate::scope::body::{self, BodyScope, Checked, Watch, first_over};
 use crate::scope::held::HeldLock;
 use crate::scope::{self, Frame, Frames, Inside, Turn, nearest};
 
-/// The locks that a body runs under: one, as a rule; several for several keys; none for a body that runs
-/// unlocked. The last entry into a hold to go releases it.
+/// The locks that a body runs under: one entry for each key, or none if the body runs unlocked. A
+/// hold is released when its last entry ends.
 pub struct Entries {
     /// In the order of their keys.
     entries: SmallVec<[Entry; 1]>,
-    /// The frame in which the body runs: that of the last entry, which is inside of those of the others. Without
-    /// an entry it is that of the caller.
+    /// The frame in which the body runs: the last entry's, which is nested in the frames of the
+    /// other entries. Without an entry, the caller's frame.
     scope: Option<Arc<Frame>>,
     on_lost: OnLost,
     release: Release,
@@ -37,12 +37,12 @@ struct Entry {
     hold: Arc<Hold>,
     /// `None` for the entry with which the hold began.
     turn: Option<Turn>,
-    /// Only kept: it measures how long the entry lasts.
+    /// Records the duration of the entry on drop.
     _stay: Stay,
 }
 
-/// Holds without an entry, whose releases are to be sent to the store. If this is dropped, they are sent in
-/// the background.
+/// Holds whose last entry has ended, and which are yet to be released. Dropping this releases them
+/// in the background.
 pub(crate) struct Leaving {
     holds: SmallVec<[(Hold, Option<Turn>); 1]>,
     outcome: Result<(), LockError>,
@@ -82,7 +82,7 @@ impl Entries {
         Self { entries: SmallVec::from_buf([entry]), scope: Some(frame), on_lost, release, strict }
     }
 
-    /// Takes the entries out, for the end of their body.
+    /// Takes the entries out once their body has ended.
     pub(crate) fn take(&mut self) -> Self {
         Self { entries: mem::take(&mut self.entries), scope: self.scope.take(), ..*self }
     }
@@ -96,18 +96,18 @@ impl Entries {
         self.scope = next.scope;
     }
 
-    /// A look at the lock, for the body.
+    /// The body's view of the lock.
     ///
     /// # Panics
     ///
-    /// Never as the macros use it: where a body may run unlocked they ask
+    /// If there is no entry. For a body that may run unlocked, the macros call
     /// [`held_if_locked`](Self::held_if_locked).
     #[must_use]
     pub fn held(&self) -> HeldLock {
         self.held_if_locked().expect("a body that cannot run unlocked has an entry")
     }
 
-    /// A look at the lock, if there is one.
+    /// The body's view of the lock, or `None` if it runs unlocked.
     #[must_use]
     pub fn held_if_locked(&self) -> Option<HeldLock> {
         let innermost = self.scope.as_ref().filter(|_| !self.entries.is_empty())?;
@@ -119,23 +119,24 @@ impl Entries {
         self.scope.clone()
     }
 
-    /// Goes inside of these locks for one poll of their body, see [`body::enter`].
+    /// Enters these locks for one poll of their body, see [`body::enter`].
     pub(crate) fn enter(&mut self) -> Result<Inside<'_>, LockError> {
         let checked = self.checked();
         body::enter(&mut self.scope, checked)
     }
 
-    /// As [`enter`](Self::enter), where this very poll has found the locks to be valid.
+    /// Like [`enter`](Self::enter), for locks that the current poll has checked already.
     pub(crate) fn enter_unchecked(&mut self) -> Inside<'_> {
         scope::enter(&mut self.scope)
     }
 
-    /// Has the task of their body, which is pending, woken when a lock ends. `watch` is for them alone.
+    /// Registers the task of the pending body to be woken when a lock ends. `watch` must not be
+    /// used for other entries.
     pub(crate) fn watch(&self, watch: &mut Watch, cx: &mut Context<'_>) {
         watch.poll(nearest(self.scope.as_ref(), self.checked()), cx);
     }
 
-    /// Runs `body` under these locks, and leaves them as they are.
+    /// Runs `body` under these locks, without releasing them afterwards.
     pub(crate) fn check<F>(&self, body: F) -> Checked<F> {
         Checked::new(body, BodyScope::new(self.scope(), self.checked()))
     }
@@ -148,13 +149,13 @@ impl Entries {
         }
     }
 
-    /// Whether a hold began with one of these entries. It may have ended by now: its process may have been frozen
-    /// since the lock was granted. A nested call looks at its lock when it enters.
+    /// Whether one of these entries acquired its hold. Such a hold must be checked before the body
+    /// runs, since the process may have been frozen after the grant. A nested call checks on entry.
     pub(crate) fn have_new_hold(&self) -> bool {
         self.entries.iter().any(|entry| entry.turn.is_none())
     }
 
-    /// Lets the holds that began with these entries end with them, however long their keys were to stay.
+    /// Gives up `min_hold` for the holds that these entries acquired.
     pub(crate) fn give_up_min_hold(&self) {
         let first = self.entries.iter().filter(|entry| entry.turn.is_none());
         first.for_each(|entry| entry.hold.lease().give_up_minimum());
@@ -175,23 +176,23 @@ impl Entries {
         nearest(self.scope.as_ref(), self.entries.len())
     }
 
-    /// Ends all entries. No answer of the store is to be waited for where other entries keep the hold, a
-    /// local waiter gets the lock, it is over already, or its release is to go on in the background. The
-    /// other holds are in the result.
+    /// Ends all entries, and returns the holds whose release must be awaited. A hold is not among
+    /// them if other entries keep it, a local waiter gets it, it has ended, or it is released in
+    /// the background.
     pub(crate) fn leave(mut self) -> Leaving {
         let mut leaving = Leaving { holds: SmallVec::new(), outcome: Ok(()), strict: self.strict };
         if self.strict {
             let lost = |frame: &Arc<Frame>| Some(frame.over()?.error(frame.lease().key(), true));
             leaving.outcome = self.frames().find_map(lost).map_or(Ok(()), Err);
         }
-        // From the end, which moves none of the others.
+        // Popping moves no other entry.
         while let Some(entry) = self.entries.pop() {
             leaving.add(entry, self.release);
         }
         leaving
     }
 
-    /// The hold, if these are its only entry. It ends here otherwise, as after a drop.
+    /// Returns the hold if this is its only entry. Otherwise drops the entries and fails.
     pub(crate) fn into_hold(mut self) -> Result<Hold, LockError> {
         let entry = self.entries.pop().filter(|_| self.entries.is_empty());
         let Some(Entry { hold, .. }) = entry else {
@@ -218,7 +219,7 @@ impl Leaving {
     /// Ends one entry.
     fn add(&mut self, entry: Entry, release: Release) {
         let Entry { hold, turn, .. } = entry;
-        // The last one to leave releases.
+        // Only the last entry releases the hold.
         let Some(mut hold) = Arc::into_inner(hold) else { return };
         if release == Release::Background {
             return hold.release_in_background();
@@ -229,7 +230,7 @@ impl Leaving {
         }
     }
 
-    /// The outcome, if no answer is to be waited for.
+    /// The outcome, or `self` if a release must still be awaited.
     pub(crate) fn into_outcome(self) -> Result<Result<(), LockError>, Self> {
         if self.holds.is_empty() { Ok(self.outcome) } else { Err(self) }
     }
@@ -251,9 +252,10 @@ impl Leaving {
         }
     }
 
-    /// Awaits: each answer in turn. A drop in between leaves the others to the background.
+    /// Releases the holds one after the other. If dropped, releases the rest in the background.
     pub(crate) async fn release(mut self) -> Result<(), LockError> {
-        // Each stays together with its turn, which is over only after the hold, also if this is dropped.
+        // The pair stays whole, so that the turn ends after the hold even if this future is
+        // dropped.
         while let Some(mut last) = self.holds.pop() {
             let outcome = last.0.release().await;
             drop(last);

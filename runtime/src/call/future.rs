@@ -17,8 +17,9 @@ use crate::scope::body::Watch;
 pin_project! {
     /// The future of a locked call.
     ///
-    /// It has the body from the start, so that what the body owns is stored once, and in one piece,
-    /// since each type around a body brings nested calls nearer to the compiler's recursion limit.
+    /// It owns the body from the start, so that the body's captures are stored only once. It is a
+    /// single type, since each wrapper brings nested calls closer to the compiler's recursion
+    /// limit.
     ///
     /// Dropping it drops the body first and releases then: `body` stands before `stage`.
     // Hidden: fields of a variant cannot be documented in here.
@@ -26,7 +27,7 @@ pin_project! {
     #[project = RunningProj]
     #[must_use = "futures do nothing unless polled"]
     pub enum Running<F: Future> {
-        /// The body is there, and perhaps waits for its locks.
+        /// The body waits for its locks, or runs.
         Live { #[pin] body: F, stage: Stage },
         /// The body is gone. Its output waits for the answer to the release.
         Releasing { output: Option<F::Output>, release: ReleaseAnswer },
@@ -49,10 +50,10 @@ pin_project! {
     }
 }
 
-/// How far the locks of a body are.
+/// Whether a body has its locks yet.
 #[derive(Debug)]
 pub enum Stage {
-    /// They are waited for.
+    /// The call waits for the locks.
     Acquiring(Acquire),
     /// The body runs under them.
     Locked(Locked),
@@ -69,13 +70,13 @@ pub struct Locked {
     watch: Option<Watch>,
 }
 
-/// Why a call has no value of its body.
+/// The reason why a call returns no value from its body.
 #[derive(Debug)]
 // Exhaustive: the body has begun or it has not.
 pub enum Failure {
-    /// It has begun.
+    /// The lock ended after it was acquired.
     Lost(LockError),
-    /// It never began.
+    /// The lock was not acquired.
     Refused(LockError),
 }
 
@@ -88,7 +89,7 @@ impl Failure {
         }
     }
 
-    /// Ends a branch that is never taken: the lock is there, its loss is only signalled.
+    /// Fills the unreachable branch of a call that has its lock and only signals a loss.
     ///
     /// # Panics
     ///
@@ -124,8 +125,8 @@ impl Entries {
 impl<F: Future> Future for Running<F> {
     type Output = Result<F::Output, Failure>;
 
-    /// Every user pays for this function once for each body: what does not need the body's type is in
-    /// functions of its own.
+    /// This function is compiled once for each locked function of the user's. Keep all code that
+    /// does not need the body's type out of it.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         if let RunningProj::Live { body, stage } = self.as_mut().project() {
             let polled = ready!(stage.enter(cx)).map(|_inside| body.poll(cx));
@@ -147,7 +148,7 @@ impl<F: Future> Future for Running<F> {
                 Some(release) => self.set(Self::Releasing { output: Some(output), release }),
             }
         }
-        // Else polled again after it was ready.
+        // `Done` means that the future was polled after completion.
         let RunningProj::Releasing { output, release } = self.as_mut().project() else {
             return Poll::Pending;
         };
@@ -181,7 +182,7 @@ impl<F: Future> Future for RunningUnsent<F> {
 }
 
 impl Stage {
-    /// Goes inside the locks for one poll of the body.
+    /// Acquires the locks if needed, and enters them for one poll of the body.
     fn enter(&mut self, cx: &mut Context<'_>) -> Poll<Result<Inside<'_>, Failure>> {
         if let Self::Acquiring(acquire) = self {
             let entries = ready!(Pin::new(acquire).poll(cx)).map_err(Failure::Refused)?;
@@ -196,14 +197,14 @@ impl Stage {
         Poll::Ready(entries.enter().map_err(Failure::Lost))
     }
 
-    /// Has the task of a pending body woken when a lock is lost.
+    /// Registers the task of a pending body to be woken when a lock is lost.
     fn watch(&mut self, cx: &mut Context<'_>) {
         if let Self::Locked(Locked { entries, watch: Some(watch) }) = self {
             entries.watch(watch, cx);
         }
     }
 
-    /// Takes the locks of a body out that has ended. There are none if it did not begin.
+    /// Takes the locks out once the body has ended. `None` if they were never acquired.
     fn end(&mut self) -> Option<Entries> {
         match self {
             Self::Locked(locked) => Some(locked.entries.take()),
@@ -212,8 +213,8 @@ impl Stage {
     }
 }
 
-/// Releases the locks of a body that is gone. The result is the answer that is to be waited for, if there is one:
-/// dropped, the release goes on in the background.
+/// Releases the locks after the body was dropped. Returns a future if the store's answer must be
+/// awaited; dropping that future finishes the release in the background.
 fn release(locks: Option<Entries>) -> Result<Option<ReleaseAnswer>, Failure> {
     let Some(locks) = locks else { return Ok(None) };
     match locks.leave().into_outcome() {

@@ -19,8 +19,9 @@ use crate::scope;
 use crate::util::instance::{Instance, limit_of};
 
 impl LockGuard {
-    /// Leaves the lock to whoever [attaches](crate::LockClient::attach) to the result, in this process or another,
-    /// `within` that time. Nobody else gets the lock meanwhile; after it the lock is free.
+    /// Reserves the lock for a caller that [attaches](crate::LockClient::attach) to the result
+    /// `within` that time, in this process or another. Nobody else gets the lock meanwhile. If no
+    /// caller attaches in time, the lock becomes free.
     ///
     /// The lock is not ours any more once this is polled: every [`HeldLock`](crate::HeldLock) of it says that it is
     /// lost.
@@ -31,7 +32,7 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// The lock is released then, except by code that is still inside.
+    /// On an error the lock is released, as soon as no nested call or task uses it any more.
     ///
     /// - `Config`: nested calls or tasks with the scope of this lock are still inside, the guard has several keys, the
     ///   store binds a lock to its process (`file:`) or has no order for this (a quorum), or `within` is below 100 ms.
@@ -64,9 +65,9 @@ impl LockGuard {
         Ok(detached)
     }
 
-    /// Leaves the lock to whoever attaches to a value that a guard of it was made of: for a queue that delivers a
-    /// message again if the work on it failed. The text of the message stays good, and nobody gets in between two
-    /// attempts.
+    /// Detaches the lock again under the value that it was attached from. Use it with a queue that
+    /// redelivers a message after a failure: the message stays valid, and nobody gets the lock
+    /// between two attempts.
     ///
     /// # Cancel safety
     ///
@@ -108,7 +109,7 @@ impl LockGuard {
     }
 
     fn into_hold(self, within: Duration) -> Result<Hold, LockError> {
-        // Has the limits of a lease, and its own name.
+        // `within` has the limits of a lease, but the error must name `within`.
         LockOptions::new().lease(within).resolve().map_err(|_| {
             LockError::config(format!(
                 "a lock cannot be left for {within:?}: give the next process from 100 ms to 365 days"
@@ -118,10 +119,9 @@ impl LockGuard {
     }
 }
 
-/// Takes a lock that was left to whoever comes, with the settings of the client.
+/// Takes a detached lock, with the settings of the client.
 ///
-/// Awaits: the answer of the store, pauses, the fencing token if one is wanted. If it is dropped at any of them, what
-/// it may have taken is released in the background.
+/// If the future is dropped, a lock that it may have taken is released in the background.
 pub(crate) async fn attach(
     core: &Arc<Core>,
     detached: &DetachedLock,
@@ -146,7 +146,7 @@ pub(crate) async fn attach(
     Ok(LockGuard::new(Entries::first(&settings, hold, scope, Stay::none())))
 }
 
-/// A new owner for a lock of which as many may be held at once as `owner` says.
+/// A new owner string with the same holder limit as `owner`.
 pub(crate) fn new_owner(instance: &Instance, owner: &str) -> Arc<str> {
     match limit_of(owner) {
         None => instance.new_owner(),
@@ -154,7 +154,7 @@ pub(crate) fn new_owner(instance: &Instance, owner: &str) -> Arc<str> {
     }
 }
 
-/// The error for a lock that is somebody else's by now, or nobody's.
+/// The error for a detached lock that has expired, or that another owner has taken.
 fn too_late(owner: Option<Arc<str>>) -> LockError {
     let text = match owner {
         None => "the detached lock is gone: nobody attached to it in time",

@@ -1,4 +1,4 @@
-//! Places where a body that is made before its lock finds the lock later, or the error.
+//! Slots that pass the outcome of an acquire to a body, which is created before the acquire.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -6,15 +6,15 @@ use super::entries::Entries;
 use crate::error::LockError;
 use crate::scope::held::HeldLock;
 
-/// Where a body finds the lock that it was made before.
+/// Passes the acquired lock to the body.
 #[derive(Debug)]
 pub struct HeldSlot(Arc<OnceLock<HeldLock>>);
 
-/// Where a body that answers for a refusal itself finds the error.
+/// Passes the error of a refused lock to a body that calls the fallback itself.
 #[derive(Debug)]
 pub struct Refusal(Arc<Mutex<Option<LockError>>>);
 
-/// The other ends of both, as far as the body has them.
+/// The writing ends of the slots that the body has asked for.
 #[derive(Debug, Default)]
 pub(crate) struct Slots {
     held: Option<Arc<OnceLock<HeldLock>>>,
@@ -26,7 +26,7 @@ impl HeldSlot {
     ///
     /// # Panics
     ///
-    /// Never as the macros use it: in a body, and where it may run unlocked they ask
+    /// If the slot is empty. For a body that may run unlocked, the macros call
     /// [`held_if_locked`](Self::held_if_locked).
     #[must_use]
     pub fn held(self) -> HeldLock {
@@ -41,7 +41,7 @@ impl HeldSlot {
 }
 
 impl Refusal {
-    /// The error, if the lock was refused: then the body runs without it, only to answer.
+    /// The error, if the lock was refused. The body must then only call its fallback.
     #[must_use]
     pub fn take(self) -> Option<LockError> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
@@ -62,12 +62,12 @@ impl Slots {
         if let Some(slot) = &self.held
             && let Some(held) = entries.held_if_locked()
         {
-            // Empty until now: there is one outcome.
+            // An acquire finishes once, so the slot is empty.
             let _ = slot.set(held);
         }
     }
 
-    /// Tells the body of the error, if it is the body that answers for it.
+    /// Passes the error to the body, or returns it if the body has no slot for it.
     pub(crate) fn refuse(&self, error: LockError) -> Result<(), LockError> {
         let Some(refusal) = &self.refusal else { return Err(error) };
         *refusal.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);

@@ -24,8 +24,8 @@ use crate::scope::held::HeldLock;
 pub struct LockRequest {
     core: Arc<Core>,
     keys: Keys,
-    /// Those of the client, of the keys and of the request. Only how many may hold a lock at once is the
-    /// request's alone: each key says that for itself.
+    /// The merged settings of the client, the keys and the request. Only the capacity is not merged
+    /// yet, since each key has its own.
     settings: Settings,
 }
 
@@ -33,7 +33,7 @@ pub struct LockRequest {
 enum Keys {
     All(Vec<NamedKey>),
     One(NamedKey),
-    /// One that cannot be used, with the client that says why: a request can be cloned, and an error cannot.
+    /// An invalid key, with the client needed to recreate its error: `LockError` is not `Clone`.
     Unusable(Box<(LockKey, LockClient)>, Name),
 }
 
@@ -219,14 +219,14 @@ impl LockRequest {
     /// ```
     pub fn acquire(self) -> impl Future<Output = Result<LockGuard, LockError>> + Send {
         let mut acquire = self.start();
-        // Not an async function, which would keep the request beside what became of it.
+        // An async function would store the request in its future, beside the `Acquire`.
         async move { (&mut acquire).await.map(LockGuard::new) }
     }
 
     /// Tries once: `None` if another owner has the lock.
     ///
-    /// As soon as that one is done, the next try succeeds: so this alone does not run a job once. See [the
-    /// guide](crate::guide::jobs).
+    /// The next try succeeds as soon as the holder is done, so this alone does not make a job run
+    /// only once. See [the guide](crate::guide::jobs).
     ///
     /// # Cancel safety
     ///
@@ -296,7 +296,7 @@ impl LockRequest {
         Run::new(self.start(), body)
     }
 
-    /// Begins, or refuses what can be refused without asking the store.
+    /// Turns the request into its future, which fails at once for invalid keys or settings.
     #[inline]
     pub(crate) fn start(mut self) -> Acquire {
         if let Err(error) = self.keys.resolve(&mut self.settings) {
@@ -317,7 +317,7 @@ impl LockRequest {
     }
 }
 
-/// `key` as it stands in the store of `client`, and what is declared with it. Given back if it cannot be used there.
+/// Returns `key` as `client` stores it, and its declared options. Gives an invalid key back.
 #[inline]
 fn named(
     client: &LockClient,
@@ -329,7 +329,7 @@ fn named(
     Ok((NamedKey { text, name, capacity }, extras))
 }
 
-/// The settings of `client`, and what is declared with keys, the first of which comes last.
+/// The settings of `client`, overridden by each of `options` in turn.
 #[inline]
 fn declared<'a>(
     client: &LockClient,
@@ -361,7 +361,7 @@ impl Keys {
         Self::Unusable(Box::new((key, client.clone())), name)
     }
 
-    /// Settles the settings of a request for these keys. Refuses what cannot work with one of them.
+    /// Resolves the settings, and fails if they conflict with one of the keys.
     #[inline]
     fn resolve(&self, settings: &mut Settings) -> Result<(), LockError> {
         match self {
@@ -377,7 +377,7 @@ impl Keys {
         settings.resolve(Capacity::ONE)
     }
 
-    /// Calls all of them by another name.
+    /// Sets the name of all keys in metrics.
     fn rename(&mut self, new: Name) {
         match self {
             Self::All(keys) => keys.iter_mut().for_each(|key| key.name = new.clone()),
@@ -399,7 +399,7 @@ impl Keys {
             Self::One(key) => Acquire::one(core, key, settings),
             Self::All(keys) if keys.is_empty() => {
                 let text = "no keys to lock: name at least one";
-                // The list comes from data, such as a request: no fault of the program.
+                // Not `Config`: the list often comes from input, such as a request.
                 Acquire::refused(LockError::new(LockErrorKind::InvalidKey, text), None)
             }
             Self::All(keys) => Acquire::all(core, keys, settings),

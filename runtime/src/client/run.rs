@@ -14,12 +14,12 @@ use crate::scope::held::HeldLock;
 pin_project! {
     /// The future of [`LockRequest::run`](super::LockRequest::run).
     ///
-    /// Written by hand: an async function would keep each of its parts beside the others, and very
-    /// many calls may wait.
+    /// Written by hand to keep waiting calls small: an async function would store both stages side
+    /// by side.
     #[project = RunProj]
     #[must_use = "futures do nothing unless polled"]
     pub(super) enum Run<F, B: Future> {
-        /// The body is made of the lock when that is there; `None` once it was refused.
+        /// Waits for the lock. `body` is `None` after a refusal.
         Outside { acquire: Acquire, body: Option<F> },
         Inside { #[pin] running: Running<B> },
     }

@@ -34,14 +34,14 @@ impl BodyScope {
         enter(&mut self.frame, self.checked)
     }
 
-    /// Has the task of a body that is pending woken when a lock ends.
+    /// Registers the task of a pending body to be woken when a lock ends.
     pub(crate) fn watch(&mut self, cx: &mut Context<'_>) {
         self.watch.poll(nearest(self.frame.as_ref(), self.checked), cx);
     }
 }
 
-/// Goes inside of `frame` for one poll of a body, which lasts as long as the result is there. Fails if the lock
-/// of one of the `checked` nearest frames is over: then the body must not be polled any more.
+/// Enters `frame` for one poll of a body, until the result is dropped. Fails if the lock of one of
+/// the `checked` nearest frames has ended: the body must then not be polled again.
 pub(crate) fn enter(
     frame: &mut Option<Arc<Frame>>,
     checked: usize,
@@ -53,7 +53,7 @@ pub(crate) fn enter(
 }
 
 pin_project! {
-    /// The future of a body inside its locks. If one of them ends, it drops the body before it says so.
+    /// Polls a body under its locks. If a lock ends, drops the body and then returns the error.
     #[derive(Debug)]
     pub(crate) struct Checked<F> {
         // `None` once it has ended or was dropped.
@@ -96,7 +96,7 @@ impl<F: Future> Future for Checked<F> {
             Ok(Poll::Ready(output)) => Ok(output),
             Err(error) => Err(error),
         };
-        // The body's captures go before anybody hears of its end, and so before the release.
+        // Drop the body's captures before the caller releases the locks.
         this.body.set(None);
         Poll::Ready(outcome)
     }
@@ -112,17 +112,17 @@ pub(crate) struct Watch {
 type LockEnd = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
 
 impl Watch {
-    /// Has the task woken when one of `frames`, the same at each call, is over.
+    /// Registers the task to be woken when one of `frames` ends. Pass the same frames each time.
     pub(crate) fn poll(&mut self, frames: Frames<'_>, cx: &mut Context<'_>) {
         if self.ends.is_empty() {
             for frame in frames {
                 let ended = frame.lease().ended();
-                // Without a runtime there are no timers; the limit counts at the next poll all the same.
+                // Timers need a runtime. Without one, the next poll still checks the limit.
                 let limit = frame.until_limit().filter(|_| Handle::try_current().is_ok());
                 self.ends.push(match limit {
                     None => Box::pin(ended),
                     Some(limit) => Box::pin(async move {
-                        // Either way it is time to look.
+                        // The woken task checks the lock in both cases.
                         let _ = timeout(limit, ended).await;
                     }),
                 });
@@ -133,7 +133,8 @@ impl Watch {
             }
         }
         if self.ends.iter_mut().any(|end| end.as_mut().poll(cx).is_ready()) {
-            // Made anew if the task comes back: a timer may end a little before the lock's own clock.
+            // The next poll registers again: a timer may fire just before the lock's clock reaches
+            // the limit.
             self.ends.clear();
             cx.waker().wake_by_ref();
         }
@@ -146,7 +147,7 @@ impl std::fmt::Debug for Watch {
     }
 }
 
-/// How the first of `frames` that is over ended.
+/// The error for the first of `frames` that has ended.
 pub(crate) fn first_over(mut frames: Frames<'_>) -> Option<LockError> {
     frames.find_map(|frame| Some(frame.over()?.error(frame.lease().key(), false)))
 }

@@ -1,4 +1,4 @@
-//! What a body sees of the lock it runs under.
+//! A body's view of the lock that it runs under.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -18,7 +18,7 @@ use crate::options::LockOptions;
 use crate::protocol::hold::End;
 use crate::util::instance::limit_of;
 
-/// A look at a held lock: is it still ours, and for how long.
+/// A view of a held lock: tells whether it is still valid, and for how long.
 ///
 /// Cheap to clone and `'static`, so it can go into tasks and callbacks. It cannot release the lock
 /// and does not keep it. A [`LockGuard`](crate::LockGuard) derefs to it; `run`, the attribute's
@@ -50,7 +50,7 @@ pub struct HeldLock {
 }
 
 impl HeldLock {
-    /// A look at the holds of the nearest `keys` frames, at least one, from `frame` outwards.
+    /// A view of the nearest `keys` frames, at least one, from `frame` outwards.
     pub(crate) fn new(frame: Arc<Frame>, keys: usize) -> Self {
         Self { frame, keys }
     }
@@ -94,8 +94,8 @@ impl HeldLock {
         self.frames().map(|frame| frame.remaining()).min().unwrap_or_default()
     }
 
-    /// Renews the lock now, to `lease` from now on instead of what it was taken with. Never reaches
-    /// past `max_hold`.
+    /// Renews the lock now, so that it lasts for `lease` from this moment. It never lasts beyond
+    /// `max_hold`.
     ///
     /// # Cancel safety
     ///
@@ -142,9 +142,9 @@ impl HeldLock {
         self.frames().for_each(|frame| frame.lease().give_up_minimum());
     }
 
-    /// The fencing token of this hold, the same for all who are inside; drawn from the store when it is
-    /// first asked for, unless the lock was taken with [`fencing`](crate::LockOptions::fencing). With
-    /// several keys, that of [`key`](Self::key).
+    /// The fencing token of this hold, which nested calls share. The first call requests it from
+    /// the store, unless the lock was taken with [`fencing`](crate::LockOptions::fencing). With
+    /// several keys, it is the token of [`key`](Self::key).
     ///
     /// # Cancel safety
     ///
@@ -159,19 +159,19 @@ impl HeldLock {
         self.first().fencing_token().await.map(FencingToken::new)
     }
 
-    /// The key, as it stands in the store; with several keys the first one in the order of bytes.
+    /// The key as stored, namespace included. With several keys, the first in byte order.
     #[must_use]
     pub fn key(&self) -> &str {
         self.first().lease().key()
     }
 
-    /// Our owner string, `<instance>/<uuid>`: the value that stands under the key.
+    /// The owner string, `<instance>/<uuid>`: the value stored under the key.
     #[must_use]
     pub fn owner(&self) -> &str {
         &self.first().lease().lock().owner
     }
 
-    /// Fails if the lock is lost; for the `?` in front of a step that must not run without it.
+    /// Fails if the lock is lost. Call it before a step that must not run without the lock.
     ///
     /// # Errors
     ///
@@ -263,7 +263,7 @@ impl Frame {
         over.error(self.lease().key(), false)
     }
 
-    /// The store says that the lock is not ours.
+    /// Ends the hold after the store replied that it is not the owner.
     fn taken(&self, core: &Core) -> LockError {
         let lease = self.lease();
         lease.end(End::Taken);
@@ -272,7 +272,7 @@ impl Frame {
             state.watchdog.remove(self.id(), lease.now())
         });
         if confirmed.is_some() {
-            // Else it was told already.
+            // Otherwise the watchdog has reported the loss already.
             telemetry::ended(lease.lock(), End::Taken);
             core.recent.lost(lease.lock(), End::Taken);
         }

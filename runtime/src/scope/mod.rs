@@ -1,9 +1,9 @@
 //! Reentrancy: which locks are held around the running code.
 //!
-//! While a body is polled its locks are in scope: for that poll and nothing else, not by thread, task id or
-//! process. Each entry into a hold is a [`Frame`], which knows the one around it. A nested call on the same
-//! key enters the nearest frame of that key, and asks no store. Siblings inside one frame take turns; a
-//! descendant has a frame of its own, so an ancestor never blocks it.
+//! A body's locks are in scope while it is polled. They belong to no thread or task. Each entry
+//! into a hold is a [`Frame`], which points to the enclosing frame. A nested call on the same key
+//! enters the nearest frame of that key, without a request to the store. Siblings inside one frame
+//! take turns; a descendant has its own frame, so an ancestor never blocks it.
 
 use std::cell::RefCell;
 use std::mem;
@@ -30,19 +30,18 @@ thread_local! {
     static CURRENT: RefCell<Option<Arc<Frame>>> = const { RefCell::new(None) };
 }
 
-/// One entry into a hold, and what it was made inside of.
+/// One entry into a hold, linked to the enclosing entries.
 #[derive(Debug)]
 pub(crate) struct Frame {
     entered: Entered,
-    /// Where the `max_hold` of a nested call ends. That of the first call is in the lease.
+    /// When the `max_hold` of a nested call ends. The lease has the limit of the outermost call.
     limit: Timestamp,
-    /// Its one permit belongs to the nested call that is in. There are enough for all where others may hold the
-    /// lock at the same time anyway.
+    /// Lets in one nested call at a time. A shared lock lets in all of them.
     turns: Semaphore,
     parent: Option<Arc<Self>>,
 }
 
-/// What a frame is an entry into.
+/// The hold that a frame enters.
 #[derive(Debug)]
 enum Entered {
     /// A new hold.
@@ -54,7 +53,7 @@ enum Entered {
 /// A hold, as its frames see it.
 #[derive(Debug)]
 struct HoldView {
-    // Weak: a frame that somebody keeps must keep neither the hold nor the client alive.
+    // Weak: a frame kept by a `HeldLock` or `LockScope` must not keep the hold or the client alive.
     core: Weak<Core>,
     hold: Weak<Hold>,
     id: HoldId,
@@ -65,7 +64,7 @@ struct HoldView {
 #[derive(Debug)]
 pub(crate) struct Frames<'a> {
     next: Option<&'a Arc<Frame>>,
-    /// How many come at most.
+    /// The maximum number of frames left.
     most: usize,
 }
 
@@ -85,11 +84,11 @@ impl<'a> Iterator for Frames<'a> {
     }
 }
 
-/// A nested call that a frame has let in; dropped, it lets the next one in.
+/// A nested call's permit to run in a frame. Dropping it lets the next sibling in.
 #[derive(Debug)]
 pub(crate) struct Turn(Arc<Frame>);
 
-/// Restores the frame that was the innermost one before, when it is dropped, also by a panic.
+/// Restores the previous innermost frame on drop, also during a panic.
 #[must_use]
 pub(crate) struct Inside<'a> {
     before: &'a mut Option<Arc<Frame>>,
@@ -135,13 +134,13 @@ impl Frame {
         })
     }
 
-    /// Lets a nested call in. If a sibling is in, returns the frame.
+    /// Takes the turn, or gives the frame back if a sibling has it.
     pub(crate) fn try_enter(self: Arc<Self>) -> Result<Turn, Arc<Self>> {
         let is_free = self.turns.try_acquire().map(SemaphorePermit::forget).is_ok();
         if is_free { Ok(Turn(self)) } else { Err(self) }
     }
 
-    /// Lets a nested call in when it is its turn. A drop gives up the place.
+    /// Waits for the turn. Dropping the future gives up the place in the queue.
     pub(crate) async fn enter(self: Arc<Self>) -> Turn {
         // The semaphore is never closed.
         if let Ok(permit) = self.turns.acquire().await {
@@ -156,7 +155,7 @@ impl Frame {
         self.lease().over().or_else(|| is_past_limit().then_some(Ended::Lost(End::Limit)))
     }
 
-    /// How long the lock is valid in here without another renewal.
+    /// How long the lock stays valid for this frame without another renewal.
     pub(crate) fn remaining(&self) -> Duration {
         let remaining = self.lease().remaining();
         if self.limit == Timestamp::NEVER {
@@ -194,7 +193,7 @@ impl Frame {
     }
 }
 
-/// How many nested calls may be in at once.
+/// How many nested calls may run at once.
 fn turns(lease: &Lease) -> usize {
     let is_shared = limit_of(&lease.lock().owner) == Some(0);
     if is_shared { Semaphore::MAX_PERMITS } else { 1 }

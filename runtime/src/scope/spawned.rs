@@ -1,4 +1,4 @@
-//! Takes the locks of a call chain along into work that runs beside it.
+//! Passes the locks of a call chain to a spawned task.
 
 use std::fmt;
 use std::future::Future;
@@ -18,8 +18,8 @@ use crate::scope;
 
 /// The locks around the code that created this.
 ///
-/// A spawned task does not inherit them: it runs beside its parent, and two of them would be inside
-/// one lock at once. Where that is wanted, [`instrument`](Self::instrument) says so.
+/// A spawned task does not inherit them: it runs beside its parent, so two tasks would be inside
+/// one lock at once. Use [`instrument`](Self::instrument) if you want that.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -55,7 +55,7 @@ impl LockScope {
         self.instrument_as(OnLost::Cancel, future)
     }
 
-    /// As [`instrument`](Self::instrument), and says whether the future is dropped at a loss.
+    /// Like [`instrument`](Self::instrument); `on_lost` decides whether a loss drops the future.
     pub(crate) fn instrument_as<F: Future>(self, on_lost: OnLost, future: F) -> Instrumented<F> {
         let checked = match on_lost {
             OnLost::Cancel => usize::MAX,
@@ -74,7 +74,7 @@ pin_project! {
         #[pin]
         body: Checked<F>,
         scope: LockScope,
-        // Only kept, so that the holds last as long as the body. `None` before its first poll.
+        // Keeps the holds alive as long as the body. `None` before the first poll.
         holds: Option<Vec<Arc<Hold>>>,
     }
 }
