@@ -28,8 +28,9 @@
 //!
 //! The example prints the address of a page that shows who holds which lock.
 //!
-//! Kill the instance that works (`kill -9`): the other one sells when the lease has run out. Tell it to stop
-//! (`kill`, or Ctrl-C): it gives the lock back, also if its handler is stuck (`service/stop.rs`).
+//! If you kill the instance that holds the lock (`kill -9`), the other one sells once the lease
+//! expires. If you stop it with `kill` or Ctrl-C, it releases the lock, even if its handler is
+//! stuck (`service/stop.rs`).
 
 use std::env;
 use std::error::Error;
@@ -70,7 +71,7 @@ pub(crate) fn app(locks: &LockClient, shop: Shop) -> Router {
         .with_state(shop)
 }
 
-/// Lets in whoever knows the password. A service has its own way to sign in.
+/// Checks a demo password. A real service would use its own authentication.
 async fn only_operators(request: Request, next: Next) -> Response {
     // "operator:demo" in Base64.
     if request.headers().get(AUTHORIZATION).is_some_and(|it| it == "Basic b3BlcmF0b3I6ZGVtbw==") {
@@ -79,7 +80,7 @@ async fn only_operators(request: Request, next: Next) -> Response {
     (StatusCode::UNAUTHORIZED, [(WWW_AUTHENTICATE, "Basic")]).into_response()
 }
 
-/// Sells one item. Only with the lock in hand: mounted without the layer, it does not run.
+/// Sells one item. The `HeldLock` argument keeps the handler from running without the layer.
 async fn deduct(
     State(shop): State<Shop>,
     Path(sku_id): Path<u64>,
@@ -92,7 +93,7 @@ async fn deduct(
     })
 }
 
-/// A look needs no lock.
+/// Reading the count needs no lock.
 async fn count(State(shop): State<Shop>, Path(sku_id): Path<u64>) -> Result<String, ShopError> {
     Ok(format!("{}\n", shop.items(sku_id)?))
 }
@@ -107,7 +108,7 @@ fn moment() -> u64 {
     5
 }
 
-/// What all instances share: a table of items.
+/// The table of items that all instances share.
 #[derive(Clone)]
 pub(crate) struct Shop {
     file: PathBuf,
@@ -137,8 +138,8 @@ impl Shop {
         Ok(items.unwrap_or(100))
     }
 
-    /// Read, decide, pay, write. The attribute has the key of the route, so below the route it enters
-    /// that lock; called from elsewhere it takes the lock itself.
+    /// Read, decide, pay, write. The attribute uses the route's key, so a call from the handler
+    /// enters the route's lock. Called from elsewhere, the function takes the lock itself.
     #[distributed_lock(key = "stock:lock:<sku_id>", client = self.locks)]
     async fn sell(&self, sku_id: u64, work: Duration) -> Result<Option<u64>, ShopError> {
         let items = self.items(sku_id)?;
@@ -151,7 +152,7 @@ impl Shop {
     }
 }
 
-/// Errors of a handler: those of a lock answer for themselves.
+/// A handler's errors. A `LockError` provides its own response.
 enum ShopError {
     Lock(LockError),
     Stock(rusqlite::Error),

@@ -1,9 +1,9 @@
 //! A holder that slept through its lease, and the database that refuses its write.
 //!
-//! A process reads the stock under its lock and is frozen right there, in the middle of a poll, for
-//! longer than the lease. Another one gets the lock and sells. Then the first one wakes up and runs on:
-//! nothing can stop it before its next await, so it writes what it computed from the stock of long
-//! ago. First into a plain row, which loses the other one's sale; then into a row that keeps the
+//! A process reads the stock under its lock and is frozen in the middle of that poll, for longer
+//! than the lease. A second process gets the lock and sells. Then the first resumes. Nothing can
+//! stop it before its next await, so it writes a value computed from stale stock. The example runs
+//! twice: with a plain row, which loses the second process's sale, and with a row that keeps the
 //! highest fencing token it has seen:
 //!
 //! ```sql
@@ -37,7 +37,7 @@ use tempfile::TempDir;
 
 use self::server::Server;
 
-// The other example asks it for more.
+// The `oversell` example uses more of this module.
 #[allow(dead_code)]
 #[path = "oversell/server.rs"]
 mod server;
@@ -45,7 +45,7 @@ mod server;
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 fn main() -> ExitCode {
-    // The process that is frozen is this very program, started with an order.
+    // The frozen process runs this same program, with an order in its environment.
     if let Some(code) = carry_out() {
         return code;
     }
@@ -77,16 +77,16 @@ fn main() -> ExitCode {
 /// How a sale is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Write {
-    /// Unless the row has seen a higher token.
+    /// Writes only if the row has not seen a higher token.
     Fenced,
-    /// Whatever the row has seen.
+    /// Writes unconditionally.
     Plain,
 }
 
-/// How the story ended.
+/// The result of one run.
 #[derive(Debug)]
 pub struct Ending {
-    /// What the stock says.
+    /// The number of items left in the database.
     pub items: i64,
     /// How many sales were written.
     pub sold: u32,
@@ -94,7 +94,7 @@ pub struct Ending {
     pub stale_refused: bool,
 }
 
-/// Tells it with one way to write. `program` starts this program again, which is to call
+/// Runs the scenario with one kind of write. `program` starts this program again, which must call
 /// [`carry_out`].
 pub fn tell_the_story(write: Write, program: &dyn Fn() -> Command) -> Result<Ending> {
     println!("\n{write:?} write");
@@ -114,7 +114,7 @@ pub fn tell_the_story(write: Write, program: &dyn Fn() -> Command) -> Result<End
     let mut sleeper = Sleeper(child);
     let output = sleeper.0.stdout.take().ok_or("piped")?;
     let mut lines = BufReader::new(output).lines().map_while(std::result::Result::ok);
-    // Inside a test other lines come in between.
+    // Skip other lines, such as the output of a test harness.
     let mut hear = |word: &str| {
         let line = lines.find(|line| line.starts_with(word) || line.starts_with("failed"));
         let line = line.filter(|line| line.starts_with(word));
@@ -190,7 +190,7 @@ async fn sell(
         Write::Plain => "UPDATE stock SET items = ?1, fence = ?2 WHERE sku_id = ?3",
     };
     let rows = database.execute(sql, params![items - 1, token.as_i64(), sku_id])?;
-    // No row: a higher token was there, so whoever has that one came after us.
+    // If no row changed, a later holder has already written a higher token.
     Ok((token, rows == 1))
 }
 
@@ -202,7 +202,7 @@ fn items(database: &Connection) -> rusqlite::Result<i64> {
     database.query_row("SELECT items FROM stock WHERE sku_id = ?1", [SKU_ID], |row| row.get(0))
 }
 
-/// The first process; it ends with the story.
+/// The first process, which is killed when the run ends.
 struct Sleeper(Child);
 
 impl Drop for Sleeper {
@@ -215,5 +215,5 @@ impl Drop for Sleeper {
 const ITEMS: i64 = 10;
 const SKU_ID: i64 = 7;
 const VARIABLE: &str = "DISTLOCK_FENCED_STORE_ORDER";
-/// What the first process does between read and write; it is frozen meanwhile.
+/// The first process's delay between read and write, during which it is frozen.
 const WORK: Duration = Duration::from_millis(300);

@@ -1,4 +1,4 @@
-//! What fencing tokens cost, and how they go on when the store forgets.
+//! Measures the cost of fencing tokens, and shows that they keep growing after data loss.
 //!
 //! ```sh
 //! cargo run --release --example fencing_cost                # 20000 locks, 1000000 keys
@@ -73,7 +73,7 @@ async fn measure(locks: usize, keys: usize) -> Result<bool> {
     let mut cheap = true;
     for at_once in [1, 50] {
         let (mut plain, mut fenced) = (Vec::new(), Vec::new());
-        // In turns, so that a machine that is busy for a while is so for both.
+        // Alternate, so that other load on the machine affects both measurements equally.
         for _ in 0..ROUNDS {
             plain.push(cost(locks, at_once, Way::Plain).await?);
             fenced.push(cost(locks, at_once, Way::Fenced).await?);
@@ -90,7 +90,7 @@ async fn measure(locks: usize, keys: usize) -> Result<bool> {
     Ok(grow && cheap)
 }
 
-/// Prints tokens of one key while the store forgets; says whether each was higher than the last.
+/// Prints one key's tokens as the store loses data. Returns whether they kept growing.
 async fn show_sequence() -> Result<bool> {
     let server = RedisServer::start();
     let locks = client(&server)?;
@@ -138,18 +138,18 @@ enum Way {
     Plain,
 }
 
-/// Microseconds of the store's processor for one acquire.
+/// The store's CPU time per acquire, in microseconds.
 async fn cost(count: usize, at_once: usize, way: Way) -> Result<f64> {
     let server = RedisServer::start();
     let locks = client(&server)?;
-    // Connections, scripts and pages of memory.
+    // Warm up connections, scripts and memory pages.
     drop(acquire(&locks, "warm", count / 10, at_once, way).await?);
 
     let before = processor_seconds(&server).await?;
     let guards = acquire(&locks, "measured", count, at_once, way).await?;
     let seconds = processor_seconds(&server).await? - before;
 
-    // While the server is there to be told.
+    // Release the locks while the server is still running.
     drop(guards);
     locks.shutdown(Duration::from_secs(60)).await?;
     Ok(seconds * 1e6 / count as f64)
@@ -206,7 +206,7 @@ async fn show_memory(count: usize) -> Result<()> {
 }
 
 fn client(server: &RedisServer) -> std::result::Result<LockClient, LockError> {
-    // So long that no renewal comes in between.
+    // Long enough that no renewal happens during the measurement.
     LockClient::builder().url(server.url()).lease(Duration::from_secs(3600)).build()
 }
 

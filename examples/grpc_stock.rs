@@ -53,8 +53,8 @@ pub(crate) mod stock;
 
 /// The service behind its lock.
 pub(crate) fn server(locks: &LockClient, shop: Shop) -> Router {
-    // Methods whose key is in the metadata are locked from outside. One that names what it works on
-    // in its message takes its lock itself: no layer can look into a message.
+    // The layer locks methods whose key is in the metadata. It cannot read messages, so a method
+    // whose key is in the message takes its own lock.
     let lock = LockLayer::new(locks, "stock:count:<header:x-tenant>")
         .wait(Duration::from_secs(2))
         .when(|request| request.uri().path().ends_with("/Count"));
@@ -82,7 +82,7 @@ impl Stock for Shop {
 }
 
 impl Shop {
-    /// Read, decide, pay, write. The errors of the lock become a status by themselves.
+    /// Read, decide, pay, write. A `LockError` converts to a `Status` automatically.
     #[distributed_lock(key = "stock:lock:<sku_id>", client = self.locks, wait = "1s", lease = "9s")]
     async fn take(&self, sku_id: u64, quantity: u32) -> Result<DeductReply, Status> {
         let items = self.items(sku_id).map_err(|error| internal(&error))?;
@@ -94,7 +94,7 @@ impl Shop {
     }
 }
 
-/// What all instances share: a table of items.
+/// The table of items that all instances share.
 #[derive(Clone, Debug)]
 pub(crate) struct Shop {
     file: PathBuf,

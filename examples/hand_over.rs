@@ -37,7 +37,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    // The workers are this very program, started with orders.
+    // Workers run this same program, started with `Orders`.
     let outcome = match Orders::given() {
         Some(orders) => work(&orders).await.map(|()| true),
         None => serve().await,
@@ -81,7 +81,7 @@ async fn serve() -> Result<bool> {
     Ok(is_paid)
 }
 
-/// Has a worker process a message. False if it must be delivered again.
+/// Delivers a message to a worker. Returns false if it must be delivered again.
 fn deliver(program: &Path, number: u32, message: &str, url: &str, paid: &Path) -> bool {
     let orders = [
         ("number", number.to_string()),
@@ -92,7 +92,7 @@ fn deliver(program: &Path, number: u32, message: &str, url: &str, paid: &Path) -
     Process::start_program(program, &orders).wait(DELIVERED_WITHIN)
 }
 
-/// A worker that has got a message.
+/// Processes one message in a worker.
 async fn work(orders: &Orders) -> Result<()> {
     let number = orders.number("number");
     let locks = LockClient::connect(&orders.text("url")).await?;
@@ -101,7 +101,7 @@ async fn work(orders: &Orders) -> Result<()> {
     if number == 1 {
         eprintln!("worker 1  the payment provider does not answer: the message goes back");
         guard.put_back(&detached, DELIVERED_WITHIN).await?;
-        // The queue takes this for a failure.
+        // The queue treats this exit code as a failure.
         std::process::exit(1);
     }
     guard.scope(async { fs::write(orders.text("paid"), "") }).await??;
@@ -110,5 +110,5 @@ async fn work(orders: &Orders) -> Result<()> {
     Ok(())
 }
 
-/// By then a worker has begun, or the lock is free again.
+/// If no worker attaches within this time, the lock expires.
 const DELIVERED_WITHIN: Duration = Duration::from_secs(30);

@@ -1,9 +1,10 @@
 //! A job that runs once at each tick, whatever happens to the processes that could run it.
 //!
-//! Three processes ask at each tick whether they are to run the job. The clock of one is fast, that of another is
-//! slow, and one is started late. At the third tick the process that runs the job is killed, and around the fourth
-//! the store cannot be reached for two seconds. The same processes call a second job, which only tries once: it runs
-//! again for whoever comes when it is done, and not at all while the store is away.
+//! Three processes try to run the job at each tick. One has a fast clock, another a slow clock, and
+//! one starts late. At the third tick the process that runs the job is killed, and around the
+//! fourth the store is unreachable for two seconds. For comparison, they also call a job that only
+//! tries once. That job runs again whenever a process arrives after it has finished, and does not
+//! run while the store is unreachable.
 //!
 //! ```sh
 //! cargo run --example nightly
@@ -43,8 +44,8 @@ mod support;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// `min_hold` is half a tick: longer than the processes are apart, and over before the next one. So is the lease, for
-/// which a process that is killed keeps the key.
+/// `min_hold` is half a tick: longer than the clock skew, and over before the next tick. The lease
+/// also ends before the next tick, because a killed process keeps the key for that long.
 #[distributed_lock(
     key = "jobs:nightly",
     min_hold = "1500ms",
@@ -71,7 +72,7 @@ fn skip(error: LockError) -> Result<()> {
 }
 
 fn main() -> ExitCode {
-    // The processes are this very program, started with orders.
+    // The child processes run this same program, started with `Orders`.
     let outcome = match Orders::given() {
         Some(orders) => ask_at_each_tick(&orders).map(|()| true),
         None => tell_the_story(),
@@ -129,7 +130,7 @@ fn tell_the_story() -> Result<bool> {
     report(&runs, victim)
 }
 
-/// Prints who ran the jobs at each tick. Whether the job with `min_hold` ran once at each.
+/// Prints who ran the jobs at each tick. Returns whether the `min_hold` job always ran once.
 fn report(runs: &Runs, victim: u32) -> Result<bool> {
     println!("tick  min_hold    a single try");
     let mut is_right = true;
@@ -157,7 +158,7 @@ fn list(processes: &[u32]) -> String {
     processes.iter().map(u32::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// The life of one process.
+/// The main loop of a child process.
 #[tokio::main(flavor = "current_thread")]
 async fn ask_at_each_tick(orders: &Orders) -> Result<()> {
     let process = u32::try_from(orders.number("process"))?;
@@ -165,25 +166,25 @@ async fn ask_at_each_tick(orders: &Orders) -> Result<()> {
     LockClient::connect(&orders.text("url")).await?.install_default()?;
     let first_tick = Duration::from_millis(orders.number("first_tick"));
     for tick in 1..=TICKS {
-        // By a clock that is fast the tick comes early.
+        // A fast clock makes the tick come early.
         let at = first_tick + TICK * (tick - 1);
         let at = match process {
             1 => at,
             2 => at - FAST,
             _ => at + SLOW,
         };
-        // One that was started late has missed a tick.
+        // A process that started late has missed a tick.
         let Some(left) = at.checked_sub(now()) else { continue };
         tokio::time::sleep(left).await;
         let (nightly, tried_once) = tokio::join!(nightly(&runs, tick), tried_once(&runs, tick));
         nightly?;
-        // It fails while the store is away.
+        // The single try fails while the store is unreachable.
         drop(tried_once);
     }
     Ok(())
 }
 
-/// What was run: a file to which each process adds a line when it begins a job.
+/// The log of runs: a file to which each process appends a line when it begins a job.
 struct Runs {
     file: PathBuf,
     process: u32,
@@ -219,9 +220,9 @@ const TICKS: u32 = 5;
 const KILLED_AT: u32 = 3;
 const AWAY_AT: u32 = 4;
 const AWAY: Duration = Duration::from_secs(2);
-/// By so much the clock of the second process is ahead.
+/// How far the second process's clock is ahead.
 const FAST: Duration = Duration::from_millis(150);
-/// By so much that of the third one is behind.
+/// How far the third process's clock is behind.
 const SLOW: Duration = Duration::from_millis(250);
 /// How long the jobs take: less than the clocks differ.
 const WORK: Duration = Duration::from_millis(50);

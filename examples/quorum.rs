@@ -1,4 +1,4 @@
-//! What a quorum costs, and that a node which is down or frozen delays nobody.
+//! Measures the cost of a quorum, and shows that a node that is down or frozen delays nobody.
 //!
 //! ```sh
 //! cargo run --release --example quorum            # 2000 locks for each line
@@ -72,7 +72,7 @@ async fn run(locks: usize) -> Result<bool, Box<dyn Error>> {
     Ok(in_time)
 }
 
-/// Takes locks of different keys, one after the other. Whether the 99th percentile is in time.
+/// Locks different keys one by one. Returns whether the 99th percentile is within the limit.
 async fn measure(what: &str, client: &LockClient, locks: usize) -> Result<bool, Box<dyn Error>> {
     let (mut acquired, mut released) = (Vec::new(), Vec::new());
     for number in 0..locks {

@@ -23,7 +23,7 @@
 //!   clients of Redis                    5            5            5
 //! ```
 //!
-//! and the exit code tells whether it came back.
+//! and the exit code tells whether all figures returned to their starting levels.
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -76,14 +76,14 @@ async fn main() -> ExitCode {
     }
 }
 
-/// Runs it, prints the figures, and says what did not come back.
+/// Runs the soak test, prints the figures, and returns those that stayed too high.
 pub async fn soak(size: Size) -> std::result::Result<Vec<String>, Box<dyn Error>> {
     let server = RedisServer::start();
     let mut observer = server.connection().await;
     let build = || LockClient::builder().url(server.url()).lease(LEASE).build();
     let clients = [build()?, build()?];
 
-    // Connections, threads, and what the allocator keeps.
+    // Warm up connections, threads and the allocator.
     different_keys(&clients[0], "warm", size.keys / 10).await?;
     contend(&clients, size.contention / 10).await?;
     let before = Figures::read(&mut observer, None).await?;
@@ -176,7 +176,7 @@ async fn contend(
     Ok(Contention { done: done.into_inner(), gave_up: gave_up.into_inner() })
 }
 
-/// What must come back.
+/// The resource counts that must return to their starting levels.
 #[derive(Debug)]
 struct Figures {
     memory_kb: u64,
@@ -189,7 +189,7 @@ struct Figures {
 }
 
 impl Figures {
-    /// Reads them; waits a moment for what ends in the background, if it is more than before.
+    /// Reads the figures. If any is higher than `before`, waits briefly for background cleanup.
     async fn read(
         observer: &mut redis::aio::MultiplexedConnection,
         before: Option<&Self>,
@@ -247,5 +247,5 @@ const CALLERS: usize = 64;
 const KEYS: u64 = 4;
 const LEASE: Duration = Duration::from_secs(1);
 const MEMORY: &str = "memory, kB";
-/// What the allocator may keep more than before: 8 bytes for each of a million keys.
+/// The extra memory that the allocator may keep: 8 bytes for each of a million keys.
 const MEMORY_SLACK_KB: u64 = 8_000;

@@ -1,4 +1,4 @@
-//! What the judge remembers of the bodies on a key, and of the times at which locks were lost.
+//! The judge's records of the bodies on each key, and of when locks were lost.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -19,22 +19,22 @@ pub(crate) struct Stretch {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Loss {
     pub(crate) kind: Kind,
-    /// Which; `None` for all.
+    /// The affected key; `None` for all keys.
     pub(crate) key: Option<u32>,
     pub(crate) when: Stretch,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Key {
-    /// Those inside, and those that have left a short while ago.
+    /// Bodies that are running or ended recently.
     pub(crate) bodies: Vec<Body>,
-    /// When the hold of an owner began at the earliest.
+    /// The earliest time at which each owner's hold can have begun.
     pub(crate) holds: HashMap<String, Moment>,
     /// The highest token that was drawn.
     pub(crate) drawn: u64,
     /// The highest token that the fenced store has seen.
     pub(crate) written: u64,
-    /// When the last body began that came to its end: of those that were alone, and of the others.
+    /// When the last completed body began, for exclusive holders (`true`) and for the others.
     pub(crate) completed: HashMap<bool, Moment>,
 }
 
@@ -52,12 +52,12 @@ pub(crate) struct Body {
     pub(crate) asked: Asked,
     pub(crate) entered: Moment,
     pub(crate) hold_since: Moment,
-    /// From when on it was at work for certain: the first report outside of a frozen poll.
+    /// When the body was first known to be running: its first report outside a frozen poll.
     pub(crate) present: Option<Moment>,
     pub(crate) seen: Moment,
     pub(crate) left: Option<Moment>,
     pub(crate) has_written: bool,
-    /// Since when others are at work though it still is, and after which loss.
+    /// When the body began to overlap with newer holders, and the fault that lost its lock.
     pub(crate) outlived: Option<(Moment, Kind)>,
 }
 
@@ -66,7 +66,7 @@ impl Key {
         self.bodies.iter_mut().rev().find(|body| body.call == call)
     }
 
-    /// Forgets who left long ago.
+    /// Forgets bodies that ended long ago.
     pub(crate) fn forget(&mut self, at: Moment) {
         let memory = at.saturating_sub(nanos(MEMORY));
         self.bodies.retain(|body| body.left.is_none_or(|left| left > memory));
@@ -77,10 +77,10 @@ impl Key {
     }
 }
 
-/// How many may be at work at once where these are.
+/// The lowest holder limit among `bodies`.
 pub(crate) fn lowest(bodies: &[Body]) -> Option<Room> {
     bodies.iter().map(|body| body.room).min()
 }
 
-/// How long after they left bodies may still be heard of.
+/// How long an ended body is remembered, because reports may arrive late.
 const MEMORY: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! The one clock of the drill: all processes of a machine read the same.
+//! The drill's clock, which is shared by all processes on the machine.
 
 use std::time::Duration;
 

@@ -26,7 +26,7 @@ pub(crate) struct Crew<'a> {
     store: Store,
     members: Vec<Member>,
     pub(crate) witness: Witness,
-    /// Of the witness's socket; goes last.
+    /// The folder of the witness's socket. Dropped last.
     _folder: TempDir,
 }
 
@@ -95,7 +95,7 @@ impl<'a> Crew<'a> {
                 if self.store.begin(fault)? {
                     let key = fault.kind.is_of_one_key().then_some(fault.key);
                     let to = match fault.kind {
-                        // Until it is back nobody can tell when it ends.
+                        // The server is not back yet, so use the planned end of the fault.
                         Kind::RestartEmpty => from + clock::nanos(fault.lasts),
                         _ => clock::now(),
                     };
@@ -111,7 +111,7 @@ impl<'a> Crew<'a> {
         match fault.kind {
             Kind::Kill => self.each(fault, Self::start_process)?,
             Kind::Freeze => self.each(fault, Self::thaw)?,
-            // Over at once.
+            // These faults are instantaneous.
             Kind::Cut | Kind::Reset => {}
             kind if kind.is_on_network() => self.each_proxy(fault, Proxy::heal),
             _ => self.store.end(fault)?,
@@ -119,7 +119,7 @@ impl<'a> Crew<'a> {
         Ok(())
     }
 
-    /// Whether all those that a fault can have touched have done work that began after `since`.
+    /// Whether all callers that a fault can have affected have completed work begun after `since`.
     pub(crate) fn have_worked(&self, since: clock::Moment) -> bool {
         self.witness.judge().have_worked(
             since,
@@ -140,7 +140,7 @@ impl<'a> Crew<'a> {
         Ok(())
     }
 
-    /// Tells all processes to end in order, and waits until they have.
+    /// Tells all processes to shut down, and waits until they have exited.
     pub(crate) fn stop(&mut self) -> Result<()> {
         for member in &mut self.members {
             if let Some(child) = &mut member.child {
@@ -168,7 +168,7 @@ impl<'a> Crew<'a> {
         Ok(())
     }
 
-    /// What stands in the store that ought to be gone.
+    /// The keys left in the store that should be gone.
     pub(crate) fn left_behind(&self) -> Result<Vec<String>> {
         self.store.left_behind()
     }
@@ -259,5 +259,5 @@ impl Drop for Crew<'_> {
     }
 }
 
-/// The longest call, and the shut-down.
+/// Enough time for the longest call plus the shutdown.
 const STOP_WITHIN: Duration = Duration::from_secs(30);

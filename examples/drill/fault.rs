@@ -1,4 +1,4 @@
-//! What can go wrong in the drill, and in what order it does.
+//! The drill's faults and their schedule.
 
 use std::fmt;
 use std::time::Duration;
@@ -18,11 +18,11 @@ pub(crate) enum Kind {
     Reset,
     /// Requests and replies come late.
     Delay,
-    /// What is sent vanishes, and its connections stay dead.
+    /// Traffic is discarded, and the affected connections stay dead.
     Blackhole,
-    /// What is sent is held back and comes later.
+    /// Traffic is held back and delivered later.
     Stall,
-    /// Nobody accepts connections.
+    /// New connections are refused.
     Refuse,
     /// Some commands are carried out, and their replies are lost.
     DropReplies,
@@ -48,15 +48,15 @@ pub(crate) enum Kind {
     SubscriberKill,
     /// The counters of the fencing tokens are deleted.
     LoseCounters,
-    /// Connections over which nothing goes for a moment are dead, and stay open.
+    /// Connections that are briefly idle stop carrying traffic, but stay open.
     ForgetIdle,
     /// The host name of Redis leads to a replica.
     Replica,
-    /// One of the two keys is deleted that make up the queue for a lock.
+    /// One of the two keys of a lock's queue is deleted.
     HalfQueue,
-    /// The list of those who hold a lock together is deleted.
+    /// The holder list of a shared or limited lock is deleted.
     LoseHolders,
-    /// The user of the processes may not do all that it needs.
+    /// The workers' Redis user loses permissions that it needs.
     Rights,
     /// The wall clock of Redis is set back by an hour.
     ClockBack,
@@ -98,7 +98,7 @@ impl Kind {
         Self::ClockJump,
     ];
 
-    /// Its name among the arguments.
+    /// The fault's name on the command line.
     pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Kill => "kill",
@@ -132,7 +132,8 @@ impl Kind {
         }
     }
 
-    /// Whether the store forgets locks by it, so that two may hold one until the first has learnt.
+    /// Whether the fault makes the store lose locks, so that two holders may overlap until the
+    /// first notices.
     pub(crate) fn loses_locks(self) -> bool {
         let of_all = matches!(self, Self::RestartEmpty | Self::Flush | Self::ClockJump);
         of_all || self == Self::LoseHolders || self.is_by_hand()
@@ -148,7 +149,7 @@ impl Kind {
         matches!(self, Self::Delete | Self::Overwrite | Self::Replace)
     }
 
-    /// Whether it strikes processes or their network, one or all.
+    /// Whether the fault hits worker processes (one or all) or their network.
     pub(crate) fn has_victims(self) -> bool {
         self.is_on_network() || matches!(self, Self::Kill | Self::Freeze)
     }
@@ -173,7 +174,7 @@ impl Kind {
         )
     }
 
-    /// From and to which part of a thousandth of a lease it lasts.
+    /// The fault's shortest and longest duration, in thousandths of a lease.
     fn lasts(self) -> (u32, u32) {
         match self {
             Self::Kill => (100, 700),
@@ -200,10 +201,10 @@ pub(crate) struct Fault {
     /// The process that it strikes; `None` for all.
     pub(crate) process: Option<u32>,
     pub(crate) key: u32,
-    /// How late requests and replies come; after what silence a connection is forgotten; twice the time by
-    /// which a clock is set forward.
+    /// Depending on the kind: the network delay, the idle time after which a connection dies, or
+    /// twice the clock's forward step.
     pub(crate) delay: Duration,
-    /// Which of its forms it takes, if it has several.
+    /// The variant of the fault, if its kind has several.
     pub(crate) form: usize,
     pub(crate) lasts: Duration,
 }
@@ -211,17 +212,18 @@ pub(crate) struct Fault {
 /// Some faults that overlap, or a single one.
 #[derive(Clone, Debug)]
 pub(crate) struct Round {
-    /// How long nothing happens before.
+    /// The quiet period before the first fault.
     pub(crate) quiet: Duration,
-    /// Each with its time after the quiet.
+    /// The faults, each with its start time after the quiet period.
     pub(crate) faults: Vec<(Duration, Fault)>,
 }
 
-/// All rounds of a seed: which fault comes when depends on nothing else.
+/// The sequence of rounds. The seed determines the order and timing of the faults.
 pub(crate) struct Schedule {
     random: fastrand::Rng,
     plan: Plan,
-    /// What has not come yet since all had come: so a short run meets most kinds.
+    /// The kinds left in the current shuffle. Drawing from a deck lets a short run cover most
+    /// kinds.
     deck: Vec<Kind>,
 }
 
@@ -238,9 +240,10 @@ impl Schedule {
             let within = faults[0].1.lasts.max(LEASE / 2);
             let second = self.next_fault();
             let kinds = [faults[0].1.kind, second.kind];
-            // A lease that a clock has shortened lasts for a renewal, but not for one that is late as well.
+            // A lease shortened by a clock step leaves time for a renewal, but not for a delayed
+            // one.
             let both_can_be = !kinds.iter().any(|kind| kind.is_of_the_clock());
-            // A server that is stopped, killed or gone cannot be asked for another fault.
+            // Two server faults cannot overlap: a stopped or killed server accepts no commands.
             if both_can_be && kinds.iter().any(|kind| kind.has_victims()) {
                 faults.push((within.mul_f64(self.random.f64()), second));
             }
@@ -251,7 +254,7 @@ impl Schedule {
     fn next_fault(&mut self) -> Fault {
         if self.deck.is_empty() {
             self.deck.clone_from(&self.plan.kinds);
-            // What strikes a process is the point of it all.
+            // Process faults matter most, so they are in the deck twice.
             let twice = [Kind::Kill, Kind::Freeze];
             self.deck.extend(twice.iter().filter(|kind| self.plan.kinds.contains(kind)));
             self.random.shuffle(&mut self.deck);

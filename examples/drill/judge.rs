@@ -1,10 +1,9 @@
-//! Judges what the bodies reported: how many were at work at once, and whether that may be.
+//! Checks the bodies' reports: how many ran at once, and whether their locks allowed that.
 //!
-//! There may be as many as the lowest limit among them allows: one that is alone has a limit of one, a shared
-//! one has none. A body is at work from its first report to its last one, as far as is known. A
-//! report shows that only if its process was not frozen during the poll that sent it: what runs
-//! inside of one poll cannot be stopped, by no lock, so such reports are counted apart, and there the
-//! fenced store must refuse what is written.
+//! The lowest limit among the bodies applies: an exclusive holder has a limit of one, a shared
+//! holder has none. A body counts as running from its first report to its last. Reports from a poll
+//! during which the process was frozen are counted separately, because no lock can stop code in the
+//! middle of a poll. The fenced store must reject the stale writes of such polls.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -30,24 +29,24 @@ pub(crate) struct Judge {
     completed_by_process: HashMap<u32, Moment>,
     pub(crate) tallies: BTreeMap<Option<Kind>, Tally>,
     pub(crate) outcomes: BTreeMap<Outcome, u64>,
-    /// Ticks that count as frozen since the machine itself held their thread up.
+    /// Ticks that count as frozen because the machine, not a fault, stalled their thread.
     pub(crate) held_up: u64,
-    /// What must not have happened.
+    /// The violations found.
     pub(crate) findings: Vec<String>,
 }
 
-/// What happened in the periods of one kind of fault, or in those without a fault.
+/// The counts for the periods with one kind of fault, or with no fault.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tally {
     pub(crate) faults: u64,
     pub(crate) sections: u64,
     /// Calls that learnt that their lock was lost.
     pub(crate) losses: u64,
-    /// The highest number of bodies at work at once on one key, by the lowest limit among them.
+    /// The most bodies that ran at once on one key, indexed by the lowest limit among them.
     pub(crate) at_once: BTreeMap<Room, usize>,
-    /// How long a body went on at most beside others that got the lock after the store had lost it.
+    /// The longest time a body overlapped with newer holders after the store had lost its lock.
     pub(crate) overlap: Duration,
-    /// Ticks beside another body from inside of a poll in which the process was frozen.
+    /// Ticks that overlapped with another body, sent from a poll in which the process was frozen.
     pub(crate) frozen_ticks: u64,
     pub(crate) accepted: u64,
     /// Writes with a stale token.
@@ -60,7 +59,7 @@ impl Judge {
         Self { origin, ..Self::default() }
     }
 
-    /// Takes a report in.
+    /// Processes a report.
     pub(crate) fn hear(&mut self, report: Report) {
         let Report { call, key: number, at, poll, what } = report;
         let key = self.keys.entry(number).or_default();
@@ -118,7 +117,7 @@ impl Judge {
         }
     }
 
-    /// A process has gone with everything in it.
+    /// Records that a process has exited, which ends all its bodies.
     pub(crate) fn gone(&mut self, process: u32, start: u32, at: Moment) {
         let of_process = |call: &Call| call.process == process && call.start == start;
         self.calls.retain(|call, _| !of_process(call));
@@ -160,8 +159,8 @@ impl Judge {
         self.losses.push(Loss { kind, key, when: Stretch { from, to } });
     }
 
-    /// Whether these processes, and on each of these keys both those who want it alone and those who do not, have
-    /// done work that began after `since`.
+    /// Whether each process and each key has completed work that began after `since`. On each key,
+    /// exclusive and non-exclusive callers are checked separately.
     pub(crate) fn have_worked(
         &self,
         since: Moment,
@@ -187,7 +186,7 @@ impl Judge {
         self.tallies.entry(Some(kind)).or_default()
     }
 
-    /// Notes what must not happen.
+    /// Records a violation.
     pub(crate) fn find(&mut self, at: Moment, what: &str) {
         let period = self.period.map_or("no fault", Kind::word);
         let seconds = between(self.origin, at).as_secs_f64();
@@ -200,7 +199,7 @@ impl Judge {
         bodies.filter(|body| body.left.is_none()).count()
     }
 
-    /// The body showed that it is at work.
+    /// Handles a report that shows a body is running.
     fn at_work(&mut self, number: u32, call: Call, at: Moment, poll: Poll) {
         let freezes = self.freezes.get(&call.process).map_or(&[][..], |all| all);
         let stopped = freezes.iter().any(|freeze| poll.begun < freeze.to && freeze.from < at);
@@ -228,8 +227,8 @@ impl Judge {
         let is_first = body.present.is_none();
         let present = *body.present.get_or_insert(at);
         let body = body.clone();
-        // Since it was seen last, or as it began: reports of different processes may arrive out of order by a
-        // little.
+        // Recount at this body's start, or at every other start since its last report: reports from
+        // different processes may arrive slightly out of order.
         let begins: Vec<_> = if is_first {
             vec![present]
         } else {
@@ -263,7 +262,7 @@ impl Judge {
             .map(|other| other.room)
             .min()
             .map_or(body.room, |room| room.min(body.room));
-        // Its lock was given to others, even if they have left.
+        // If either body is exclusive, this one has lost its lock, even if the other has ended.
         let alone = beside.iter().any(|other| other.room.min(body.room) == Room::ALONE);
         if alone || !room.is_enough_for(1 + inside.count()) {
             self.tally().frozen_ticks += 1;
@@ -271,7 +270,7 @@ impl Judge {
         }
     }
 
-    /// Counts the bodies that were at work when one of them began.
+    /// Counts the bodies that were running at `began`, the start of one of them.
     fn count_at(&mut self, number: u32, began: Moment) {
         let Some(key) = self.keys.get(&number) else { return };
         let inside = key.bodies.iter().filter(|body| {
@@ -306,8 +305,8 @@ impl Judge {
         *most = (*most).max(inside.len());
     }
 
-    /// The last loss by the store, if losses explain why there were too many: those who had their locks before
-    /// and those who got theirs since are each as few as they must be.
+    /// The store's latest loss of locks, if losses explain why too many bodies ran. They do if the
+    /// holders from before a loss and the holders from after it each keep to their limit.
     fn loss_that_explains(&self, number: u32, inside: &[Body], at: Moment) -> Option<Loss> {
         let between = |one: &Body, other: &Body| self.loss_between(number, one, other, at);
         let is_explained = inside.iter().all(|body| {
@@ -336,7 +335,7 @@ impl Judge {
         found.copied()
     }
 
-    /// From now on others are at work beside those who had their locks before the loss.
+    /// Marks the bodies that began before `loss` as overlapping with newer holders from `since` on.
     fn outlive(&mut self, number: u32, inside: &[Body], since: Moment, loss: Loss) {
         let Some(key) = self.keys.get_mut(&number) else { return };
         for body in inside {
@@ -434,10 +433,10 @@ impl Judge {
     }
 }
 
-/// A thread that was held up for longer than this inside of a poll counts as frozen. Between the
-/// local deadline and the end of the lease in the store lie 17 ms.
+/// A thread that stalls for longer than this within a poll counts as frozen. The local deadline is
+/// 17 ms before the lease expires in the store.
 const HELD_UP: Duration = Duration::from_millis(5);
-/// What a renewal may take on a busy machine.
+/// How long a renewal may take on a busy machine.
 const SLACK: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
@@ -452,7 +451,7 @@ mod tests {
         tell_from(judge, call, milliseconds, milliseconds, what);
     }
 
-    /// From a poll that began at `begun`.
+    /// Sends a report from a poll that began at `begun`.
     fn tell_from(judge: &mut Judge, call: Call, begun: u64, milliseconds: u64, what: What) {
         let poll = Poll { begun: begun * MILLISECOND, stalled: 0, valid: true };
         judge.hear(Report { call, key: 0, at: milliseconds * MILLISECOND, poll, what });

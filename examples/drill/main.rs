@@ -1,11 +1,11 @@
-//! A drill for the worst day: everything breaks at random, and a witness counts who is at work.
+//! A chaos test: everything breaks at random, and a witness counts how many bodies run at once.
 //!
-//! Some processes with some tasks each take a few locks over a real server, each process through a
-//! proxy. They take them alone, two or three at a time, or shared, on keys with callers of one kind and of
-//! several. Meanwhile processes are killed and frozen for several leases, connections are cut, delayed
-//! and swallowed, or lead to a replica; Redis is stopped and restarted with and without its data; its
-//! clock is set, rights are taken away, keys are deleted and overwritten. The bodies report to a witness
-//! outside of Redis that they begin, work, write and end.
+//! Several processes, each with several tasks and its own proxy, take a few locks on a real server.
+//! The locks are exclusive, limited to two or three holders, or shared; some keys mix these kinds.
+//! Meanwhile processes are killed, or frozen for several leases. Connections are cut, delayed,
+//! blackholed or routed to a replica. Redis is paused, and restarted with and without its data; its
+//! clock is changed, permissions are revoked, and keys are deleted and overwritten. Each body tells
+//! a witness outside Redis when it begins, works, writes and ends.
 //!
 //! ```sh
 //! cargo run --release --example drill
@@ -14,15 +14,15 @@
 //! cargo run --release --example drill -- --store postgres
 //! ```
 //!
-//! On another store than Redis only that is broken which leaves its locks alone: processes, the network, and the
-//! server, which is restarted.
+//! On other stores the drill uses only faults that keep the store's locks intact: process faults,
+//! network faults and server restarts.
 //!
-//! Which fault comes when follows from the seed alone, which is printed. The drill passes, with exit
-//! code 0, if
+//! The seed, which is printed, determines the order and timing of the faults. The drill passes,
+//! with exit code 0, if
 //!
-//! - while the store kept its data, no more bodies were at work at a time on a key than the lowest limit
-//!   among them: one if one of them held it alone, any number if all shared it. What runs inside of one poll
-//!   cannot be stopped, so ticks from inside of a poll in which the process was frozen are counted apart;
+//! - while the store kept its data, no more bodies ran at once on a key than their lowest limit:
+//!   one if any was exclusive, any number if all were shared. A poll cannot be interrupted, so
+//!   ticks from a poll in which the process was frozen are counted separately;
 //! - where the store lost its locks (restarted empty, flushed, a key deleted by hand), each holder
 //!   learnt of it at its next renewal, or by its deadline where that could not reach the store;
 //! - no poll of a body began after its local deadline;
@@ -31,9 +31,9 @@
 //! - nothing hung, no refusal came much later than `wait`, everybody worked again soon after each
 //!   fault, and at the end nothing was left in Redis.
 //!
-//! The output ends with a table like the following. Everybody has recovered from a fault when each
-//! process has done work on some key, and on each key both those who want it alone and those who do not, that
-//! began after the fault's end.
+//! The output ends with a table like the one below. Recovery from a fault is complete when every
+//! process, and on each key both the exclusive and the non-exclusive callers, have finished work
+//! that began after the fault ended.
 //!
 //! ```text
 //!                                               at once, limit ticks in   stale           recovered within
@@ -76,7 +76,7 @@ mod work;
 mod worker;
 
 fn main() -> ExitCode {
-    // A worker is this very program, started with an order.
+    // Workers run this same program, with an `Order` in their environment.
     worker::carry_out();
     let passed = Plan::read(env::args().skip(1)).map_err(Into::into).and_then(|plan| {
         if !StoreServer::is_built(plan.store.name) {
@@ -95,8 +95,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Has cargo build and run this program once more, with a feature: so nobody needs to know which one a store needs, and
-/// the examples on Redis are built without the others.
+/// Rebuilds and runs this program with `feature`. Users then need not know which feature a store
+/// needs, and the Redis examples build without the other stores.
 fn build_with(feature: &str) -> crew::Result<bool> {
     println!("building the drill with the feature {feature}");
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));

@@ -1,4 +1,4 @@
-//! What a run is told.
+//! The settings of a run.
 
 use std::env;
 use std::time::Duration;
@@ -69,7 +69,7 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Takes all faults that there can be, unless some were named.
+    /// Selects all possible faults, unless the arguments named some.
     fn choose_kinds(&mut self) -> Result<(), String> {
         let has_clock = env::var_os("LIBFAKETIME").is_some();
         for kind in &self.kinds {
@@ -91,9 +91,9 @@ impl Plan {
     }
 }
 
-/// Of most locks in the drill: short, so that a freeze of several leases takes little time.
+/// The lease of most locks: short, so that a freeze of several leases takes little time.
 pub(crate) const LEASE: Duration = Duration::from_millis(1500);
-/// Of the others. Callers of one key need not agree on it.
+/// The lease of the remaining locks. Callers of one key may use different leases.
 pub(crate) const SHORTER_LEASE: Duration = Duration::from_millis(800);
 /// As in the attributes of [`work`](crate::work).
 pub(crate) const WAIT: Duration = Duration::from_secs(3);

@@ -11,9 +11,9 @@ use crate::work;
 #[derive(Debug)]
 pub(crate) struct Redis {
     pub(crate) server: RedisServer,
-    /// Follows the server, and is asked for by nobody unless a fault has it so.
+    /// A replica of the server. Workers reach it only during a fault.
     pub(crate) replica: RedisServer,
-    /// By which the server goes, where its clock can be set.
+    /// The server's clock, if it can be set.
     clock: Option<ServerClock>,
 }
 
@@ -31,7 +31,7 @@ impl Redis {
         Self { server, replica, clock }
     }
 
-    /// Makes a fault happen. True if locks are forgotten by it.
+    /// Starts a fault. Returns true if it makes the store lose locks.
     pub(crate) fn begin(&self, fault: &Fault) -> Result<bool> {
         let key = work::key(fault.key);
         let key = key.as_str();
@@ -57,7 +57,7 @@ impl Redis {
                 self.ask::<()>(&["CLIENT", "KILL", "TYPE", "pubsub"])?;
             }
             Kind::SubscriberKill => self.ask::<()>(&["CLIENT", "KILL", "TYPE", "pubsub"])?,
-            // New counters go by the clock: behind it, they would begin below tokens that were drawn.
+            // New counters start from the clock. If it is behind, tokens would decrease.
             Kind::LoseCounters if self.clock.as_ref().is_some_and(ServerClock::is_behind) => {}
             Kind::LoseCounters => self.ask::<()>(&["DEL", "distlock:fence"])?,
             Kind::HalfQueue => {
@@ -66,7 +66,8 @@ impl Redis {
             }
             Kind::LoseHolders => {
                 let deleted: u32 = self.ask(&["DEL", &format!("distlock:{{{key}}}:holders")])?;
-                // Otherwise somebody may hold the lock alone, and keeps it.
+                // If there was no holder list, the lock may have an exclusive holder, which keeps
+                // it.
                 return Ok(deleted == 1);
             }
             Kind::Rights => {
@@ -101,19 +102,19 @@ impl Redis {
                               redis.call('DEL', KEYS[1]) end";
                 self.ask::<()>(&["EVAL", script, "1", work::key(fault.key).as_str()])?;
             }
-            // The others are over at once.
+            // The other faults are instantaneous.
             _ => {}
         }
         Ok(())
     }
 
-    /// What stands in it, but for the counters of the fencing tokens.
+    /// The keys left in Redis, except the fencing counters.
     pub(crate) fn left_behind(&self) -> Result<Vec<String>> {
         let keys: Vec<String> = self.ask(&["KEYS", "*"])?;
         Ok(keys.into_iter().filter(|key| key != "distlock:fence").collect())
     }
 
-    /// Before the counters of the fencing tokens are lost with all else: new ones go by the clock.
+    /// Corrects the clock before a fault wipes the fencing counters, which restart from the clock.
     fn clock_catches_up(&self) {
         if let Some(clock) = &self.clock {
             clock.catch_up();
@@ -125,7 +126,7 @@ impl Redis {
         clock.change(milliseconds);
     }
 
-    /// Asks the server itself, past the proxies.
+    /// Sends a command directly to the server, bypassing the proxies.
     fn ask<T: redis::FromRedisValue>(&self, words: &[&str]) -> Result<T> {
         let client = redis::Client::open(self.server.url())?;
         let mut connection = client.get_connection_with_timeout(Duration::from_secs(5))?;
@@ -141,7 +142,7 @@ fn milliseconds(duration: Duration) -> i64 {
     duration.as_millis().try_into().unwrap_or(i64::MAX)
 }
 
-/// The user of the processes. The drill itself is another one, and may always do everything.
+/// The workers' Redis user. The drill itself signs in as another user with full permissions.
 const USER: &[&str] = &["--user", "app", "on", ">drill", "~*", "&*", "+@all"];
 const MISSING_RIGHTS: &[&[&str]] = &[
     &["-eval", "-evalsha"],

@@ -1,4 +1,4 @@
-//! What the bodies of the drill tell the witness: one line of text each.
+//! The reports that bodies send to the witness, one line of text each.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,7 +6,7 @@ use std::str::FromStr;
 use crate::clock::Moment;
 use crate::room::Room;
 
-/// A call of a worker: the process, which start of it, and a number of its own.
+/// Identifies a call by its process, the start count of that process, and a call number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Call {
     pub(crate) process: u32,
@@ -24,13 +24,13 @@ pub(crate) struct Report {
     pub(crate) what: What,
 }
 
-/// The poll of the task from inside of which a report was sent.
+/// The poll during which a report was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Poll {
     pub(crate) begun: Moment,
-    /// How much of it the thread neither ran nor slept of its own will, in nanoseconds.
+    /// Nanoseconds of the poll in which the thread neither ran nor slept on purpose.
     pub(crate) stalled: u64,
-    /// Whether the lock, if it was there already, was valid by the local deadline when it began.
+    /// Whether the poll began before the lock's local deadline, if the lock was already held.
     pub(crate) valid: bool,
 }
 
@@ -42,7 +42,7 @@ pub(crate) enum What {
     Drew(u64),
     /// The call returned.
     Ended(Outcome),
-    /// The body began, in the hold of this owner, which has room for so many.
+    /// The body began, with this owner and holder limit.
     Entered(String, Room),
     /// The call takes far longer than its bounds allow.
     Hangs,
@@ -67,13 +67,13 @@ pub(crate) enum Outcome {
     Busy,
     /// The store did not answer, or refused.
     Backend,
-    /// No lock stands under the key.
+    /// The key holds a value that is not a lock.
     Foreign,
     /// The caller gave up.
     GaveUp,
     /// The refusal came far later than `wait` allows.
     Late,
-    /// What must not happen in the drill.
+    /// An outcome that must never occur in the drill.
     Unexpected,
 }
 

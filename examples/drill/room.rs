@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use distlock::LockOptions;
 
-/// The highest number of bodies at work beside which a caller may be, itself included.
+/// A caller's holder limit: the most bodies that may run at once, including its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Room(u32);
 
@@ -15,11 +15,11 @@ impl Room {
     pub(crate) const THREE: Self = Self(3);
     pub(crate) const SHARED: Self = Self(u32::MAX);
 
-    /// All that are in the drill.
+    /// All limits that the drill uses.
     pub(crate) const ALL: [Self; 4] = [Self::ALONE, Self::TWO, Self::THREE, Self::SHARED];
 
-    /// How the callers of a key take it, each as often as it stands here. Some keys have callers of one kind,
-    /// others of several.
+    /// The limits that a key's callers choose from; a repeated entry is chosen more often. Some
+    /// keys have one kind of caller, others several.
     pub(crate) const fn of_callers(key: u32) -> &'static [Self] {
         match key % 4 {
             0 => &[Self::ALONE],
@@ -42,7 +42,7 @@ impl Room {
         self.0
     }
 
-    /// Whether so many may be at work at once.
+    /// Whether this many bodies may run at once.
     pub(crate) fn is_enough_for(self, bodies: usize) -> bool {
         u32::try_from(bodies).is_ok_and(|bodies| bodies <= self.0)
     }

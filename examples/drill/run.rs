@@ -11,8 +11,8 @@ use crate::fault::{Fault, Round, Schedule};
 use crate::plan::{LEASE, Plan};
 use crate::table;
 
-/// Runs the drill; says whether all that was promised held. `program` starts this very program again,
-/// which is to call [`carry_out`](crate::worker::carry_out).
+/// Runs the drill and returns whether all guarantees held. `program` starts this program again,
+/// which must call [`carry_out`](crate::worker::carry_out).
 pub(crate) fn run(plan: &Plan, program: &dyn Fn() -> Command) -> Result<bool> {
     println!(
         "{} processes with {} tasks each take {} locks of the store {} for {:.0} s, with faults by seed {}",
@@ -33,7 +33,7 @@ pub(crate) fn run(plan: &Plan, program: &dyn Fn() -> Command) -> Result<bool> {
     if let Err(error) = stopped {
         run.crew.witness.judge().find(clock::now(), &error.to_string());
     }
-    // What a killed process had goes with its lease, and its places in queues with those.
+    // Give the locks and queue entries of killed processes time to expire.
     let patience = Instant::now() + 4 * LEASE;
     while !run.crew.left_behind()?.is_empty() && Instant::now() < patience {
         thread::sleep(Duration::from_millis(50));
@@ -50,7 +50,7 @@ pub(crate) fn run(plan: &Plan, program: &dyn Fn() -> Command) -> Result<bool> {
 struct Run<'a> {
     crew: Crew<'a>,
     start: Instant,
-    /// When the live line was shown last, and how many sections it told of.
+    /// When the progress line was last shown, and its section count.
     shown: Option<(Instant, u64)>,
 }
 
@@ -112,7 +112,7 @@ impl Run<'_> {
         println!("  {:6.1} s  {what}", self.start.elapsed().as_secs_f64());
     }
 
-    /// The live line: in a terminal the last one, elsewhere one now and then.
+    /// Shows the progress line: updated in place in a terminal, otherwise printed periodically.
     fn show(&mut self) {
         let terminal = stdout().is_terminal();
         let every = if terminal { Duration::from_millis(500) } else { Duration::from_secs(10) };

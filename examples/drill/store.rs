@@ -13,22 +13,22 @@ use crate::support::{Proxy, StoreServer};
 
 #[derive(Debug)]
 pub(crate) enum Store {
-    /// The one of which the drill knows the commands, and so can break the most.
+    /// Redis has the most faults, because the drill knows its commands.
     Redis(Redis),
     Other(StoreServer, &'static Profile),
 }
 
-/// What is different from store to store.
+/// The settings that differ between stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Profile {
     pub(crate) name: &'static str,
-    /// Which faults there are.
+    /// The faults that the store supports.
     pub(crate) kinds: &'static [Kind],
-    /// Whether several can hold a lock together.
+    /// Whether the store supports shared and limited locks.
     pub(crate) has_groups: bool,
-    /// The leases that callers ask for; most of them the first one.
+    /// The leases that callers ask for. Most use the first.
     pub(crate) leases: [Duration; 2],
-    /// What the URL ends with.
+    /// The suffix of the URL.
     url_end: &'static str,
 }
 
@@ -38,9 +38,9 @@ impl Profile {
         Self { name: "quorum", ..Self::USUAL },
         Self { name: "postgres", has_groups: true, ..Self::USUAL },
         Self { name: "mysql", ..Self::USUAL },
-        // It has none that is shorter.
+        // This is etcd's shortest lease.
         Self { name: "etcd", leases: [Duration::from_secs(2); 2], ..Self::USUAL },
-        // In place of the lease.
+        // The session timeout replaces the lease.
         Self { name: "zookeeper", url_end: "?session=2s", ..Self::USUAL },
         Self { name: "file", kinds: &[Kind::Kill, Kind::Freeze], ..Self::USUAL },
     ];
@@ -53,8 +53,8 @@ impl Profile {
         url_end: "",
     };
 
-    /// The number of a key, of which all callers are alone if the store has no other locks: see
-    /// [`Room::of_callers`](crate::room::Room::of_callers).
+    /// Maps `index` to a key number. On a store with exclusive locks only, it picks a key whose
+    /// callers are all exclusive: see [`Room::of_callers`](crate::room::Room::of_callers).
     pub(crate) fn key(&self, index: u32) -> u32 {
         if self.has_groups { index } else { 4 * index }
     }
@@ -72,7 +72,7 @@ impl Store {
         Ok(store)
     }
 
-    /// A way to each of its servers that can be broken.
+    /// Starts a fault-injecting proxy for each of the store's servers.
     pub(crate) fn proxies(&self) -> Vec<Proxy> {
         match self {
             Self::Redis(redis) => vec![Proxy::start(redis.server.address())],
@@ -88,7 +88,7 @@ impl Store {
         }
     }
 
-    /// Makes a fault happen. True if locks are forgotten by it.
+    /// Starts a fault. Returns true if it makes the store lose locks.
     pub(crate) fn begin(&self, fault: &Fault) -> Result<bool> {
         match self {
             Self::Redis(redis) => redis.begin(fault),
@@ -108,7 +108,7 @@ impl Store {
         }
     }
 
-    /// What stands in it that ought to be gone, as far as can be seen.
+    /// The keys left in the store that should be gone, as far as the store can list them.
     pub(crate) fn left_behind(&self) -> Result<Vec<String>> {
         if let Self::Redis(redis) = self {
             return redis.left_behind();
@@ -119,7 +119,7 @@ impl Store {
                 match pages.next().await {
                     Ok(Some(page)) => keys.extend(page.iter().map(|lock| lock.key().to_owned())),
                     Ok(None) => return Ok(keys),
-                    // Not every store has lists.
+                    // Not every store supports listing.
                     Err(error) if error.kind() == LockErrorKind::Config => return Ok(keys),
                     Err(error) => return Err(error.into()),
                 }
@@ -127,7 +127,7 @@ impl Store {
         })
     }
 
-    /// Asks the servers themselves, past the proxies.
+    /// Queries the servers directly, bypassing the proxies.
     fn ask<T>(&self, question: impl AsyncFnOnce(LockClient) -> Result<T>) -> Result<T> {
         let Self::Other(server, _) = self else { unreachable!("Redis has its own way") };
         let url = server.url_by(&server.addresses());
@@ -139,7 +139,7 @@ impl Store {
     }
 }
 
-/// What goes wrong with any server behind a network, and leaves its locks alone.
+/// The faults that apply to any networked server and keep its locks intact.
 const OF_SERVERS: &[Kind] = &[
     Kind::Kill,
     Kind::Freeze,

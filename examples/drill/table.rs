@@ -1,4 +1,4 @@
-//! What the terminal shows at the end.
+//! The final table of results.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::room::Room;
 
 pub(crate) use crate::judge::Tally;
 
-/// Prints the table and the verdict, and says whether it is a good one.
+/// Prints the table and the verdict, and returns whether the drill passed.
 pub(crate) fn show(judge: &Judge, plan: &Plan, took: Duration) -> bool {
     println!(
         "\n  {:<16} {:>6} {:>9} {:>7} {:>16} {:>8} {:>7} {:>8} {:>17}",

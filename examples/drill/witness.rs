@@ -1,4 +1,4 @@
-//! Listens to the bodies, outside of the store that is put to the test.
+//! Receives the bodies' reports, independently of the store under test.
 
 use std::io::{BufRead, BufReader};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -10,7 +10,7 @@ use crate::clock;
 use crate::judge::Judge;
 use crate::report::Report;
 
-/// Where reports come in; the judge hears them.
+/// Receives reports and passes them to the judge.
 pub(crate) struct Witness {
     judge: Arc<Mutex<Judge>>,
     socket: PathBuf,
@@ -45,7 +45,7 @@ fn listen(stream: UnixStream, judge: &Mutex<Judge>) {
     let mut reports = BufReader::new(stream);
     let mut line = String::new();
     while reports.read_line(&mut line).is_ok_and(|length| length > 0) {
-        // Of a killed process the last line may be cut.
+        // A killed process may leave its last line incomplete.
         if let Some(report) = line.strip_suffix('\n').and_then(|line| line.parse::<Report>().ok()) {
             judge.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).hear(report);
         }

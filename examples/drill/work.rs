@@ -1,4 +1,4 @@
-//! What is done under the locks: bodies that show that they are at work.
+//! The bodies that run under the locks and report their progress.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -46,7 +46,7 @@ pub(crate) enum Length {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Style {
     Attribute,
-    /// `run`, with a token in the same step if it is alone.
+    /// `run`, with the option `fencing` if the lock is exclusive.
     Fenced,
     /// A guard, which the body looks at before each step.
     Guard,
@@ -90,17 +90,17 @@ enum Token {
 }
 
 impl Section {
-    /// Does the section's work under its lock. `None`: somebody else held the lock, and nobody waited.
+    /// Runs the section under its lock. Returns `None` if a single try found the lock held.
     pub(crate) async fn work(
         self,
         locks: &LockClient,
         style: Style,
     ) -> Result<Option<()>, LockError> {
         let (number, room, store) = (self.key, self.room, self.store);
-        // Callers of one key need not agree on it.
+        // Callers of one key may use different leases.
         let lease = || store.leases[usize::from(fastrand::u32(..4) == 0)];
         let among = |room: Room| locks.lock(key(number)).options(room.options()).lease(lease());
-        // Those who hold a lock together have no tokens.
+        // Shared and limited locks have no tokens.
         let token = if room == Room::ALONE { Token::Wanted } else { Token::None };
         let request = || match token {
             Token::Wanted => among(room).fencing(),
@@ -123,7 +123,7 @@ impl Section {
                 guard.release().await?;
             }
             Style::Nested => {
-                // A lock may be entered by callers that are content with less.
+                // A nested call may ask for a less strict kind of lock.
                 let inner = among(if fastrand::bool() { room } else { Room::SHARED });
                 let outer = request();
                 let body = |held| async move { inner.run(|_| self.body(held, token)).await };
@@ -159,7 +159,7 @@ impl Section {
         inside.leave();
     }
 
-    /// The same where nothing but the body itself looks at the lock.
+    /// Like `body`, but checks the lock itself, because the library does not stop it.
     async fn by_hand(self, held: &HeldLock, token: Token) {
         if held.is_lost() {
             return;
@@ -196,7 +196,7 @@ impl Section {
 
     async fn step(&self, held: &HeldLock, inside: &Inside<'_>, token: Option<u64>) {
         let blocks = matches!(self.length, Length::Blocking);
-        // Whoever blocks cannot be stopped, and so sees to it that the lock lasts longer than that.
+        // Blocking code cannot be stopped, so wait until enough of the lease is left.
         while blocks && held.remaining() < SHORTER_LEASE / 2 {
             tokio::time::sleep(Duration::from_millis(20)).await;
             inside.tick();
@@ -230,7 +230,7 @@ impl Section {
     }
 }
 
-/// The key of a number.
+/// The lock key for a key number.
 pub(crate) fn key(key: u32) -> LockKey {
     lock_key!("drill:<key>")
 }
@@ -302,7 +302,7 @@ impl Drop for Inside<'_> {
     }
 }
 
-/// What is known of the poll that goes on in a task.
+/// The state of a task's current poll.
 #[derive(Default)]
 pub(crate) struct Polls(Mutex<State>);
 
@@ -322,7 +322,7 @@ impl Polls {
         thread::sleep(time);
     }
 
-    /// From now on polls are judged by this lock.
+    /// Checks all later polls against this lock's deadline.
     fn hold(&self, held: HeldLock) {
         self.state().held = Some(held);
     }
@@ -348,7 +348,7 @@ impl Polls {
     }
 }
 
-/// A whole call, from the outside of all that the library does, whose polls are noted.
+/// Wraps a whole call, including the library's code, and records its polls.
 pub(crate) struct Noted<F> {
     pub(crate) polls: Arc<Polls>,
     pub(crate) call: Pin<Box<F>>,

@@ -20,7 +20,7 @@ use crate::room::Room;
 use crate::store::Profile;
 use crate::work::{Length, Noted, Polls, Section, Style, Tell};
 
-/// What a process is told, through the variable [`VARIABLE`] of its environment.
+/// A worker's settings, passed in the environment variable [`VARIABLE`].
 #[derive(Clone, Debug)]
 pub(crate) struct Order {
     pub(crate) process: u32,
@@ -90,7 +90,7 @@ struct Worker {
     /// Time that stands still while the process is frozen.
     ticks: AtomicU64,
     stopped: AtomicBool,
-    /// What each task is at, and since which tick.
+    /// Each task's current section, and the tick at which it began.
     running: Vec<Mutex<Option<(Section, u64)>>>,
     numbers: AtomicU64,
 }
@@ -120,7 +120,8 @@ impl Worker {
     async fn call(&self, task: usize) -> Outcome {
         let (style, length) = (Style::roll(), Length::roll());
         let polls = Arc::new(Polls::default());
-        // Mostly one of its own: otherwise all would soon wait for the key with the least room.
+        // Mostly use the task's own key. Otherwise all tasks would soon queue for the key with the
+        // lowest limit.
         let key = self.order.store.key(match fastrand::u32(..4) {
             0 => fastrand::u32(..self.order.keys),
             _ => u32::try_from(task).unwrap_or(0) % self.order.keys,
@@ -192,7 +193,7 @@ impl Worker {
         }
     }
 
-    /// Stops when told so, and ends with the drill, however that ends.
+    /// Stops the worker on request, and exits when the drill's process ends for any reason.
     fn listen(&self) {
         let mut lines = io::stdin().lines();
         if lines.next().is_some() {
@@ -233,8 +234,8 @@ impl FromStr for Order {
 }
 
 pub(crate) const VARIABLE: &str = "DISTLOCK_DRILL_ORDER";
-/// Waiting, then the longest body, and the release.
+/// Enough time for the wait, the longest body and the release.
 const LONGEST_CALL: Duration = Duration::from_secs(20);
-/// What a refusal may take longer than `wait` on a busy machine.
+/// How far a failing call may overrun `wait` on a busy machine.
 const SLACK: Duration = Duration::from_secs(2);
 const TICK: Duration = Duration::from_millis(100);

@@ -7,11 +7,11 @@ use distlock::{LockClient, LockClientBuilder};
 use crate::support::{Cluster, Plan};
 use crate::topology::Topology;
 
-/// Three primaries with a replica each, that take a silent node for dead after one second
-/// (`cluster-node-timeout`). All keys are in the slots of one primary, which is the one that fails over.
+/// Three primaries with one replica each and a `cluster-node-timeout` of one second. All keys are
+/// in the slots of the primary that fails over.
 pub(crate) struct ClusterShard {
     cluster: Cluster,
-    /// The primary whose replica is frozen, which cannot be asked which of them it is.
+    /// The primary whose replica is frozen. Stored because a frozen node cannot report its role.
     cut_off: Mutex<Option<usize>>,
 }
 

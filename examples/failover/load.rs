@@ -10,19 +10,19 @@ use tokio::task::JoinSet;
 
 use crate::support::{Reporter, Witness};
 
-/// What callers share, with what came of their calls.
+/// The callers' shared state and results.
 pub(crate) struct Load {
     keys: Vec<Key>,
     stopped: AtomicBool,
-    /// Whether work that begins takes longer than a failover.
+    /// Whether new bodies run for longer than a failover.
     long: AtomicBool,
     pub(crate) lost: AtomicUsize,
     pub(crate) failed: AtomicUsize,
-    /// What was refused, once each, with how often.
+    /// Each distinct error message, with its count.
     pub(crate) errors: Mutex<HashMap<String, usize>>,
 }
 
-/// A lock with its witness, who knows of one lock only.
+/// A lock and its own witness; a witness tracks only one lock.
 struct Key {
     name: String,
     witness: Witness,
@@ -59,7 +59,7 @@ impl Load {
         self.stopped.store(true, Ordering::Relaxed);
     }
 
-    /// From now on work that begins takes longer than a failover, or no longer.
+    /// Sets whether new bodies run for longer than a failover.
     pub(crate) fn work_long(&self, long: bool) {
         self.long.store(long, Ordering::Relaxed);
     }
@@ -97,7 +97,7 @@ impl Load {
         *errors.entry(format!("{:?}", error.kind())).or_default() += 1;
     }
 
-    /// The longest time without any grant after `since`, and the longest without one of a key.
+    /// The longest time after `since` without a grant of any key, and the longest for a single key.
     pub(crate) fn gaps(&self, since: Instant) -> (Duration, Duration) {
         let of_keys: Vec<Vec<Instant>> = self
             .keys
@@ -116,14 +116,14 @@ impl Load {
         })
     }
 
-    /// How many bodies of one key were at work at once at most.
+    /// The most bodies that ran at once on one key.
     pub(crate) fn most_at_once(&self) -> usize {
         let counts = self.keys.iter().map(|key| key.witness.testimony().most_at_once);
         counts.max().unwrap_or_default()
     }
 }
 
-/// The longest time between two grants of which the later came after `since`, and up to now.
+/// The longest gap between grants that ends after `since`, including the gap up to now.
 fn gap(mut grants: Vec<Instant>, since: Instant) -> Duration {
     grants.push(Instant::now());
     grants.sort_unstable();
@@ -131,5 +131,5 @@ fn gap(mut grants: Vec<Instant>, since: Instant) -> Duration {
     gaps.map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
 }
 
-/// Some seconds.
+/// Enough steps to last a few seconds.
 const LONG_STEPS: usize = 2_500;

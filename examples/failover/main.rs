@@ -1,8 +1,8 @@
-//! Failovers under load: how long nobody gets a lock, and whether two ever had the same one.
+//! Failovers under load: how long nobody gets a lock, and whether two holders ever overlap.
 //!
-//! Some clients with some tasks each take a few locks of real servers all the time. Again and again the
-//! servers fail over, and what comes of it is measured. The bodies report to a witness outside of
-//! Redis, one for each key, which counts how many were at work at once.
+//! Several clients, each with several tasks, continuously take a few locks on real servers, which
+//! fail over repeatedly. Each key has a witness outside Redis that counts how many bodies run at
+//! once.
 //!
 //! ```sh
 //! cargo run --release --example failover -- sentinel            # five failovers of each way
@@ -28,16 +28,16 @@
 //!   cluster   order         0     15      0.07 /  0.11 s        0.07 /  0.12 s              1      0        0
 //! ```
 //!
-//! In the way `lag` the replicas are cut off 150 ms before the kill, work that begins then takes
-//! seconds, and under Sentinel one client more cannot follow to the new master: what a failover forgets
-//! is held by two. In the cluster every client follows, and its holders learn of the loss before the lock
-//! is granted again. With `--min-replicas` what was killed is started again at once, since else too few
-//! replicas are left; a lock that was granted is on all of them.
+//! With `lag`, the replicas are cut off 150 ms before the kill, and bodies that begin then run for
+//! seconds. Under Sentinel, one extra client cannot reach the new master, so a lock lost in the
+//! failover has two holders. In the cluster every client follows the failover, and holders learn of
+//! the loss before the lock is granted again. With `--min-replicas`, a granted lock is on all
+//! replicas; the killed server is restarted at once, because too few would be left otherwise.
 //!
-//! *Without any grant* is the longest time in which no caller got any of the keys, *without one of a
-//! key* the longest in which nobody got some key: in `lag` also for the length of the work. A replica may
-//! lag behind the master that died, so `bodies at once` may be 2 for the moment that the first holder
-//! needs to learn of it, wherever replication is not waited for: the figure is shown and not judged.
+//! *Without any grant* is the longest time in which no key was granted. *Without one of a key* is
+//! the longest such time for a single key; with `lag` it includes the long bodies. Unless clients
+//! wait for replication, `bodies at once` may be 2 until the first holder learns of its loss. The
+//! figure is shown but does not fail the run.
 
 use std::env;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! One failover after the other, and the table of what came of them.
+//! Runs the failovers one by one and prints the results.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,7 +19,7 @@ pub(crate) struct Plan {
     min_replicas: u32,
 }
 
-/// What came of the failovers of one way.
+/// The results for one way of failing over.
 #[derive(Default)]
 struct Row {
     without_any: Vec<Duration>,
@@ -111,11 +111,11 @@ async fn once(
     blocking(topology, move |topology| topology.fail_over(way)).await?;
     load.work_long(false);
     if min_replicas > 0 {
-        // Too few are left of those that must have a lock.
+        // Too few replicas are left to satisfy `min_replicas`.
         blocking(topology, |topology| topology.heal()).await?;
     }
     flows(&load, Instant::now(), "after the failover").await?;
-    // A holder that was left behind needs its lease to be passed over.
+    // A stranded holder blocks the others until its lease expires.
     tokio::time::sleep(LEASE / 2).await;
     flows(&load, Instant::now(), "a while after the failover").await?;
 
@@ -125,7 +125,7 @@ async fn once(
         ended.map_err(|error| error.to_string())?;
     }
     for client in clients {
-        // What was left behind is given back in the background; then nobody is left to hold anything.
+        // Finish the background releases, so that no lock stays held.
         let _ = client.shutdown(Duration::from_secs(1)).await;
     }
     row.without_any.push(without_any);
@@ -138,7 +138,7 @@ async fn once(
     blocking(topology, |topology| topology.heal()).await
 }
 
-/// Does something to the servers that blocks.
+/// Runs a blocking operation on the servers.
 async fn blocking(
     topology: &Arc<dyn Topology>,
     work: impl FnOnce(&dyn Topology) + Send + 'static,
@@ -189,6 +189,6 @@ const LEGEND: &str = "
 const CLIENTS: usize = 3;
 const LEASE: Duration = Duration::from_secs(3);
 const WAIT: Duration = Duration::from_secs(3);
-/// How much of what was granted the replicas lack.
+/// How long the replicas are cut off before the failover; they miss the grants of that time.
 const FORGOTTEN: Duration = Duration::from_millis(150);
 const LIMIT: Duration = Duration::from_secs(60);

@@ -1,4 +1,4 @@
-//! What fails over, and how. A further topology is a further implementation, named in `main`.
+//! The server setups that can fail over. To add one, implement `Topology` and list it in `main`.
 
 use std::thread;
 use std::time::Duration;
@@ -12,7 +12,7 @@ pub(crate) trait Topology: Send + Sync {
     /// A client's settings, with the store set.
     fn builder(&self) -> LockClientBuilder;
 
-    /// The keys of the locks: where a failover concerns only some keys, those.
+    /// The keys to lock. If a failover affects only some keys, returns affected ones.
     fn keys(&self) -> Vec<String> {
         (0..3).map(|number| format!("failover:{number}")).collect()
     }
@@ -23,27 +23,26 @@ pub(crate) trait Topology: Send + Sync {
     /// How many replicas of a master or primary may be promoted.
     fn replicas(&self) -> u32;
 
-    /// The settings of a client that stays at the master of this moment, as one does that is cut off from
-    /// its successor. For the way `lag`.
+    /// The settings of a client that stays with the current master, as if cut off from its
+    /// successor. Used by `lag`.
     fn stranded(&self) -> Option<LockClientBuilder> {
         None
     }
 
-    /// From now on no replica gets what is written, until the failover that comes at once. For the way
-    /// `lag`.
+    /// Stops replication until the failover that follows. Used by `lag`.
     fn cut_off(&self) {}
 
     /// Begins a failover; whether it returns before or after its end does not matter.
     fn fail_over(&self, way: &str);
 
-    /// Brings back what was killed, and returns when the next failover can begin.
+    /// Restarts the killed servers, and returns when the next failover can begin.
     fn heal(&self);
 }
 
-/// One server, which writes all to disk and is gone for a second: what others are compared with.
+/// The baseline: one server that persists every write and is down for a second.
 pub(crate) struct Single(RedisServer);
 
-/// A master with two replicas, and three sentinels that take it for dead after 500 ms of silence.
+/// A master with two replicas, and three sentinels that declare it dead after 500 ms of silence.
 pub(crate) struct Sentinel(SentinelSetup);
 
 impl Single {
@@ -101,7 +100,7 @@ impl Topology for Sentinel {
         let master = self.0.wait_for_master(None);
         let replicas = self.0.servers().iter().filter(|server| server.port() != master.port());
         replicas.for_each(RedisServer::pause);
-        // What is on its way to a frozen replica would be there when it goes on.
+        // Otherwise a frozen replica would receive the buffered writes when it resumes.
         self.0.run_at::<()>(master, &["CLIENT", "KILL", "TYPE", "replica"]);
     }
 

@@ -1,7 +1,8 @@
 # Alerts on the metrics of distlock, for Prometheus: name this file under `rule_files`.
 #
-# An event that must never happen raises its alert once it is counted. A counter is there with 0 before its first event;
-# one that was not (the process had just started) raises the alert by being there with more than 0.
+# An event that must never happen fires its alert the first time it is counted. Counters normally
+# start at 0. If a process has just started and a counter first appears above 0, the alert fires
+# too.
 groups:
   - name: distlock
     rules:
@@ -58,7 +59,8 @@ groups:
           summary: 'Calls for the lock {{ $labels.lock }} fail on {{ $labels.instance }}: no answer from the store'
           description: The log says what is wrong with the store. So does `distlock doctor`.
 
-      # More than one call in twenty, and twice as many as in the last day: where a lock is often busy, that is usual.
+      # Fires if over 5 % of calls fail, and twice as many as over the last day: some locks are
+      # normally busy.
       - alert: DistlockFailuresRising
         expr: |
           (
@@ -76,7 +78,8 @@ groups:
           description: >-
             Most often they wait for too long. See how long the lock is held, and how many wait for it.
 
-      # What is usual is known by all instances together, also to one that has just started.
+      # The usual hold time is taken across all instances, so it also covers one that has just
+      # started.
       - alert: DistlockHoldTooLong
         expr: |
           max by (lock, instance) (distlock_oldest_hold_seconds) > 30

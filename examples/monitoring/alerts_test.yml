@@ -1,4 +1,4 @@
-# Tries each alert on series as distlock counts them:
+# Tests each alert against series like those that distlock reports:
 #
 #   promtool test rules alerts_test.yml
 rule_files:
@@ -20,7 +20,7 @@ tests:
         values: '0x29 1x30'
       - series: 'distlock_failed_releases_total{cause="gone", instance="a"}'
         values: '0x29 1x30'
-      # Nothing of this is an alert.
+      # None of these series should fire an alert.
       - series: 'distlock_acquires_total{lock="stock", outcome="busy", instance="a"}'
         values: '0+1x60'
       - series: 'distlock_lost_total{lock="stock", cause="shut_down", instance="a"}'
@@ -109,7 +109,7 @@ tests:
         values: '2x30'
       - series: 'distlock_oldest_hold_seconds{lock="stock", instance="b"}'
         values: '0x10 0+60x20'
-      # Long, as always.
+      # A long hold that is normal for this lock.
       - series: 'distlock_usual_hold_seconds{lock="report", instance="a"}'
         values: '600x30'
       - series: 'distlock_oldest_hold_seconds{lock="report", instance="a"}'

@@ -1,5 +1,5 @@
-//! What Prometheus reads from a service that uses locks. The folder of this example has the rest: `alerts.yml` for
-//! Prometheus, `alerts_test.yml`, which tries the alerts, and `dashboard.json` for Grafana.
+//! The lock metrics that Prometheus scrapes from a service. This folder also has alert rules
+//! (`alerts.yml`), their tests (`alerts_test.yml`) and a Grafana dashboard (`dashboard.json`).
 //!
 //! ```sh
 //! cargo run --features metrics --example monitoring

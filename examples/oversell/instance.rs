@@ -19,18 +19,18 @@ pub(crate) enum Way {
     Unlocked,
 }
 
-/// What an instance is told.
+/// The settings of an instance.
 #[derive(Clone, Debug)]
 pub(crate) struct Order {
     pub(crate) file: PathBuf,
     pub(crate) instance: u32,
     pub(crate) sku_id: u64,
     pub(crate) way: Way,
-    /// Stop for good in the middle of this many-th sale: between the read and the write.
+    /// The number of the sale in which the instance hangs for good, between the read and the write.
     pub(crate) stop_in_sale: Option<u32>,
 }
 
-/// What an instance tells.
+/// A message from an instance to the parent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum News {
     /// Nothing is left to sell. `refused`: writes that the store refused; `retries`: calls that were
@@ -118,7 +118,7 @@ impl Till {
     }
 }
 
-// News and ways travel as one line of text between processes.
+// `News` and `Way` are sent between processes as one line of text.
 
 impl fmt::Display for News {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

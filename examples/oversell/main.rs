@@ -1,9 +1,10 @@
 //! A shop that sells more than it has, and the attribute that stops it.
 //!
-//! A shop has 100 items. Four instances of its service sell them at once by the classic bug: read the
-//! stock, check it, charge the card, write the stock. First as it is, then with `#[distributed_lock]`
-//! on the same function while one instance is killed with the lock in its hands, and at last without a
-//! lock but with a conditional write, the last line of defence behind any lock.
+//! A shop has 100 items. Four instances of its service sell them concurrently, with the classic
+//! race: read the stock, check it, charge the card, write the stock. The first run has no lock. The
+//! second puts `#[distributed_lock]` on the same function, and kills one instance while it holds
+//! the lock. The third has no lock but a conditional write, the last line of defence behind any
+//! lock.
 //!
 //! ```sh
 //! cargo run --example oversell             # on Redis, if there is one, else in files
@@ -48,7 +49,7 @@ mod server;
 mod shop;
 
 fn main() -> ExitCode {
-    // An instance is this very program, started with an order.
+    // Instances run this same program, with an order in their arguments.
     if let Some(code) = process::carry_out(env::args().skip(1)) {
         return code;
     }

@@ -42,7 +42,7 @@ impl Place {
         Ok(Self::Files(Files { url, locks, runtime }))
     }
 
-    /// What the instances connect to.
+    /// The URL that the instances connect to.
     pub(crate) fn url(&self) -> &str {
         match self {
             Self::Files(files) => &files.url,
@@ -50,7 +50,7 @@ impl Place {
         }
     }
 
-    /// Who holds the lock of `key`, by the store itself.
+    /// Asks the store who holds `key`.
     pub(crate) fn owner(&self, key: &str) -> Result<Option<String>, Box<dyn Error>> {
         Ok(match self {
             Self::Files(Files { locks, runtime, .. }) => {

@@ -13,11 +13,11 @@ use tokio::sync::oneshot;
 
 use crate::instance::{News, Order, Way};
 
-/// The parent's side.
+/// The parent's handle to an instance.
 pub(crate) struct Process(Child);
 
 impl Process {
-    /// Starts an instance, which waits for [`go`](Self::go). What it tells goes to `news`.
+    /// Starts an instance, which waits for [`go`](Self::go). Its messages go to `news`.
     pub(crate) fn start(
         order: &Order,
         lock_url: &str,
@@ -49,12 +49,12 @@ impl Process {
     }
 
     pub(crate) fn go(&mut self) {
-        // If the process has gone, its news say so.
+        // If the process has exited, the `news` channel reports it.
         let _ = self.0.stdin.as_mut().expect("piped").write_all(b"go\n");
     }
 
     pub(crate) fn kill(&mut self) {
-        // This is SIGKILL: the process can do nothing about it and gives nothing back.
+        // This is SIGKILL: the process cannot catch it and releases nothing.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -117,7 +117,7 @@ async fn sell(order: Order) -> Result<(), Box<dyn Error>> {
 }
 
 fn tell(news: &News) {
-    // Nobody to tell: the parent has gone, and this process ends for the same reason.
+    // A failed write means that the parent has exited, so this process is about to exit too.
     let _ = writeln!(io::stdout(), "{news}");
 }
 

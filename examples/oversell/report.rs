@@ -1,4 +1,4 @@
-//! What the terminal shows.
+//! The terminal output.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ pub(crate) struct Row {
     pub(crate) took: Duration,
 }
 
-/// The lines of a run while it goes on.
+/// The progress lines of a run.
 pub(crate) struct Progress<'a> {
     shop: &'a Shop,
     sku_id: u64,

@@ -55,7 +55,7 @@ impl Run<'_> {
                     row.killed = Some((VICTIM, VICTIMS_LAST_SALE));
                     left -= 1;
                 }
-                // What is heard of a killed process is its end.
+                // The killed process is expected to fail.
                 (VICTIM, News::Failed(_)) if row.killed.is_some() => {}
                 (instance, told) => return Err(unexpected(instance, &told)),
             }
@@ -112,7 +112,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Who holds the lock, by the store.
+    /// Asks the store who holds the lock.
     fn owner(&self) -> Result<String> {
         let key = format!("stock:lock:{}", self.sku_id);
         Ok(self.place.owner(&key)?.ok_or("the lock is free while an instance is in its section")?)

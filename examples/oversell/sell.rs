@@ -17,7 +17,7 @@ pub(crate) async fn sell(till: &Till, sku_id: u64) -> Result<Sale, SellError> {
     Ok(Sale::Sold)
 }
 
-/// The very same, for one caller at a time over all instances.
+/// Like `sell`, but for one caller at a time across all instances.
 #[distributed_lock(key = "stock:lock:<sku_id>", wait = "5s", lease = "1s")]
 pub(crate) async fn sell_locked(till: &Till, sku_id: u64) -> Result<Sale, SellError> {
     sell(till, sku_id).await

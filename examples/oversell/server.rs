@@ -64,7 +64,7 @@ impl Server {
         redis::cmd("GET").arg(key).query(&mut connection)
     }
 
-    /// Waits until the server answers; false if it has ended, as when another has taken the port.
+    /// Waits until the server replies. Returns false if it exited, e.g. because its port was taken.
     fn is_up(&mut self) -> bool {
         let start = Instant::now();
         while start.elapsed() < PATIENCE {

@@ -17,8 +17,8 @@ impl Shop {
     pub(crate) fn open(file: &Path, instance: u32) -> Result<Self> {
         let database = Connection::open(file)?;
         database.busy_timeout(Duration::from_secs(10))?;
-        // Fast rather than safe from a power failure: the file is gone after the run anyway. A killed
-        // process leaves it whole all the same.
+        // Favour speed over surviving a power failure: the file is deleted after the run anyway. A
+        // killed process still cannot corrupt it.
         database.pragma_update(None, "journal_mode", "WAL")?;
         database.pragma_update(None, "synchronous", "OFF")?;
         database.execute_batch(
@@ -59,8 +59,8 @@ impl Shop {
         Ok(())
     }
 
-    /// Writes a sale if an item is left; says whether there was. The store itself checks, in the same
-    /// step as it writes.
+    /// Writes a sale if an item is left, and returns whether it did. The database checks and writes
+    /// atomically.
     pub(crate) fn write_sale_if_in_stock(&self, sku_id: u64) -> Result<bool> {
         let sql = "UPDATE stock SET items = items - 1 WHERE sku_id = ?1 AND items > 0";
         self.sale(sku_id, |database| database.execute(sql, [sku_id]))

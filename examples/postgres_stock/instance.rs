@@ -11,13 +11,13 @@ use futures_util::future::try_join_all;
 use crate::ways::{Sale, Way};
 use crate::{Result, SKU_ID, TILLS, causes, connect};
 
-/// The parent's side. The process ends with it.
+/// The parent's handle to an instance. Dropping it kills the process.
 pub(crate) struct Instance {
     process: Child,
     said: BufReader<ChildStdout>,
 }
 
-/// What an instance, or one of its tills, has done.
+/// The counts of an instance, or of one of its tills.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Count {
     pub(crate) sold: u32,
@@ -37,7 +37,7 @@ impl Instance {
         Ok(Self { process, said })
     }
 
-    /// Waits until it is.
+    /// Waits until the instance is ready.
     pub(crate) fn is_ready(&mut self) -> Result<()> {
         if self.line()? == READY { Ok(()) } else { Err("an instance could not begin".into()) }
     }

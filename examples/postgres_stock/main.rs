@@ -1,16 +1,16 @@
 //! When the row itself is the best lock: four ways to sell the last item once, on PostgreSQL.
 //!
-//! Four processes with two tills each sell 200 items of one article, as fast as they can. Each sale takes a
-//! millisecond of work beside the database. Every way sells 200 and no more; what differs is what they cost, and
-//! what they are good for. The four functions stand in `ways.rs`.
+//! Four processes with two tills each sell 200 items of one article, as fast as they can. Each sale
+//! takes a millisecond of work outside the database. All four ways sell exactly 200, but differ in
+//! cost and in what they are good for. They are in `ways.rs`.
 //!
 //! ```sh
 //! cargo run --features postgres --example postgres_stock -- postgres://user:password@localhost/database
 //! ```
 //!
-//! The address may also stand in `DATABASE_URL`. The example makes a schema `distlock_example` there, in the
-//! place of any of that name, and removes it at the end. The distributed lock is in the same database, in the
-//! schema `distlock`, which stays. The output ends with
+//! You can also pass the URL in `DATABASE_URL`. The example creates a schema `distlock_example`,
+//! replacing any schema of that name, and drops it at the end. The distributed lock uses the schema
+//! `distlock` in the same database, which is not dropped. The output ends with
 //!
 //! ```text
 //!                        sold  repeated     time   good for
@@ -20,8 +20,8 @@
 //!   distributed lock      200         0  15.39 s   work that no transaction covers
 //! ```
 //!
-//! by two cores that were busy with other work, too. The exit code is 0 only if each way sold exactly what there
-//! was.
+//! These times are from two cores under other load. The exit code is 0 only if each way sold
+//! exactly the initial stock.
 
 use std::env;
 use std::error::Error;
@@ -40,7 +40,7 @@ mod ways;
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 fn main() -> ExitCode {
-    // An instance is this very program, started with an order.
+    // Instances run this same program, with an order in their environment.
     if let Some(code) = instance::carry_out() {
         return code;
     }
@@ -62,7 +62,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Sells in each way. Whether all were right.
+/// Sells the stock in each way. Returns whether all of them sold the right number.
 async fn compare(url: &str) -> Result<bool> {
     let database = connect(url).await?;
     LockClient::connect(url).await?.migrate().await?;
@@ -79,7 +79,7 @@ async fn compare(url: &str) -> Result<bool> {
     Ok(all_right)
 }
 
-/// Whether as many were sold as there were.
+/// Sells the whole stock in one way. Returns whether the sales match the initial stock.
 async fn sell_out(way: Way, url: &str, database: &Client) -> Result<bool> {
     database.batch_execute(NEW_SHOP).await?;
     let article = "INSERT INTO distlock_example.stock (sku_id, items) VALUES ($1, $2)";
@@ -111,12 +111,12 @@ async fn connect(url: &str) -> Result<Client> {
     let connected = config.connect(NoTls).await;
     let (client, connection) =
         connected.map_err(|error| format!("cannot connect to the database: {}", causes(&error)))?;
-    // Ends with the client. What goes wrong is told to whoever asks on it.
+    // The task ends when the client is dropped. Errors surface in the client's queries.
     tokio::spawn(connection);
     Ok(client)
 }
 
-/// An error with what is behind it, which this library leaves out.
+/// Formats an error with its sources, which tokio-postgres leaves out of its messages.
 pub(crate) fn causes(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

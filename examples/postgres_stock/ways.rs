@@ -11,7 +11,7 @@ use crate::Result;
 
 /// How an attempt to sell ended.
 pub(crate) enum Sale {
-    /// Others were faster, or in the way for too long: try again.
+    /// Another caller wrote first, or held the lock for too long: try again.
     Repeat,
     Sold,
     SoldOut,
@@ -42,11 +42,11 @@ async fn version_column(database: &Client, sku_id: i64) -> Result<Sale> {
     Ok(if rows == 1 { Sale::Sold } else { Sale::Repeat })
 }
 
-/// The database lets one transaction after the other at the row. Good for work that needs the old value and is short:
-/// each one that waits has a connection of its own meanwhile.
+/// The database lets one transaction at a time lock the row. Good for short work that needs the old
+/// value; each waiting caller occupies a connection.
 async fn row_lock(database: &mut Client, sku_id: i64) -> Result<Sale> {
     let transaction = database.transaction().await?;
-    // Without it, one that hangs would hold up all the others for ever.
+    // Without this timeout, one stuck transaction would block all others for ever.
     transaction.batch_execute("SET LOCAL lock_timeout = '5s'").await?;
     let sql = "SELECT items FROM distlock_example.stock WHERE sku_id = $1 FOR UPDATE";
     let row = match transaction.query_typed_one(sql, &numbers(&[sku_id])).await {
@@ -64,9 +64,9 @@ async fn row_lock(database: &mut Client, sku_id: i64) -> Result<Sale> {
     Ok(Sale::Sold)
 }
 
-/// One caller at a time, whatever the work is: for what no transaction covers, such as a payment, a file, or another
-/// service. No connection is taken while it waits or works. The token in the write refuses a holder that was frozen
-/// and overtaken.
+/// One caller at a time, for work that no transaction covers, such as a payment, a file or a call
+/// to another service. The caller occupies no connection while it waits or works. The fencing token
+/// rejects the write of a holder that was frozen and lost its lock.
 #[distributed_lock(key = "stock:lock:<sku_id>", wait = "30s", fencing = true, guard = held)]
 async fn distributed(database: &Client, sku_id: i64) -> Result<Sale> {
     let fence = held.fencing_token().await?.as_i64();
@@ -81,12 +81,12 @@ async fn distributed(database: &Client, sku_id: i64) -> Result<Sale> {
     Ok(if rows == 1 { Sale::Sold } else { Sale::Repeat })
 }
 
-/// Stands for what a sale does beside the database.
+/// Simulates the part of a sale that happens outside the database.
 async fn work() {
     tokio::time::sleep(Duration::from_millis(1)).await;
 }
 
-/// Parameters with their type: so that a statement takes one round trip, and not another two to prepare it.
+/// Adds types to the parameters, which saves the two round trips for preparing a statement.
 fn numbers<const N: usize>(values: &[i64; N]) -> [(&(dyn ToSql + Sync), Type); N] {
     values.each_ref().map(|value| (value as _, Type::INT8))
 }

@@ -1,4 +1,4 @@
-//! How a service with locks ends, whatever its handlers do.
+//! Shuts down a service that uses locks, even if its handlers are stuck.
 
 use std::error::Error;
 use std::future::Future;
@@ -11,13 +11,13 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-/// Ends when the server is to accept no more connections.
+/// Resolves when the server should stop accepting connections.
 pub(crate) type Stop = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Serves until the process is told to stop, then ends in this order:
 ///
-/// 1. The server accepts no more connections, and has [`ANSWERED_WITHIN`] to answer what it was asked.
-///    Without that limit one handler that is stuck would keep the process from ever coming to step 2.
+/// 1. The server stops accepting connections, and has [`ANSWERED_WITHIN`] to finish the requests in
+///    flight. Without that limit, one stuck handler would block step 2 for ever.
 /// 2. Handlers that still run under a lock are dropped, and their locks released. So other instances
 ///    need not wait until the leases end: they have the locks within a second.
 pub(crate) async fn serve_until_stopped<S, E>(
@@ -54,6 +54,6 @@ async fn told_to_stop() -> io::Result<()> {
     }
 }
 
-/// So long do other instances wait for the lock of a handler that is stuck. If your requests take longer, allow more, but
-/// less than what is left until SIGKILL: 30 seconds on Kubernetes, 10 with `docker stop`.
+/// How long other instances wait for a stuck handler's lock. Raise it if your requests take longer,
+/// but stay below the time until SIGKILL: 30 seconds on Kubernetes, 10 with `docker stop`.
 const ANSWERED_WITHIN: Duration = Duration::from_millis(250);

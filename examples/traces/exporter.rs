@@ -1,4 +1,4 @@
-//! Keeps the spans that have ended, where a service would send them to its collector.
+//! Stores finished spans in memory. A real service would send them to its collector.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -18,7 +18,7 @@ impl SpanExporter for EndedSpans {
 }
 
 impl EndedSpans {
-    /// Has all spans of the program sent here: what a service does with the exporter of its collector.
+    /// Installs this exporter for all spans, as a service would install its collector's exporter.
     pub(crate) fn install() -> Self {
         let spans = Self::default();
         let provider = SdkTracerProvider::builder().with_simple_exporter(spans.clone()).build();
@@ -28,7 +28,7 @@ impl EndedSpans {
         spans
     }
 
-    /// All that have ended by now.
+    /// All spans that have ended so far.
     pub(crate) fn all(&self) -> Vec<SpanData> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -1,11 +1,11 @@
-//! What OpenTelemetry shows of locks: how long a call waited, how long it had its lock, and a hold that does not end.
+//! Lock spans in OpenTelemetry: a call's wait, its hold, and a hold that does not end.
 //!
 //! ```sh
 //! cargo run --features opentelemetry --example traces
 //! ```
 //!
-//! It needs no server and no collector: the spans that a service would send are printed, each below the one that it is
-//! inside of, with its start and length in milliseconds.
+//! It needs no server and no collector. It prints each span below its parent, with its start and
+//! duration in milliseconds.
 //!
 //! ```text
 //!    0  +151  order
@@ -30,7 +30,7 @@ use self::exporter::{EndedSpans, field};
 
 mod exporter;
 
-// Below the attribute, the span is around the lock: it has the wait and the hold inside.
+// With `instrument` below the lock attribute, its span covers both the wait and the hold.
 #[distributed_lock(key = "stock:<sku_id>", client = locks)]
 #[tracing::instrument(skip_all)]
 async fn order(locks: &LockClient, sku_id: u64) -> Result<(), LockError> {
@@ -61,7 +61,7 @@ async fn main() -> Result<(), LockError> {
     Ok(())
 }
 
-/// Prints the spans inside of `parent`, the first one first, and what is inside of each.
+/// Prints the children of `parent` recursively, in order of their start.
 fn print(spans: &[SpanData], parent: SpanId, depth: usize, begun_at: SystemTime) {
     let mut inside: Vec<_> = spans.iter().filter(|span| span.parent_span_id == parent).collect();
     inside.sort_by_key(|span| span.start_time);
@@ -82,7 +82,7 @@ fn print(spans: &[SpanData], parent: SpanId, depth: usize, begun_at: SystemTime)
     }
 }
 
-/// An owner, cut to what tells it from others here.
+/// Shortens an owner to the part that distinguishes it in this output.
 fn short(text: &str) -> String {
     match text.split_once('/') {
         Some((instance, id)) => format!("{instance}/…{}", &id[id.len().saturating_sub(4)..]),
