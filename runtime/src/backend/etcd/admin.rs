@@ -1,4 +1,4 @@
-//! Looking at locks, and replacing their owners.
+//! Admin requests: inspecting and listing locks, and replacing their owners.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,7 @@ impl Requests {
         }
     }
 
-    /// One page of the locks under `prefix`, which begins after the key that `from` names.
+    /// Lists one page of the locks under `prefix`, starting after the key in `from`.
     pub(super) async fn list(&self, prefix: &str, from: ListPosition) -> StoreResult<ListPage> {
         let names = &self.session.config().names;
         let range = names.entries_under(prefix);
@@ -50,7 +50,7 @@ impl Requests {
                 keys.push(key.into());
             }
         }
-        // Where a lock has more entries than the page, the next page begins after all of them.
+        // If the page ends within a lock's entries, the next page skips the rest of them.
         let last = keys.last().filter(|_| answer.more).cloned();
         let looks = keys.iter().map(|key| Box::pin(self.inspect(key)));
         let holders = all(looks.collect()).await;
@@ -62,7 +62,7 @@ impl Requests {
         Ok(ListPage { locks, next: last.map(|part| ListPosition { part, cursor: 0 }) })
     }
 
-    /// Gives the entry that has the lock to another owner, who keeps its place in front of all others.
+    /// Gives the holder's entry to `lock.owner`. The entry stays at the head of the queue.
     pub(super) async fn replace(
         &self,
         former: Option<&str>,
@@ -72,7 +72,7 @@ impl Requests {
         loop {
             let Some(first) = self.first(&lock.key).await? else { return Ok(Replaced::Gone) };
             if first.owner == lock.owner {
-                // An earlier send of this request did it.
+                // An earlier send of this request already replaced the owner.
                 let renewal = Renewal::new(lock.clone(), lease);
                 self.renew(&[renewal]).await?;
                 return Ok(Replaced::Done { remaining: Duration::MAX });
@@ -98,7 +98,7 @@ impl Requests {
 
     /// Tells all clients that a lock has another owner.
     pub(super) async fn announce(&self, key: &str) -> StoreResult<()> {
-        // It is news for a moment.
+        // Watchers only need to see the write, so the shortest lease is enough.
         let (lease, _) = self.grant(Duration::ZERO).await?;
         let name = self.session.config().names.news();
         let put = PutRequest { key: name, value: key.into(), lease, ..PutRequest::default() };
@@ -108,5 +108,5 @@ impl Requests {
     }
 }
 
-/// How many entries are read at once.
+/// The number of entries that `list` reads per page.
 const PAGE: i64 = 200;

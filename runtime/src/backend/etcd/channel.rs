@@ -1,4 +1,4 @@
-//! A connection as the lock sees it: requests in, answers out.
+//! `Channel` and `AdminChannel` on one connection to etcd.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,13 +22,13 @@ use crate::util::timeout::READING_TIME;
 pub(super) struct EtcdChannel {
     requests: Requests,
     turns: Arc<Turns>,
-    /// Where its requests are worked on.
+    /// The runtime that runs the requests.
     runtime: Handle,
-    /// Works as long as this channel is there, and only where events are delivered.
+    /// The listener task, if this channel delivers events. Aborted when the channel is dropped.
     listener: Option<AbortHandle>,
 }
 
-/// What becomes of a request that nobody waits for any more when its turn comes.
+/// Whether a request still runs if its caller is gone when its turn comes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Abandoned {
     Done,
@@ -36,13 +36,13 @@ enum Abandoned {
 }
 
 impl EtcdChannel {
-    /// To be made in the runtime of the connection.
+    /// Must be called on the connection's runtime.
     pub(super) fn new(requests: Requests, listener: Option<AbortHandle>) -> Self {
         Self { requests, turns: Arc::default(), runtime: Handle::current(), listener }
     }
 
-    /// Works on a request from its first poll on, also if nobody waits for it any more: so it is over before the next
-    /// one for its keys begins.
+    /// Spawns `work` at the first poll. Once started, `work` continues even if the caller is gone,
+    /// so it ends before the next request for any of `keys` starts.
     fn request<T, F>(
         &self,
         keys: Vec<Arc<str>>,
@@ -67,7 +67,8 @@ impl EtcdChannel {
                     if abandoned == Abandoned::Skipped && sender.is_closed() {
                         return Err(closed(session.address()));
                     }
-                    // What was not answered may still be done, so nothing must follow it here.
+                    // An unanswered request may still take effect, so no other request may follow
+                    // it on this connection. The session is closed in that case.
                     if session.is_open() {
                         work(requests).await
                     } else {
@@ -80,7 +81,7 @@ impl EtcdChannel {
                     let text = format!("etcd at {address} did not answer within {limit:?}");
                     Err(StoreError::new(StoreErrorKind::Unavailable, text))
                 });
-                // Whoever asked may have left.
+                // The caller may be gone.
                 drop(sender.send(answer));
                 drop(turn);
             });

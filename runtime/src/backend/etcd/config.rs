@@ -1,4 +1,4 @@
-//! Which etcd, and how long it may take.
+//! The settings of an etcd client: members, login, key prefix and timeouts.
 
 use std::fmt;
 use std::time::Duration;
@@ -43,7 +43,8 @@ impl EtcdConfig {
     ///
     /// # Errors
     ///
-    /// What is wrong with the URL, and what to write. The URL is not repeated: it may have a password.
+    /// Returns a message that says how to fix the URL. It does not quote the URL, which may contain
+    /// a password.
     pub(crate) fn from_url(url: &str) -> Result<Self, String> {
         let rest = url.strip_prefix("etcd://").or_else(|| url.strip_prefix("etcds://"));
         let rest = rest.ok_or_else(|| wrong("there is no // after etcd:"))?;

@@ -1,7 +1,7 @@
-//! What this client has in the store, and what it watches there.
+//! The locks and queue places that this client has in etcd.
 //!
-//! Every channel of a client notes here what it was granted. The channel that listens has etcd watch all of it: so a
-//! lock that goes away early, whatever the reason, is lost at once and not at its next renewal.
+//! Every channel of a client records its grants here, and the listener watches them all. So if a
+//! lock disappears early for any reason, the client notices at once, not at the next renewal.
 
 use std::collections::HashMap;
 use std::sync::atomic::AtomicI64;
@@ -16,27 +16,27 @@ use crate::backend::Lock;
 #[derive(Debug, Default)]
 pub(super) struct Grants {
     state: Mutex<State>,
-    /// The shortest lease that the store gives, in seconds, as far as is known. Relaxed: who sees an old one asks for
-    /// less than it gets.
+    /// The server's minimum lease in seconds, as far as known. Relaxed: with a stale value, a
+    /// request merely asks for less than it gets.
     shortest: AtomicI64,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// By their owners, which are never used again.
+    /// The held locks, by key and owner. An owner is never reused.
     held: HashMap<Lock, Grant>,
     /// The leases of places in queues.
     waiting: HashMap<Lock, Lease>,
     listener: Option<UnboundedSender<Order>>,
 }
 
-/// What an entry ends with.
+/// The etcd lease that an entry is attached to. The entry is deleted when the lease ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Lease {
     pub(super) id: i64,
-    /// For how many seconds it begins anew, or zero if that is not known.
+    /// The TTL that a keep-alive restores, or zero if unknown.
     pub(super) seconds: i64,
-    /// Whether it is as long as a place in the queue lasts, and not yet as the one who got the lock wants it.
+    /// Whether the TTL is still that of a queue place, rather than the lease the holder asked for.
     pub(super) is_of_place: bool,
 }
 
@@ -46,18 +46,18 @@ pub(super) struct Grant {
     /// The key of its entry in etcd.
     pub(super) name: Vec<u8>,
     pub(super) lease: Lease,
-    /// When the entry was last seen there.
+    /// The revision at which the entry was last seen.
     pub(super) revision: i64,
 }
 
-/// What the channel that listens is to do.
+/// A command for the listener.
 #[derive(Debug)]
 pub(super) enum Order {
-    /// Tell when the entry of this lock changes.
+    /// Report when the entry of this held lock changes.
     Hold(Lock, Grant),
-    /// Keep a place in a queue, and tell when the entry before it is gone.
+    /// Keep this queue place alive, and report when the preceding entry is deleted.
     Wait(Lock, Place),
-    /// Nothing of this owner is of interest any more.
+    /// Stop the watch and the keep-alives for this owner.
     Forget(Lock),
 }
 
@@ -65,22 +65,22 @@ pub(super) enum Order {
 #[derive(Clone, Debug)]
 pub(super) struct Place {
     pub(super) lease: Lease,
-    /// How long signs of life are sent.
+    /// How long the listener keeps sending keep-alives.
     pub(super) keep: Duration,
-    /// The key of the entry before it, and when that was seen.
+    /// The key of the preceding entry, which was seen at `revision`.
     pub(super) before: Vec<u8>,
     pub(super) revision: i64,
 }
 
 impl Grants {
-    /// The lease of what the owner has, as far as this client knows.
+    /// Returns the lease of the owner's lock or queue place, if this client knows it.
     pub(super) fn lease_of(&self, lock: &Lock) -> Option<Lease> {
         let state = self.state();
         let held = state.held.get(lock).map(|grant| grant.lease);
         held.or_else(|| state.waiting.get(lock).copied())
     }
 
-    /// The owner has the lock.
+    /// Records that the owner holds the lock.
     pub(super) fn hold(&self, lock: &Lock, grant: Grant) {
         let mut state = self.state();
         state.waiting.remove(lock);
@@ -89,7 +89,7 @@ impl Grants {
         }
     }
 
-    /// The owner has nothing any more, or gives up what it has.
+    /// Forgets the owner's lock or queue place, because it is lost or being released.
     pub(super) fn forget(&self, lock: &Lock) {
         let mut state = self.state();
         let (held, waiting) = (state.held.remove(lock), state.waiting.remove(lock));
@@ -98,7 +98,7 @@ impl Grants {
         }
     }
 
-    /// The owner has a place in the queue.
+    /// Records that the owner has a place in the queue.
     pub(super) fn wait(&self, lock: &Lock, place: Place) {
         let mut state = self.state();
         state.held.remove(lock);
@@ -106,24 +106,25 @@ impl Grants {
         state.tell(Order::Wait(lock.clone(), place));
     }
 
-    /// From now on `listener` is told what to watch: at first all that is held.
+    /// Registers a new listener, and tells it to watch all locks that are already held.
     pub(super) fn listen(&self, listener: UnboundedSender<Order>) {
         let mut state = self.state();
         for (lock, grant) in &state.held {
-            // It has just been made, and cannot be gone yet.
+            // Cannot fail: the caller has just created the receiver.
             let _ = listener.send(Order::Hold(lock.clone(), grant.clone()));
         }
         state.listener = Some(listener);
     }
 
-    /// How many seconds to ask for. A lease in the store may last longer than asked for, but never shorter.
+    /// Returns the TTL to request for `lease`. Rounds up: a lease in etcd may be longer than the
+    /// caller asked for, but never shorter.
     pub(super) fn seconds(&self, lease: Duration) -> i64 {
         let seconds = lease.as_secs() + u64::from(lease.subsec_nanos() > 0);
         let seconds = i64::try_from(seconds).unwrap_or(i64::MAX).min(LONGEST);
         seconds.max(SHORTEST_LEASE.as_secs().cast_signed()).max(self.shortest.load(Relaxed))
     }
 
-    /// Learns from what the store gave instead of `asked`.
+    /// Records the server's minimum lease if it granted more than `asked`.
     pub(super) fn note_shortest(&self, asked: i64, given: i64) {
         if given > asked {
             self.shortest.fetch_max(given, Relaxed);
@@ -131,13 +132,13 @@ impl Grants {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // Each change is one insertion or removal.
+        // Poisoning is harmless: each change is a single insertion or removal.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Place {
-    /// A place ends after three signs of life that did not come.
+    /// The keep-alive interval. A place expires after three missed keep-alives.
     pub(super) fn sign_every(&self) -> Duration {
         Duration::from_secs(self.lease.seconds.unsigned_abs()) / 3
     }
@@ -146,14 +147,14 @@ impl Place {
 impl State {
     fn tell(&self, order: Order) {
         if let Some(listener) = &self.listener {
-            // The next one is told all that is held, and those who wait ask again.
+            // If the listener is gone, the next listener gets all held locks, and waiters retry.
             let _ = listener.send(order);
         }
     }
 }
 
-/// What an etcd with its usual settings gives to those who ask for less.
+/// The minimum lease of an etcd with default settings.
 pub(super) const SHORTEST_LEASE: Duration = Duration::from_secs(2);
 
-/// etcd refuses longer ones.
+/// The longest lease that etcd accepts, in seconds.
 const LONGEST: i64 = 9_000_000_000;

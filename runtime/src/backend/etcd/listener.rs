@@ -1,7 +1,7 @@
-//! Tells the client what happens to its locks, and keeps its places in queues.
+//! The task that reports changes to the client's locks, and keeps its queue places alive.
 //!
-//! One stream has the changes of all keys that matter here: the entries of held locks, and for each waiting owner the
-//! entry before its own. Whoever is next hears of a release that way, and nobody else.
+//! One watch stream covers the entries of held locks and, for each waiter, the entry ahead of its
+//! own. So a release wakes only the next waiter.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -30,9 +30,9 @@ pub(super) struct Listener {
     changes: Streaming<WatchResponse>,
     last_id: i64,
     watches: HashMap<i64, Watch>,
-    /// The locks that are held, with their watches.
+    /// The held locks, each with the id of its watch once that has started.
     holds: HashMap<Lock, Option<i64>>,
-    /// Those of them that were granted a moment ago. Most are released before it is worth to watch them.
+    /// Recent grants, and when to start watching each. Most locks are released before then.
     young: VecDeque<(Instant, Lock, Grant)>,
     places: HashMap<Lock, KeptPlace>,
     lost_places: (UnboundedSender<Lock>, UnboundedReceiver<Lock>),
@@ -41,7 +41,7 @@ pub(super) struct Listener {
 /// A key that is watched.
 #[derive(Clone, Debug)]
 struct Watch {
-    /// Nobody's, for the news that an owner was replaced.
+    /// `None` for the watch on announcements of replaced owners.
     lock: Option<Lock>,
     name: Vec<u8>,
     revision: i64,
@@ -51,7 +51,7 @@ struct Watch {
 #[derive(Debug)]
 struct KeptPlace {
     place: Place,
-    /// The watch of the entry before it, until that is gone.
+    /// The id of the watch on the preceding entry, until that entry is deleted.
     watch: Option<i64>,
     until: Instant,
     next_sign: Instant,
@@ -85,7 +85,7 @@ impl Listener {
         loop {
             let next = self.next_timer();
             let is_alive = tokio::select! {
-                // Orders come first: what was released is not lost.
+                // Orders come before changes, so that our own release is not reported as a loss.
                 biased;
                 () = closed.wait() => false,
                 order = self.orders.recv() => order.is_some_and(|order| self.follow(order)),
@@ -143,7 +143,7 @@ impl Listener {
         hold.into_iter().chain(place).for_each(|id| self.stop(id));
     }
 
-    /// Has all changes told that the key has seen since `revision`.
+    /// Watches the key `name` for all changes after `revision`. Returns the id of the watch.
     fn watch(&mut self, lock: Option<Lock>, name: Vec<u8>, revision: i64) -> i64 {
         self.last_id += 1;
         let watch = Watch { lock, name, revision };
@@ -159,18 +159,18 @@ impl Listener {
     }
 
     fn wish(&self, request: RequestUnion) {
-        // If the stream is gone, its end is about to be noticed.
+        // If the stream has ended, `run` is about to notice.
         let _ = self.wishes.send(WatchRequest { request_union: Some(request) });
     }
 
-    /// Acts on what the stream says. False if it is of no more use.
+    /// Handles a message from the watch stream. Returns `false` if the stream is no longer usable.
     async fn note(&mut self, change: WatchResponse) -> bool {
         if change.canceled {
             return match self.watches.remove(&change.watch_id) {
-                // We have cancelled it.
+                // `stop` cancelled this watch.
                 None => true,
                 Some(watch) if change.compact_revision > 0 => {
-                    // Some changes are forgotten: one of them may have been the one.
+                    // Compaction discarded some changes, possibly the change we are waiting for.
                     self.tell(&watch);
                     let watch = Watch { revision: change.compact_revision, ..watch };
                     self.wish(watch.request(change.watch_id));
@@ -178,7 +178,7 @@ impl Listener {
                     true
                 }
                 Some(watch) => {
-                    // The login of the stream has lapsed.
+                    // The stream's auth token has expired.
                     self.watches.insert(change.watch_id, watch);
                     self.connect_again().await
                 }
@@ -200,7 +200,8 @@ impl Listener {
         true
     }
 
-    /// Whether a change of a watched key is more than a new lease or a fencing token.
+    /// Whether `event` deletes the entry or replaces our holder. Writes that only change the lease
+    /// or draw a fencing token do not count.
     fn concerns(&self, watch: &Watch, event: &Event) -> bool {
         let Some(lock) = &watch.lock else { return false };
         let is_held = self.holds.contains_key(lock);
@@ -208,14 +209,14 @@ impl Listener {
         event.r#type() == EventType::Delete || (is_held && owner != Some(lock.owner.as_bytes()))
     }
 
-    /// Tells the client to look at a lock.
+    /// Tells the client to check the lock that `watch` belongs to.
     fn tell(&self, watch: &Watch) {
         let (Some(lock), Some(events)) = (&watch.lock, self.events.upgrade()) else { return };
         if self.places.contains_key(lock) {
-            // Most often the entry before it was the last one that was.
+            // Usually the deleted entry was the only entry ahead of this waiter.
             events.granted(&lock.key, &lock.owner);
         } else {
-            // If a renewal finds that it is still there, it is watched again.
+            // If a renewal finds the lock still held, it restarts the watch.
             self.requests.grants.forget(lock);
             events.replaced(&lock.key);
         }
@@ -230,7 +231,7 @@ impl Listener {
         }
     }
 
-    /// The lease of a place has ended, as after a freeze: its owner has to get in line again.
+    /// Tells a waiter to queue again because its place has expired, for example after a freeze.
     fn lost_place(&mut self, lock: &Lock) {
         self.forget(lock);
         if let Some(events) = self.events.upgrade() {
@@ -268,7 +269,7 @@ impl Listener {
         let mut due = HashMap::new();
         for (lock, kept) in self.places.iter_mut().filter(|(_, kept)| kept.next_sign <= now) {
             kept.next_sign = now + kept.place.sign_every();
-            // Nobody has asked for it for a long time: it ends by itself.
+            // After `until`, let the place expire: its waiter has stopped refreshing it.
             if now < kept.until {
                 due.insert(kept.place.lease.id, lock.clone());
             }
@@ -278,7 +279,7 @@ impl Listener {
         }
     }
 
-    /// Begins the leases of places anew.
+    /// Sends keep-alives for `places` in the background, and reports the expired places.
     fn give_signs(&self, places: HashMap<i64, Lock>) {
         let (requests, lost) = (self.requests.clone(), self.lost_places.0.clone());
         task::spawn(Box::pin(async move {
@@ -288,7 +289,7 @@ impl Listener {
             let Ok(Ok(lasting)) = answered.await else { return session.close() };
             for (lease, lock) in places {
                 if !lasting.lasts(lease) {
-                    // Without a listener there is nobody to be told.
+                    // The listener may have stopped.
                     let _ = lost.send(lock);
                 }
             }
@@ -306,13 +307,13 @@ impl Watch {
 
 type Stream = (UnboundedSender<WatchRequest>, Streaming<WatchResponse>);
 
-/// Opens the stream of changes, and waits until etcd has agreed to it.
+/// Opens the watch stream, and waits until etcd confirms the first watch.
 async fn connect(requests: &Requests) -> StoreResult<Stream> {
     let session = &requests.session;
     let (wishes, receiver) = unbounded_channel();
     let name = session.config().names.news();
     let first = Watch { lock: None, name, revision: 0 }.request(NEWS);
-    // The receiver is right here.
+    // Cannot fail: `receiver` is still in scope.
     let _ = wishes.send(WatchRequest { request_union: Some(first) });
     let mut changes = session.watch(UnboundedReceiverStream::new(receiver)).await?;
     let answer = changes.message().await.map_err(|status| session.failed(&status))?;
@@ -325,8 +326,9 @@ async fn connect(requests: &Requests) -> StoreResult<Stream> {
     Err(StoreError::new(StoreErrorKind::Unavailable, text))
 }
 
-/// The number of the watch for news.
+/// The id of the watch on announcements of replaced owners.
 const NEWS: i64 = 1;
 
-/// How long a lock is held before it is watched. What happened in that time is told then.
+/// How long a lock is held before it is watched. The watch then replays the changes since the
+/// grant.
 const YOUNG: Duration = Duration::from_millis(50);

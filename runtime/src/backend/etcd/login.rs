@@ -1,8 +1,8 @@
 //! Signing in, once for all connections of a client.
 //!
-//! etcd checks a password slowly on purpose: by a tenth of a second of a processor, and more where it is busy. So a
-//! login is used by all connections, whatever their members, until it lapses. And one that nobody waits for any more
-//! goes on for the next attempt.
+//! etcd's password check is slow on purpose: it takes 100 ms of CPU time, and longer under load. So
+//! the connections to all members share one token until it expires. A sign-in also continues after
+//! its caller is gone, so that the next attempt can use the token.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -16,14 +16,14 @@ use super::rpc::messages::{AuthenticateRequest, AuthenticateResponse};
 use super::wire::Wire;
 use crate::util::task;
 
-/// What etcd knows a login by.
+/// The auth token that etcd returns for a login.
 pub(super) type Token = MetadataValue<Ascii>;
 
-/// The present login of a client.
+/// The current auth token of a client.
 #[derive(Debug, Default)]
 pub(super) struct LoggedIn {
     token: Mutex<Option<Token>>,
-    /// Held by whoever signs in.
+    /// Held during a sign-in, so that only one runs at a time.
     turn: Arc<sync::Mutex<()>>,
 }
 
@@ -32,7 +32,7 @@ impl LoggedIn {
         self.lock().clone()
     }
 
-    /// Signs in by `wire`, unless somebody has done so since `lapsed` was the present login.
+    /// Signs in over `wire`, unless another caller has already replaced the token `lapsed`.
     pub(super) async fn renew(
         self: &Arc<Self>,
         login: &Login,
@@ -51,14 +51,14 @@ impl LoggedIn {
             let token = sign_in(&wire, request).await;
             let outcome = token.map(|token| *this.lock() = token);
             drop(turn);
-            // Whoever asked may have left.
+            // The caller may be gone.
             drop(sender.send(outcome));
         }));
         outcome.await.unwrap_or_else(|_| Err(Status::unavailable("its runtime has ended")))
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Token>> {
-        // Each change is one assignment.
+        // Poisoning is harmless: each change is a single assignment.
         self.token.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -67,7 +67,8 @@ async fn sign_in(wire: &Wire, request: AuthenticateRequest) -> Result<Option<Tok
     let path = "/etcdserverpb.Auth/Authenticate";
     let answer = wire.send::<_, AuthenticateResponse>(path, Request::new(request)).await;
     match answer {
-        // As etcd's own clients do: so it can be enabled while they run.
+        // Continue without a token, like etcd's own clients, so that authentication can be enabled
+        // while clients run.
         Err(status) if status.message().contains("authentication is not enabled") => Ok(None),
         answer => {
             let token = answer?.token.parse();

@@ -1,7 +1,7 @@
-//! Which member of the cluster to talk to.
+//! Chooses the cluster member to connect to.
 //!
-//! Any of them will do, as long as it is in touch with most of the others. So a new connection goes first to a member
-//! that the last one did not go to, and counts once its member has done something that needs the others.
+//! Any member will do if it can reach a majority. Each new connection starts with the next member
+//! in rotation, and is used only after a request that needs a majority has succeeded on it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -21,7 +21,7 @@ use crate::util::join::next;
 #[derive(Debug)]
 pub(super) struct Members {
     config: Arc<EtcdConfig>,
-    /// Where to begin. Relaxed: any member is a good one to begin with.
+    /// A counter that selects the member to try first. Relaxed: any member will do.
     first: AtomicUsize,
     logged_in: Arc<LoggedIn>,
 }
@@ -46,7 +46,8 @@ impl Members {
         })
     }
 
-    /// Asks one member after the other, without waiting for long for any of them.
+    /// Tries the members in turn. The next attempt starts after a failure or after `PATIENCE`,
+    /// while earlier attempts keep running.
     async fn race(&self) -> StoreResult<Session> {
         let count = self.config.members.len();
         let first = self.first.fetch_add(1, Relaxed);
@@ -64,7 +65,7 @@ impl Members {
             tokio::select! {
                 done = next(&mut attempts) => match done {
                     Some(Ok(session)) => return Ok(session),
-                    // Another member would say the same.
+                    // The other members would refuse too.
                     Some(Err(error)) if error.kind == StoreErrorKind::Refused => return Err(error),
                     Some(Err(error)) => failure = Some(error),
                     None => {
@@ -81,7 +82,7 @@ impl Members {
         let (config, logged_in) = (Arc::clone(&self.config), Arc::clone(&self.logged_in));
         Box::pin(async move {
             let session = Session::open(&config, &config.members[at], logged_in).await?;
-            // Writes nothing, but needs the rights and the members that a lock needs.
+            // This transaction writes nothing, but needs the same rights and majority as a lock.
             let name = config.names.news();
             let put = PutRequest { key: name.clone(), ..PutRequest::default() };
             let request = Some(Request::RequestPut(put));

@@ -1,9 +1,9 @@
 //! Locks in etcd.
 //!
-//! A lock is a queue of keys, each of them under a lease of its own: the one that was written first has the lock, and
-//! each other one waits for the key before it to go away. So a release, the end of a lease and the end of a wait are all
-//! the same step, one key less, and nobody has to hand the lock on. What stands where is in [`names`], what a request
-//! does in [`requests`].
+//! A lock is a queue of keys, each with its own lease. The oldest key holds the lock, and every
+//! other key waits for its predecessor to be deleted. So a release, an expired lease and an
+//! abandoned wait all just delete one key, and no explicit hand-over is needed. [`names`] describes
+//! the key layout, and [`requests`] the steps of each request.
 //!
 //! A client has one connection for each runtime that calls it, and one that listens for the driver.
 
@@ -57,7 +57,7 @@ pub(crate) struct EtcdBackend {
 }
 
 impl EtcdBackend {
-    /// Connects to nothing yet.
+    /// Creates the backend without connecting.
     pub(crate) fn new(config: EtcdConfig) -> Self {
         Self {
             members: Arc::new(Members::new(config)),
@@ -144,7 +144,7 @@ impl Backend for EtcdBackend {
     }
 
     fn tell_losses_to(&self, events: Weak<dyn Events>) {
-        // Once for each client.
+        // A client calls this once; later calls are ignored.
         let _ = self.losses.set(events);
     }
 }

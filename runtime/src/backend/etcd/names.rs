@@ -1,18 +1,17 @@
-//! How keys of locks become keys of etcd.
+//! Maps lock keys to etcd keys.
 //!
-//! Under the key of a lock stands one entry for each owner that has it or waits for it: `<prefix><key>/<owner>`. In
-//! `<key>` everything is escaped that could be taken for the end of a key, so no key is a part of another, and what
-//! stands under one is exactly a range of etcd.
+//! Each holder or waiter has one entry, `<prefix><key>/<owner>`. Slashes in `<key>` are escaped, so
+//! no lock is nested in another, and the entries of a lock form exactly one etcd range.
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
-/// Where the locks of a client stand.
+/// Builds the etcd keys under a client's prefix.
 #[derive(Clone, Debug)]
 pub(super) struct Names {
     prefix: String,
 }
 
-/// From a key of etcd, up to another one that is left out.
+/// The etcd keys from `first` (inclusive) to `end` (exclusive).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct KeyRange {
     pub(super) first: Vec<u8>,
@@ -20,17 +19,17 @@ pub(super) struct KeyRange {
 }
 
 impl Names {
-    /// Locks in the folder at `path`.
+    /// Uses `<path>/` as the prefix.
     pub(super) fn under(path: &str) -> Self {
         Self { prefix: format!("{path}/") }
     }
 
-    /// With the slash at the end.
+    /// The prefix, including the trailing slash.
     pub(super) fn prefix(&self) -> &str {
         &self.prefix
     }
 
-    /// What an owner writes to have a lock, or a place in its queue.
+    /// The etcd key that `owner` writes to hold the lock or to queue for it.
     pub(super) fn entry(&self, key: &str, owner: &str) -> Vec<u8> {
         format!("{}{}/{owner}", self.prefix, escaped(key)).into()
     }
@@ -53,17 +52,17 @@ impl Names {
         Some(percent_decode_str(escaped).decode_utf8().ok()?.into_owned())
     }
 
-    /// What is written when an owner was replaced: no lock's key looks like this.
+    /// The etcd key that announces replaced owners. No escaped lock key can collide with it.
     pub(super) fn news(&self) -> Vec<u8> {
         format!("{}%replaced", self.prefix).into()
     }
 }
 
 impl KeyRange {
-    /// All keys that begin with `prefix`, which is some text.
+    /// All keys that begin with `prefix`.
     fn of_prefix(prefix: String) -> Self {
         let mut end = prefix.clone().into_bytes();
-        // No byte of a text is the last one that there is.
+        // Cannot overflow: UTF-8 never contains the byte 255.
         if let Some(last) = end.last_mut() {
             *last += 1;
         }
@@ -75,7 +74,7 @@ fn escaped(key: &str) -> String {
     utf8_percent_encode(key, SPECIAL).to_string()
 }
 
-/// Besides all that is not ASCII.
+/// The ASCII characters to escape. Non-ASCII characters are always escaped.
 const SPECIAL: &AsciiSet = &CONTROLS.add(b'%').add(b'/');
 
 #[cfg(test)]

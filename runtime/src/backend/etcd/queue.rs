@@ -1,6 +1,6 @@
-//! Who has a lock and who waits for it: the entries under its key, in the order in which they were made.
+//! The holder and the waiters of a lock: the entries under its key, in creation order.
 //!
-//! The first one has the lock. So a release grants it to the next one in the same step, without knowing of it.
+//! The first entry holds the lock, so deleting it implicitly grants the lock to the next entry.
 
 use std::sync::Arc;
 
@@ -13,26 +13,26 @@ use super::rpc::messages::{
     Compare, KeyValue, PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseOp, TxnRequest,
 };
 
-/// The entries of a lock, the first of which has it.
+/// The entries of a lock, holder first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Queue(pub(super) Vec<Entry>);
 
 /// An owner that has a lock or waits for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
-    /// Its key in etcd. Whoever replaces an owner gets its key.
+    /// The etcd key. It stays the same when the owner is replaced.
     pub(super) name: Vec<u8>,
     pub(super) owner: Arc<str>,
-    /// What it ends with.
+    /// The id of the entry's lease, or zero if it has none.
     pub(super) lease: i64,
-    /// When it was last written.
+    /// The revision of the last write.
     pub(super) written: i64,
-    /// When it was seen. History from before that may be gone.
+    /// The revision at which the entry was read. Earlier history may have been compacted.
     pub(super) seen: i64,
 }
 
 impl Queue {
-    /// Asks for the first entries, or for all if `most` is zero.
+    /// Builds a request for the `most` oldest entries, or for all if `most` is zero.
     pub(super) fn request(range: KeyRange, most: i64) -> RangeRequest {
         RangeRequest {
             key: range.first,
@@ -48,7 +48,7 @@ impl Queue {
         Self(answer.kvs.into_iter().map(|found| Entry::of(found, seen)).collect())
     }
 
-    /// The last queue among the answers of a transaction.
+    /// Reads the queue from the last range reply of a transaction.
     pub(super) fn last_of(answers: Vec<ResponseOp>) -> Self {
         let ranges = answers.into_iter().rev().filter_map(|answer| match answer.response {
             Some(Response::ResponseRange(range)) => Some(Self::of(range)),
@@ -78,7 +78,8 @@ impl Entry {
     }
 }
 
-/// Writes a new entry, if nobody else has one (`alone`) or if the owner has none yet. Answers with the queue.
+/// Builds a transaction that adds the owner's entry unless it exists, then reads the queue. With
+/// `alone`, it adds the entry only to an empty queue.
 pub(super) fn enter(names: &Names, key: &str, owner: &str, lease: i64, alone: bool) -> TxnRequest {
     let (name, range) = (names.entry(key, owner), names.entries(key));
     let (first, end) =
@@ -99,7 +100,7 @@ pub(super) fn enter(names: &Names, key: &str, owner: &str, lease: i64, alone: bo
     }
 }
 
-/// Writes an entry again, if nobody else has done so since it was seen.
+/// Builds a transaction that applies `change` unless the entry has changed since it was read.
 pub(super) fn rewrite(seen: &Entry, change: PutRequest) -> TxnRequest {
     let unchanged = Compare {
         result: CompareResult::Equal.into(),
@@ -116,7 +117,7 @@ pub(super) fn rewrite(seen: &Entry, change: PutRequest) -> TxnRequest {
     }
 }
 
-/// Looks at several locks at once.
+/// Builds a transaction that reads several locks at once.
 pub(super) fn look_at(requests: Vec<RangeRequest>) -> TxnRequest {
     let looks = requests.into_iter().map(|request| op(Request::RequestRange(request)));
     TxnRequest { success: looks.collect(), ..TxnRequest::default() }

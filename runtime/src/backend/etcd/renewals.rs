@@ -1,7 +1,8 @@
 //! Renewing many locks at once.
 //!
-//! A lease begins anew without a write. But a leader that was cut off from the others may still say so while it is none
-//! any more. So what it said counts only if the cluster confirms afterwards, in the same term, who has the lock.
+//! A keep-alive restarts a lease without a replicated write, so a partitioned leader may still
+//! acknowledge it after being deposed. A keep-alive therefore counts only if the cluster then
+//! confirms the lock's holder in the same Raft term.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use super::rpc::messages::{LeaseKeepAliveRequest, PutRequest};
 use crate::backend::{Renewal, Renewed, StoreError, StoreErrorKind, StoreResult};
 use crate::util::clock::Timestamp;
 
-/// For how many seconds leases last from now on, and in which term that is so.
+/// The remaining seconds of live leases by id, and the Raft term in which etcd reported them.
 #[derive(Default)]
 pub(super) struct Lasting {
     seconds: HashMap<i64, i64>,
@@ -23,7 +24,7 @@ pub(super) struct Lasting {
 }
 
 impl Lasting {
-    /// What is said in different terms does not go together, and is asked again.
+    /// Records a live lease. Ignores a reply from a different term, so that `renew` retries it.
     fn add(&mut self, lease: i64, seconds: i64, term: u64) {
         if self.seconds.is_empty() {
             self.term = term;
@@ -56,8 +57,8 @@ impl Requests {
         }
     }
 
-    /// What a renewal has come to, where `first` has the lock, and its lease was begun anew for so many seconds. `None`
-    /// if it is to be tried again.
+    /// Decides the result of a renewal. `first` is the holder's entry, and `seconds` the confirmed
+    /// TTL of its lease. Returns `None` if the renewal must be retried.
     async fn renewed(
         &self,
         renewal: &Renewal,
@@ -79,7 +80,7 @@ impl Requests {
         let grant = Grant { name: first.name.clone(), lease: known, revision: first.seen };
         self.grants.hold(lock, grant);
         if first.lease == 0 {
-            // Somebody has written the entry again, for ever.
+            // Another program has rewritten the entry without a lease, so it would never expire.
             return self.change_lease(renewal, first).await;
         }
         let Some(seconds) = seconds else { return Ok(None) };
@@ -93,7 +94,7 @@ impl Requests {
         Ok(Some(renewal.apply(&mut ends, Timestamp::ZERO)))
     }
 
-    /// Puts an entry under a lease of another length: that of a lease in etcd never changes.
+    /// Moves an entry to a new lease, because etcd cannot change the TTL of an existing lease.
     async fn change_lease(&self, renewal: &Renewal, first: Entry) -> StoreResult<Option<Renewed>> {
         let (id, seconds) = self.grant(renewal.lease).await?;
         let put = PutRequest { lease: id, ignore_value: true, ..PutRequest::default() };
@@ -110,8 +111,8 @@ impl Requests {
         Ok(Some(Renewed::Renewed))
     }
 
-    /// Begins the leases of locks anew, except those that would last for longer than asked for: a lock must not outlast
-    /// its `max_hold` by much if its process dies.
+    /// Sends keep-alives for the leases of `batch`. If a lease is longer than requested, only reads
+    /// its remaining time: a lock must not outlast its `max_hold` by much if its process dies.
     async fn lengthen(&self, batch: impl Iterator<Item = &Renewal>) -> StoreResult<Lasting> {
         let (mut anew, mut long) = (Vec::new(), Vec::new());
         for renewal in batch {
@@ -127,7 +128,7 @@ impl Requests {
         Ok(lasting)
     }
 
-    /// Begins leases anew.
+    /// Sends one keep-alive for each lease, and collects the replies.
     pub(super) async fn keep_alive(&self, leases: Vec<i64>) -> StoreResult<Lasting> {
         let mut lasting = Lasting::default();
         if leases.is_empty() {
@@ -135,7 +136,7 @@ impl Requests {
         }
         let count = leases.len();
         let requests = leases.into_iter().map(|lease| LeaseKeepAliveRequest { id: lease });
-        // A stream of its own: one that is older may wait for a leader that is gone.
+        // Use a new stream: an older stream may be stuck waiting for a leader that is gone.
         let mut answers = self.session.keep_alive(iter(requests)).await?;
         for _ in 0..count {
             let answer = answers.message().await.map_err(|status| self.session.failed(&status))?;
@@ -161,7 +162,7 @@ impl Requests {
             firsts.extend(queues.map(|queue| queue.0.into_iter().next()));
         }
         let term = terms.first().copied().filter(|first| terms.iter().all(|term| term == first));
-        // In two terms nothing is confirmed.
+        // Replies from different terms confirm nothing: return term 0, which matches no keep-alive.
         Ok((firsts, term.unwrap_or_default()))
     }
 
@@ -172,5 +173,5 @@ impl Requests {
     }
 }
 
-/// etcd takes 128 steps in a transaction, unless it is set to take more.
+/// The number of reads per transaction. By default, etcd allows 128 operations.
 const MOST_AT_ONCE: usize = 100;

@@ -1,4 +1,4 @@
-//! What each request for a lock does in etcd, step by step.
+//! The etcd calls that make up each lock request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,11 +17,11 @@ pub(super) struct Requests {
     pub(super) grants: Arc<Grants>,
 }
 
-/// The answer to an owner that wants an entry.
+/// The result of trying to add an owner's entry.
 enum Entered {
-    /// Written at this revision.
+    /// The entry was written at this revision.
     New(i64, Queue),
-    /// There is one in the way.
+    /// An existing entry prevented the write.
     Refused(Queue),
 }
 
@@ -38,7 +38,7 @@ impl Requests {
             let Some(first) = self.first(&lock.key).await? else {
                 let Some(lease) = take else { return Ok(Drawn::Gone) };
                 match self.take(lock, lease).await? {
-                    // Each revision of the store is higher than all before.
+                    // Revisions only increase, so they can serve as fencing tokens.
                     Ok(revision) => return Ok(Drawn::Token(revision.cast_unsigned())),
                     Err(holder) if holder == lock.owner => continue,
                     Err(holder) => return Ok(Drawn::HeldBy(holder)),
@@ -47,7 +47,7 @@ impl Requests {
             if first.owner != lock.owner {
                 return Ok(Drawn::HeldBy(first.owner));
             }
-            // Only if the lock is still ours at that revision.
+            // Rewrite the entry for a new revision. This fails if the lock is no longer ours.
             let same =
                 PutRequest { ignore_value: true, ignore_lease: true, ..PutRequest::default() };
             let written = self.session.txn(rewrite(&first, same)).await?;
@@ -58,14 +58,14 @@ impl Requests {
         }
     }
 
-    /// Takes the lock, or gets in line for the time `keep`.
+    /// Takes the lock, or a queue place that is kept alive for `keep`.
     pub(super) async fn contend(
         &self,
         lock: &Lock,
         lease: Duration,
         keep: Duration,
     ) -> StoreResult<Contended> {
-        // A place lasts no longer than it has to: whoever dies in the queue gets the lock all the same.
+        // Keep the place's lease short: until it expires, even a dead waiter is granted the lock.
         let lasts = lease.min(keep);
         let mut queue = self.look(&lock.key).await?;
         if queue.0.is_empty() {
@@ -87,7 +87,7 @@ impl Requests {
         let seconds = self.grants.seconds(lasts);
         let lease = Lease { id: own.lease, seconds, is_of_place: true };
         if at == 0 {
-            // All others have just left, or it had the lock before.
+            // Either all other owners have just left, or this owner already held the lock.
             if self.grants.lease_of(lock).is_none() {
                 let grant = Grant { name: own.name.clone(), lease, revision: own.seen };
                 self.grants.hold(lock, grant);
@@ -97,7 +97,7 @@ impl Requests {
         let before = &queue.0[at - 1];
         let place = Place { lease, keep, before: before.name.clone(), revision: before.seen };
         self.grants.wait(lock, place);
-        // A lease that is over ends up to a second late in etcd, which is no reason to ask all the time.
+        // etcd expires a lease up to a second late. Add that second to avoid busy polling.
         let remaining = self.remaining(first).await?.unwrap_or_default();
         let remaining = remaining.saturating_add(Duration::from_secs(1));
         Ok(Contended::Queued { holder: Arc::clone(&first.owner), remaining, ahead: at - 1 })
@@ -110,7 +110,7 @@ impl Requests {
         let place = queue.place_of(&lock.owner);
         let known = known.map(|lease| lease.id);
         let lease = place.map(|at| queue.0[at].lease).or(known);
-        // With its lease the entry goes, and nothing that is still on its way can write another one.
+        // Revoking the lease deletes the entry, and no request still in flight can recreate it.
         let was_there = match lease {
             Some(lease) => self.session.revoke(lease).await?,
             None => false,
@@ -120,7 +120,7 @@ impl Requests {
                 Released::Granted { owner: Arc::clone(&next.owner) }
             }
             (Some(0), None) if was_there => Released::Freed,
-            // It ended in this moment.
+            // The lease expired between the read and the revoke.
             (Some(0), None) => Released::Gone,
             (None, _) if queue.0.is_empty() => Released::Gone,
             _ => Released::Taken,
@@ -136,13 +136,13 @@ impl Requests {
         }
     }
 
-    /// All who have the lock or wait for it.
+    /// Reads the holder and all waiters.
     pub(super) async fn look(&self, key: &str) -> StoreResult<Queue> {
         let range = self.session.config().names.entries(key);
         Ok(Queue::of(self.session.range(Queue::request(range, 0)).await?))
     }
 
-    /// The entry that has the lock.
+    /// Reads the holder's entry.
     pub(super) async fn first(&self, key: &str) -> StoreResult<Option<Entry>> {
         let range = self.session.config().names.entries(key);
         let queue = Queue::of(self.session.range(Queue::request(range, 1)).await?);
@@ -158,7 +158,7 @@ impl Requests {
         Ok(u64::try_from(seconds).ok().map(Duration::from_secs))
     }
 
-    /// A new lease, and for how many seconds it was given.
+    /// Creates a lease. Returns its id and its TTL in seconds.
     pub(super) async fn grant(&self, lease: Duration) -> StoreResult<(i64, i64)> {
         let asked = self.grants.seconds(lease);
         let granted = self.session.grant(asked).await?;
@@ -166,22 +166,22 @@ impl Requests {
         Ok((granted.id, granted.ttl))
     }
 
-    /// Ends a lease that has no entry any more. Nobody waits for it: otherwise it ends by itself.
+    /// Revokes an unused lease in the background. If that fails, the lease expires by itself.
     pub(super) fn give_up(&self, lease: i64) {
         let session = Arc::clone(&self.session);
         task::spawn(Box::pin(async move { drop(session.revoke(lease).await) }));
     }
 
-    /// Notes that the owner has the lock, for `lease`.
+    /// Records in `grants` that the owner holds the lock for `lease`.
     fn note(&self, lock: &Lock, entry: &Entry, lease: Duration) {
         let seconds = self.grants.seconds(lease);
         let lease = Lease { id: entry.lease, seconds, is_of_place: false };
         self.grants.hold(lock, Grant { name: entry.name.clone(), lease, revision: entry.seen });
     }
 
-    /// Takes a free lock, at the revision that it returns, or names its holder.
+    /// Takes a free lock and returns the revision of the write, or returns the holder as `Err`.
     async fn take(&self, lock: &Lock, lease: Duration) -> StoreResult<Result<i64, Arc<str>>> {
-        // This costs little, while each write has to reach the disks of most members.
+        // Read first: a read is cheap, while a write must reach the disks of a majority.
         if let Some(first) = self.first(&lock.key).await? {
             return Ok(Err(first.owner));
         }

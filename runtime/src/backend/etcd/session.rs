@@ -1,4 +1,4 @@
-//! A connection to one member, signed in.
+//! An authenticated connection to one member.
 
 use std::fmt;
 use std::sync::Arc;
@@ -29,8 +29,8 @@ pub(super) struct Session {
     closed: Closed,
 }
 
-/// Whether no request is to be made on a connection any more, since it has ended or nobody knows what became of a
-/// request there.
+/// A flag that marks a connection as unusable, because it has ended or because the outcome of a
+/// request on it is unknown.
 #[derive(Clone, Debug)]
 pub(super) struct Closed(Arc<watch::Sender<bool>>);
 
@@ -39,9 +39,9 @@ impl Closed {
         self.0.send_replace(true);
     }
 
-    /// Waits for it.
+    /// Waits until the connection is closed.
     pub(super) async fn wait(&self) {
-        // The sender is right here.
+        // Cannot fail: `self` owns the sender.
         let _ = self.0.subscribe().wait_for(|closed| *closed).await;
     }
 }
@@ -99,7 +99,7 @@ impl Session {
         !*self.closed.0.borrow()
     }
 
-    /// From now on no request is made here.
+    /// Marks the session as closed, so that the channel starts no more requests on it.
     pub(super) fn close(&self) {
         self.closed.close();
     }
@@ -116,13 +116,13 @@ impl Session {
         self.ask("/etcdserverpb.KV/Txn", request).await
     }
 
-    /// A new lease, for so many seconds.
+    /// Creates a lease with a TTL of `seconds`.
     pub(super) async fn grant(&self, seconds: i64) -> StoreResult<LeaseGrantResponse> {
         let request = LeaseGrantRequest { ttl: seconds, id: 0 };
         self.ask("/etcdserverpb.Lease/LeaseGrant", request).await
     }
 
-    /// Ends a lease, and removes what was written under it. False if it had ended.
+    /// Revokes a lease, which deletes its keys. Returns `false` if the lease had already ended.
     pub(super) async fn revoke(&self, lease: i64) -> StoreResult<bool> {
         let (path, request) = ("/etcdserverpb.Lease/LeaseRevoke", LeaseRevokeRequest { id: lease });
         match self.unary::<_, LeaseRevokeResponse>(path, request).await {
@@ -132,7 +132,7 @@ impl Session {
         }
     }
 
-    /// For how many seconds a lease lasts unless it begins anew, and in which term that was so. Negative if it has ended.
+    /// Returns the seconds left of a lease (negative if it has ended), and the reply's Raft term.
     pub(super) async fn time_to_live(&self, lease: i64) -> StoreResult<(i64, u64)> {
         let request = LeaseTimeToLiveRequest { id: lease };
         let path = "/etcdserverpb.Lease/LeaseTimeToLive";
@@ -140,7 +140,7 @@ impl Session {
         Ok((answer.ttl, answer.header.unwrap_or_default().raft_term))
     }
 
-    /// Begins leases anew, as `requests` names them.
+    /// Opens a keep-alive stream, which restarts each lease in `requests`.
     pub(super) async fn keep_alive(
         &self,
         requests: impl Stream<Item = LeaseKeepAliveRequest> + Send + 'static,
@@ -150,7 +150,7 @@ impl Session {
         begun.map_err(|status| self.failed(&status))
     }
 
-    /// Has changes told. There is an answer once `requests` has named the first key.
+    /// Opens a watch stream. etcd does not reply until `requests` has yielded its first request.
     pub(super) async fn watch(
         &self,
         requests: impl Stream<Item = WatchRequest> + Send + 'static,
@@ -159,13 +159,13 @@ impl Session {
         begun.map_err(|status| self.failed(&status))
     }
 
-    /// Signs in again if the login has lapsed: streams are refused without saying why.
+    /// Signs in again in case the token has expired: etcd refuses streams without saying why.
     pub(super) async fn renew_login(&self) -> StoreResult<()> {
         let lapsed = self.logged_in.token();
         self.sign_in(lapsed.as_ref()).await.map_err(|status| self.failed(&status))
     }
 
-    /// The error for a request, after which this session is closed if nobody knows what became of the request.
+    /// Converts `status` to an error, and closes the session if the request's outcome is unknown.
     pub(super) fn failed(&self, status: &Status) -> StoreError {
         let error = self.explain(status);
         if error.kind == StoreErrorKind::Unavailable {
@@ -182,7 +182,7 @@ impl Session {
         self.unary(path, request).await.map_err(|status| self.failed(&status))
     }
 
-    /// Sends a request, once more if the login had lapsed.
+    /// Sends a request. If the token has expired, signs in and retries once.
     async fn unary<Q, A>(&self, path: &'static str, request: Q) -> Result<A, Status>
     where
         Q: Message + Clone + 'static,
@@ -229,13 +229,13 @@ fn signed<T>(message: T, token: Option<&Token>) -> Request<T> {
     request
 }
 
-/// The error for a member with which there is no encrypted connection.
+/// The error for a failed TLS handshake with a member.
 #[cfg(feature = "tls")]
 fn insecure(error: &std::io::Error, address: &str) -> StoreError {
     if let Some(explained) = crate::backend::tls::explain(error, &format!("etcd at {address}")) {
         return explained;
     }
-    // What is wrong with a certificate does not pass; what is wrong with the network does.
+    // Certificate errors are permanent; network errors are transient.
     let is_refused = error.get_ref().is_some();
     let kind = if is_refused { StoreErrorKind::Refused } else { StoreErrorKind::Unavailable };
     let text = format!(

@@ -1,11 +1,11 @@
-//! What the errors of etcd mean.
+//! Classifies and explains the errors of etcd.
 
 use tonic::{Code, Status};
 
 use crate::backend::{StoreError, StoreErrorKind};
 
-/// Whether signing in helps. etcd forgets logins after some minutes and when it is restarted, and asks for none before
-/// somebody has enabled that.
+/// Whether signing in again would help. etcd forgets tokens after a few minutes and on restart, and
+/// authentication may have been enabled since the client connected.
 pub(super) fn is_login_lapsed(status: &Status) -> bool {
     let reasons = ["invalid auth token", "revision of auth store is old", "user name is empty"];
     status.code() == Code::Unauthenticated

@@ -1,4 +1,4 @@
-//! What only etcd does.
+//! Test helpers that read etcd directly.
 
 use std::sync::Arc;
 use std::thread;
@@ -11,14 +11,14 @@ use super::rpc::messages::RangeRequest;
 use super::session::Session;
 use crate::backend::StoreResult;
 
-/// Looks at the keys in a store, past every client.
+/// Reads the keys in etcd, bypassing the clients under test.
 pub(crate) struct Probe {
     members: Members,
     session: std::sync::Mutex<Option<Arc<Session>>>,
     runtime: Option<Runtime>,
 }
 
-/// Something that an owner wrote for a lock.
+/// The entry of a holder or waiter.
 #[derive(Debug)]
 pub(crate) struct Written {
     pub(crate) key: String,
@@ -34,7 +34,7 @@ impl Probe {
     }
 
     pub(crate) fn try_entries(&self) -> StoreResult<Vec<Written>> {
-        // The caller may be a task, which must not block on another one of its runtime.
+        // Use another thread: the caller may be an async task, where `block_on` panics.
         thread::scope(|scope| {
             scope.spawn(|| self.runtime().block_on(self.entries())).join().unwrap()
         })
@@ -55,7 +55,7 @@ impl Probe {
         let range = names.entries_under("");
         let request = RangeRequest { key: range.first, range_end: range.end, ..Default::default() };
         let found = session.range(request).await?.kvs.into_iter();
-        // What is left are news, which are no locks.
+        // Skip the announcement key, which belongs to no lock.
         let entries = found.filter_map(|entry| {
             let key = names.lock_of(&entry.key)?;
             let owner = String::from_utf8(entry.value).unwrap();
@@ -67,7 +67,7 @@ impl Probe {
 
 impl Drop for Probe {
     fn drop(&mut self) {
-        // In a task it must not wait for its threads.
+        // A plain drop waits for the runtime's threads, which is not allowed in an async task.
         self.runtime.take().unwrap().shutdown_background();
     }
 }

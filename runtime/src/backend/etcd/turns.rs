@@ -1,21 +1,21 @@
-//! Requests for one key, one after the other.
+//! Runs the requests for each key one at a time.
 //!
-//! etcd may execute requests of one connection in any order. So a request is sent when the one before it, for the same
-//! key, is answered.
+//! etcd may execute the requests of one connection in any order. So a request is sent only after
+//! the previous request for the same key has its reply.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
 
-/// For each key the end of the last request that came.
+/// Maps each key to the `End` of its most recent request.
 #[derive(Debug, Default)]
 pub(super) struct Turns(Mutex<HashMap<Arc<str>, End>>);
 
-/// Closes when its request is over.
+/// A channel that closes when its request has finished.
 type End = watch::Receiver<()>;
 
-/// The place of a request behind all earlier ones for its keys. They end with its drop.
+/// A request's place behind all earlier requests for its keys. Dropping it lets the next ones run.
 #[derive(Debug)]
 pub(super) struct Turn {
     turns: Arc<Turns>,
@@ -37,7 +37,7 @@ impl Turns {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Arc<str>, End>> {
-        // Each change is one insertion or removal.
+        // Poisoning is harmless: each change is a single insertion or removal.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -46,7 +46,7 @@ impl Turn {
     /// Waits until the earlier requests are over.
     pub(super) async fn comes(&mut self) {
         for mut end in self.before.drain(..) {
-            // Nothing is ever sent: it closes.
+            // No value is ever sent, so this waits for the channel to close.
             while end.changed().await.is_ok() {}
         }
     }

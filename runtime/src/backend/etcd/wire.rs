@@ -1,7 +1,7 @@
 //! One HTTP/2 connection, on which tonic sends requests.
 //!
-//! Not tonic's own channel: that connects again by itself, while those who hold locks must hear of each lost
-//! connection.
+//! tonic's own `Channel` does not fit: it reconnects silently, but lock holders must learn of every
+//! lost connection.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -26,12 +26,12 @@ use crate::util::task;
 #[derive(Clone, Debug)]
 pub(super) struct Wire {
     connection: SendRequest<Body>,
-    /// What the member is called in requests.
+    /// The member's URI, used as the origin of each request.
     origin: Uri,
 }
 
 impl Wire {
-    /// Begins to speak HTTP/2 on `stream`. Calls `lost` when the connection ends.
+    /// Performs the HTTP/2 handshake on `stream`. Calls `lost` when the connection ends.
     pub(super) async fn open(
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         origin: Uri,
@@ -46,14 +46,14 @@ impl Wire {
             .handshake(TokioIo::new(stream))
             .await?;
         task::spawn(Box::pin(async move {
-            // Its requests have the error.
+            // The pending requests report the error.
             let _ = connection.await;
             lost();
         }));
         Ok(Self { connection: requests, origin })
     }
 
-    /// Sends a request that has one answer.
+    /// Sends a unary request.
     pub(super) async fn send<Q, A>(
         &self,
         path: &'static str,
@@ -67,7 +67,7 @@ impl Wire {
         Ok(self.grpc().await?.unary(request, path, codec).await?.into_inner())
     }
 
-    /// Begins a stream of requests and answers. Returns when the first answer is there.
+    /// Opens a bidirectional stream. Returns when the server starts to reply.
     pub(super) async fn stream<Q, A>(
         &self,
         path: &'static str,
@@ -102,5 +102,5 @@ impl Service<http::Request<Body>> for Wire {
     }
 }
 
-/// etcd closes connections that ask for a sign of life more often than every 5 seconds.
+/// The HTTP/2 ping interval. etcd closes connections that ping more often than every 5 seconds.
 const PING_EVERY: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! The language of etcd.
+//! The gRPC messages of etcd, generated from `messages.proto`.
 
 #[allow(
     clippy::all,
