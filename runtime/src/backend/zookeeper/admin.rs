@@ -1,4 +1,4 @@
-//! Looking at locks, and replacing their owners.
+//! Admin requests: inspecting and listing locks, and replacing their owners.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::backend::{Holder, ListPage, ListPosition, Lock, Occupancy, Replaced, 
 use crate::util::join::all;
 
 impl Session {
-    /// Who has the lock and who waits for it, at most `most` of each.
+    /// Returns the holder and at most `most` waiters.
     pub(super) async fn look(&self, key: &str, most: usize) -> StoreResult<Occupancy> {
         let queue = self.queue(key).await?;
         let Some((head, waiting)) = queue.split_first() else { return Ok(Occupancy::default()) };
@@ -22,7 +22,7 @@ impl Session {
         })
     }
 
-    /// A part of the held locks, in the order of the hashes of their keys.
+    /// Lists one page of the held locks, ordered by the hashes of their keys.
     pub(super) async fn list(&self, prefix: &str, from: &ListPosition) -> StoreResult<ListPage> {
         let mut nodes = match self.client.list_children(&self.config.root).await {
             Ok(nodes) => nodes,
@@ -31,7 +31,7 @@ impl Session {
         };
         nodes.retain(|node| position(node).is_some_and(|position| position >= from.cursor));
         nodes.sort_unstable();
-        // The next page begins with the first one that is left out, and with all that look the same to it.
+        // The next page starts at the first omitted node, and includes all nodes at that position.
         let next = nodes.get(PAGE).and_then(|node| position(node));
         let looks = nodes.iter().take(PAGE).map(|node| Box::pin(self.list_one(node, prefix)));
         let mut locks = Vec::new();
@@ -60,8 +60,8 @@ impl Session {
         Ok(key.zip(head).map(|(key, head)| (key.into(), vec![self.holder(&head)])))
     }
 
-    /// Puts a node of this client in the place of the one with which the lock is held, in one step. It has the same
-    /// number: those who wait go on waiting.
+    /// Atomically replaces the holder's node with a node of this client. The new node has the same
+    /// sequence number, so the waiters stay behind it.
     pub(super) async fn replace(
         self: &Arc<Self>,
         former: Option<&str>,
@@ -103,7 +103,7 @@ impl Session {
                     self.holds(lock, &path, None)?;
                     return Ok(Replaced::Done { remaining: self.config.session });
                 }
-                // It was released meanwhile: the next one may have the lock.
+                // The holder has just released. Retry, since the next waiter may hold the lock now.
                 Err(MultiWriteError::OperationFailed { source: Error::NoNode, .. }) => {}
                 Err(error) => return Err(self.failed(&error.into())),
             }
@@ -111,10 +111,10 @@ impl Session {
     }
 }
 
-/// Where a key's node is in a list: the first half of its name.
+/// The list cursor for a key's node: the first half of its name, as a number.
 fn position(node: &str) -> Option<u64> {
     u64::from_str_radix(node.get(..16)?, 16).ok()
 }
 
-/// So many locks are looked at for one page.
+/// The number of keys that `list` reads per page.
 const PAGE: usize = 500;

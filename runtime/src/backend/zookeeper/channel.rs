@@ -1,4 +1,4 @@
-//! A session as the lock sees it: requests in, answers out.
+//! `Channel` and `AdminChannel` on a ZooKeeper session.
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -20,13 +20,13 @@ use crate::backend::{
 pub(super) struct ZookeeperChannel {
     pub(super) session: Arc<Session>,
     pub(super) sessions: Arc<Sessions>,
-    /// Whether it may take places in queues: somebody hears when their turn comes.
+    /// Whether the channel delivers events, which `contend` needs in order to report a grant.
     pub(super) listens: bool,
 }
 
 impl ZookeeperChannel {
-    /// Does some work on the session, and again on a new one if the servers ended that one meanwhile: with it all is gone
-    /// that the work had done.
+    /// Runs `work`, and retries once on a new session if it failed and the session has ended. The
+    /// retry is safe because the nodes of the first try ended with their session.
     fn request<T, F>(
         &self,
         work: impl FnOnce(Arc<Session>) -> F + Clone + Send + 'static,
@@ -48,8 +48,8 @@ impl ZookeeperChannel {
     }
 }
 
-/// Waits for an answer, with a timer of its own. The runtime of the caller may be about to end, and has no timers then: a
-/// lock is released all the same.
+/// Runs `work` with the response timeout. Uses an `async_io` timer, because a release must also
+/// work while the caller's runtime is shutting down and has no timers.
 async fn in_time<T>(
     work: impl Future<Output = StoreResult<T>>,
     config: &ZookeeperConfig,
@@ -59,7 +59,7 @@ async fn in_time<T>(
     let mut timer = Timer::at(until);
     poll_fn(|context| {
         loop {
-            // An answer that is there counts, however late a blocked runtime looks.
+            // Poll `work` first, so that a reply counts even if a blocked runtime polls it late.
             if let Poll::Ready(answer) = work.as_mut().poll(context) {
                 return Poll::Ready(answer);
             }
@@ -70,7 +70,7 @@ async fn in_time<T>(
                 let text = format!("{config:?} did not answer within {limit:?}");
                 return Poll::Ready(Err(unavailable(text)));
             }
-            // This process was frozen, not the servers: they get their time from now on.
+            // This process was frozen, not the servers: restart the timeout.
             until = Instant::now() + limit;
             timer.set_at(until);
         }
@@ -87,7 +87,7 @@ impl Channel for ZookeeperChannel {
         self.session.config.response_timeout
     }
 
-    // The session goes to another server by itself, and all locks would end with it.
+    // Nothing to do: the session fails over by itself, and closing it would end all its locks.
     fn retire(&self, _key: &str) {}
 
     fn delivers_events(&self) -> bool {
@@ -159,11 +159,11 @@ impl AdminChannel for ZookeeperChannel {
         self.request(async move |session| session.replace(former.as_deref(), &lock).await)
     }
 
-    // Whoever holds a lock watches its node, and knows already.
+    // Nothing to send: the holder watches its own node, so it already knows.
     fn announce(&self, _key: &Arc<str>) -> BoxFuture<StoreResult<()>> {
         Box::pin(async { Ok(()) })
     }
 }
 
-/// A timer that is later than that was not held up by a busy machine, but stopped.
+/// If a timer fires this late, the process was frozen, not just delayed by a busy machine.
 const STOOD_STILL: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! Which servers, where on them, and how long a session may be silent: what a `zookeeper:` URL says.
+//! The settings in a `zookeeper:` URL: servers, root path, login and session timeout.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,13 +11,13 @@ use zookeeper_client::Acls;
 pub(crate) struct ZookeeperConfig {
     /// `host:port,host:port`, for the client and for messages.
     pub(super) hosts: String,
-    /// The node under which each key has a node: `/distlock`, say.
+    /// The parent of all keys' nodes, for example `/distlock`.
     pub(super) root: String,
     /// `user:password`.
     pub(super) digest: Option<String>,
-    /// How long the servers keep the locks of a process of which they hear nothing.
+    /// The session timeout: how long the servers keep the locks of a silent process.
     pub(super) session: Duration,
-    /// The last number that a node of a queue may have.
+    /// The highest sequence number allowed in a queue.
     pub(super) last_number: i32,
     pub(crate) connect_timeout: Duration,
     pub(crate) response_timeout: Duration,
@@ -28,11 +28,11 @@ impl ZookeeperConfig {
     ///
     /// # Errors
     ///
-    /// What is wrong with the URL, and what to write. Never its password.
+    /// Returns a message that says how to fix the URL, without the password.
     pub(crate) fn from_url(url: &str) -> Result<Self, String> {
         let rest = url.strip_prefix("zookeeper://").unwrap_or_default();
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-        // A password may have any sign but a slash, which ends the hosts.
+        // A password cannot contain a raw slash, because the first slash ends the hosts.
         let (server, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let (digest, hosts) = match server.rsplit_once('@') {
             None => (None, server),
@@ -53,16 +53,17 @@ impl ZookeeperConfig {
         })
     }
 
-    /// Who may read and change the locks: whoever signs in as this client does, or everybody.
+    /// The ACL for new nodes: only this client's user if it has a login, otherwise everyone.
     pub(super) fn acls(&self) -> Acls<'static> {
         if self.digest.is_some() { Acls::creator_all() } else { Acls::anyone_all() }
     }
 
-    /// How long a hold is surely there after a request that the servers answered.
+    /// How long a hold is guaranteed to last after a request that the servers answered.
     ///
-    /// Less than the session. What a client says to one server of several reaches the one that ends sessions with its
-    /// next heartbeat, half a tick later, and a session has two ticks at least: a quarter of it. And that may have been
-    /// the message before, an eighth of the session older (see `IDLE_PART`).
+    /// This is less than the session timeout. The leader, which expires sessions, learns of a
+    /// client's message to a follower with the next heartbeat, half a tick later. A session has at
+    /// least two ticks, so the delay is up to a quarter of the session. The leader may also know
+    /// only of the previous message, which is an eighth of the session older (see `IDLE_PART`).
     pub(crate) fn hold(&self) -> Duration {
         self.session * 3 / 5
     }
@@ -135,11 +136,11 @@ impl fmt::Debug for ZookeeperConfig {
 const EXAMPLE: &str = "write zookeeper://h1:2181,h2:2181,h3:2181/path";
 const DEFAULT_ROOT: &str = "/distlock";
 
-/// The default lease of other stores.
+/// Matches the default lease of the other stores.
 const DEFAULT_SESSION: Duration = Duration::from_secs(10);
 const SHORTEST_SESSION: Duration = Duration::from_secs(1);
 
-/// Servers count the nodes of a queue in 32 bits, and what follows the last number is in no order.
+/// Stays below the overflow of the servers' 32-bit sequence numbers, which would break the order.
 const LAST_NUMBER: i32 = i32::MAX - (1 << 20);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What the servers refuse, in words that help.
+//! Classifies and explains the errors of ZooKeeper.
 
 use zookeeper_client::Error;
 
@@ -31,7 +31,8 @@ pub(super) fn refused(text: impl Into<String>) -> StoreError {
     StoreError::new(StoreErrorKind::Refused, text.into())
 }
 
-/// Whether the connection ended, or another request of the same moment: a new connection is made by itself.
+/// Whether the connection failed, during this request or a concurrent one. The ZooKeeper client
+/// reconnects by itself.
 pub(super) fn is_of_connection(error: &Error) -> bool {
     matches!(error, Error::ConnectionLoss | Error::Custom(_) | Error::UnexpectedError(_))
 }

@@ -1,8 +1,8 @@
 //! Locks in ZooKeeper.
 //!
-//! A lock is a queue of nodes, the first of which has it ([`place`]). They end with the [session](session) of their
-//! process: so there is one time after which the locks of a dead process are free, and no lease for each of them. A
-//! client has one session for all its runtimes.
+//! A lock is a queue of ephemeral nodes, and the first node holds it ([`place`]). The nodes end
+//! with the [session](session) of their process. So locks have no individual leases: the session
+//! timeout frees all locks of a dead process. A client has one session for all its runtimes.
 
 use std::sync::{Arc, Weak};
 
@@ -33,7 +33,7 @@ pub(crate) use self::place::owners;
 pub(crate) struct ZookeeperBackend(Arc<Sessions>);
 
 impl ZookeeperBackend {
-    /// Connects to nothing yet.
+    /// Creates the backend without connecting.
     pub(crate) fn new(config: ZookeeperConfig) -> Self {
         Self(Arc::new(Sessions::new(config)))
     }

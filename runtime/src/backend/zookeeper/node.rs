@@ -1,21 +1,21 @@
-//! What a client knows of a node of its own.
+//! The client's record of one of its own nodes.
 
 use std::sync::Arc;
 
 use tokio::time::Instant;
 
-/// What is known of an owner's node.
+/// The last known state of an owner's node.
 pub(super) struct Node {
-    /// Not known before there was an answer.
+    /// `None` until the servers have replied, and again once the node is being removed.
     pub(super) path: Option<Arc<str>>,
     pub(super) turn: Turn,
-    /// The fencing token of the hold, if nobody drew it yet.
+    /// The fencing token of the hold, until `draw` takes it.
     pub(super) token: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Turn {
-    /// The request that makes it is under way, or was given up.
+    /// The request that creates the node is in flight, or was abandoned.
     Enters {
         until: Instant,
     },
@@ -25,7 +25,7 @@ pub(super) enum Turn {
     Holds {
         until: Instant,
     },
-    /// Its owner has given it up, and is never heard of again.
+    /// The owner has given the node up, and can no longer hold or wait with it.
     Ends,
 }
 

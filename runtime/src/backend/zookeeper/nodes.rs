@@ -1,9 +1,9 @@
-//! The nodes that this client has, and what happens to them.
+//! Tracks the nodes of this client, and removes abandoned nodes.
 //!
-//! A node ends with the session, which lasts as long as the process. So nothing but this client removes a node whose
-//! owner has gone: one that was made by a request of which the caller did not wait for the answer, or whose release met
-//! no connection. Each node has a time, which its owner moves on by asking for it again, and after which it is
-//! [ended](Session::end).
+//! A node lives as long as the session, and so as long as the process. Only this client can clean
+//! up a node whose owner is gone, for example after a cancelled acquire or a release without a
+//! connection. So each node has a deadline, which its owner extends by renewing or contending.
+//! After the deadline, the node is [removed](Session::end).
 
 use std::sync::{Arc, Weak};
 
@@ -16,7 +16,8 @@ use super::watch::watch;
 use crate::backend::{Lock, StoreError, StoreResult};
 use crate::util::task;
 
-/// A step of an owner that may stay half done. Then the session finishes it.
+/// A guard for a request that creates or removes a node. If it is dropped without `done`, the
+/// session cleans up in the background.
 pub(super) struct Unfinished<'a> {
     session: &'a Arc<Session>,
     lock: &'a Lock,
@@ -24,13 +25,13 @@ pub(super) struct Unfinished<'a> {
 }
 
 impl Session {
-    /// Until when a node stays whose owner has just been heard of. One that has the lock relies on it for a shorter
-    /// time (`ZookeeperConfig::hold`), and is heard of more often by far.
+    /// The new deadline for a node whose owner has just made a request. A holder relies on its node
+    /// for less time (`ZookeeperConfig::hold`), and renews far more often.
     pub(super) fn lasts_until(&self) -> Instant {
         Instant::now() + self.config.session
     }
 
-    /// A node is about to be made.
+    /// Records that the owner's node is about to be created.
     pub(super) fn enters<'a>(self: &'a Arc<Self>, lock: &'a Lock) -> StoreResult<Unfinished<'a>> {
         let mut nodes = self.nodes();
         if nodes.get(lock).is_some_and(|node| node.turn == Turn::Ends) {
@@ -41,7 +42,7 @@ impl Session {
         Ok(Unfinished { session: self, lock, is_done: false })
     }
 
-    /// From now on the node at `path` is known as that of `lock`, and watched.
+    /// Records the node at `path` as the node of `lock`, and starts watching it if it is new.
     pub(super) fn keep(
         self: &Arc<Self>,
         lock: &Lock,
@@ -66,7 +67,8 @@ impl Session {
         Ok(())
     }
 
-    /// The owner is about to give up what it has. The path of the node with which it has the lock, as far as is known.
+    /// Records that the owner's node is about to be removed. Returns the node's path if it is known
+    /// to hold the lock.
     pub(super) fn ends<'a>(
         self: &'a Arc<Self>,
         lock: &'a Lock,
@@ -77,19 +79,19 @@ impl Session {
         (held.and_then(|node| node.path), Unfinished { session: self, lock, is_done: false })
     }
 
-    /// The path of the node with which `lock` is held, as far as is known.
+    /// Returns the path of the owner's node if it is known to hold the lock.
     pub(super) fn held(&self, lock: &Lock) -> Option<Arc<str>> {
         let nodes = self.nodes();
         nodes.get(lock).filter(|node| matches!(node.turn, Turn::Holds { .. }))?.path.clone()
     }
 
-    /// What the node at `path` is for, unless it was given up.
+    /// Returns the state of the node at `path`, or `None` if it is unknown or was given up.
     pub(super) fn turn(&self, lock: &Lock, path: &str) -> Option<Turn> {
         let nodes = self.nodes();
         Some(nodes.get(lock).filter(|node| node.path.as_deref() == Some(path))?.turn)
     }
 
-    /// Forgets a node that is gone. False if it was not known any more.
+    /// Forgets a deleted node. Returns `false` if it was already forgotten.
     pub(super) fn forget(&self, lock: &Lock, path: &str) -> bool {
         let mut nodes = self.nodes();
         let is_known = nodes.get(lock).is_some_and(|node| node.path.as_deref() == Some(path));
@@ -99,7 +101,7 @@ impl Session {
         is_known
     }
 
-    /// Whether the time of an owner is over, which is given up then.
+    /// Marks the owner's node as given up if its deadline has passed. Returns whether it did.
     pub(super) fn expires(&self, lock: &Lock) -> bool {
         let mut nodes = self.nodes();
         let Some(node) = nodes.get_mut(lock) else { return false };
@@ -110,13 +112,13 @@ impl Session {
         is_over
     }
 
-    /// Removes all nodes of an owner that was given up, however long that takes.
+    /// Removes all nodes of an owner that has given up. Retries while the session is open.
     pub(super) async fn end(session: Weak<Self>, lock: Lock) {
         while let Some(here) = session.upgrade().filter(|session| session.is_open()) {
             match here.remove(&lock).await {
-                // The next request waits for the next connection.
+                // Retry at once: the request itself waits for the reconnect.
                 Err(error) if is_of_connection(&error) => {}
-                // What cannot be removed for another reason ends with the session.
+                // After any other error, the node stays until the session ends.
                 Ok(()) | Err(_) => {
                     here.nodes().remove(&lock);
                     return;
@@ -127,7 +129,7 @@ impl Session {
 }
 
 impl Unfinished<'_> {
-    /// The servers have answered: the node is kept, or there is none.
+    /// Disarms the guard after the servers' reply: the node is now either recorded or absent.
     pub(super) fn done(mut self) {
         self.is_done = true;
         let mut nodes = self.session.nodes();
@@ -146,7 +148,7 @@ impl Drop for Unfinished<'_> {
     }
 }
 
-/// Ends what a request may have left, unless its owner asks again in time and finds it.
+/// Removes any node that an unfinished request left, unless its owner retries and finds it in time.
 async fn finish(session: Weak<Session>, lock: Lock) {
     loop {
         let Some(here) = session.upgrade() else { return };

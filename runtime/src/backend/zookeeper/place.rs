@@ -1,7 +1,8 @@
 //! The names of nodes: of a key, and of each place in its queue.
 //!
-//! A key has a node `<root>/<hash>`, whatever its text is; the text is the node's data. Under it, each owner that has
-//! or wants the lock has a node `<owner>#<number>`, with a number of the server's. The lowest number has the lock.
+//! Each key has a node `<root>/<hash>`, with the key's text as its data. Under it, each holder or
+//! waiter has a node `<owner>#<number>`, where the server assigns the sequence number. The node
+//! with the lowest number holds the lock.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use uuid::Uuid;
 /// A place in the queue of a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Place {
-    /// The order of the queue.
+    /// The sequence number, which orders the queue.
     pub(super) number: i32,
     /// The last part of the node's path.
     pub(super) name: String,
@@ -34,7 +35,7 @@ impl Place {
     }
 }
 
-/// The queue that these nodes are, its head first.
+/// Sorts node names into a queue, holder first. Skips names without a sequence number.
 pub(super) fn queue(nodes: Vec<String>) -> Vec<Place> {
     let mut places: Vec<_> = nodes.into_iter().filter_map(Place::of_node).collect();
     places.sort_unstable_by_key(|place| place.number);
@@ -51,7 +52,7 @@ pub(super) fn hash(key: &str) -> String {
     Uuid::new_v5(&NAMESPACE, key.as_bytes()).simple().to_string()
 }
 
-/// Who has the lock of `key` and who waits for it, by the paths of all nodes.
+/// Returns the holder and the waiters of `key`, given the paths of all nodes.
 #[cfg(test)]
 pub(crate) fn owners(root: &str, key: &str, nodes: &[String]) -> Vec<Arc<str>> {
     let directory = format!("{root}/{}/", hash(key));
@@ -59,10 +60,10 @@ pub(crate) fn owners(root: &str, key: &str, nodes: &[String]) -> Vec<Arc<str>> {
     queue(names.collect()).iter().map(Place::owner).collect()
 }
 
-/// All but what host names, process ids and numbers are written with.
+/// The characters to escape in an owner: all but those in host names, process ids and numbers.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b':').remove(b'_');
 
-/// Made for this, and never to be changed: processes of different versions share locks.
+/// The UUID namespace for hashing keys. Never change it: different versions share locks.
 const NAMESPACE: Uuid = Uuid::from_u128(0x0f4b_6f5e_9d8a_4c1e_8b52_77c1_35ae_90d4);
 
 #[cfg(test)]

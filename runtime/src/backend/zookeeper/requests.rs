@@ -1,8 +1,7 @@
-//! What a request is on the servers.
+//! The ZooKeeper operations that make up each lock request.
 //!
-//! Several steps of one request are sent together wherever the later ones need no answer to the earlier ones: the
-//! servers carry them out in their order. A look at a queue is preceded by a `sync`, without which a server may answer
-//! with what it knew some time ago.
+//! Operations that do not need each other's replies are pipelined; the servers execute them in
+//! order. A `sync` precedes a read of a queue, because a server may otherwise return stale data.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,14 +19,14 @@ use crate::backend::{
 };
 use crate::util::join::all;
 
-/// The nodes under another one.
+/// The result of listing a node's children.
 type Listed = Result<(Vec<String>, Stat), Error>;
 
 /// A node that was just made.
 struct Entered {
     place: Place,
     path: String,
-    /// The queue after that.
+    /// The queue, read after the node was created.
     queue: Vec<Place>,
     /// The fencing token, if the lock is held with this node.
     token: Option<u64>,
@@ -47,7 +46,7 @@ impl Session {
             self.holds(lock, &entered.path, entered.token)?;
             Acquired::Granted
         } else {
-            // Somebody else came at the same moment, and a little earlier.
+            // Another owner created its node between our read and our write.
             self.delete(&entered.path).await?;
             Acquired::HeldBy(head.owner())
         };
@@ -91,8 +90,8 @@ impl Session {
         Ok(contended)
     }
 
-    /// Draws a fencing token: the number of a change on the servers, which count all changes in one order. For the
-    /// first token of a hold that change is the making of its node.
+    /// Draws a fencing token: the id of a write (zxid), since the servers order all writes. Where
+    /// possible, the first token of a hold is the zxid that created its node.
     pub(super) async fn draw(self: &Arc<Self>, lock: &Lock, take: bool) -> StoreResult<Drawn> {
         if self.held(lock).is_none() && take {
             match self.acquire(lock).await? {
@@ -122,7 +121,8 @@ impl Session {
         }
     }
 
-    /// Asks whether the owners have their locks. The answer proves that the session lasts: there is nothing to extend.
+    /// Checks that the owners still hold their locks. There is no lease to extend: the reply proves
+    /// that the session is alive.
     pub(super) async fn renew(self: &Arc<Self>, batch: &[Renewal]) -> StoreResult<Vec<Renewed>> {
         if batch.is_empty() {
             return Ok(Vec::new());
@@ -158,7 +158,7 @@ impl Session {
         Ok(Renewed::Renewed)
     }
 
-    /// The owner has the lock with the node at `path`, and has just been heard of.
+    /// Records that the node at `path` holds the lock, and extends its deadline.
     pub(super) fn holds(
         self: &Arc<Self>,
         lock: &Lock,
@@ -196,7 +196,7 @@ impl Session {
             Err(Error::NoNode) => false,
             Err(error) => return Err(self.failed(&error)),
         };
-        // Only a hint, without which the next one hears of it by its watch.
+        // The next owner is only a hint, so ignore errors: its own watch also reports the grant.
         let next = place::queue(listed.await.unwrap_or_default()).first().map(Place::owner);
         Ok(match next {
             Some(owner) if was_there && is_held => Released::Granted { owner },
@@ -210,17 +210,17 @@ impl Session {
         Ok(self.queue(key).await?.first().map(|head| self.holder(head)))
     }
 
-    /// Who has the lock by this place, and for how long if its process dies now.
+    /// Describes the owner of `place` as a holder. `remaining` assumes that its process dies now.
     pub(super) fn holder(&self, place: &Place) -> Holder {
         Holder { owner: place.owner(), remaining: self.config.session }
     }
 
-    /// Who has the lock and who waits for it.
+    /// Reads the holder and the waiters.
     pub(super) async fn queue(&self, key: &str) -> StoreResult<Vec<Place>> {
         self.look_at_queue(key).await.map(Option::unwrap_or_default)
     }
 
-    /// The same; `None` if the key has no node.
+    /// Like `queue`, but returns `None` if the key has no node.
     async fn look_at_queue(&self, key: &str) -> StoreResult<Option<Vec<Place>>> {
         let directory = self.directory(key);
         let synced = self.client.sync(&self.config.root);
@@ -233,7 +233,7 @@ impl Session {
         }
     }
 
-    /// The place of the owner, which an earlier request may have made whose answer was lost.
+    /// Finds the owner's place in `queue`, even if the reply to its creation was lost.
     async fn find(&self, lock: &Lock, queue: &[Place]) -> StoreResult<Option<Place>> {
         let Some(place) = queue.iter().find(|place| place.is_of(&lock.owner)) else {
             return Ok(None);
@@ -247,7 +247,7 @@ impl Session {
             Some(stat) if stat.ephemeral_owner == self.client.session_id().0 => {
                 Ok(Some(place.clone()))
             }
-            // It would end with a session that this process has no more.
+            // The node belongs to an earlier session, and would vanish when that expires.
             Some(_) => self.delete(&path).await.map(|()| None),
             None => Ok(None),
         }
@@ -259,7 +259,7 @@ impl Session {
         let prefix = format!("{directory}/{}", place::prefix(&lock.owner));
         let options = CreateMode::EphemeralSequential.with_acls(self.config.acls());
         let (path, made_by, listed) = loop {
-            // Servers remove the nodes of keys that nobody uses.
+            // The servers delete a key's container node when it is empty.
             if is_missing
                 && let Some((path, listed)) = self.enter_first(lock, &directory, &prefix).await?
             {
@@ -283,15 +283,15 @@ impl Session {
         if place.number > self.config.last_number {
             return Err(self.begin_anew(lock, &path).await?);
         }
-        // Only if nothing happened in the queue since then. Else somebody may have had the lock, and drawn a higher
-        // one.
+        // The creation zxid is a valid token only if the queue has not changed since. Otherwise
+        // another owner may have held the lock in between, and drawn a higher token.
         let token = (stat.pzxid == made_by).then(|| made_by.unsigned_abs());
         Ok(Entered { place, path, queue, token })
     }
 
-    /// Makes the node of the key together with the first one in its queue, so that none is left that was never used.
-    /// The path of that one, and a look at the queue after it. `None` if somebody else made one meanwhile, or the root
-    /// was missing.
+    /// Atomically creates the key's node and its first child, so that no never-used container is
+    /// left behind. Returns the child's path and the queue after the write. Returns `None` if
+    /// another request created the key's node first, or if the root had to be created.
     async fn enter_first(
         &self,
         lock: &Lock,
@@ -323,8 +323,8 @@ impl Session {
         }
     }
 
-    /// The numbers of this queue are used up. Nobody enters it any more, and once it is empty another one begins with
-    /// the first number.
+    /// Handles a queue that has run out of sequence numbers: deletes our node, and the key's node
+    /// if it is empty, which restarts the numbering. Returns the error for the caller.
     async fn begin_anew(&self, lock: &Lock, path: &str) -> StoreResult<StoreError> {
         self.delete(path).await?;
         match self.client.delete(&self.directory(&lock.key), None).await {
@@ -355,7 +355,7 @@ impl Session {
         Ok(())
     }
 
-    /// Removes a node that may be gone.
+    /// Deletes a node if it still exists.
     async fn delete(&self, path: &str) -> StoreResult<()> {
         match self.client.delete(path, None).await {
             Ok(()) | Err(Error::NoNode) => Ok(()),
@@ -363,7 +363,7 @@ impl Session {
         }
     }
 
-    /// The node under which the queue of a key is.
+    /// The path of the key's node, whose children are the queue.
     pub(super) fn directory(&self, key: &str) -> String {
         format!("{}/{}", self.config.root, place::hash(key))
     }

@@ -1,8 +1,8 @@
-//! A session: what the servers know of this process, and what ends its locks with it.
+//! The ZooKeeper session of a client. All the client's locks end with it.
 //!
-//! It lives on a thread of its own. There it tells the servers that the process is alive, whatever the user's code
-//! does, and survives the end of its connections. Once the servers have ended it, all its nodes are gone, and the next
-//! request begins another one.
+//! The session runs on its own thread, so user code cannot delay its heartbeats, and it survives
+//! lost connections. When the servers expire it, all its nodes are deleted, and the next request
+//! opens a new session.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -27,20 +27,21 @@ pub(super) struct Session {
     pub(super) client: Client,
     pub(super) config: Arc<ZookeeperConfig>,
     pub(super) listener: Arc<Listener>,
-    /// Its own thread, on which nodes are watched.
+    /// The runtime on the session's thread, which runs the watches.
     pub(super) home: Handle,
-    /// What this client has on the servers, as far as they answered.
+    /// This client's nodes, according to the replies so far.
     nodes: Mutex<HashMap<Lock, Node>>,
-    /// Whether a request was refused for that, which may be before `client` knows. Relaxed: nothing else goes with it.
+    /// Whether a request failed because the session expired or moved; `client` may not know yet.
+    /// Relaxed: the flag guards no other data.
     pub(super) has_expired: AtomicBool,
     process: u32,
 }
 
-/// Who hears of changes.
+/// The receiver of store events, once the driver has registered.
 #[derive(Default)]
 pub(super) struct Listener(Mutex<Option<Weak<dyn Events>>>);
 
-/// The session of now, and how to come to the next one.
+/// Holds the current session, and opens a new session on demand.
 pub(super) struct Sessions {
     pub(super) config: Arc<ZookeeperConfig>,
     pub(super) listener: Arc<Listener>,
@@ -67,8 +68,8 @@ impl Sessions {
         }
     }
 
-    /// The session, or a new one. Callers that come at the same time share an attempt, which none of them carries out:
-    /// they may leave, and their runtimes may be blocked.
+    /// Returns the current session, or opens a new one. Concurrent callers share one attempt. It
+    /// runs on the session's thread, because callers may be cancelled or their runtimes blocked.
     pub(super) async fn open(self: Arc<Self>) -> StoreResult<Arc<Session>> {
         let attempt = {
             let mut slot = self.slot();
@@ -120,12 +121,12 @@ impl Sessions {
                 }
                 report.tell(opened);
                 let Some(mut states) = states else { return };
-                // Until its last user is gone, and the servers know that.
+                // Run until the session expires, or its last user is gone and the servers know.
                 loop {
                     match states.changed().await {
                         SessionState::Disconnected => {}
                         state => {
-                            // Whatever is held or awaited is to be verified, on a new session if need be.
+                            // Holders and waiters must recheck, on a new session if needed.
                             listener.tell(|events| events.interrupted());
                             if state.is_terminated() {
                                 return;
@@ -135,18 +136,18 @@ impl Sessions {
                 }
             });
         };
-        // Without a thread, the report is dropped, which ends the attempt.
+        // If the spawn fails, `report` is dropped, which ends the attempt.
         drop(thread::Builder::new().name("distlock-zk".to_owned()).spawn(live));
     }
 
     fn slot(&self) -> MutexGuard<'_, Slot> {
-        // Each change is one assignment.
+        // Poisoning is harmless: each change is a single assignment.
         self.slot.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Session {
-    /// Begins a session. To be called on the thread on which it lives.
+    /// Opens a session. Must be called on the session's thread.
     async fn open(config: Arc<ZookeeperConfig>, listener: Arc<Listener>) -> StoreResult<Arc<Self>> {
         let mut connector = Client::connector()
             .with_session_timeout(config.session)
@@ -193,7 +194,7 @@ impl Session {
     }
 
     pub(super) fn nodes(&self) -> MutexGuard<'_, HashMap<Lock, Node>> {
-        // Each change is one insertion or removal.
+        // Poisoning is harmless: each change is a single insertion or removal.
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -211,8 +212,8 @@ impl Listener {
     }
 }
 
-/// The servers bound the length of a session. What they cannot do is refused: nobody would find out that a lock stays
-/// longer after a crash, or ends sooner.
+/// Fails if the servers clamped the session timeout. Otherwise locks would silently stay longer
+/// after a crash, or end sooner, than configured.
 fn check_session(config: &ZookeeperConfig, given: Duration) -> Result<(), StoreError> {
     if given == config.session {
         return Ok(());
@@ -225,9 +226,10 @@ fn check_session(config: &ZookeeperConfig, given: Duration) -> Result<(), StoreE
     )))
 }
 
-/// The connections of all sessions are served by one thread of the process, which no fork has.
+/// Fails if the process forked after using ZooKeeper. One thread serves the connections of all
+/// sessions, and a forked child does not inherit it.
 fn check_fork() -> StoreResult<()> {
-    // Relaxed: a process that was forked has all memory as it was at that moment.
+    // Relaxed: a forked child sees all memory as it was at the fork.
     static USED_BY: AtomicU32 = AtomicU32::new(0);
     let me = process::id();
     match USED_BY.compare_exchange(0, me, Ordering::Relaxed, Ordering::Relaxed) {
@@ -251,6 +253,6 @@ impl fmt::Debug for Session {
     }
 }
 
-/// A connection is given up after this part of a session without a word from the server, so that there is time for
-/// others. An idle one is used every half of that.
+/// A connection is dropped after `session / IDLE_PART` of silence, which leaves time to try other
+/// servers. An idle connection is pinged at half that interval.
 const IDLE_PART: u32 = 4;

@@ -1,5 +1,5 @@
-//! What only locks in ZooKeeper do. The tests with real processes and broken connections are in the folder `tests` of
-//! the workspace.
+//! Tests specific to ZooKeeper. The tests with real processes and broken connections are in the
+//! workspace's `tests` folder.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,7 +20,7 @@ fn client(path: &Path) -> LockClient {
     LockClient::on(Arc::new(ZookeeperBackend::new(path.config())))
 }
 
-/// The session of somebody who has nothing to do with the client under test.
+/// Opens a session that is independent of the client under test.
 async fn stranger(config: ZookeeperConfig) -> Arc<Session> {
     ZookeeperBackend::new(config).0.open().await.unwrap()
 }
@@ -31,14 +31,14 @@ async fn remove_nodes_of(key: &str, session: &Session) {
     }
 }
 
-/// Without a watch it would learn of that by its next renewal, six seconds later.
+/// Without a watch, the holder would notice only at its next renewal, six seconds later.
 #[tokio::test]
 async fn a_holder_whose_node_is_removed_has_lost_the_lock_soon_and_the_next_token_is_greater() {
     let path = Path::new();
     let (client, stranger) = (client(&path), stranger(path.config()).await);
     let held = client.lock(LockKey::literal(KEY)).fencing().acquire().await.unwrap();
     let token = held.fencing_token().await.unwrap();
-    // Not before it is watched.
+    // Wait until the node is watched.
     tokio::time::sleep(Duration::from_millis(500)).await;
 
     remove_nodes_of(KEY, &stranger).await;
@@ -81,7 +81,7 @@ async fn the_node_of_a_key_that_nobody_uses_goes_away_and_tokens_grow_on() {
         let token = held.fencing_token().await.unwrap();
         assert!(last < Some(token), "{token:?} after {last:?}");
         last = Some(token);
-        // Its number is the first one again.
+        // The sequence numbers have restarted.
         assert_eq!(stranger.queue(KEY).await.unwrap()[0].number, 0);
         held.release().await.unwrap();
         let directory = stranger.directory(KEY);
@@ -93,7 +93,7 @@ async fn the_node_of_a_key_that_nobody_uses_goes_away_and_tokens_grow_on() {
     }
 }
 
-/// Those who wait go on waiting for a token of an earlier moment than what the holder draws.
+/// The waiter's node is older than the holder's token, so its creation zxid must not be the token.
 #[tokio::test]
 async fn a_token_of_one_who_waited_is_greater_than_all_of_the_holder() {
     let path = Path::new();
@@ -110,7 +110,8 @@ async fn a_token_of_one_who_waited_is_greater_than_all_of_the_holder() {
     assert!(waiting.await.unwrap() > token);
 }
 
-/// Its callers are gone, and the answers to their requests were lost. The session lasts, as another lock shows.
+/// One owner never renews, and another drops its acquire. A third lock shows that the session
+/// lives.
 #[tokio::test]
 async fn nothing_stays_of_an_owner_that_is_never_heard_of_again() {
     let path = Path::new();
@@ -155,7 +156,7 @@ async fn a_queue_whose_numbers_are_used_up_ends_and_begins_anew() {
             }
         }
     }
-    // One of three, unless the server removed the unused node before.
+    // Every third acquire fails, unless the server deleted the empty container first.
     assert!(refused <= 3, "{refused}");
     assert!(path.is_empty());
 }
@@ -191,7 +192,7 @@ async fn locks_of_one_user_are_refused_to_others() {
 #[tokio::test]
 async fn a_session_that_the_servers_do_not_have_is_refused_with_the_remedy() {
     let path = Path::new();
-    // The server has sessions of one second to three hundred.
+    // The server allows session timeouts from 1 to 300 seconds.
     for (seconds, remedy) in [(301, "?session=300000ms"), (301, "maxSessionTimeout")] {
         let config = ZookeeperConfig { session: Duration::from_secs(seconds), ..path.config() };
         let error = ZookeeperBackend::new(config).open().await.unwrap_err();
@@ -200,7 +201,7 @@ async fn a_session_that_the_servers_do_not_have_is_refused_with_the_remedy() {
     }
 }
 
-/// A runtime that is about to end has no timers any more.
+/// A runtime that is shutting down has no timers.
 #[test]
 fn a_lock_whose_task_ends_with_its_runtime_is_released() {
     let path = Path::new();

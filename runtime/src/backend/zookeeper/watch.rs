@@ -1,7 +1,7 @@
 //! Watching the nodes of this client, on the thread of the session.
 //!
-//! One that waits for a lock watches the node in front of it, and nothing else: so a release wakes one process. One
-//! that has the lock watches itself: nobody but its client removes it, and if somebody does, the hold is lost.
+//! A waiter watches only the node ahead of its own, so a release wakes one process. A holder
+//! watches its own node: if anyone else deletes that node, the hold is lost.
 
 use std::pin::pin;
 use std::sync::{Arc, Weak};
@@ -17,7 +17,7 @@ use super::session::Session;
 use crate::backend::{Events, Lock};
 
 enum Next {
-    /// The node changed: wait for that, and look again.
+    /// Wait until the watched node changes, then check again.
     Wait(OneshotWatcher),
     Look,
     Stop,
@@ -27,7 +27,7 @@ enum Next {
 pub(super) async fn watch(session: Weak<Session>, lock: Lock, path: Arc<str>) {
     let turn = session.upgrade().and_then(|session| session.turn(&lock, &path));
     if matches!(turn, Some(Turn::Holds { .. })) {
-        // Most holds are shorter, and cost no request for this.
+        // Most holds end before this delay, which saves the watch request.
         sleep(WATCHED_AFTER).await;
     }
     loop {
@@ -45,15 +45,15 @@ pub(super) async fn watch(session: Weak<Session>, lock: Lock, path: Arc<str>) {
                 }
             }
             Ok(Next::Look) => {}
-            // The next request waits for the next connection.
+            // Retry at once: the request itself waits for the reconnect.
             Err(error) if is_of_connection(&error) => {}
-            // Those who wait look by themselves, and holds are renewed.
+            // Without a watch, waiters still poll and holders still renew.
             Ok(Next::Stop) | Err(_) => return,
         }
     }
 }
 
-/// Waits for a change. False if the time of the owner is over before.
+/// Waits for `watcher` to fire. Returns `false` if the deadline of the owner's node passes first.
 async fn changes_in_time(
     session: &Weak<Session>,
     lock: &Lock,
@@ -63,7 +63,7 @@ async fn changes_in_time(
     let mut changed = pin!(watcher.changed());
     loop {
         let turn = session.upgrade().and_then(|session| session.turn(lock, path));
-        // Once it is released, its end is the change.
+        // A released node has no deadline: keep waiting until the watched node is deleted.
         let until = turn.and_then(Turn::until).unwrap_or_else(|| Instant::now() + LOOKS_AGAIN);
         if timeout_at(until, &mut changed).await.is_ok() {
             return true;
@@ -76,7 +76,7 @@ async fn changes_in_time(
     }
 }
 
-/// Tells if the node with which `lock` is held is gone.
+/// Watches the holder's own node, or reports the loss if the node is gone.
 async fn look_at_own(session: &Session, lock: &Lock, path: &str) -> Result<Next, Error> {
     let (stat, watcher) = session.client.check_and_watch_stat(path).await?;
     if stat.is_some() {
@@ -88,7 +88,7 @@ async fn look_at_own(session: &Session, lock: &Lock, path: &str) -> Result<Next,
     Ok(Next::Stop)
 }
 
-/// Tells if there is no node in front of this one.
+/// Watches the node ahead of the waiter's, or reports the grant if there is none.
 async fn look_at_previous(session: &Arc<Session>, lock: &Lock, path: &str) -> Result<Next, Error> {
     let directory = session.directory(&lock.key);
     let queue = place::queue(session.client.list_children(&directory).await?);
@@ -96,7 +96,7 @@ async fn look_at_previous(session: &Arc<Session>, lock: &Lock, path: &str) -> Re
     let previous = match at {
         None => {
             session.forget(lock, path);
-            // It has to come again.
+            // The waiter's node is gone, so it must queue again.
             let tell =
                 |events: &dyn Events| events.next_in_line(&lock.key, &lock.owner, Duration::ZERO);
             session.listener.tell(tell);
@@ -116,7 +116,8 @@ async fn look_at_previous(session: &Arc<Session>, lock: &Lock, path: &str) -> Re
     Ok(if stat.is_some() { Next::Wait(watcher) } else { Next::Look })
 }
 
-/// How long a hold lasts before it is watched. Somebody who removes its node sooner is noticed then.
+/// How long a lock is held before its node is watched. An earlier deletion is noticed at that
+/// point.
 const WATCHED_AFTER: Duration = Duration::from_millis(50);
 
 const LOOKS_AGAIN: Duration = Duration::from_secs(1);
