@@ -1,4 +1,4 @@
-//! What people and tools do with locks besides taking them.
+//! Admin requests: inspecting and listing locks, and replacing their owners.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,10 +28,10 @@ impl AdminChannel for PostgresChannel {
         })
     }
 
-    /// A position is the last key of the page before, in hexadecimal digits.
+    /// `from.part` is the last key of the previous page, in hexadecimal.
     fn list(&self, prefix: &Arc<str>, from: ListPosition) -> BoxFuture<StoreResult<ListPage>> {
         let first = match text_of(&from.part) {
-            // The least of those after it.
+            // The smallest key greater than `last`.
             Some(last) if !last.is_empty() => format!("{last}\0"),
             _ => prefix.as_ref().to_owned(),
         };
@@ -63,7 +63,7 @@ impl AdminChannel for PostgresChannel {
     }
 }
 
-/// Reads the second and third column.
+/// Reads a holder from the second column (owner) and the third (remaining milliseconds).
 fn holder(row: &SimpleQueryRow) -> Option<Holder> {
     let remaining = duration(row.get(2)?.parse().ok()?);
     Some(Holder { owner: owner(row.get(1)?).into(), remaining })
@@ -90,18 +90,18 @@ fn page(answer: &Answer) -> Option<ListPage> {
     Some(ListPage { locks, next })
 }
 
-/// The least bytes that come after all keys with this prefix. Empty if all keys have it.
+/// The exclusive upper bound of the keys with `prefix`. Empty (no bound) if `prefix` is empty.
 fn after_all_with(prefix: &str) -> Vec<u8> {
     let mut bytes = prefix.as_bytes().to_vec();
-    // No byte of a text is 255.
+    // Cannot overflow: UTF-8 never contains the byte 255.
     if let Some(last) = bytes.last_mut() {
         *last += 1;
     }
     bytes
 }
 
-/// So many keys are looked at for a page.
+/// The number of keys that `list` reads per page.
 const PAGE: i64 = 1000;
 
-/// So many holders of one lock are named in a list.
+/// The maximum number of holders that `list` returns per lock.
 const HOLDERS_IN_LIST: i64 = 100;

@@ -1,8 +1,8 @@
 //! Calls of the functions in `sql/`, each written as one message.
 //!
-//! A message is a transaction of its own and expects nothing of the session: isolation and the right to write come with
-//! it. So it does not matter if a pooler gives each transaction another session, nor what the last user of that session
-//! has set. Where the session is known to be the client's own, the calls of a free lock are prepared in it.
+//! Each message is one transaction, and sets its own isolation level and write mode. So it works
+//! even if a pooler gives each transaction a different session, whatever that session's settings
+//! are. If the client has the session to itself, the calls for an uncontended lock are prepared.
 
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -26,7 +26,7 @@ impl Call {
         Self { function, arguments: Vec::new() }
     }
 
-    /// A call about one owner of one key.
+    /// Starts a call whose first two arguments are the key and the owner.
     pub(super) fn of(function: &'static str, lock: &Lock) -> Self {
         Self::new(function).key(&lock.key).owner(&lock.owner)
     }
@@ -74,14 +74,15 @@ impl Call {
         format!("SET TRANSACTION {MODE}; SELECT * FROM distlock.{function}({arguments})")
     }
 
-    /// The same call in a session that has done what [`prepare`] says. `None` if it is not prepared there.
+    /// The message for a session that has run [`prepare`]. `None` if this function is not prepared.
     pub(super) fn prepared_message(&self) -> Option<String> {
         let (function, arguments) = (self.function, self.arguments.join(","));
         PREPARED.contains(&function).then(|| format!("EXECUTE distlock_{function}({arguments})"))
     }
 }
 
-/// Gets a session ready that nobody else uses, which saves the server a third of the work for a free lock.
+/// The SQL that sets up an unshared session. Prepared calls save the server a third of the work for
+/// an uncontended lock.
 pub(super) fn prepare() -> String {
     let mut text = format!("SET SESSION CHARACTERISTICS AS TRANSACTION {MODE}");
     for function in PREPARED {
@@ -114,15 +115,15 @@ pub(super) fn number(answer: &Answer, column: usize) -> Option<i64> {
     text(answer, column)?.parse().ok()
 }
 
-/// The owner that a text of the database stands for.
+/// Decodes an owner, which the database stores percent-encoded.
 pub(super) fn owner(text: &str) -> Cow<'_, str> {
     percent_decode_str(text).decode_utf8_lossy()
 }
 
-/// Bytes as a literal, whatever they are.
+/// Encodes arbitrary bytes as a `bytea` literal.
 fn hexadecimal(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(6 + 2 * bytes.len());
-    // Read the same way with standard_conforming_strings on and off.
+    // An `E` string means the same with `standard_conforming_strings` on or off.
     text.push_str("E'\\\\x");
     for byte in bytes {
         // Writing to a string cannot fail.
@@ -134,11 +135,11 @@ fn hexadecimal(bytes: &[u8]) -> String {
 
 const MODE: &str = "ISOLATION LEVEL READ COMMITTED, READ WRITE";
 
-/// What a free lock asks for. Each has three arguments.
+/// The functions that an uncontended lock calls. Each takes three arguments.
 const PREPARED: [&str; 3] = ["acquire", "draw", "release"];
 
-/// What is written as `%` and two digits in an owner. The rest is safe in a literal, and known to every encoding that a
-/// database may have.
+/// The characters to percent-encode in an owner. The others are safe in a literal, and exist in
+/// every database encoding.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')

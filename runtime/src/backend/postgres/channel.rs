@@ -1,4 +1,4 @@
-//! A connection as the lock sees it: requests in, answers out.
+//! `Channel` on one connection to PostgreSQL.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::util::timeout::READING_TIME;
 #[derive(Debug)]
 pub(super) struct PostgresChannel {
     pub(super) connection: Arc<Connection>,
-    /// Whether contenders may use it.
+    /// Whether the channel came from `open_listening`, which `contend` requires.
     is_for_contenders: bool,
 }
 
@@ -31,7 +31,7 @@ impl PostgresChannel {
         millis(self.connection.config().claim)
     }
 
-    /// Lets an owner in that holds the lock with others, or takes a place in its queue for the time `keep`.
+    /// Joins the holders of a group lock. If that is not possible, queues for `keep`, if given.
     fn enter(
         &self,
         lock: &Lock,
@@ -206,13 +206,13 @@ fn renewed(code: i64) -> Renewed {
     }
 }
 
-/// Whole milliseconds, rounded down: a lock may end earlier in the database than here, within the drift that the local
-/// deadline allows for, but never later.
+/// Converts to whole milliseconds, rounding down. A lock may thus expire slightly early in the
+/// database, within the drift that the local deadline allows for, but never late.
 pub(super) fn millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(i64::MAX).clamp(1, MAX_MILLIS)
 }
 
-/// The lease as the functions take it: negative if it may shorten one.
+/// The lease argument of the SQL functions: negative if the renewal may shorten the lease.
 fn renewal_millis(renewal: &Renewal) -> i64 {
     let lease = millis(renewal.lease);
     if renewal.shortens { -lease } else { lease }

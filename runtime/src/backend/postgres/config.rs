@@ -1,4 +1,4 @@
-//! Which database, and how long it may take.
+//! The settings of a PostgreSQL client: servers, TLS and timeouts.
 
 use std::time::Duration;
 
@@ -13,18 +13,18 @@ use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 /// How to reach a database.
 #[derive(Clone)]
 pub(crate) struct PostgresConfig {
-    /// The servers that may have it. One of them takes writes.
+    /// The servers in the URL. One of them is the primary.
     pub(super) servers: Vec<Server>,
-    /// The server itself, if a pooler stands in front of it.
+    /// The server behind the pooler (`direct=` in the URL), for the listening connection.
     pub(super) direct: Option<Server>,
-    /// For messages.
+    /// The names of the servers, for error messages.
     pub(super) name: String,
-    /// Encrypts connections to servers that ask for it.
+    /// The TLS settings, if `sslmode` requires encryption.
     #[cfg(feature = "tls")]
     pub(super) tls: Option<Tls>,
     pub(crate) connect_timeout: Duration,
     pub(crate) response_timeout: Duration,
-    /// How long a client has to confirm a place beside others that it is granted.
+    /// How long a waiter has to confirm its grant of a group lock.
     pub(crate) claim: Duration,
 }
 
@@ -36,13 +36,15 @@ pub(super) struct Server {
 }
 
 impl PostgresConfig {
-    /// Reads `postgres://[user[:password]@]host[:port][,host[:port]...][/database][?parameters]`. The parameters are
-    /// those of `tokio-postgres`, and `direct=host[:port]` for the server behind a pooler. `sslmode` is stricter: what is
-    /// encrypted is checked, too.
+    /// Reads `postgres://[user[:password]@]host[:port][,host[:port]...][/database][?parameters]`.
+    /// The parameters are those of `tokio-postgres`, plus `direct=host[:port]` for the server
+    /// behind a pooler. `sslmode` is stricter: an encrypted connection always verifies the
+    /// certificate.
     ///
     /// # Errors
     ///
-    /// What is wrong with the URL, and what to write. No error shows a part of the URL, which may be the password.
+    /// Returns a message that says how to fix the URL. It does not quote the URL, which may contain
+    /// a password.
     pub(crate) fn from_url(url: &str) -> Result<Self, String> {
         let url = Url::split(url)?;
         let servers = url.hosts.split(',').map(|host| url.server_at(host));
@@ -62,7 +64,7 @@ impl PostgresConfig {
         })
     }
 
-    /// Gets what an encrypted connection needs ready, once for all connections.
+    /// Builds the TLS settings, once for all connections.
     #[cfg(feature = "tls")]
     pub(crate) fn secured(self, pem: &Pem) -> StoreResult<Self> {
         let is_encrypted = |server: &Server| server.config.get_ssl_mode() == SslMode::Require;
@@ -77,16 +79,16 @@ impl PostgresConfig {
     }
 }
 
-/// The parts of a URL. It may name several hosts, each of which makes a URL of its own.
+/// The parts of a URL. `server_at` builds a separate URL for each of its hosts.
 struct Url<'a> {
     /// User and password, with the `@`.
     login: &'a str,
     hosts: &'a str,
-    /// From the `/` before the database on.
+    /// The database name, with the leading `/`.
     path: &'a str,
     direct: Option<&'a str>,
     encryption: SslMode,
-    /// Those that `tokio-postgres` reads.
+    /// The parameters that are passed on to `tokio-postgres`.
     parameters: Vec<&'a str>,
 }
 
@@ -127,7 +129,7 @@ impl<'a> Url<'a> {
             .map_err(|error| format!("this postgres: URL cannot be used ({error}): {EXAMPLE}"))?;
         let (host, encryption) = match config.get_hosts() {
             [Host::Tcp(name)] => (name.clone(), self.encryption),
-            // What is said by a socket does not leave the machine, and there is no name to check.
+            // No TLS on a Unix socket: the traffic is local, and there is no host name to verify.
             #[cfg(unix)]
             [Host::Unix(path)] => (path.display().to_string(), SslMode::Disable),
             hosts => {
@@ -144,7 +146,7 @@ impl<'a> Url<'a> {
     }
 }
 
-/// Reads `sslmode`. A mode that may end up without encryption is none.
+/// Parses `sslmode`. Rejects modes that may fall back to plain text.
 fn encryption(mode: &str) -> Result<SslMode, String> {
     match mode {
         "disable" => Ok(SslMode::Disable),
@@ -164,7 +166,7 @@ impl std::fmt::Debug for PostgresConfig {
     }
 }
 
-/// How long a client has to confirm what it was granted, unless it sets another time.
+/// The default time that a waiter has to confirm a grant.
 const DEFAULT_CLAIM: Duration = Duration::from_millis(500);
 
 const EXAMPLE: &str = "write postgres://user:password@host:5432/database, and percent-encode what is special in the \

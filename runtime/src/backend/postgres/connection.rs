@@ -22,21 +22,22 @@ use crate::util::timeout::within;
 pub(super) struct Connection {
     client: Client,
     config: Arc<PostgresConfig>,
-    /// The channel of the database on which it hears of grants. Empty if it does not.
+    /// The `LISTEN` channel on which grants arrive. Empty if this connection does not listen.
     listens_to: Arc<str>,
-    /// Whether its session knows the prepared calls. Only an advice, so no ordering with other memory is needed.
+    /// Whether the session has the prepared calls. Relaxed: this is only a hint.
     is_prepared: AtomicBool,
-    /// Reads what comes, until the connection ends.
+    /// The task that reads from the connection until it ends.
     reader: AbortHandle,
-    /// Whether it is of no more use. Set once; whoever sees it late makes a request that fails.
+    /// Set by `close`, and never cleared. Relaxed: a stale read only leads to a failed request.
     closed: AtomicBool,
-    /// How many calls were sent, and the latest of them that was answered. Answers come in order, so the two differ if
-    /// one is missing. Only compared, so no ordering with other memory is needed.
+    /// The number of calls sent; `answered` is the number of the latest call with a reply. Replies
+    /// arrive in order, so the two differ while a reply is outstanding. Relaxed: they are only
+    /// compared with each other.
     sent: AtomicU64,
     answered: AtomicU64,
 }
 
-/// Who hears what the database says, and the name of the channel for it.
+/// The name of a `LISTEN` channel, and the receiver of its notifications.
 pub(super) type Listener = (Arc<str>, Weak<dyn Events>);
 
 impl Connection {
@@ -86,7 +87,7 @@ impl Connection {
         self.answered.load(Ordering::Relaxed) < self.sent.load(Ordering::Relaxed)
     }
 
-    /// Ends the connection, with all requests on it.
+    /// Closes the connection, which fails all pending requests.
     pub(super) fn close(&self) {
         self.closed.store(true, Ordering::Relaxed);
         self.reader.abort();
@@ -124,7 +125,7 @@ impl Connection {
         })
     }
 
-    /// Sends a call, again at once if others were at work on the same rows.
+    /// Sends a call. Retries at once after a row conflict, or if the prepared call is missing.
     async fn ask(&self, call: &Call) -> Result<Vec<SimpleQueryRow>, Error> {
         loop {
             let is_prepared = self.is_prepared.load(Ordering::Relaxed);
@@ -144,7 +145,8 @@ impl Connection {
     }
 }
 
-/// Reads what comes, and tells `events` of it. `_lost` comes first to be dropped last, when the connection is closed.
+/// Drives the connection, and passes notifications to `events`. `_lost` is the first parameter so
+/// that it is dropped last, after the connection has closed.
 async fn read(_lost: Lost, mut reader: Reader, events: Option<Weak<dyn Events>>) {
     while let Some(Ok(message)) = poll_fn(|cx| reader.poll_message(cx)).await {
         if let AsyncMessage::Notification(news) = message
@@ -155,7 +157,7 @@ async fn read(_lost: Lost, mut reader: Reader, events: Option<Weak<dyn Events>>)
     }
 }
 
-/// Tells that a connection is lost when its reader is dropped, however that comes.
+/// A guard that reports the connection as lost when the reader task ends, for whatever reason.
 struct Lost(Option<Box<dyn FnOnce() + Send>>);
 
 impl Drop for Lost {
@@ -186,7 +188,7 @@ mod tests {
         Arc::new(Connection::open(&config, None, Box::new(|| ())).await.unwrap())
     }
 
-    /// Takes a free lock, and gives it back.
+    /// Acquires and releases a free lock.
     async fn lock_and_release(connection: &Arc<Connection>) {
         let lock = lock("k", "ours");
         for (function, time) in [("acquire", LEASE), ("release", CLAIM)] {

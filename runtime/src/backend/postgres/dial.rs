@@ -1,4 +1,4 @@
-//! Opening connections, to the one of several servers that takes writes.
+//! Opens a connection to the primary among the configured servers.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -18,11 +18,11 @@ use super::tls::{Connector, Encrypted};
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::join::next;
 
-/// A connection that nobody reads yet.
+/// An open connection that has no reader task yet.
 pub(super) struct Link {
     pub(super) client: Client,
     pub(super) reader: Reader,
-    /// Whether it hears what is said on the channel that it was opened for.
+    /// Whether the connection listens on the requested channel.
     pub(super) listens: bool,
     /// Whether its session knows the prepared calls.
     pub(super) is_prepared: bool,
@@ -30,7 +30,7 @@ pub(super) struct Link {
 
 pub(super) type Reader = tokio_postgres::Connection<Socket, Encrypted>;
 
-/// Connects to the first server that takes writes. With the name of a `channel` it listens there, if it can.
+/// Connects to the first primary that replies, and listens on `channel` if given and possible.
 pub(super) async fn connect(config: &PostgresConfig, channel: Option<&str>) -> StoreResult<Link> {
     let direct = config.direct.as_ref().filter(|_| channel.is_some());
     let servers = direct.map_or(&*config.servers, std::slice::from_ref);
@@ -43,7 +43,7 @@ pub(super) async fn connect(config: &PostgresConfig, channel: Option<&str>) -> S
             Err(failure) => failures.push(failure),
         }
     }
-    // What cannot pass is so only if it is so at every server.
+    // The failure is permanent only if it is permanent on every server.
     let may_pass = failures.iter().any(|failure| failure.kind == StoreErrorKind::Unavailable);
     let kind = if may_pass { StoreErrorKind::Unavailable } else { StoreErrorKind::Refused };
     let texts: Vec<_> = failures.iter().map(|failure| &*failure.message).collect();
@@ -60,7 +60,7 @@ async fn attempt(
     let mark = channel.unwrap_or("requests");
     let mut connected = open(client, server, (name, Some(mark))).await;
     if connected.as_ref().is_err_and(is_refused_option) {
-        // A pooler, which lets nobody set anything for a whole session.
+        // A pooler rejected the session option: retry without it.
         connected = open(client, server, (name, None)).await;
     }
     let (client, mut reader) = connected.map_err(explained)?;
@@ -73,7 +73,8 @@ async fn attempt(
         let text = format!("postgres at {} is a standby: there is no primary yet", server.name);
         return Err(StoreError::new(StoreErrorKind::Unavailable, text));
     }
-    // In a session that a pooler started, the next transaction may be in another one, which would hear nothing.
+    // The mark is missing if a pooler started the session. `LISTEN` is useless then, because the
+    // next transaction may run in a different session.
     let is_own = text(&answer, 1) == Some(mark);
     let listens = channel.is_some() && is_own;
     if let Some(channel) = channel.filter(|_| listens) {
@@ -83,7 +84,8 @@ async fn attempt(
     let is_prepared = is_own
         && match drive(&mut reader, client.batch_execute(&prepare())).await {
             Ok(()) => true,
-            // There are no functions yet. Calls say so, and work without this once there are.
+            // The functions do not exist yet. Calls report that, and run unprepared after
+            // `migrate`.
             Err(error) if error.as_db_error().is_some() => false,
             Err(error) => return Err(explained(error)),
         };
@@ -137,5 +139,6 @@ pub(super) async fn drive<T>(
     .await
 }
 
-/// A setting that means nothing to the server. Only the session that a connection has started knows its value.
+/// A custom setting that detects poolers: only a session that this connection started has its
+/// value.
 const SESSION: &str = "distlock.session";

@@ -1,11 +1,11 @@
-//! The meaning of errors, for a lock and for the user.
+//! Classifies and explains the errors of PostgreSQL.
 
 use tokio_postgres::Error;
 use tokio_postgres::error::SqlState;
 
 use crate::backend::{StoreError, StoreErrorKind};
 
-/// Says what happened at the database called `name`, and what to do where one can say.
+/// Converts an error from the database `name`, and adds a remedy if one is known.
 pub(super) fn explain(error: &Error, name: &str) -> StoreError {
     #[cfg(feature = "tls")]
     if let Some(explained) = super::tls::explain(error, name) {
@@ -59,7 +59,7 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
     StoreError::new(StoreErrorKind::Unavailable, text)
 }
 
-/// Whether the statement did nothing, since others were at work on the same rows: it is worth sending again at once.
+/// Whether a conflict with another transaction undid the statement, so it can be retried at once.
 pub(super) fn is_conflict(error: &Error) -> bool {
     let conflicts = [
         SqlState::T_R_SERIALIZATION_FAILURE,
@@ -74,13 +74,13 @@ pub(super) fn is_unprepared(error: &Error) -> bool {
     error.code() == Some(&SqlState::INVALID_SQL_STATEMENT_NAME)
 }
 
-/// Whether the server has become a standby. It refuses the mode that each call asks for.
+/// Whether the server has become a standby, which rejects the `READ WRITE` mode of each call.
 pub(super) fn is_read_only(error: &Error) -> bool {
     let refusals = [SqlState::READ_ONLY_SQL_TRANSACTION, SqlState::FEATURE_NOT_SUPPORTED];
     error.code().is_some_and(|code| refusals.contains(code))
 }
 
-/// Whether a pooler refuses a connection for the settings that it comes with.
+/// Whether a pooler rejected the connection because of its startup options.
 pub(super) fn is_refused_option(error: &Error) -> bool {
     error.code() == Some(&SqlState::PROTOCOL_VIOLATION)
 }

@@ -1,11 +1,11 @@
-//! What the database tells its clients: lines of text, a word, a key in hexadecimal digits and an owner.
+//! Parses notifications. A payload has three lines: the event, the key in hexadecimal, the owner.
 
 use std::time::Duration;
 
 use super::call::owner;
 use crate::backend::Events;
 
-/// Tells `events` what a message says. Messages of other programs are ignored: anyone can send them.
+/// Passes a notification to `events`. Ignores unknown payloads, since any program can `NOTIFY`.
 pub(super) fn deliver(payload: &str, events: &dyn Events) {
     let mut parts = payload.splitn(3, '\n');
     let (Some(news), Some(key), Some(text)) = (parts.next(), parts.next(), parts.next()) else {

@@ -1,4 +1,4 @@
-//! Making the tables and functions.
+//! Creates the tables and functions.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -10,13 +10,13 @@ use super::error::explain;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::timeout::within;
 
-/// Makes the tables and functions, or brings them up to date, all or nothing.
+/// Creates or updates the tables and functions in one transaction.
 pub(super) async fn migrate(config: &PostgresConfig) -> StoreResult<()> {
     let limit = config.connect_timeout + MIGRATES_WITHIN;
     let migrating = async {
         let Link { client, mut reader, .. } = dial::connect(config, None).await?;
         let making = async {
-            // A user who may only take locks finds them made.
+            // Check the version first, so that an up-to-date schema needs no `CREATE` right.
             let version = client.simple_query("SELECT distlock.version()").await.map(rows);
             if version.is_ok_and(|answer| text(&answer, 0) == Some(VERSION)) {
                 return Ok(());
@@ -31,7 +31,7 @@ pub(super) async fn migrate(config: &PostgresConfig) -> StoreResult<()> {
     })
 }
 
-/// One message. Instances that send it at the same moment take turns.
+/// The whole migration as one message. An advisory lock serializes concurrent migrations.
 pub(super) fn statements() -> String {
     let turn = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; \
                 SELECT pg_catalog.pg_advisory_xact_lock(1684632686, 0);";
@@ -47,10 +47,10 @@ const FILES: [&str; 6] = [
     include_str!("sql/6_rights.sql"),
 ];
 
-/// What `distlock.version()` answers once all of these files have run.
+/// The result of `distlock.version()` once all `FILES` have run.
 const VERSION: &str = "1";
 
-/// Others may do the same at the same moment, one after the other.
+/// The migration timeout. It allows for waiting behind other instances that migrate.
 const MIGRATES_WITHIN: Duration = Duration::from_secs(30);
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Locks in PostgreSQL.
 //!
-//! A lock is a row. Who has it, who is next, and what a release does is decided by functions in the database (`sql/`),
-//! as it is by the scripts of the Redis store. Times are those of the database's clock. Each call is one message and one
-//! transaction: no client that is frozen keeps a row locked, and poolers may stand in between.
+//! A lock is a row. Functions in the database (`sql/`) handle acquiring, queueing and releasing,
+//! like the scripts of the Redis store. All times use the database's clock. Each call is one
+//! message and one transaction, so a frozen client never keeps a row locked, and poolers work.
 //!
 //! A client has one connection for each runtime that calls it, and one that listens for the driver.
 
@@ -41,12 +41,12 @@ pub(crate) struct PostgresBackend {
     channels: Arc<Pool<runtime::Id, Arc<PostgresChannel>, StoreError>>,
     /// Told when a connection is lost.
     losses: Arc<OnceLock<Weak<dyn Events>>>,
-    /// The channel of the database on which this client hears of grants.
+    /// The `LISTEN` channel on which this client receives grants.
     name: Arc<str>,
 }
 
 impl PostgresBackend {
-    /// Connects to nothing yet.
+    /// Creates the backend without connecting.
     pub(crate) fn new(config: PostgresConfig) -> Self {
         Self {
             config: Arc::new(config),
@@ -85,7 +85,7 @@ impl Backend for PostgresBackend {
             let open = move || {
                 Box::pin(async move {
                     let lost = move || {
-                        // It dies with its runtime, which may not come back to replace it.
+                        // Remove the dead channel now: its runtime may never replace it.
                         let is_it = |channel: &Arc<PostgresChannel>| !channel.is_open();
                         drop(pool.upgrade().map(|pool| pool.remove(&runtime, is_it)));
                         if let Some(events) = losses.get().and_then(Weak::upgrade) {
@@ -119,7 +119,7 @@ impl Backend for PostgresBackend {
     }
 
     fn tell_losses_to(&self, events: Weak<dyn Events>) {
-        // Once for each client.
+        // A client calls this once; later calls are ignored.
         let _ = self.losses.set(events);
     }
 }

@@ -1,5 +1,5 @@
-//! Encrypted connections, in the form that tokio-postgres asks for. The crates that do this are no choice: Cargo cannot
-//! add one for the features `postgres` and `tls` together.
+//! Adapts `Tls` to the traits of tokio-postgres. The existing adapter crates do not fit: Cargo
+//! cannot enable a dependency only when both `postgres` and `tls` are on.
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -49,7 +49,7 @@ impl TlsConnect<Socket> for Handshake {
 }
 
 impl TlsStream for Encrypted {
-    /// None: the server's certificate is always checked.
+    /// No channel binding: the server's certificate is always verified.
     fn channel_binding(&self) -> ChannelBinding {
         ChannelBinding::none()
     }
@@ -83,7 +83,7 @@ impl AsyncWrite for Encrypted {
     }
 }
 
-/// Says what happened at the database called `name`; `None` if it is no failure of encryption.
+/// Explains a TLS error from the database `name`. Returns `None` for other errors.
 pub(super) fn explain(error: &tokio_postgres::Error, name: &str) -> Option<StoreError> {
     tls::explain(error.source()?.downcast_ref()?, &format!("postgres at {name}"))
 }

@@ -1,4 +1,4 @@
-//! A database of a test's own, and what only this store must do.
+//! Tests specific to PostgreSQL, and the separate database that each test gets.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,9 +21,9 @@ mod sessions;
 /// A database on a server that the tests of this process share.
 pub(crate) struct Database {
     url: String,
-    /// Where its clients connect, if that is a pooler.
+    /// The URL that clients use, if they connect through a pooler.
     pooled_url: Option<String>,
-    /// Only kept, so that it runs.
+    /// Keeps the server running.
     _server: Arc<PostgresServer>,
 }
 

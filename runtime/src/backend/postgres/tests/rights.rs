@@ -1,10 +1,10 @@
-//! A user with the documented rights, and no other ones.
+//! Tests with a user that has only the documented rights.
 
 use super::*;
 use crate::backend::contract::{CLAIM, LEASE, hold, kind_of, lock};
 use crate::backend::{ListPosition, Renewal, Renewed, StoreErrorKind};
 
-/// The statements of the page, in its code blocks.
+/// Returns the statement in `docs/postgres.md` that starts with `beginning`.
 fn documented(beginning: &str) -> &'static str {
     let mut lines = include_str!("../../../../docs/postgres.md").lines();
     lines.find(|line| line.starts_with(beginning)).unwrap()

@@ -1,4 +1,4 @@
-//! What stands in the tables, and when.
+//! Tests of the stored rows: keys, leases, fencing tokens and cleanup.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -9,7 +9,7 @@ use crate::backend::contract::{CLAIM, LEASE, eventually, hold, lock};
 use crate::backend::{Acquired, Drawn, Released};
 use crate::util::join::all;
 
-/// No collation and no encoding of a database takes one key for another.
+/// Distinct keys stay distinct, whatever the database's collation and encoding.
 #[tokio::test]
 async fn keys_are_told_apart_in_any_database() {
     for options in ["ENCODING 'SQL_ASCII'", "ENCODING 'LATIN1'", "ENCODING 'UTF8'"] {
@@ -17,7 +17,7 @@ async fn keys_are_told_apart_in_any_database() {
         let database = Database::on(PostgresServer::shared(), &options);
         let channel = database.backend().open().await.unwrap();
         for key in ["a", "A", "é", "日本", "😀"] {
-            // Names of instances may be as strange.
+            // Instance names may contain the same characters.
             let ours = lock(key, &format!("{key}:1"));
             hold(&*channel, &ours).await;
             assert_eq!(channel.inspect(&ours.key).await.unwrap().unwrap().owner, ours.owner);
@@ -25,7 +25,7 @@ async fn keys_are_told_apart_in_any_database() {
     }
 }
 
-/// Whoever waits for others that are at work on the same row gets a whole lease all the same.
+/// An acquire that waits for another transaction's row lock still gets its full lease.
 #[tokio::test]
 async fn a_lease_begins_when_the_lock_is_taken() {
     let database = Database::new();
@@ -55,8 +55,8 @@ async fn a_lease_begins_when_the_lock_is_taken() {
     assert!(remaining + passed >= LEASE, "{remaining:?} left after {passed:?}");
 }
 
-/// A release by somebody who has nothing serves the queue of a free lock, but not with a lock that is taken at the same
-/// moment.
+/// A release by a non-holder grants a free lock to the next waiter. It must not give away a lock
+/// that another owner acquires at the same moment.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_release_by_a_stranger_takes_the_lock_from_nobody() {
     let database = Database::new();
@@ -117,8 +117,8 @@ fn now_millis() -> u64 {
     now.as_millis().try_into().unwrap()
 }
 
-/// As after a failover to a server that has not heard of the latest ones. They are on the scale of those in Redis, so a
-/// service may also move from there.
+/// Simulates a failover to a server that missed the latest tokens. Tokens use the same scale as in
+/// Redis, so they also keep growing when a service moves here from Redis.
 #[tokio::test]
 async fn fencing_tokens_grow_though_the_last_ones_are_forgotten() {
     let database = Database::new();
@@ -147,7 +147,7 @@ async fn rows_of_old_keys_go_away() {
     let live = lock("live", "ours");
     hold(&*channel, &live).await;
     let left = "SELECT FROM distlock.locks UNION ALL SELECT FROM distlock.holders UNION ALL SELECT FROM distlock.places";
-    // Others go on with other keys, and that is all.
+    // Ordinary use of other keys must be enough to trigger the cleanup.
     for number in 0.. {
         let other = lock(&format!("k:{number}"), "other");
         hold(&*channel, &other).await;

@@ -1,4 +1,4 @@
-//! What a session brings along, and how it ends.
+//! Tests of session settings, poolers, migration and lost sessions.
 
 use super::*;
 use crate::LockClient;
@@ -7,12 +7,12 @@ use crate::backend::{Acquired, Released, StoreErrorKind};
 use crate::key::LockKey;
 use crate::util::join::all;
 
-/// What others do to their sessions, or to the role, is of no concern.
+/// Session or role settings that must not affect locks.
 const STRANGE: &str = "search_path = nowhere; SET default_transaction_isolation = serializable; \
                        SET default_transaction_read_only = on; SET standard_conforming_strings = off; \
                        SET bytea_output = escape";
 
-/// Many at once, who would fail each other at any stricter isolation.
+/// Runs many clients at once. They would conflict at any stricter isolation level.
 async fn lock_and_release(database: &Database) {
     let clients = (0..16).map(|client| {
         let backend = database.backend();
@@ -39,14 +39,14 @@ async fn defaults_of_the_role_do_no_harm() {
         query(&PostgresServer::shared().url("postgres"), &set);
     }
     lock_and_release(&database).await;
-    // Now by a user with these defaults, who finds nothing to do.
+    // `migrate` also works with these defaults, and finds nothing to do.
     migrate::migrate(&PostgresConfig::from_url(&database.url).unwrap()).await.unwrap();
 }
 
 #[tokio::test]
 async fn what_others_set_behind_a_pooler_does_no_harm() {
     let database = Database::pooled();
-    // Each session of the pooler gets it, since all of them have a transaction at once.
+    // Open one transaction per pooled session at the same time, so that all get the settings.
     let mut others = Vec::new();
     for _ in 0..server::POOLED_SESSIONS {
         let url = database.pooled_url.as_ref().unwrap();
@@ -83,7 +83,7 @@ async fn a_database_without_tables_is_refused_and_the_remedy_named() {
     assert!(error.message.contains("migrate()"), "{error}");
 }
 
-/// Behind a pooler whose URL names the server as well, a client hears of its turn.
+/// Behind a pooler, a client receives grants only if its URL names the server with `direct=`.
 #[tokio::test]
 async fn a_client_with_a_direct_way_hears_of_grants_behind_a_pooler() {
     let database = Database::pooled();
@@ -125,7 +125,7 @@ async fn locks_outlast_their_sessions_and_a_restart() {
     }
 }
 
-/// As after a failover, when the former primary is back.
+/// Simulates a failover after which the former primary returns as a standby.
 #[tokio::test]
 async fn a_standby_is_left_for_the_primary() {
     let (former, primary) = (Arc::new(PostgresServer::start()), Arc::new(PostgresServer::start()));
