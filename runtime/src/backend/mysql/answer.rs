@@ -1,4 +1,4 @@
-//! What the database answers: rows of texts, which are read without trust.
+//! The database's replies: rows of text values, validated as they are read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ impl Answer {
     pub(super) fn add(&mut self, row: Row) {
         let column = |value| match value {
             Value::Bytes(bytes) => Some(bytes),
-            // Answers in text have no other values than texts and NULL.
+            // The text protocol returns only strings and `NULL`.
             _ => None,
         };
         self.0.push(Line(row.unwrap().into_iter().map(column).collect()));
@@ -27,14 +27,14 @@ impl Answer {
         &self.0
     }
 
-    /// The row of a step that answers by one or none.
+    /// The first row, for steps that return at most one.
     pub(super) fn line(&self) -> Option<&Line> {
         self.0.first()
     }
 }
 
 impl Line {
-    /// A text, unless it is empty or `NULL`.
+    /// Reads a column as text. Returns `None` if it is empty or `NULL`.
     pub(super) fn text(&self, column: usize) -> Option<Arc<str>> {
         let bytes = self.0.get(column)?.as_deref()?;
         str::from_utf8(bytes).ok().filter(|text| !text.is_empty()).map(Into::into)
@@ -48,7 +48,7 @@ impl Line {
         self.number::<u64>(column) == Some(1)
     }
 
-    /// Microseconds, if they are not over.
+    /// Reads a column as microseconds. Returns `None` unless the value is positive.
     pub(super) fn time_left(&self, column: usize) -> Option<Duration> {
         self.number::<u64>(column).filter(|micros| *micros > 0).map(Duration::from_micros)
     }

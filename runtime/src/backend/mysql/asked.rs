@@ -1,4 +1,4 @@
-//! Steps that somebody waits for.
+//! Steps that are waiting for a reply.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -9,15 +9,16 @@ use super::answer::Answer;
 use super::step::Step;
 use crate::backend::StoreResult;
 
-/// A step, and who waits for its answer.
+/// A step, and where to send its reply.
 pub(super) struct Asked {
     pub(super) step: Arc<Step>,
     pub(super) reply: Arc<Reply>,
 }
 
-/// Takes the answer to one step.
+/// Delivers the reply of one step to its caller.
 ///
-/// Whoever answers must hold no mutex: the answer may be taken within that call, and the next step sent.
+/// Hold no mutex while calling `answer`: the caller may be polled within that call, and send its
+/// next step.
 pub(super) struct Reply {
     pub(super) asked_at: Instant,
     sender: Mutex<Option<Sender>>,
@@ -31,11 +32,11 @@ impl Reply {
         (Arc::new(Self { asked_at, sender: Mutex::new(Some(sender)) }), answer)
     }
 
-    /// Only the first answer counts.
+    /// Sends `answer` to the caller. Later calls do nothing.
     pub(super) fn answer(&self, answer: StoreResult<Answer>) {
         let sender = self.sender().take();
         if let Some(sender) = sender {
-            // The one who asked may have left.
+            // The caller may be gone.
             let _ = sender.send(answer);
         }
     }
@@ -44,13 +45,13 @@ impl Reply {
         self.sender().is_none()
     }
 
-    /// Whether the one who asked is still there, without an answer.
+    /// Whether the caller is still waiting for the reply.
     pub(super) fn is_awaited(&self) -> bool {
         self.sender().as_ref().is_some_and(|sender| !sender.is_closed())
     }
 
     fn sender(&self) -> MutexGuard<'_, Option<Sender>> {
-        // Each change is one assignment.
+        // Poisoning is harmless: each change is a single assignment.
         self.sender.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,4 +1,4 @@
-//! A connection as the lock sees it: requests in, answers out.
+//! `Channel` and `AdminChannel` on one connection to MariaDB or MySQL.
 
 use std::slice;
 use std::sync::Arc;
@@ -24,13 +24,13 @@ use crate::util::timeout::READING_TIME;
 pub(super) struct MysqlChannel {
     connection: Arc<Connection>,
     tables: Tables,
-    /// Whether it was opened for those who wait.
+    /// Whether the channel came from `open_listening`, which `contend` requires.
     is_listening: bool,
     listener: Listener,
 }
 
 impl MysqlChannel {
-    /// Opens a connection of its own, which tells `listener` when it is lost.
+    /// Opens a new connection, which notifies `listener` when it is lost.
     pub(super) async fn open(
         config: &Arc<MysqlConfig>,
         is_listening: bool,
@@ -41,12 +41,12 @@ impl MysqlChannel {
         Ok(Self { connection, tables, is_listening, listener })
     }
 
-    /// Takes the lock if it is free, and says who has it.
+    /// Takes the lock if it is free, or returns its holder.
     fn take(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Contended>> {
         let (step, owner) = (self.tables.acquire(lock, lease, new_request()), lock.owner.clone());
         self.connection.request(step, move |answer| {
             let line = answer.line().ok_or_else(malformed)?;
-            // Free by now, though it was not when this request came to it.
+            // The lock was released between the write and the read: retry.
             let Some(holder) = line.text(0) else { return Ok(None) };
             Ok(Some(match line.time_left(2) {
                 _ if line.is_true(1) => Contended::Granted,
@@ -139,7 +139,8 @@ impl Channel for MysqlChannel {
         let connection = Arc::clone(&self.connection);
         Box::pin(async move {
             match together.await {
-                // Somebody else is at work on one of the rows, which holds up the others no longer.
+                // Another transaction may have locked one row. Renew each lock separately, so that
+                // this row does not block the others.
                 Err(error) if error.kind == StoreErrorKind::Unavailable && connection.is_open() => {
                     let answers = all(alone).await;
                     if answers.iter().all(Result::is_err) {
@@ -162,7 +163,7 @@ impl Channel for MysqlChannel {
                 (false, Some(_)) => Released::Taken,
             }))
         });
-        // Old rows are removed now and then, so that nobody else need do it.
+        // A release occasionally deletes old rows, so no cleanup job is needed.
         let is_time = new_request().is_multiple_of(CLEANS_EVERY);
         let cleaning = is_time.then(|| (Arc::clone(&self.connection), self.tables.clean()));
         Box::pin(async move {
@@ -189,13 +190,13 @@ impl AdminChannel for MysqlChannel {
     fn look(&self, key: &Arc<str>, _most: usize) -> BoxFuture<StoreResult<Occupancy>> {
         let looking = self.inspect(key);
         Box::pin(async move {
-            // The database does not know who waits.
+            // The database does not track waiters.
             Ok(Occupancy { holders: looking.await?.into_iter().collect(), ..Occupancy::default() })
         })
     }
 
     fn list(&self, prefix: &Arc<str>, from: ListPosition) -> BoxFuture<StoreResult<ListPage>> {
-        // The next page begins behind the last key of this one.
+        // The next page starts after the last key of this page.
         self.connection.request(self.tables.list(prefix, &from.part), |answer| {
             let lines = answer.lines();
             let held = |line: &Line| Some((line.text(0)?, vec![holder(line, 1)?]));
@@ -231,13 +232,13 @@ impl AdminChannel for MysqlChannel {
                     let remaining = if known { before.remaining } else { Duration::MAX };
                     Some(Replaced::Done { remaining })
                 }
-                // It ended just now.
+                // The hold ended during the step: retry.
                 _ => None,
             })
         })
     }
 
-    // Only this client hears it: others learn of it by their next renewal.
+    // Notifies only this client. Other clients find out at their next renewal.
     fn announce(&self, key: &Arc<str>) -> BoxFuture<StoreResult<()>> {
         let (listener, key) = (self.listener.clone(), Arc::clone(key));
         Box::pin(async move {
@@ -255,7 +256,7 @@ impl Pooled for Arc<MysqlChannel> {
     }
 }
 
-/// What became of a renewal, by the locks that are held now.
+/// Derives the result of a renewal from the rows of the locks that are now held.
 fn renewed(renewal: &Renewal, held: &[Line]) -> Renewed {
     let line = held.iter().find(|line| line.text(0).as_deref() == Some(&*renewal.lock.key));
     match line.and_then(|line| holder(line, 1)) {
@@ -266,12 +267,13 @@ fn renewed(renewal: &Renewal, held: &[Line]) -> Renewed {
     }
 }
 
-/// The holder in two columns, unless the lock is free.
+/// Reads the owner from `column` and the time left from the next column. `None` if the lock is
+/// free.
 fn holder(line: &Line, column: usize) -> Option<Holder> {
     Some(Holder { owner: line.text(column)?, remaining: line.time_left(column + 1)? })
 }
 
-/// A number by which a request finds out whether it took the lock.
+/// A random id that an acquire writes to the row, to find out whether it took the lock.
 fn new_request() -> u64 {
     Uuid::new_v4().as_u64_pair().1
 }
@@ -283,5 +285,6 @@ fn malformed() -> StoreError {
     )
 }
 
-/// So that far more rows are removed than come to be.
+/// On average, one in this many releases runs a cleanup, which can delete far more rows than were
+/// added since the last.
 const CLEANS_EVERY: u64 = 100;

@@ -1,4 +1,4 @@
-//! Which database, and how long it may take.
+//! The settings of a MariaDB or MySQL client: server, tables and timeouts.
 
 use std::fmt;
 use std::time::Duration;
@@ -23,7 +23,7 @@ impl MysqlConfig {
     ///
     /// # Errors
     ///
-    /// What is wrong with the URL, and what to write. No part of it that may be a password.
+    /// Returns a message that says how to fix the URL, without any part that may be a password.
     pub(crate) fn from_url(url: &str) -> Result<Self, String> {
         let rest = url.split_once(':').map_or(url, |(_, rest)| rest);
         let settings = rest.split_once('?').map_or("", |(_, settings)| settings);
@@ -54,8 +54,8 @@ impl MysqlConfig {
             Some(path) => format!("{path}/{database}"),
             None => format!("{host}:{port}/{database}"),
         };
-        // By its host and not by its URL, whose host would be looked up by a call that blocks. What the client would ask
-        // the server for at first is of no use here.
+        // Set the host explicitly: `mysql_async` resolves a URL's host with a blocking call. The
+        // other settings save it from querying the server for values that do not matter here.
         let server = OptsBuilder::from_opts(server)
             .ip_or_hostname(host)
             .prefer_socket(false)
@@ -75,7 +75,7 @@ impl MysqlConfig {
         Self { connect_timeout: connect, response_timeout: response, ..self }
     }
 
-    /// How long a step may take: the database may wait for a row first.
+    /// The timeout of a step, including the time that the database may wait for a row lock.
     pub(super) fn answers_within(&self) -> Duration {
         self.response_timeout + ROW_WAIT
     }
@@ -87,13 +87,13 @@ impl fmt::Debug for MysqlConfig {
     }
 }
 
-/// How long a statement waits for a row that others are at work on: the shortest time that both servers know.
+/// How long a statement waits for a row lock: the shortest timeout that both servers support.
 const ROW_WAIT: Duration = Duration::from_secs(1);
 
 const EXAMPLE: &str = "write mysql://user:password@host:3306/database";
 const SETTINGS: [&str; 1] = ["socket"];
 
-/// Far more than is ever sent or answered.
+/// The packet size limit, far above any request or reply.
 const MESSAGE_AT_MOST: usize = 16 * 1024 * 1024;
 
 #[cfg(test)]

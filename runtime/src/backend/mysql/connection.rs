@@ -1,7 +1,7 @@
 //! A connection, and the steps that are sent on it.
 //!
-//! Steps that are asked for at the same time are one message. The first one is written before its caller goes on: the
-//! program may end then.
+//! Steps that queue up behind a message in flight are sent together in the next message. On an idle
+//! connection, a step is written before its caller continues, since the program may exit next.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -38,11 +38,11 @@ pub(super) struct Connection {
 struct State {
     session: Session,
     waiting: VecDeque<Asked>,
-    /// Those who wait for answers, and perhaps some who have one by now.
+    /// The replies that are outstanding. Delivered replies are removed lazily.
     unanswered: Vec<Arc<Reply>>,
-    /// Whether there is a task that [limits](Connection::limit) their time.
+    /// Whether the task that [enforces timeouts](Connection::limit) is running.
     is_timed: bool,
-    /// When the database last said something.
+    /// When the database last completed a step.
     heard_at: Instant,
 }
 
@@ -58,7 +58,7 @@ impl Connection {
         let opening = async {
             let mut conn = connect(config).await?;
             match conn.query_drop(config.tables.check()).await {
-                // Without tables a client can make them: the first request says so.
+                // Stay connected if the tables are missing: the first request reports that.
                 Err(Error::Server(error)) if is_no_table(&error) => Ok(conn),
                 checked => checked.map(|()| conn),
             }
@@ -88,7 +88,7 @@ impl Connection {
         &self.config
     }
 
-    /// One that was idle for long counts as closed: a firewall may have forgotten it.
+    /// A connection that has long been idle counts as closed: a firewall may have dropped it.
     pub(super) fn is_open(&self) -> bool {
         let state = self.state();
         match state.session {
@@ -98,7 +98,7 @@ impl Connection {
         }
     }
 
-    /// From now on no step is made here. Those under way get no answer.
+    /// Closes the connection, which fails all pending and future steps.
     pub(super) fn close(&self) {
         let mut state = self.state();
         let session = std::mem::replace(&mut state.session, Session::Closed);
@@ -110,19 +110,19 @@ impl Connection {
         unanswered.iter().for_each(|reply| reply.answer(Err(lost.clone())));
         if !matches!(session, Session::Closed) {
             self.closed.notify_one();
-            // After a failover the database may lack the last locks.
+            // After a failover, the database may have lost the most recent locks.
             if let Some(events) = self.listener.events() {
                 events.interrupted();
             }
         }
-        // Says good-bye to the database, on its runtime.
+        // Dropping a `Conn` disconnects gracefully, which needs its runtime.
         let _context = self.home.enter();
         drop(session);
     }
 
-    /// Makes a step from the first poll on, again and again until `read` finds an answer in it.
+    /// Sends `step` at the first poll, and resends it while `read` returns `Ok(None)`.
     ///
-    /// Waits for the answer alone, and for no timer: this may be polled while its runtime ends.
+    /// The future uses no timer, because it may be polled while its runtime shuts down.
     pub(super) fn request<T: Send + 'static>(
         self: &Arc<Self>,
         step: Step,
@@ -141,12 +141,12 @@ impl Connection {
         })
     }
 
-    /// Makes a step whose answer nobody needs.
+    /// Sends a step and ignores its reply.
     pub(super) fn leave(self: &Arc<Self>, step: Step) {
         drop(self.send(&Arc::new(step), Instant::now()));
     }
 
-    /// Writes a step, or has it wait for those under way.
+    /// Writes a step, or queues it behind the steps in flight.
     fn send(
         self: &Arc<Self>,
         step: &Arc<Step>,
@@ -182,13 +182,13 @@ impl Connection {
             at_work.end();
         });
         let _context = self.home.enter();
-        // Here and not in a task, which may never run.
+        // Poll once here to write the message: a spawned task might never run.
         if work.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
             task::spawn_on(&self.home, work);
         }
     }
 
-    /// Answers steps whose time is over, until there are none for some time.
+    /// The task that fails steps when they time out. It exits once the connection stays idle.
     async fn limit(connection: Weak<Self>) {
         let mut was_idle = false;
         while let Some(next) = connection.upgrade().and_then(|it| it.give_up_late(&mut was_idle)) {
@@ -196,11 +196,11 @@ impl Connection {
         }
     }
 
-    /// When to look again, if there is anything to look for.
+    /// Fails overdue steps. Returns when to check again, or `None` after two idle checks in a row.
     fn give_up_late(&self, was_idle: &mut bool) -> Option<Instant> {
         let limit = self.config.answers_within();
         let mut state = self.state();
-        // Also those whose callers have left: the connection may be dead.
+        // Keep steps whose callers are gone: their timeout can still reveal a dead connection.
         state.unanswered.retain(|reply| !reply.is_answered());
         let is_late = |reply: &&Arc<Reply>| reply.asked_at.elapsed() >= limit;
         let (late, others): (Vec<_>, Vec<_>) = state.unanswered.iter().partition(is_late);
@@ -223,7 +223,7 @@ impl Connection {
         next.or_else(|| Some(Instant::now() + limit))
     }
 
-    /// Makes steps until none is left.
+    /// Sends batches of queued steps until the queue is empty.
     async fn work(&self, mut conn: Box<Conn>) {
         let mut is_clean = true;
         loop {
@@ -261,11 +261,11 @@ impl Connection {
                     while let Some(asked) = batch.pop_back() {
                         state.waiting.push_front(asked);
                     }
-                    // At once, but behind the others: somebody may keep its row for long.
+                    // Retry at once, but after the other steps: the row may stay locked a while.
                     state.waiting.extend(again);
                     drop(state);
                     if is_read_only(&error) {
-                        // After a failover the way may lead to another server.
+                        // After a failover, a new connection may reach the new primary.
                         return self.close();
                     }
                 }
@@ -278,8 +278,8 @@ impl Connection {
         }
     }
 
-    /// Makes steps by one message, and answers each. Those are left that the database did not come to, behind the one
-    /// that failed.
+    /// Sends `batch` as one message, and delivers each step's reply. After an error, `batch`
+    /// contains the failed step, followed by the steps that the database did not reach.
     async fn make(
         &self,
         conn: &mut Conn,
@@ -320,12 +320,13 @@ impl Connection {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // Each change leaves a whole state behind.
+        // Poisoning is harmless: each change leaves the state consistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The connection while steps are made on it. If that ends with the runtime, nobody else would answer the others.
+/// A guard that closes the connection if the sending task is dropped with its runtime. Otherwise
+/// the pending steps would never get a reply.
 struct AtWork {
     connection: Arc<Connection>,
     has_ended: bool,
@@ -345,7 +346,7 @@ impl Drop for AtWork {
     }
 }
 
-/// Opens a connection whose session is as the steps need it, whatever the server's defaults are.
+/// Opens a connection and applies `SESSION`, so that the server's defaults do not matter.
 pub(super) async fn connect(config: &MysqlConfig) -> Result<Conn, Error> {
     let mut conn = Conn::new(config.server.clone()).await?;
     conn.query_drop(SESSION).await?;
@@ -358,14 +359,14 @@ impl fmt::Debug for Connection {
     }
 }
 
-/// The time of a row is read in UTC. A statement waits a second for a row that others are at work
-/// on: then the database gives it up, so that nothing takes effect long after its client has left.
+/// The session settings that the steps rely on. Times are in UTC. A statement fails after waiting a
+/// second for a row lock, so it cannot take effect long after its client has gone.
 const SESSION: &str = "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ WRITE; \
     SET SESSION autocommit = 1, sql_mode = 'STRICT_ALL_TABLES', time_zone = '+00:00', \
     innodb_lock_wait_timeout = 1, lock_wait_timeout = 1, wait_timeout = 28800";
 
-/// Firewalls forget connections that are idle for some minutes.
+/// How long a connection may be idle. Firewalls drop idle connections after a few minutes.
 const IDLE_AT_MOST: Duration = Duration::from_secs(60);
 
-/// In bytes: no more steps are added to a message from there on. Far below the size that servers take.
+/// The size in bytes at which a message takes no more steps. Far below the servers' limit.
 const LARGE_MESSAGE: usize = 64 * 1024;

@@ -1,10 +1,10 @@
-//! The meaning of errors, for a lock and for the user.
+//! Classifies and explains the errors of MariaDB and MySQL.
 
 use mysql_async::{DriverError, Error, IoError, ServerError};
 
 use crate::backend::{StoreError, StoreErrorKind};
 
-/// Says what happened at the database called `name`, and what to do where one can say.
+/// Converts an error from the database `name`, and adds a remedy if one is known.
 pub(super) fn explain(error: &Error, name: &str) -> StoreError {
     let refused = |text| StoreError::new(StoreErrorKind::Refused, text);
     let unavailable = |text| StoreError::new(StoreErrorKind::Unavailable, text);
@@ -19,7 +19,7 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
                  password (IDENTIFIED BY)"
             ));
         }
-        // Others may hold a part of an answer, but no part of the URL.
+        // Other errors may quote part of a reply, but never the URL.
         error => return unavailable(format!("no answer of the database at {name}: {error}")),
     };
     match code {
@@ -51,7 +51,7 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
     }
 }
 
-/// Whether the statement did nothing, since others were at work on the same rows: it is worth sending again at once.
+/// Whether a conflict with another transaction undid the statement, so it can be retried at once.
 pub(super) fn is_conflict(error: &ServerError) -> bool {
     // Lock wait timeout, deadlock, record has changed.
     matches!(error.code, 1205 | 1213 | 1020) || error.state == "40001"
@@ -61,7 +61,7 @@ pub(super) fn is_no_table(error: &ServerError) -> bool {
     error.code == 1146
 }
 
-/// Whether the server only reads: it was the primary, or is none yet.
+/// Whether the server is read-only: it is no longer the primary, or not yet.
 pub(super) fn is_read_only(error: &ServerError) -> bool {
     matches!(error.code, 1290 | 1792 | 1836)
 }

@@ -1,15 +1,15 @@
-//! Who is told when a connection is lost.
+//! The receiver of store events, such as a lost connection.
 
 use std::sync::{Arc, OnceLock, Weak};
 
 use crate::backend::Events;
 
-/// The driver of the client, once it has said so.
+/// The client's driver, once it has registered.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Listener(Arc<OnceLock<Weak<dyn Events>>>);
 
 impl Listener {
-    /// To be called once for each client: later calls change nothing.
+    /// Registers the driver. Later calls are ignored.
     pub(super) fn set(&self, events: Weak<dyn Events>) {
         let _ = self.0.set(events);
     }

@@ -1,4 +1,4 @@
-//! Making the tables.
+//! Creates the tables.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use super::error::{explain, is_conflict};
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::timeout::within;
 
-/// Makes the tables unless they are there.
+/// Creates the tables unless they exist.
 pub(super) async fn migrate(config: &MysqlConfig) -> StoreResult<()> {
     let limit = config.connect_timeout + MIGRATES_WITHIN;
     let migrating = async {
@@ -27,7 +27,7 @@ pub(super) async fn migrate(config: &MysqlConfig) -> StoreResult<()> {
 }
 
 async fn make_tables(conn: &mut Conn) -> Result<(), Error> {
-    // A user that may not make tables may find that they are there.
+    // Check first, so that existing tables need no `CREATE` right.
     let counter = conn.query_first::<u64, _>("SELECT last FROM distlock_tokens WHERE id = 1");
     if let Ok(Some(_)) = counter.await
         && conn.query_drop("SELECT request FROM distlock_locks LIMIT 1").await.is_ok()
@@ -36,7 +36,7 @@ async fn make_tables(conn: &mut Conn) -> Result<(), Error> {
     }
     loop {
         match conn.query_drop(TABLES).await {
-            // Other instances do the same at the same moment.
+            // Another instance is migrating at the same time: retry.
             Err(Error::Server(error)) if is_conflict(&error) => {}
             outcome => return outcome,
         }
@@ -45,5 +45,5 @@ async fn make_tables(conn: &mut Conn) -> Result<(), Error> {
 
 const TABLES: &str = include_str!("tables.sql");
 
-/// Other instances may do the same, one after the other.
+/// The migration timeout. It allows for waiting behind other instances that migrate.
 const MIGRATES_WITHIN: Duration = Duration::from_secs(30);

@@ -1,10 +1,9 @@
 //! Locks in MariaDB and MySQL.
 //!
-//! A lock is a row (`tables.sql`). Every step is one message ([`step`]) of statements that are whole by themselves:
-//! no client that is frozen keeps a row locked. Times are those of the database's clock.
+//! A lock is a row (`tables.sql`). Each request is a [`step`]: one message of complete
+//! transactions, so a frozen client never keeps a row locked. All times use the database's clock.
 //!
-//! The database cannot tell anybody that a lock is free. So there is no queue: those who wait look again by
-//! themselves.
+//! The database cannot notify clients that a lock is free. So there is no queue, and waiters poll.
 //!
 //! A client has one connection for each runtime that calls it, and one for the driver.
 
@@ -43,7 +42,7 @@ pub(crate) struct MysqlBackend {
 }
 
 impl MysqlBackend {
-    /// Connects to nothing yet.
+    /// Creates the backend without connecting.
     pub(crate) fn new(config: MysqlConfig) -> Self {
         Self { config: Arc::new(config), channels: Arc::default(), listener: Listener::default() }
     }

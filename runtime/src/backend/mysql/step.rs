@@ -1,9 +1,10 @@
-//! The statements, and the steps that are made of them.
+//! Builds the SQL for each request, as a `Step` of one or more statements.
 //!
-//! Each statement is a transaction of its own that decides one thing, or the step says where one begins and ends. All of
-//! a step is one message, so the database comes to its end without the client.
+//! Each statement is its own transaction, unless the step starts and commits one explicitly. A step
+//! is sent in one message, so the database completes it without waiting for the client.
 //!
-//! `SYSDATE` is the time at which a row is reached. `NOW` would be older by the wait for that row.
+//! `SYSDATE` is the time at which a statement reaches the row. `NOW` would be the time before it
+//! waited for the row lock.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -14,9 +15,9 @@ use crate::backend::{Lock, Renewal};
 #[derive(Clone, Debug)]
 pub(super) struct Step {
     pub(super) sql: String,
-    /// How many of them answer by rows, the last one among them.
+    /// How many statements return a result set. The last statement always does.
     pub(super) results: usize,
-    /// Whether its caller makes several of it if others are at work on one of its rows.
+    /// Whether the caller splits the step up after a row conflict, so it must not be resent whole.
     pub(super) splits: bool,
 }
 
@@ -34,7 +35,7 @@ pub(super) struct Tables {
 }
 
 impl Tables {
-    /// By their full names, whatever the session's own database is.
+    /// Qualifies the table names, so that the session's default database does not matter.
     pub(super) fn of(database: &str) -> Self {
         let database = database.replace('`', "``");
         Self {
@@ -43,7 +44,7 @@ impl Tables {
         }
     }
 
-    /// Does nothing, but is refused to a user without the rights that the steps need.
+    /// Statements that change nothing, but fail if the user lacks a right that the steps need.
     pub(super) fn check(&self) -> String {
         let Self { locks, tokens } = self;
         format!(
@@ -54,7 +55,7 @@ impl Tables {
         )
     }
 
-    /// Takes a free lock. Answers by its owner, whether `request` took it, and the time that is left.
+    /// Takes a free lock. The reply has the owner, whether `request` took it, and the time left.
     pub(super) fn acquire(&self, lock: &Lock, lease: Duration, request: u64) -> Step {
         let Self { locks, .. } = self;
         let key = literal(&lock.key);
@@ -64,7 +65,8 @@ impl Tables {
         Step::new(format!("{take}; {found}"))
     }
 
-    /// The row stays behind when a lock is released: to insert and delete it again and again leads to deadlocks.
+    /// The statements that take a free lock. A released lock keeps its row, because repeatedly
+    /// inserting and deleting a row causes deadlocks.
     fn take(&self, lock: &Lock, lease: Duration, request: u64) -> String {
         let Self { locks, .. } = self;
         let (key, owner, ends) = (literal(&lock.key), literal(&lock.owner), from_now(lease));
@@ -76,11 +78,11 @@ impl Tables {
         )
     }
 
-    /// Draws a fencing token if the owner holds the lock, which it takes first with `take`: for a lease, by a request.
-    /// Answers by the token, or zero, and the owner.
+    /// Draws a fencing token if the owner holds the lock. With `take` (a lease and a request id),
+    /// first takes a free lock. The reply has the token, or zero, and the holder.
     ///
-    /// The statement that draws keeps the row of the lock from others until it has ended, as `REPEATABLE READ` has it. So
-    /// nobody can take the lock and draw before this token is there.
+    /// Under `REPEATABLE READ`, the `UPDATE` that draws the token also locks the lock's row until
+    /// it commits. So no other owner can take the lock and draw before this token exists.
     pub(super) fn draw(&self, lock: &Lock, take: Option<(Duration, u64)>) -> Step {
         let Self { tokens, .. } = self;
         let (key, owner) = (literal(&lock.key), literal(&lock.owner));
@@ -97,12 +99,12 @@ impl Tables {
         Step::new(sql)
     }
 
-    /// Moves the ends of leases. Answers by key, owner and time left of each lock that is held.
+    /// Renews leases. The reply has the key, owner and time left of each lock that is held.
     pub(super) fn renew(&self, batch: &[Renewal]) -> Step {
         let Self { locks, .. } = self;
         let mut sql = String::new();
         let mut rest: Vec<_> = batch.iter().collect();
-        // Nearly always all of them have the same lease, and are one statement.
+        // Renewals with the same lease share a statement. Usually that covers the whole batch.
         while let Some(first) = rest.first().copied() {
             let is_alike = |it: &&Renewal| (it.lease, it.shortens) == (first.lease, first.shortens);
             let (alike, others): (Vec<_>, Vec<_>) = rest.into_iter().partition(is_alike);
@@ -128,9 +130,9 @@ impl Tables {
         Step { splits: batch.len() > 1, ..Step::new(sql) }
     }
 
-    /// Ends a hold. Answers by whether there was one, and the present owner.
+    /// Ends a hold. The reply says whether the owner held the lock, and names the current holder.
     ///
-    /// The count of rows is that of changed ones on every connection: the owner changes.
+    /// A matching row always changes, so `ROW_COUNT()` does not depend on `CLIENT_FOUND_ROWS`.
     pub(super) fn release(&self, lock: &Lock) -> Step {
         let Self { locks, .. } = self;
         let (key, owner) = (literal(&lock.key), literal(&lock.owner));
@@ -143,7 +145,7 @@ impl Tables {
         Step::new(sql)
     }
 
-    /// Removes rows of locks that nobody has held for an hour. Answers by their number.
+    /// Deletes the rows of locks that have been free for an hour. The reply is their count.
     pub(super) fn clean(&self) -> Step {
         let Self { locks, .. } = self;
         let sql = format!(
@@ -153,18 +155,18 @@ impl Tables {
         Step::new(sql)
     }
 
-    /// Answers by the owner and the time left, if the lock is held.
+    /// Reads the owner and the time left, if the lock is held.
     pub(super) fn inspect(&self, key: &str) -> Step {
         let (locks, key) = (&self.locks, literal(key));
         let sql = format!("SELECT owner, {LEFT} FROM {locks} WHERE name = {key} AND {HELD}");
         Step::new(sql)
     }
 
-    /// Answers by key, owner and time left of the next [`PAGE`] rows, held or not, whose keys begin with `prefix` and come
-    /// after `after`.
+    /// Reads the key, owner and time left of the next [`PAGE`] rows, held or not, whose keys start
+    /// with `prefix` and are greater than `after`.
     pub(super) fn list(&self, prefix: &str, after: &str) -> Step {
         let (locks, from, after) = (&self.locks, literal(prefix), literal(after));
-        // The first text that comes after all of them. No byte of a text is the highest one.
+        // The exclusive upper bound of the prefix. Cannot overflow: UTF-8 has no byte 255.
         let mut end = prefix.as_bytes().to_vec();
         let end = end.pop().map_or_else(String::new, |last| {
             end.push(last + 1);
@@ -177,8 +179,9 @@ impl Tables {
         Step::new(sql)
     }
 
-    /// Gives the lock of `former`, or of anybody, to `lock.owner`. Answers by the owner before and the time that it
-    /// had left, if there was one, and by the owner afterwards.
+    /// Gives the lock of `former`, or of any holder, to `lock.owner`. The reply has a row with the
+    /// previous holder and its time left, if there was a holder, then a row with the current
+    /// holder.
     pub(super) fn replace(
         &self,
         former: Option<&str>,
@@ -210,7 +213,7 @@ impl Tables {
     }
 }
 
-/// A text as SQL has it: nothing of it stands there as it is, but in hexadecimal digits.
+/// Encodes `text` as a hexadecimal literal, so that none of it can be parsed as SQL.
 fn literal(text: &str) -> String {
     bytes(text.as_bytes())
 }
@@ -233,10 +236,10 @@ fn from_now(lease: Duration) -> String {
 const HELD: &str = "owner <> '' AND expires > SYSDATE(6)";
 const LEFT: &str = "TIMESTAMPDIFF(MICROSECOND, SYSDATE(6), expires)";
 
-/// How many rows one page of a list looks at.
+/// The number of rows that `list` reads per page.
 pub(super) const PAGE: usize = 1_000;
 
-/// How many rows are removed at once. More than come to be between two times.
+/// The most rows that one cleanup deletes: more than are added between two cleanups.
 const CLEANS: usize = 1_000;
 
 #[cfg(test)]

@@ -10,8 +10,8 @@ use crate::backend::contract::{CLAIM, LEASE, TestStore, lock};
 use crate::backend::{Drawn, Released, StoreResult};
 use crate::util::join::all;
 
-/// Clients that take one lock in turn, each with a fencing token, while others remove the row again and again. No error
-/// of the database reaches them, and the tokens are in the order of the grants.
+/// Several clients compete for one lock and draw fencing tokens, while another connection keeps
+/// deleting the free row. No database error may reach them, and tokens must follow grant order.
 async fn fight(database: &Database) {
     let last = Arc::new(AtomicU64::new(0));
     let clients = (0..CLIENTS).map(|client| {
@@ -39,7 +39,7 @@ async fn fight(database: &Database) {
     cleaner.query_drop(may_write).await.unwrap();
     let cleaning = tokio::spawn(async move {
         loop {
-            // Others may be at work on the row.
+            // Ignore conflicts with the clients' transactions.
             let _ = cleaner.query_drop("DELETE FROM distlock_locks WHERE owner = ''").await;
         }
     });
@@ -54,7 +54,7 @@ async fn clients_that_fight_for_a_lock_get_it_in_turn() {
     fight(&Database::new()).await;
 }
 
-/// Each session says what it needs.
+/// Each connection applies its own session settings.
 #[tokio::test]
 async fn the_defaults_of_the_server_do_not_matter() {
     let database = Database::on_own_server();

@@ -11,16 +11,16 @@ use crate::backend::Backend;
 use crate::backend::contract::{Ability, TestStore};
 use crate::backend::mysql::{MysqlBackend, MysqlConfig};
 
-/// A database of a test's own.
+/// A separate database for one test.
 pub(crate) struct Database {
     name: String,
     url: String,
-    /// One that no other test uses, if there is one.
+    /// The test's private server, if it does not use the shared server.
     server: Option<MariadbServer>,
 }
 
 impl Database {
-    /// With the tables of distlock.
+    /// Creates a database with distlock's tables.
     pub(crate) fn new() -> Self {
         Self::empty().with_tables()
     }
@@ -31,7 +31,7 @@ impl Database {
         Self::on(MariadbServer::shared(), &name)
     }
 
-    /// With the tables of distlock, on a server of its own.
+    /// Like `new`, but on a private server.
     pub(super) fn on_own_server() -> Self {
         let server = MariadbServer::start();
         let database = Self::on(&server, "test").with_tables();
@@ -39,7 +39,7 @@ impl Database {
     }
 
     fn on(server: &MariadbServer, name: &str) -> Self {
-        // Keys differ whatever counts as the same text here.
+        // Keys must stay distinct even under a case-insensitive collation.
         let latin = "CHARACTER SET latin1 COLLATE latin1_general_ci";
         run(&server.url("mysql"), &format!("CREATE DATABASE {name} {latin}"));
         Self { name: name.to_owned(), url: server.url(name), server: None }
@@ -50,7 +50,8 @@ impl Database {
         self
     }
 
-    /// The same database as a new user sees it, with the rights that `grants` name.
+    /// Creates a user with the rights in `grants`, and returns this database with that user's
+    /// login.
     pub(super) fn as_user(&self, grants: &[&str]) -> Self {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let user = format!("user_{}", COUNT.fetch_add(1, Ordering::Relaxed));
@@ -74,12 +75,12 @@ impl Database {
         self.server.as_ref().expect("a server of its own").restart();
     }
 
-    /// Runs statements as the database's user. The rows of the first result, as texts.
+    /// Runs statements as the database's user. Returns the rows of the first result as text.
     pub(super) fn run(&self, statements: &str) -> Rows {
         run(&self.url, statements)
     }
 
-    /// A connection past the store, on the calling runtime.
+    /// Opens a raw connection on the calling runtime, bypassing the backend.
     pub(super) async fn connect(&self) -> Conn {
         Conn::new(Opts::from_url(&self.url).unwrap()).await.unwrap()
     }

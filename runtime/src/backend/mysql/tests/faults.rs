@@ -1,4 +1,4 @@
-//! Clients that freeze, answers that are lost, servers that restart, rows that others are at work on.
+//! Tests with frozen clients, lost replies, server restarts and locked rows.
 
 use std::sync::{Arc, mpsc};
 use std::task::{Context, Waker};
@@ -23,7 +23,7 @@ async fn open(database: &Database) -> Arc<dyn Channel> {
     database.backend().open().await.unwrap()
 }
 
-/// Sends a request on a runtime of its own, which stands still from then on. It goes on when the answer is dropped.
+/// Sends a request on a separate runtime, which then freezes until the returned sender is dropped.
 fn freeze_after<T: 'static>(
     database: &Database,
     request: impl FnOnce(Arc<dyn Channel>) -> BoxFuture<StoreResult<T>> + Send + 'static,
@@ -43,7 +43,7 @@ fn freeze_after<T: 'static>(
     thaw
 }
 
-/// Whatever it was doing: each step comes to its end without it.
+/// The database completes every kind of step without the frozen client.
 #[tokio::test]
 async fn the_next_caller_is_in_when_the_lease_of_a_frozen_one_ends() {
     let database = Database::new();
@@ -83,7 +83,7 @@ async fn a_lock_whose_grant_was_not_heard_is_found_by_its_owner() {
     let silent = open(&database).await;
     let mut asking = silent.acquire(&ours, LEASE);
     assert!(asking.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-    // This test's runtime reads no answer meanwhile.
+    // Block the test's runtime, so that it cannot read the reply.
     while database.get("k").is_none() {
         thread::yield_now();
     }
@@ -111,7 +111,7 @@ async fn locks_and_tokens_outlast_a_restart_of_the_server() {
 
     database.restart_server();
 
-    // Whoever is the first to ask finds out.
+    // The first request discovers that the connection is lost.
     assert_eq!(kind_of(channel.inspect(&ours.key).await), StoreErrorKind::Unavailable);
     assert!(!channel.is_open());
     let channel = backend.open().await.unwrap();
@@ -126,7 +126,7 @@ async fn locks_and_tokens_outlast_a_restart_of_the_server() {
     assert!(second > first, "{second} after {first}");
 }
 
-/// As by an administrator who looks at a row `FOR UPDATE`, and does not end the transaction.
+/// Simulates an administrator who selects a row `FOR UPDATE` and leaves the transaction open.
 #[tokio::test]
 async fn a_row_that_somebody_keeps_locked_is_waited_for_and_holds_up_no_other() {
     let database = Database::new();
@@ -154,7 +154,7 @@ async fn a_row_that_somebody_keeps_locked_is_waited_for_and_holds_up_no_other() 
     assert_eq!(renewing.await.unwrap().unwrap(), [Renewed::Renewed, Renewed::Renewed]);
 }
 
-/// The time before is not taken off.
+/// The wait for the row lock does not count against the lease.
 #[tokio::test]
 async fn a_lease_begins_when_the_row_is_reached() {
     let database = Database::new();

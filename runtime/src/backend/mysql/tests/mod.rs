@@ -1,4 +1,4 @@
-//! What only locks in MariaDB and MySQL do, on a real server.
+//! Tests specific to MariaDB and MySQL, on a real server.
 
 mod contention;
 mod database;

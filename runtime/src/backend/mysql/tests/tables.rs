@@ -1,4 +1,4 @@
-//! Making the tables, the rights that a user needs, and rows that nobody needs any more.
+//! Tests of migration, user rights and the cleanup of old rows.
 
 use super::Database;
 use super::mariadb::MariadbServer;
@@ -35,7 +35,7 @@ async fn a_database_without_tables_says_what_to_do() {
     assert!(error.message.contains("migrate()"), "{error}");
 }
 
-/// Those of the manual are enough for everything, and none of them can be left out.
+/// The rights in the manual are sufficient, and each of them is necessary.
 #[tokio::test]
 async fn a_user_needs_the_rights_of_the_manual() {
     let database = Database::new();
@@ -93,7 +93,7 @@ async fn rows_of_old_keys_go_away_by_themselves() {
     hold(&*channel, &lock("held", "ours")).await;
     let ours = lock("k", "ours");
     let mut left = 900;
-    // By chance, at one release of a hundred: the limit is one that never comes by chance.
+    // A release cleans up with a chance of 1 in 100, so bad luck cannot exhaust this loop.
     for _ in 0..10_000 {
         hold(&*channel, &ours).await;
         channel.release(&ours, CLAIM).await.unwrap();
@@ -107,7 +107,7 @@ async fn rows_of_old_keys_go_away_by_themselves() {
     assert_eq!(database.get("held").as_deref(), Some("ours"));
 }
 
-/// Neither of a key nor of an owner: the server writes down what it is asked.
+/// Checks in the server's query log that neither keys nor owners appear as plain text.
 #[tokio::test]
 async fn no_text_of_a_caller_stands_in_a_statement() {
     let database = Database::new();
