@@ -1,11 +1,11 @@
-//! Fencing tokens: a counter that all processes share, and that no process can hold up.
+//! Fencing tokens: a counter that all processes share, and that no process can block.
 //!
-//! Each draw appends one byte to a file, and its token is the length that the file has then. A later draw
-//! always finds a longer file, so the tokens grow in the order of the draws, without a lock that a frozen
-//! process could keep. The bytes mean nothing, and their space is given back from time to time.
+//! Each draw appends one byte to a file, and derives its token from the new length. A later draw
+//! always finds a longer file, so tokens grow without a lock that a frozen process could keep. The
+//! bytes mean nothing, and their disk space is freed periodically.
 //!
-//! The file begins with the number from which it counts: the time at which it was made, in microseconds. So
-//! the tokens go on growing if the file was deleted.
+//! The file starts with the base that is added to the length: its creation time in microseconds. So
+//! tokens keep growing even if the file is deleted.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -36,7 +36,7 @@ impl Counter {
         Self { path, opened: Mutex::new(None) }
     }
 
-    /// A number that is higher than each that was drawn before.
+    /// Returns a token greater than all tokens drawn before this call.
     pub(super) fn draw(&self) -> io::Result<u64> {
         loop {
             let counter = self.open()?;
@@ -45,19 +45,19 @@ impl Counter {
             if metadata.nlink() > 0 {
                 let length = metadata.len();
                 if length.is_multiple_of(FREED_EVERY) {
-                    // A file system that cannot do this keeps a byte for each token.
+                    // A file system that cannot punch holes keeps one byte per token.
                     let freed = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
                     let _ = fallocate(&counter.file, freed, FIRST_PAGE, length - FIRST_PAGE);
                 }
                 return Ok(counter.counts_from + length);
             }
-            // It was deleted, and others draw from a new one.
+            // The file was deleted, and other processes use a new file: reopen it.
             *self.opened.lock().unwrap_or_else(PoisonError::into_inner) = None;
         }
     }
 
     fn open(&self) -> io::Result<Arc<Opened>> {
-        // Each change is one assignment, so a poisoned value is a whole value.
+        // Poisoning is harmless: each change is a single assignment.
         let mut opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(opened) = &*opened {
             return Ok(Arc::clone(opened));
@@ -87,7 +87,7 @@ impl Opened {
         let metadata = file.metadata()?;
         let started_at = unix_micros().saturating_sub(Clock::Boot.now().as_nanos() / 1000);
         if u64::try_from(metadata.mtime()).unwrap_or(0) < started_at / 1_000_000 {
-            // A machine that lost its power forgets the last draws, which were not on the disk yet.
+            // The last write predates this boot. Skip any draws that a power failure may have lost.
             let extended = OpenOptions::new().write(true).open(path)?;
             extended.write_all_at(b"\n", metadata.len() + MOST_FORGOTTEN)?;
         }
@@ -95,7 +95,7 @@ impl Opened {
     }
 }
 
-/// Makes the file in one step, unless another process does.
+/// Creates the file atomically, unless another process creates it first.
 fn create(path: &Path) -> io::Result<()> {
     let new = path.with_extension(Uuid::new_v4().simple().to_string());
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o666).open(&new)?;
@@ -114,7 +114,7 @@ const DIGITS: usize = 16;
 const FIRST_PAGE: u64 = 4096;
 const FREED_EVERY: u64 = 1 << 20;
 
-/// More than can be drawn in the half minute after which a file is on the disk.
+/// More tokens than can be drawn in the 30 seconds that a write may take to reach the disk.
 const MOST_FORGOTTEN: u64 = 1 << 24;
 
 #[cfg(test)]
@@ -142,7 +142,7 @@ mod tests {
         }
     }
 
-    /// Two processes may get the same number at one moment, but never one that was there before they asked.
+    /// Concurrent draws may get the same token, but never a token returned before they began.
     #[test]
     fn a_draw_is_higher_than_all_that_had_ended_before_it_began() {
         let folder = TestFolder::new();

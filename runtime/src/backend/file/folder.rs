@@ -3,9 +3,9 @@
 //! A held key is a [`LockFile`]. Its name is a hash, since a key may be longer than the name of a file, and
 //! may contain anything.
 //!
-//! Nobody is granted a lock by a release here, and a process whose callers always want the lock again would
-//! keep the others out. So a waiting process locks a second file, which makes it the [next](State::next) to
-//! get the lock: while that process is at work, others do not take the free lock.
+//! A release does not hand the lock over, so a process that keeps reacquiring could starve the
+//! others. A waiting process therefore locks a second file, which makes it the [next](State::next)
+//! in line. Unless that process is frozen, the others leave the free lock to it.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -29,25 +29,25 @@ use crate::backend::{
 #[derive(Debug)]
 pub(super) struct Folder {
     path: PathBuf,
-    /// Open and locked for sharing: so `systemd-tmpfiles` leaves the folder alone.
+    /// The open folder, with a shared `flock` that keeps `systemd-tmpfiles` from cleaning it.
     guard: Mutex<File>,
     counter: Counter,
     state: Mutex<State>,
-    /// Whether somebody [looks](Self::has_lost_a_lock) at what is held.
+    /// Whether the listener task is [checking](Self::has_lost_a_lock) the held locks.
     is_watched: AtomicBool,
-    /// Wakes whoever is to look at it.
+    /// Wakes the listener task when a lock is acquired.
     held: Notify,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// By keys.
+    /// The `.lock` files that this client holds, by key.
     held: HashMap<Arc<str>, Owned>,
-    /// The keys of which this process is the next to get the lock.
+    /// The `.next` files of the keys for which this client is next in line.
     next: HashMap<Arc<str>, Owned>,
 }
 
-/// A locked file, and for which owner.
+/// A locked file and its owner.
 #[derive(Debug)]
 struct Owned {
     owner: Arc<str>,
@@ -55,11 +55,11 @@ struct Owned {
 }
 
 impl Folder {
-    /// Opens the folder, and makes it if only its last part is missing.
+    /// Opens the folder. Creates it if it is missing, but does not create its parents.
     pub(super) fn open(path: &Path) -> StoreResult<Self> {
         let guard = open_guard(path).map_err(|error| refused("use the folder", path, &error))?;
         let file_system = fstatfs(&guard).map_err(|error| refused("use", path, &error.into()))?;
-        // The numbers have 32 bits, whatever type the platform gives them.
+        // File system magic numbers have 32 bits, whatever type the platform uses for them.
         if let Some(name) = mount::unsafe_for_locks(file_system.f_type as u32) {
             let text = format!(
                 "{path:?} is on {name}, where two processes may both have the lock of one file: use a \
@@ -108,7 +108,7 @@ impl Folder {
         Ok(holder.map_or(Contended::Granted, held))
     }
 
-    /// Draws a fencing token for a lock that the owner has, or gets by this.
+    /// Draws a fencing token if the owner holds the lock. With `take`, first takes a free lock.
     pub(super) fn draw(&self, lock: &Lock, take: bool) -> StoreResult<Drawn> {
         let mut is_new = false;
         match self.owner_here(&lock.key) {
@@ -134,7 +134,8 @@ impl Folder {
         }
     }
 
-    /// Whether the owner still has the lock. Nothing ends it but its release, or somebody who removed the file.
+    /// Checks that the owner still holds the lock. Only a release or the file's removal ends a
+    /// hold.
     pub(super) fn renew(&self, lock: &Lock) -> StoreResult<Renewed> {
         let lost = {
             let mut state = self.state();
@@ -174,15 +175,15 @@ impl Folder {
         }
     }
 
-    /// The files whose change says that it is worth to try again for the lock of `key`.
+    /// The files that a waiter for `key` watches. It retries when either changes.
     pub(super) fn files_of(&self, key: &str) -> [PathBuf; 2] {
         [self.lock_file(key), self.next_file(key)]
     }
 
-    /// Waits until something is held.
+    /// Waits until this client holds a lock.
     pub(super) async fn wait_until_used(&self) {
         self.is_watched.store(false, Ordering::SeqCst);
-        // What was locked before the store is seen here, and what is locked after it notifies.
+        // A lock taken before `is_watched` was cleared is seen here; a later lock notifies `held`.
         if self.state().held.is_empty() {
             self.held.notified().await;
         }
@@ -191,11 +192,11 @@ impl Folder {
 
     /// Whether somebody removed or replaced the file of a lock that is held. `None` if none is held.
     pub(super) fn has_lost_a_lock(&self) -> Option<bool> {
-        // Should the folder have been locked when it was opened.
+        // Retry, in case `systemd-tmpfiles` had the folder locked when it was opened.
         protect(&self.guard.lock().unwrap_or_else(PoisonError::into_inner));
         let places: Vec<_> = self.state().held.values().map(|held| held.file.place()).collect();
         let is_lost = |(path, file): &(PathBuf, _)| !lock_file::is_at(*file, path);
-        // One that was released since then is not lost.
+        // A lock that was released since the snapshot is not lost.
         let is_still_held = |(_, file): &(PathBuf, _)| {
             self.state().held.values().any(|held| held.file.place().1 == *file)
         };
@@ -203,21 +204,21 @@ impl Folder {
         (!places.is_empty()).then_some(lost)
     }
 
-    /// The owner of this client that has the lock.
+    /// Returns the owner if this client holds the lock.
     fn owner_here(&self, key: &Arc<str>) -> Option<Arc<str>> {
         let state = self.state();
         let held = state.held.get(key).filter(|held| held.file.is_of_this_process());
         held.map(|held| Arc::clone(&held.owner))
     }
 
-    /// Locks the file of the key. The holder, if there is one.
+    /// Tries to lock the key's file. Returns `None` on success, otherwise the holder.
     fn lock(&self, lock: &Lock) -> StoreResult<Option<Arc<str>>> {
         match self.try_to_lock(&self.lock_file(&lock.key), lock)? {
             Attempt::HeldBy(holder) => Ok(Some(holder.owner())),
             Attempt::Locked(file) => {
                 let owned = Owned { owner: Arc::clone(&lock.owner), file };
                 let replaced = self.state().held.insert(Arc::clone(&lock.key), owned);
-                // Its file was removed by somebody, or this one could not have been locked.
+                // Any previous entry is stale: its file was removed, or locking would have failed.
                 drop(replaced);
                 if !self.is_watched.load(Ordering::SeqCst) {
                     self.held.notify_one();
@@ -227,7 +228,7 @@ impl Folder {
         }
     }
 
-    /// Makes this process the next to get the lock. Another one that is it already, if there is one.
+    /// Tries to become next in line. Returns `None` on success, otherwise the process that is next.
     fn become_next(&self, lock: &Lock) -> StoreResult<Option<Holder>> {
         let path = self.next_file(&lock.key);
         if let Some(next) = self.state().next.get_mut(&lock.key)
@@ -274,18 +275,18 @@ impl Folder {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // Each change is one insertion or removal, so a poisoned state is a whole state.
+        // Poisoning is harmless: each change is a single insertion or removal.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Holder {
-    /// The owner stands in the first line, for people the key in the second.
+    /// Reads the owner from the file's first line. The second line has the key, for human readers.
     fn owner(&self) -> Arc<str> {
         self.text.lines().next().unwrap_or_default().into()
     }
 
-    /// Whether the next process to get a lock looks for it. One that is frozen is passed over.
+    /// Whether the process that is next in line still polls. A frozen process is skipped.
     fn is_at_work(&self) -> bool {
         self.wrote_within(FROZEN_AFTER)
     }
@@ -299,7 +300,7 @@ fn take_if(
     if locks.get_mut(key).is_some_and(condition) { locks.remove(key) } else { None }
 }
 
-/// In hexadecimal digits.
+/// Hashes a key to hexadecimal digits, for use as a file name.
 fn hash(key: &str) -> String {
     Uuid::new_v5(&NAMESPACE, key.as_bytes()).simple().to_string()
 }
@@ -328,7 +329,7 @@ fn protect(folder: &File) {
     let _ = flock(folder, FlockOperation::NonBlockingLockShared);
 }
 
-/// The error for something that the operating system refused, with what helps where that is known.
+/// Converts an error of the operating system, and adds a remedy if one is known.
 fn refused(doing: &str, path: &Path, error: &io::Error) -> StoreError {
     let help = match error.kind() {
         ErrorKind::NotADirectory => ": name a folder of its own for the locks",
@@ -342,12 +343,12 @@ fn refused(doing: &str, path: &Path, error: &io::Error) -> StoreError {
         _ => "",
     };
     let text = format!("cannot {doing} {path:?}: {error}{help}");
-    // Nothing was done, and the answer would be the same at once again.
+    // The request had no effect, and an immediate retry would fail too.
     StoreError::new(StoreErrorKind::Refused, text)
 }
 
-/// A waiting process looks twice a second at least.
+/// A waiter counts as frozen after this long without a poll. It polls at least twice a second.
 const FROZEN_AFTER: Duration = Duration::from_secs(2);
 
-/// Made for this, and never to be changed: processes of different versions share locks.
+/// The UUID namespace for hashing keys. Never change it: different versions share locks.
 const NAMESPACE: Uuid = Uuid::from_u128(0x6d1f_0b0e_5c0c_4a57_9a3e_2f6b_71d4_c8e5);

@@ -1,7 +1,7 @@
 //! A file that one process has locked: the lock itself.
 //!
-//! The operating system frees the lock when the process ends, however it ends. What remains is a file that
-//! nobody has locked, which the next process removes.
+//! The operating system frees the lock when the process ends for any reason. An unlocked file is
+//! left behind, which the next process removes.
 //!
 //! Invariants:
 //!
@@ -9,7 +9,7 @@
 //! 2. Only a process that has locked a file removes it. So a file that is locked and [in
 //!    place](LockFile::is_in_place) is the only one for its name.
 //!
-//! The text of a file names its maker. That is not always the process that has locked it: see
+//! A file's text names its creator, which is not always the process that has locked it: see
 //! [`LockFile::lock`].
 
 use std::fs::{self, File, Metadata, OpenOptions};
@@ -23,7 +23,7 @@ use std::time::{Duration, SystemTime};
 use rustix::fs::{FlockOperation, OFlags, flock};
 use rustix::io::Errno;
 
-/// A file that this process has locked. Dropped, it is removed and unlocked.
+/// A file that this process has locked. Dropping it removes and unlocks the file.
 #[derive(Debug)]
 pub(super) struct LockFile {
     file: File,
@@ -34,17 +34,17 @@ pub(super) struct LockFile {
     is_unlocked: bool,
 }
 
-/// What identifies a file, whatever its name.
+/// The device and inode numbers, which identify a file regardless of its name.
 type Inode = (u64, u64);
 
-/// The outcome of a try to lock.
+/// The result of `LockFile::lock`.
 #[derive(Debug)]
 pub(super) enum Attempt {
     HeldBy(Holder),
     Locked(LockFile),
 }
 
-/// What stands in a file that another process has locked.
+/// The contents of a file that another process has locked.
 #[derive(Debug)]
 pub(super) struct Holder {
     pub(super) text: String,
@@ -77,7 +77,8 @@ impl LockFile {
         Err(io::Error::other("it was made and removed again and again in the meantime"))
     }
 
-    /// `None` if there is a file already, or if another process removed this one before it was locked.
+    /// Creates and locks the file. Returns `None` if it already exists, or if another process
+    /// locked or removed the new file first.
     fn create(path: &Path, text: &str) -> io::Result<Option<Self>> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create_new(true).mode(FOR_ALL);
@@ -86,7 +87,7 @@ impl LockFile {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => return Ok(None),
             Err(error) => return Err(error),
         };
-        // Written before it is locked, so that whoever finds it locked can read who did that.
+        // Write before locking, so that a process that finds the file locked can read its owner.
         file.write_all(text.as_bytes())?;
         let is_locked = try_lock(&file)?;
         let metadata = file.metadata()?;
@@ -99,41 +100,42 @@ impl LockFile {
         }))
     }
 
-    /// Whether the file is still the one that others find. If it was removed or replaced, they can lock
-    /// another one at any time.
+    /// Whether `path` still leads to this file. If the file was removed or replaced, other
+    /// processes can lock a new file there at any time.
     pub(super) fn is_in_place(&self) -> bool {
         is_at(self.inode, &self.path)
     }
 
-    /// Whether this process locked it, and not the one of which it is a fork.
+    /// Whether this process locked the file, rather than inheriting it through a fork.
     pub(super) fn is_of_this_process(&self) -> bool {
         self.process == process::id()
     }
 
-    /// Removes and unlocks the file. False if it was not in place any more, or is another process's.
+    /// Removes and unlocks the file. Returns `false` if it was no longer in place, or belongs to
+    /// another process.
     pub(super) fn unlock(mut self) -> bool {
         self.unlock_once()
     }
 
-    /// Renews the time by which others see that this process is at work.
+    /// Updates the modification time, which shows other processes that this process is not frozen.
     pub(super) fn touch(&self) -> io::Result<()> {
         let mut first = [0];
         self.file.read_exact_at(&mut first, 0)?;
         self.file.write_all_at(&first, 0)
     }
 
-    /// Where it is and which file it is, to look whether it is in place without keeping it.
+    /// Returns the path and inode, so that `is_at` can check the file without borrowing `self`.
     pub(super) fn place(&self) -> (PathBuf, Inode) {
         (self.path.clone(), self.inode)
     }
 
-    /// The open file as a forked child has it.
+    /// Duplicates the file descriptor, as a fork does.
     #[cfg(test)]
     pub(super) fn copy(&self) -> File {
         self.file.try_clone().unwrap()
     }
 
-    /// The value as a forked child has it.
+    /// Returns the copy of `self` that a forked child would have.
     #[cfg(test)]
     pub(super) fn in_a_forked_child(&self) -> Self {
         let (file, path) = (self.copy(), self.path.clone());
@@ -145,7 +147,7 @@ impl LockFile {
             return false;
         }
         self.is_unlocked = true;
-        // If it cannot be removed, the next process does that.
+        // If the removal fails, the next process removes the file.
         let was_in_place = self.is_in_place();
         if was_in_place {
             let _ = fs::remove_file(&self.path);
@@ -166,9 +168,9 @@ impl Holder {
     /// The process that has locked the file at `path`, if one has. A file that nobody has locked any more is
     /// removed.
     pub(super) fn find(path: &Path) -> io::Result<Option<Self>> {
-        // Neither through a link nor, should somebody have put a pipe there, forever.
+        // Do not follow a symlink, and do not block if the path is a named pipe.
         let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
-        // For reading only: waiting processes are told when a file that was open for writing is closed.
+        // Open read-only: closing a writable file would wake the waiters (`CLOSE_WRITE`).
         let opened =
             OpenOptions::new().read(true).custom_flags(flags.bits().cast_signed()).open(path);
         let file = match opened {
@@ -189,10 +191,10 @@ impl Holder {
         Ok(None)
     }
 
-    /// Whether it wrote to the file within `time`, by the clock of the machine.
+    /// Whether the holder wrote to the file within the last `time`, by the system clock.
     pub(super) fn wrote_within(&self, time: Duration) -> bool {
         let Some(written_at) = self.written_at else { return false };
-        // A file of the future was written before the clock was set back.
+        // A time in the future means that the clock was set back, so treat the write as old.
         written_at.elapsed().is_ok_and(|age| age <= time)
     }
 }
@@ -214,13 +216,14 @@ fn try_lock(file: &File) -> io::Result<bool> {
     }
 }
 
-/// Each means that another process made or removed the file at the same moment.
+/// The retry limit of `LockFile::lock`. Each retry follows a race with another process that created
+/// or removed the file.
 const ATTEMPTS: u32 = 1000;
 
-/// Stands for an owner that is not known.
+/// The placeholder for an unknown owner.
 const ANOTHER_PROCESS: &str = "another process";
 
-/// Less what the user's umask takes away.
+/// The mode of a lock file, before the umask is applied.
 const FOR_ALL: u32 = 0o666;
 
 /// Longer than any owner and key.

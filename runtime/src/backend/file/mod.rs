@@ -1,11 +1,11 @@
-//! Locks of the operating system on files, for the processes of one machine.
+//! File locks (`flock`), for the processes of one machine.
 //!
-//! There is no server, and no lease that could run out: a lock is held until it is released or its process
-//! ends, and it is free at that moment. What one lock is on the disk stands in [`lock_file`], and who gets it
-//! in [`folder`].
+//! There is no server and no lease: a lock is held until it is released or its process ends, and is
+//! then free at once. [`lock_file`] describes a lock on disk, and [`folder`] decides which process
+//! gets it.
 //!
-//! Every request is a few calls of the system, which do not wait for anybody. They take some microseconds on a
-//! disk of the machine: less than it would cost to hand them to another thread.
+//! Every request is a few system calls that never wait for another process. They take microseconds
+//! on a local disk, less than handing them to another thread would cost.
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
@@ -53,7 +53,7 @@ impl Client {
         if let Some(folder) = self.folder.get() {
             return Ok(Arc::clone(folder));
         }
-        // Of two that are opened at the same moment, one counts for all.
+        // If two threads open the folder at once, both use the `Folder` that is stored first.
         let opened = Arc::new(Folder::open(&self.path)?);
         Ok(Arc::clone(self.folder.get_or_init(|| opened)))
     }
@@ -105,7 +105,7 @@ impl Backend for FileBackend {
         let client = Arc::clone(&self.0);
         Box::pin(async move {
             let folder = client.folder()?;
-            // The system may have no more of them: then those who wait look by themselves.
+            // The system may be out of inotify instances. Waiters then poll instead.
             let watch = Watch::new().ok().map(Arc::new);
             let task = tokio::spawn(listen(Arc::clone(&folder), watch.clone(), events));
             let listener = Some(Listener { watch, task });
@@ -114,7 +114,7 @@ impl Backend for FileBackend {
     }
 }
 
-/// What only a channel has on which events are delivered.
+/// The extra state of a channel from `open_listening`.
 #[derive(Debug)]
 struct Listener {
     watch: Option<Arc<Watch>>,
@@ -127,11 +127,11 @@ impl Drop for Listener {
     }
 }
 
-/// Delivers events: that a lock may be free, and that one that is held may be lost.
+/// Reports when an awaited lock may be free, and when a held lock may be lost.
 async fn listen(folder: Arc<Folder>, watch: Option<Arc<Watch>>, events: Weak<dyn Events>) {
     let free = async {
         let Some(watch) = watch else { return };
-        // An error would be one of the system's, after which it reports no more.
+        // Stop at an error: inotify reports nothing after that.
         while let Ok(changed) = watch.changed().await {
             let Some(events) = events.upgrade() else { return };
             for Lock { key, owner } in changed {
@@ -162,7 +162,7 @@ struct FileChannel {
 }
 
 impl FileChannel {
-    /// Does its work at the first poll, as every request must.
+    /// Runs `work` at the first poll, because requests must be lazy.
     fn request<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Folder) -> StoreResult<T> + Send + 'static,
@@ -181,7 +181,7 @@ impl Channel for FileChannel {
         Duration::ZERO
     }
 
-    // The system is reached by a call: there is nothing to close.
+    // There is no connection to close.
     fn retire(&self, _key: &str) {}
 
     fn delivers_events(&self) -> bool {
@@ -210,7 +210,7 @@ impl Channel for FileChannel {
             let (Contended::Held { .. }, Some(watch)) = (&contended, watch) else {
                 return Ok(contended);
             };
-            // It may have become free before it was watched.
+            // Watch, then retry: the lock may have become free before the watch was added.
             folder.files_of(&lock.key).iter().for_each(|file| watch.add(file, &lock));
             folder.contend(&lock)
         })
@@ -258,5 +258,5 @@ impl Channel for FileChannel {
 const BOUND_TO_PROCESS: &str = "a lock in a file belongs to its process until that ends, and nobody else can have it: \
                                 use a store with a server for this";
 
-/// So that a hold whose file somebody removed is lost within a second.
+/// How often held files are checked, so that a removal is noticed within a second.
 const LOOKS_EVERY: Duration = Duration::from_millis(500);

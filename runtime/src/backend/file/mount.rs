@@ -1,9 +1,9 @@
-//! File systems on which a lock on a file excludes nobody else, or not everybody.
+//! Detects file systems on which file locks are not reliably exclusive.
 
-/// The name of the file system of this type, as `statfs` names it, if files there must not be used as locks.
+/// Returns the name of the file system with this `statfs` type if it is unsafe for locks.
 ///
-/// Behind a network or a program in user space, two machines, or a machine and its guest, may both have the
-/// lock of one file at one moment.
+/// On a network or user-space file system, two machines, or a host and its guest, may both lock the
+/// same file at once.
 pub(super) fn unsafe_for_locks(file_system: u32) -> Option<&'static str> {
     UNSAFE.iter().find(|(number, _)| *number == file_system).map(|(_, name)| *name)
 }

@@ -1,4 +1,5 @@
-//! What only locks in files do. The tests with real processes are in the folder `tests` of the workspace.
+//! Tests specific to file locks. The tests with real processes are in the workspace's `tests`
+//! folder.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -12,7 +13,7 @@ use super::lock_file::{Attempt, LockFile};
 use crate::backend::contract::lock;
 use crate::backend::{Acquired, Released, Renewed};
 
-/// A folder that ends with the value. In memory, where a test need not wait for a busy disk.
+/// A folder that is deleted on drop. It is in memory, so tests do not wait for a busy disk.
 pub(crate) struct TestFolder(std::path::PathBuf);
 
 impl TestFolder {
@@ -45,7 +46,7 @@ fn a_release_frees_the_lock_though_a_child_has_the_file_open() {
     let folder = TestFolder::new();
     let path = folder.path().join("x.lock");
     let held = take(&path).unwrap();
-    // As a forked child has it: the same open file, not one of its own.
+    // The child shares our open file description, as after a fork.
     let mut child =
         Command::new("sleep").arg("60").stdin(Stdio::from(held.copy())).spawn().unwrap();
 
@@ -77,7 +78,7 @@ fn the_file_of_a_dead_process_is_taken_over() {
     assert!(!path.exists());
 }
 
-/// Before a process has locked its new file, another one may lock it, to remove what seems to be left over.
+/// Before a process has locked its new file, another process may take it for stale and lock it.
 #[test]
 fn a_new_file_that_another_process_removes_is_no_lock_of_its_maker() {
     let folder = TestFolder::new();
@@ -104,7 +105,7 @@ fn a_link_or_a_pipe_in_place_of_a_file_is_refused() {
     std::os::unix::fs::symlink(&secret, &path).unwrap();
     LockFile::lock(&path, "owner\nkey\n").unwrap_err();
     assert!(secret.exists());
-    // Does not wait until somebody writes to it.
+    // Opening a pipe must not wait for a writer.
     let pipe = folder.path().join("y.lock");
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     assert!(take(&pipe).is_some());
@@ -138,7 +139,7 @@ fn a_folder_in_use_is_locked_against_cleaning() {
     let client = open(&folder);
     flock(&cleaner, FlockOperation::NonBlockingLockExclusive).unwrap_err();
     drop(client);
-    // Another test may be starting a program, which has a copy of all open files until it runs.
+    // Another test may be spawning a child, which shares all open files until it calls `exec`.
     while flock(&cleaner, FlockOperation::NonBlockingLockExclusive).is_err() {
         std::thread::yield_now();
     }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 ///
 /// # Errors
 ///
-/// What is wrong with the URL, and what to write.
+/// Returns a message that says how to fix the URL.
 pub(crate) fn folder_of(url: &str) -> Result<PathBuf, String> {
     let rest = url.strip_prefix("file:").unwrap_or(url);
     let path = match rest.strip_prefix("//") {

@@ -1,4 +1,4 @@
-//! Tells the callers that wait for a lock when it may be free.
+//! Notifies waiters when a lock may be free.
 //!
 //! A release removes the file of the lock, and the end of a process closes it. The system reports both
 //! (`inotify`) to every process that watches the file.
@@ -20,33 +20,32 @@ use crate::backend::Lock;
 #[derive(Debug)]
 pub(super) struct Watch {
     inotify: AsyncFd<OwnedFd>,
-    /// Who waits for the change of a file, by the number of its watch.
+    /// The waiter for each watched file, by watch descriptor.
     waiting: Mutex<HashMap<i32, Lock>>,
 }
 
 impl Watch {
-    /// To be made in the runtime in which [`changed`](Self::changed) is awaited.
+    /// Must be called on the runtime that awaits [`changed`](Self::changed).
     pub(super) fn new() -> io::Result<Self> {
         let inotify = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC)?;
-        // Newer versions of tokio want a promise, by `unsafe`, that the descriptor stays open and the same.
-        // An `OwnedFd` keeps it by itself.
+        // Newer versions of tokio want an `unsafe` promise that the descriptor stays open and
+        // unchanged. An `OwnedFd` already guarantees that.
         #[allow(deprecated)]
         let inotify = AsyncFd::with_interest(inotify, Interest::READABLE)?;
         Ok(Self { inotify, waiting: Mutex::default() })
     }
 
-    /// From now on, a change of the file at `path` is one for `lock`. The caller tries again after this, since
-    /// a file that changed before is not reported.
+    /// Watches the file at `path` for the waiter `lock`. The caller must then retry the lock,
+    /// because earlier changes are not reported.
     pub(super) fn add(&self, path: &Path, lock: &Lock) {
         let changes = WatchFlags::ATTRIB | WatchFlags::CLOSE_WRITE;
-        // A file that is gone needs no watch. Where there can be no more watches, waiting callers still look
-        // by themselves.
+        // Ignore errors: a deleted file needs no watch, and at the watch limit waiters still poll.
         if let Ok(id) = inotify::add_watch(self.inotify.get_ref(), path, changes) {
             self.waiting().insert(id, lock.clone());
         }
     }
 
-    /// Waits until files have changed: those who wait for that.
+    /// Waits until watched files change, and returns their waiters.
     pub(super) async fn changed(&self) -> io::Result<Vec<Lock>> {
         loop {
             let mut ready = self.inotify.readable().await?;
@@ -58,7 +57,7 @@ impl Watch {
         }
     }
 
-    /// Reads all reports that there are.
+    /// Reads all pending inotify events.
     fn read(&self) -> io::Result<Vec<Lock>> {
         let mut buffer = [MaybeUninit::uninit(); 4096];
         let mut reports = inotify::Reader::new(self.inotify.get_ref(), &mut buffer);
@@ -71,7 +70,7 @@ impl Watch {
                 Err(error) => return Err(error.into()),
             };
             if report.events().contains(ReadFlags::QUEUE_OVERFLOW) {
-                // Some reports are missing: it may have been any file.
+                // Events were dropped, so any file may have changed.
                 changed.extend(waiting.values().cloned());
             } else if report.events().contains(ReadFlags::IGNORED) {
                 // The file is gone for good, and its watch with it.
@@ -85,7 +84,7 @@ impl Watch {
     }
 
     fn waiting(&self) -> MutexGuard<'_, HashMap<i32, Lock>> {
-        // Each change is one insertion or removal.
+        // Poisoning is harmless: each change is a single insertion or removal.
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
