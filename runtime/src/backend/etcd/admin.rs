@@ -92,7 +92,7 @@ impl Requests {
         let put =
             PutRequest { value: lock.owner.as_bytes().into(), lease, ..PutRequest::default() };
         let is_done = self.session.txn(rewrite(first, put)).await?.succeeded;
-        self.give_up(if is_done { first.lease } else { lease });
+        self.revoke_in_background(if is_done { first.lease } else { lease });
         Ok(is_done)
     }
 
@@ -100,7 +100,7 @@ impl Requests {
     pub(super) async fn announce(&self, key: &str) -> StoreResult<()> {
         // Watchers only need to see the write, so the shortest lease is enough.
         let (lease, _) = self.grant(Duration::ZERO).await?;
-        let name = self.session.config().names.news();
+        let name = self.session.config().names.announcement();
         let put = PutRequest { key: name, value: key.into(), lease, ..PutRequest::default() };
         let put = RequestOp { request: Some(Request::RequestPut(put)) };
         let request = TxnRequest { success: vec![put], ..TxnRequest::default() };

@@ -63,7 +63,7 @@ impl EtcdChannel {
                 let session = Arc::clone(&requests.session);
                 let limit = session.config().response_timeout;
                 let working = async {
-                    turn.comes().await;
+                    turn.wait().await;
                     if abandoned == Abandoned::Skipped && sender.is_closed() {
                         return Err(closed(session.address()));
                     }

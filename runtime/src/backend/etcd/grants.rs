@@ -56,14 +56,14 @@ pub(super) enum Order {
     /// Report when the entry of this held lock changes.
     Hold(Lock, Grant),
     /// Keep this queue place alive, and report when the preceding entry is deleted.
-    Wait(Lock, Place),
+    Wait(Lock, QueuePlace),
     /// Stop the watch and the keep-alives for this owner.
     Forget(Lock),
 }
 
 /// A place in the queue of a lock.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
+pub(super) struct QueuePlace {
     pub(super) lease: Lease,
     /// How long the listener keeps sending keep-alives.
     pub(super) keep: Duration,
@@ -99,7 +99,7 @@ impl Grants {
     }
 
     /// Records that the owner has a place in the queue.
-    pub(super) fn wait(&self, lock: &Lock, place: Place) {
+    pub(super) fn wait(&self, lock: &Lock, place: QueuePlace) {
         let mut state = self.state();
         state.held.remove(lock);
         state.waiting.insert(lock.clone(), place.lease);
@@ -120,7 +120,7 @@ impl Grants {
     /// caller asked for, but never shorter.
     pub(super) fn seconds(&self, lease: Duration) -> i64 {
         let seconds = lease.as_secs() + u64::from(lease.subsec_nanos() > 0);
-        let seconds = i64::try_from(seconds).unwrap_or(i64::MAX).min(LONGEST);
+        let seconds = i64::try_from(seconds).unwrap_or(i64::MAX).min(MAX_LEASE_SECONDS);
         seconds.max(SHORTEST_LEASE.as_secs().cast_signed()).max(self.shortest.load(Relaxed))
     }
 
@@ -137,9 +137,9 @@ impl Grants {
     }
 }
 
-impl Place {
+impl QueuePlace {
     /// The keep-alive interval. A place expires after three missed keep-alives.
-    pub(super) fn sign_every(&self) -> Duration {
+    pub(super) fn keep_alive_interval(&self) -> Duration {
         Duration::from_secs(self.lease.seconds.unsigned_abs()) / 3
     }
 }
@@ -157,4 +157,4 @@ impl State {
 pub(super) const SHORTEST_LEASE: Duration = Duration::from_secs(2);
 
 /// The longest lease that etcd accepts, in seconds.
-const LONGEST: i64 = 9_000_000_000;
+const MAX_LEASE_SECONDS: i64 = 9_000_000_000;

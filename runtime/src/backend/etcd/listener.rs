@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Streaming;
 
-use super::grants::{Grant, Order, Place};
+use super::grants::{Grant, Order, QueuePlace};
 use super::requests::Requests;
 use super::rpc::messages::event::EventType;
 use super::rpc::messages::watch_request::RequestUnion;
@@ -26,14 +26,14 @@ pub(super) struct Listener {
     requests: Requests,
     events: Weak<dyn Events>,
     orders: UnboundedReceiver<Order>,
-    wishes: UnboundedSender<WatchRequest>,
+    watch_requests: UnboundedSender<WatchRequest>,
     changes: Streaming<WatchResponse>,
     last_id: i64,
     watches: HashMap<i64, Watch>,
     /// The held locks, each with the id of its watch once that has started.
     holds: HashMap<Lock, Option<i64>>,
     /// Recent grants, and when to start watching each. Most locks are released before then.
-    young: VecDeque<(Instant, Lock, Grant)>,
+    unwatched: VecDeque<(Instant, Lock, Grant)>,
     places: HashMap<Lock, KeptPlace>,
     lost_places: (UnboundedSender<Lock>, UnboundedReceiver<Lock>),
 }
@@ -50,29 +50,29 @@ struct Watch {
 /// A place in a queue.
 #[derive(Debug)]
 struct KeptPlace {
-    place: Place,
+    place: QueuePlace,
     /// The id of the watch on the preceding entry, until that entry is deleted.
     watch: Option<i64>,
     until: Instant,
-    next_sign: Instant,
+    next_keep_alive: Instant,
 }
 
 impl Listener {
     /// Begins to listen on the connection of `requests`.
     pub(super) async fn open(requests: Requests, events: Weak<dyn Events>) -> StoreResult<Self> {
         let (sender, orders) = unbounded_channel();
-        let (wishes, changes) = connect(&requests).await?;
+        let (watch_requests, changes) = connect(&requests).await?;
         requests.grants.listen(sender);
         Ok(Self {
             requests,
             events,
             orders,
-            wishes,
+            watch_requests,
             changes,
-            last_id: NEWS,
+            last_id: ANNOUNCEMENTS_ID,
             watches: HashMap::new(),
             holds: HashMap::new(),
-            young: VecDeque::new(),
+            unwatched: VecDeque::new(),
             places: HashMap::new(),
             lost_places: unbounded_channel(),
         })
@@ -88,13 +88,13 @@ impl Listener {
                 // Orders come before changes, so that our own release is not reported as a loss.
                 biased;
                 () = closed.wait() => false,
-                order = self.orders.recv() => order.is_some_and(|order| self.follow(order)),
+                order = self.orders.recv() => order.is_some_and(|order| self.on_order(order)),
                 Some(lock) = self.lost_places.1.recv() => {
                     self.lost_place(&lock);
                     true
                 }
                 change = self.changes.message() => match change {
-                    Ok(Some(change)) => self.note(change).await,
+                    Ok(Some(change)) => self.on_change(change).await,
                     Ok(None) | Err(_) => false,
                 },
                 () = sleep_until(next) => {
@@ -112,12 +112,12 @@ impl Listener {
         }
     }
 
-    fn follow(&mut self, order: Order) -> bool {
+    fn on_order(&mut self, order: Order) -> bool {
         match order {
             Order::Hold(lock, grant) => {
                 self.forget(&lock);
                 self.holds.insert(lock.clone(), None);
-                self.young.push_back((Instant::now() + YOUNG, lock, grant));
+                self.unwatched.push_back((Instant::now() + WATCH_DELAY, lock, grant));
             }
             Order::Wait(lock, place) => self.keep_place(lock, place),
             Order::Forget(lock) => self.forget(&lock),
@@ -125,7 +125,7 @@ impl Listener {
         true
     }
 
-    fn keep_place(&mut self, lock: Lock, place: Place) {
+    fn keep_place(&mut self, lock: Lock, place: QueuePlace) {
         let now = Instant::now();
         let watched = self.places.get(&lock).filter(|kept| kept.place.before == place.before);
         let mut watch = watched.and_then(|kept| kept.watch);
@@ -133,8 +133,8 @@ impl Listener {
             self.forget(&lock);
             watch = Some(self.watch(Some(lock.clone()), place.before.clone(), place.revision));
         }
-        let (until, next_sign) = (now + place.keep, now + place.sign_every());
-        self.places.insert(lock, KeptPlace { place, watch, until, next_sign });
+        let (until, next_keep_alive) = (now + place.keep, now + place.keep_alive_interval());
+        self.places.insert(lock, KeptPlace { place, watch, until, next_keep_alive });
     }
 
     fn forget(&mut self, lock: &Lock) {
@@ -147,24 +147,24 @@ impl Listener {
     fn watch(&mut self, lock: Option<Lock>, name: Vec<u8>, revision: i64) -> i64 {
         self.last_id += 1;
         let watch = Watch { lock, name, revision };
-        self.wish(watch.request(self.last_id));
+        self.send(watch.request(self.last_id));
         self.watches.insert(self.last_id, watch);
         self.last_id
     }
 
     fn stop(&mut self, id: i64) {
         if self.watches.remove(&id).is_some() {
-            self.wish(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: id }));
+            self.send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: id }));
         }
     }
 
-    fn wish(&self, request: RequestUnion) {
+    fn send(&self, request: RequestUnion) {
         // If the stream has ended, `run` is about to notice.
-        let _ = self.wishes.send(WatchRequest { request_union: Some(request) });
+        let _ = self.watch_requests.send(WatchRequest { request_union: Some(request) });
     }
 
     /// Handles a message from the watch stream. Returns `false` if the stream is no longer usable.
-    async fn note(&mut self, change: WatchResponse) -> bool {
+    async fn on_change(&mut self, change: WatchResponse) -> bool {
         if change.canceled {
             return match self.watches.remove(&change.watch_id) {
                 // `stop` cancelled this watch.
@@ -173,7 +173,7 @@ impl Listener {
                     // Compaction discarded some changes, possibly the change we are waiting for.
                     self.tell(&watch);
                     let watch = Watch { revision: change.compact_revision, ..watch };
-                    self.wish(watch.request(change.watch_id));
+                    self.send(watch.request(change.watch_id));
                     self.watches.insert(change.watch_id, watch);
                     true
                 }
@@ -185,8 +185,8 @@ impl Listener {
             };
         }
         for event in change.events {
-            if change.watch_id == NEWS {
-                self.tell_news(&event);
+            if change.watch_id == ANNOUNCEMENTS_ID {
+                self.report_announcement(&event);
             } else if let Some(watch) = self.watches.get(&change.watch_id).cloned()
                 && self.concerns(&watch, &event)
             {
@@ -222,9 +222,9 @@ impl Listener {
         }
     }
 
-    fn tell_news(&self, event: &Event) {
-        if let (EventType::Put, Some(news)) = (event.r#type(), &event.kv)
-            && let Ok(key) = std::str::from_utf8(&news.value)
+    fn report_announcement(&self, event: &Event) {
+        if let (EventType::Put, Some(announcement)) = (event.r#type(), &event.kv)
+            && let Ok(key) = std::str::from_utf8(&announcement.value)
             && let Some(events) = self.events.upgrade()
         {
             events.replaced(key);
@@ -243,52 +243,52 @@ impl Listener {
         if self.requests.session.renew_login().await.is_err() {
             return false;
         }
-        let Ok((wishes, changes)) = connect(&self.requests).await else { return false };
-        (self.wishes, self.changes) = (wishes, changes);
+        let Ok((watch_requests, changes)) = connect(&self.requests).await else { return false };
+        (self.watch_requests, self.changes) = (watch_requests, changes);
         for (id, watch) in &self.watches {
-            self.wish(watch.request(*id));
+            self.send(watch.request(*id));
         }
         true
     }
 
     fn next_timer(&self) -> Instant {
-        let young = self.young.front().map(|(due, ..)| *due);
-        let signs = self.places.values().map(|kept| kept.next_sign).min();
+        let unwatched = self.unwatched.front().map(|(due, ..)| *due);
+        let keep_alives = self.places.values().map(|kept| kept.next_keep_alive).min();
         let never = Instant::now() + Duration::from_secs(3600);
-        young.into_iter().chain(signs).min().unwrap_or(never)
+        unwatched.into_iter().chain(keep_alives).min().unwrap_or(never)
     }
 
     fn on_timer(&mut self, now: Instant) {
-        while self.young.front().is_some_and(|(due, ..)| *due <= now) {
-            let Some((_, lock, grant)) = self.young.pop_front() else { break };
+        while self.unwatched.front().is_some_and(|(due, ..)| *due <= now) {
+            let Some((_, lock, grant)) = self.unwatched.pop_front() else { break };
             if self.holds.get(&lock) == Some(&None) {
                 let id = self.watch(Some(lock.clone()), grant.name, grant.revision);
                 self.holds.insert(lock, Some(id));
             }
         }
         let mut due = HashMap::new();
-        for (lock, kept) in self.places.iter_mut().filter(|(_, kept)| kept.next_sign <= now) {
-            kept.next_sign = now + kept.place.sign_every();
+        for (lock, kept) in self.places.iter_mut().filter(|(_, kept)| kept.next_keep_alive <= now) {
+            kept.next_keep_alive = now + kept.place.keep_alive_interval();
             // After `until`, let the place expire: its waiter has stopped refreshing it.
             if now < kept.until {
                 due.insert(kept.place.lease.id, lock.clone());
             }
         }
         if !due.is_empty() {
-            self.give_signs(due);
+            self.send_keep_alives(due);
         }
     }
 
     /// Sends keep-alives for `places` in the background, and reports the expired places.
-    fn give_signs(&self, places: HashMap<i64, Lock>) {
+    fn send_keep_alives(&self, places: HashMap<i64, Lock>) {
         let (requests, lost) = (self.requests.clone(), self.lost_places.0.clone());
         task::spawn(Box::pin(async move {
             let session = &requests.session;
             let limit = session.config().response_timeout;
             let answered = timeout(limit, requests.keep_alive(places.keys().copied().collect()));
-            let Ok(Ok(lasting)) = answered.await else { return session.close() };
+            let Ok(Ok(ttls)) = answered.await else { return session.close() };
             for (lease, lock) in places {
-                if !lasting.lasts(lease) {
+                if !ttls.lasts(lease) {
                     // The listener may have stopped.
                     let _ = lost.send(lock);
                 }
@@ -310,15 +310,15 @@ type Stream = (UnboundedSender<WatchRequest>, Streaming<WatchResponse>);
 /// Opens the watch stream, and waits until etcd confirms the first watch.
 async fn connect(requests: &Requests) -> StoreResult<Stream> {
     let session = &requests.session;
-    let (wishes, receiver) = unbounded_channel();
-    let name = session.config().names.news();
-    let first = Watch { lock: None, name, revision: 0 }.request(NEWS);
+    let (watch_requests, receiver) = unbounded_channel();
+    let name = session.config().names.announcement();
+    let first = Watch { lock: None, name, revision: 0 }.request(ANNOUNCEMENTS_ID);
     // Cannot fail: `receiver` is still in scope.
-    let _ = wishes.send(WatchRequest { request_union: Some(first) });
+    let _ = watch_requests.send(WatchRequest { request_union: Some(first) });
     let mut changes = session.watch(UnboundedReceiverStream::new(receiver)).await?;
     let answer = changes.message().await.map_err(|status| session.failed(&status))?;
     let refusal = match answer {
-        Some(answer) if answer.created && !answer.canceled => return Ok((wishes, changes)),
+        Some(answer) if answer.created && !answer.canceled => return Ok((watch_requests, changes)),
         Some(answer) => answer.cancel_reason,
         None => "it ended the stream".to_owned(),
     };
@@ -327,8 +327,8 @@ async fn connect(requests: &Requests) -> StoreResult<Stream> {
 }
 
 /// The id of the watch on announcements of replaced owners.
-const NEWS: i64 = 1;
+const ANNOUNCEMENTS_ID: i64 = 1;
 
 /// How long a lock is held before it is watched. The watch then replays the changes since the
 /// grant.
-const YOUNG: Duration = Duration::from_millis(50);
+const WATCH_DELAY: Duration = Duration::from_millis(50);

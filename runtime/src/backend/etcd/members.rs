@@ -46,8 +46,8 @@ impl Members {
         })
     }
 
-    /// Tries the members in turn. The next attempt starts after a failure or after `PATIENCE`,
-    /// while earlier attempts keep running.
+    /// Tries the members in turn. The next attempt starts after a failure or after
+    /// `NEXT_ATTEMPT_DELAY`, while earlier attempts keep running.
     async fn race(&self) -> StoreResult<Session> {
         let count = self.config.members.len();
         let first = self.first.fetch_add(1, Relaxed);
@@ -56,11 +56,11 @@ impl Members {
         let mut failure = None;
         loop {
             let is_last = left.next().map(|at| attempts.push(self.attempt(at))).is_none();
-            let patience = async {
+            let delay = async {
                 if is_last {
                     std::future::pending::<()>().await;
                 }
-                sleep(PATIENCE).await;
+                sleep(NEXT_ATTEMPT_DELAY).await;
             };
             tokio::select! {
                 done = next(&mut attempts) => match done {
@@ -73,7 +73,7 @@ impl Members {
                         return Err(failure.unwrap_or_else(none));
                     }
                 },
-                () = patience => {}
+                () = delay => {}
             }
         }
     }
@@ -83,7 +83,7 @@ impl Members {
         Box::pin(async move {
             let session = Session::open(&config, &config.members[at], logged_in).await?;
             // This transaction writes nothing, but needs the same rights and majority as a lock.
-            let name = config.names.news();
+            let name = config.names.announcement();
             let put = PutRequest { key: name.clone(), ..PutRequest::default() };
             let request = Some(Request::RequestPut(put));
             let check = TxnRequest {
@@ -98,4 +98,4 @@ impl Members {
 }
 
 /// How long to wait for a member before the next one is asked, too.
-const PATIENCE: Duration = Duration::from_millis(200);
+const NEXT_ATTEMPT_DELAY: Duration = Duration::from_millis(200);

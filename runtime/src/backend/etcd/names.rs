@@ -53,7 +53,7 @@ impl Names {
     }
 
     /// The etcd key that announces replaced owners. No escaped lock key can collide with it.
-    pub(super) fn news(&self) -> Vec<u8> {
+    pub(super) fn announcement(&self) -> Vec<u8> {
         format!("{}%replaced", self.prefix).into()
     }
 }
@@ -110,7 +110,7 @@ mod tests {
                     );
                 }
             }
-            assert!(!holds(&names.entries(key), &names.news()));
+            assert!(!holds(&names.entries(key), &names.announcement()));
         }
     }
 }

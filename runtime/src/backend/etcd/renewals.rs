@@ -18,12 +18,12 @@ use crate::util::clock::Timestamp;
 
 /// The remaining seconds of live leases by id, and the Raft term in which etcd reported them.
 #[derive(Default)]
-pub(super) struct Lasting {
+pub(super) struct LeaseTtls {
     seconds: HashMap<i64, i64>,
     term: u64,
 }
 
-impl Lasting {
+impl LeaseTtls {
     /// Records a live lease. Ignores a reply from a different term, so that `renew` retries it.
     fn add(&mut self, lease: i64, seconds: i64, term: u64) {
         if self.seconds.is_empty() {
@@ -47,11 +47,11 @@ impl Requests {
             if open.is_empty() {
                 return Ok(answers.into_iter().flatten().collect());
             }
-            let lasting = self.lengthen(open.iter().map(|at| &batch[*at])).await?;
+            let ttls = self.lengthen(open.iter().map(|at| &batch[*at])).await?;
             let (firsts, term) = self.firsts(open.iter().map(|at| &*batch[*at].lock.key)).await?;
             for (at, first) in open.into_iter().zip(firsts) {
-                let seconds = first.as_ref().and_then(|first| lasting.seconds.get(&first.lease));
-                let seconds = seconds.copied().filter(|_| lasting.term == term);
+                let seconds = first.as_ref().and_then(|first| ttls.seconds.get(&first.lease));
+                let seconds = seconds.copied().filter(|_| ttls.term == term);
                 answers[at] = self.renewed(&batch[at], first, seconds).await?;
             }
         }
@@ -100,10 +100,10 @@ impl Requests {
         let put = PutRequest { lease: id, ignore_value: true, ..PutRequest::default() };
         let answer = self.session.txn(rewrite(&first, put)).await?;
         if !answer.succeeded {
-            self.give_up(id);
+            self.revoke_in_background(id);
             return Ok(None);
         }
-        self.give_up(first.lease);
+        self.revoke_in_background(first.lease);
         let revision = answer.header.unwrap_or_default().revision;
         let grant =
             Grant { name: first.name, lease: Lease { id, seconds, is_of_place: false }, revision };
@@ -113,26 +113,26 @@ impl Requests {
 
     /// Sends keep-alives for the leases of `batch`. If a lease is longer than requested, only reads
     /// its remaining time: a lock must not outlast its `max_hold` by much if its process dies.
-    async fn lengthen(&self, batch: impl Iterator<Item = &Renewal>) -> StoreResult<Lasting> {
+    async fn lengthen(&self, batch: impl Iterator<Item = &Renewal>) -> StoreResult<LeaseTtls> {
         let (mut anew, mut long) = (Vec::new(), Vec::new());
         for renewal in batch {
             let Some(lease) = self.grants.lease_of(&renewal.lock) else { continue };
             let is_long = lease.seconds > self.grants.seconds(renewal.lease);
             if is_long { &mut long } else { &mut anew }.push(lease.id);
         }
-        let mut lasting = self.keep_alive(anew).await?;
+        let mut ttls = self.keep_alive(anew).await?;
         for lease in long {
             let (seconds, term) = self.session.time_to_live(lease).await?;
-            lasting.add(lease, seconds, term);
+            ttls.add(lease, seconds, term);
         }
-        Ok(lasting)
+        Ok(ttls)
     }
 
     /// Sends one keep-alive for each lease, and collects the replies.
-    pub(super) async fn keep_alive(&self, leases: Vec<i64>) -> StoreResult<Lasting> {
-        let mut lasting = Lasting::default();
+    pub(super) async fn keep_alive(&self, leases: Vec<i64>) -> StoreResult<LeaseTtls> {
+        let mut ttls = LeaseTtls::default();
         if leases.is_empty() {
-            return Ok(lasting);
+            return Ok(ttls);
         }
         let count = leases.len();
         let requests = leases.into_iter().map(|lease| LeaseKeepAliveRequest { id: lease });
@@ -142,9 +142,9 @@ impl Requests {
             let answer = answers.message().await.map_err(|status| self.session.failed(&status))?;
             let answer = answer.ok_or_else(|| self.cut_short())?;
             let term = answer.header.unwrap_or_default().raft_term;
-            lasting.add(answer.id, answer.ttl, term);
+            ttls.add(answer.id, answer.ttl, term);
         }
-        Ok(lasting)
+        Ok(ttls)
     }
 
     /// The first entries of several locks, and the term in which the cluster confirmed them.
@@ -155,7 +155,7 @@ impl Requests {
         let names = &self.session.config().names;
         let looks: Vec<_> = keys.map(|key| Queue::request(names.entries(key), 1)).collect();
         let (mut firsts, mut terms) = (Vec::with_capacity(looks.len()), Vec::new());
-        for looks in looks.chunks(MOST_AT_ONCE) {
+        for looks in looks.chunks(READS_PER_TXN) {
             let answer = self.session.txn(look_at(looks.to_vec())).await?;
             terms.push(answer.header.unwrap_or_default().raft_term);
             let queues = answer.responses.into_iter().map(|answer| Queue::last_of(vec![answer]));
@@ -174,4 +174,4 @@ impl Requests {
 }
 
 /// The number of reads per transaction. By default, etcd allows 128 operations.
-const MOST_AT_ONCE: usize = 100;
+const READS_PER_TXN: usize = 100;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::grants::{Grant, Grants, Lease, Place};
+use super::grants::{Grant, Grants, Lease, QueuePlace};
 use super::queue::{Entry, Queue, enter, rewrite};
 use super::rpc::messages::PutRequest;
 use super::session::Session;
@@ -18,7 +18,7 @@ pub(super) struct Requests {
 }
 
 /// The result of trying to add an owner's entry.
-enum Entered {
+enum EnterResult {
     /// The entry was written at this revision.
     New(i64, Queue),
     /// An existing entry prevented the write.
@@ -70,16 +70,16 @@ impl Requests {
         let mut queue = self.look(&lock.key).await?;
         if queue.0.is_empty() {
             match self.enter(lock, lease, true).await? {
-                Entered::New(_, queue) => {
-                    queue.first().inspect(|entry| self.note(lock, entry, lease));
+                EnterResult::New(_, queue) => {
+                    queue.first().inspect(|entry| self.record_grant(lock, entry, lease));
                     return Ok(Contended::Granted);
                 }
-                Entered::Refused(others) => queue = others,
+                EnterResult::Refused(others) => queue = others,
             }
         }
         if queue.place_of(&lock.owner).is_none() {
             queue = match self.enter(lock, lasts, false).await? {
-                Entered::New(_, queue) | Entered::Refused(queue) => queue,
+                EnterResult::New(_, queue) | EnterResult::Refused(queue) => queue,
             };
         }
         let Some(at) = queue.place_of(&lock.owner) else { return Ok(Contended::Mine) };
@@ -95,7 +95,7 @@ impl Requests {
             return Ok(Contended::Mine);
         }
         let before = &queue.0[at - 1];
-        let place = Place { lease, keep, before: before.name.clone(), revision: before.seen };
+        let place = QueuePlace { lease, keep, before: before.name.clone(), revision: before.seen };
         self.grants.wait(lock, place);
         // etcd expires a lease up to a second late. Add that second to avoid busy polling.
         let remaining = self.remaining(first).await?.unwrap_or_default();
@@ -167,13 +167,13 @@ impl Requests {
     }
 
     /// Revokes an unused lease in the background. If that fails, the lease expires by itself.
-    pub(super) fn give_up(&self, lease: i64) {
+    pub(super) fn revoke_in_background(&self, lease: i64) {
         let session = Arc::clone(&self.session);
         task::spawn(Box::pin(async move { drop(session.revoke(lease).await) }));
     }
 
     /// Records in `grants` that the owner holds the lock for `lease`.
-    fn note(&self, lock: &Lock, entry: &Entry, lease: Duration) {
+    fn record_grant(&self, lock: &Lock, entry: &Entry, lease: Duration) {
         let seconds = self.grants.seconds(lease);
         let lease = Lease { id: entry.lease, seconds, is_of_place: false };
         self.grants.hold(lock, Grant { name: entry.name.clone(), lease, revision: entry.seen });
@@ -187,11 +187,11 @@ impl Requests {
         }
         loop {
             match self.enter(lock, lease, true).await? {
-                Entered::New(revision, queue) => {
-                    queue.first().inspect(|entry| self.note(lock, entry, lease));
+                EnterResult::New(revision, queue) => {
+                    queue.first().inspect(|entry| self.record_grant(lock, entry, lease));
                     return Ok(Ok(revision));
                 }
-                Entered::Refused(queue) => {
+                EnterResult::Refused(queue) => {
                     if let Some(first) = queue.first() {
                         return Ok(Err(Arc::clone(&first.owner)));
                     }
@@ -201,15 +201,15 @@ impl Requests {
     }
 
     /// Writes an entry for the owner under a new lease.
-    async fn enter(&self, lock: &Lock, lease: Duration, alone: bool) -> StoreResult<Entered> {
+    async fn enter(&self, lock: &Lock, lease: Duration, alone: bool) -> StoreResult<EnterResult> {
         let (lease, _) = self.grant(lease).await?;
         let names = &self.session.config().names;
         let answer = self.session.txn(enter(names, &lock.key, &lock.owner, lease, alone)).await?;
         let queue = Queue::last_of(answer.responses);
         if answer.succeeded {
-            return Ok(Entered::New(answer.header.unwrap_or_default().revision, queue));
+            return Ok(EnterResult::New(answer.header.unwrap_or_default().revision, queue));
         }
-        self.give_up(lease);
-        Ok(Entered::Refused(queue))
+        self.revoke_in_background(lease);
+        Ok(EnterResult::Refused(queue))
     }
 }

@@ -72,7 +72,7 @@ impl Session {
         let wire = match &config.tls {
             Some(tls) => {
                 let stream = tls.connect(&member.host, stream).await;
-                let stream = stream.map_err(|error| insecure(&error, &address))?;
+                let stream = stream.map_err(|error| tls_error(&error, &address))?;
                 Wire::open(stream, origin, limit, ended).await
             }
             None => Wire::open(stream, origin, limit, ended).await,
@@ -231,7 +231,7 @@ fn signed<T>(message: T, token: Option<&Token>) -> Request<T> {
 
 /// The error for a failed TLS handshake with a member.
 #[cfg(feature = "tls")]
-fn insecure(error: &std::io::Error, address: &str) -> StoreError {
+fn tls_error(error: &std::io::Error, address: &str) -> StoreError {
     if let Some(explained) = crate::backend::tls::explain(error, &format!("etcd at {address}")) {
         return explained;
     }

@@ -44,7 +44,7 @@ impl Turns {
 
 impl Turn {
     /// Waits until the earlier requests are over.
-    pub(super) async fn comes(&mut self) {
+    pub(super) async fn wait(&mut self) {
         for mut end in self.before.drain(..) {
             // No value is ever sent, so this waits for the channel to close.
             while end.changed().await.is_ok() {}
@@ -80,14 +80,14 @@ mod tests {
         let mut first = turns.queue_up(keys(["a", "a", "b"]));
         let mut other = turns.queue_up(keys(["c"]));
         let mut second = turns.queue_up(keys(["b", "c"]));
-        first.comes().await;
-        other.comes().await;
-        assert!(timeout(Duration::from_secs(1), second.comes()).await.is_err());
+        first.wait().await;
+        other.wait().await;
+        assert!(timeout(Duration::from_secs(1), second.wait()).await.is_err());
 
         drop(second);
         let mut third = turns.queue_up(keys(["b"]));
         drop((first, other));
-        assert!(timeout(Duration::from_secs(1), third.comes()).await.is_ok());
+        assert!(timeout(Duration::from_secs(1), third.wait()).await.is_ok());
         drop(third);
         assert!(turns.lock().get("a").is_none() && turns.lock().get("b").is_none());
     }
