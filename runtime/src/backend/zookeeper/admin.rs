@@ -67,7 +67,7 @@ impl Session {
         former: Option<&str>,
         lock: &Lock,
     ) -> StoreResult<Replaced> {
-        let entering = self.enters(lock)?;
+        let entering = self.begin_create(lock)?;
         let replaced = self.replace_holder(former, lock).await?;
         entering.done();
         Ok(replaced)
@@ -83,7 +83,7 @@ impl Session {
             let Some(head) = queue.first() else { return Ok(Replaced::Gone) };
             let holder = head.owner();
             if holder == lock.owner {
-                self.holds(lock, &self.path(&lock.key, head), None)?;
+                self.record_hold(lock, &self.path(&lock.key, head), None)?;
                 return Ok(Replaced::Done { remaining: Duration::MAX });
             }
             if former.is_some_and(|former| *former != *holder) {
@@ -100,7 +100,7 @@ impl Session {
             written.map_err(|error| self.failed(&error))?;
             match writer.commit().await {
                 Ok(_) => {
-                    self.holds(lock, &path, None)?;
+                    self.record_hold(lock, &path, None)?;
                     return Ok(Replaced::Done { remaining: self.config.session });
                 }
                 // The holder has just released. Retry, since the next waiter may hold the lock now.

@@ -38,19 +38,19 @@ impl ZookeeperChannel {
         let (session, sessions) = (Arc::clone(&self.session), Arc::clone(&self.sessions));
         Box::pin(async move {
             let config = &sessions.config;
-            let done = in_time(work.clone()(Arc::clone(&session)), config).await;
+            let done = with_timeout(work.clone()(Arc::clone(&session)), config).await;
             if done.is_ok() || session.is_open() {
                 return done;
             }
             let again = async { work(Arc::clone(&sessions).open().await?).await };
-            in_time(again, config).await
+            with_timeout(again, config).await
         })
     }
 }
 
 /// Runs `work` with the response timeout. Uses an `async_io` timer, because a release must also
 /// work while the caller's runtime is shutting down and has no timers.
-async fn in_time<T>(
+async fn with_timeout<T>(
     work: impl Future<Output = StoreResult<T>>,
     config: &ZookeeperConfig,
 ) -> StoreResult<T> {
@@ -66,7 +66,7 @@ async fn in_time<T>(
             if Pin::new(&mut timer).poll(context).is_pending() {
                 return Poll::Pending;
             }
-            if until.elapsed() < STOOD_STILL {
+            if until.elapsed() < FROZEN_AFTER {
                 let text = format!("{config:?} did not answer within {limit:?}");
                 return Poll::Ready(Err(unavailable(text)));
             }
@@ -166,4 +166,4 @@ impl AdminChannel for ZookeeperChannel {
 }
 
 /// If a timer fires this late, the process was frozen, not just delayed by a busy machine.
-const STOOD_STILL: Duration = Duration::from_secs(1);
+const FROZEN_AFTER: Duration = Duration::from_secs(1);

@@ -33,6 +33,6 @@ pub(super) fn refused(text: impl Into<String>) -> StoreError {
 
 /// Whether the connection failed, during this request or a concurrent one. The ZooKeeper client
 /// reconnects by itself.
-pub(super) fn is_of_connection(error: &Error) -> bool {
+pub(super) fn is_connection_error(error: &Error) -> bool {
     matches!(error, Error::ConnectionLoss | Error::Custom(_) | Error::UnexpectedError(_))
 }

@@ -8,32 +8,34 @@ use tokio::time::Instant;
 pub(super) struct Node {
     /// `None` until the servers have replied, and again once the node is being removed.
     pub(super) path: Option<Arc<str>>,
-    pub(super) turn: Turn,
+    pub(super) state: NodeState,
     /// The fencing token of the hold, until `draw` takes it.
     pub(super) token: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Turn {
+pub(super) enum NodeState {
     /// The request that creates the node is in flight, or was abandoned.
-    Enters {
+    Creating {
         until: Instant,
     },
-    Waits {
+    Waiting {
         until: Instant,
     },
-    Holds {
+    Holding {
         until: Instant,
     },
     /// The owner has given the node up, and can no longer hold or wait with it.
-    Ends,
+    Removing,
 }
 
-impl Turn {
+impl NodeState {
     pub(super) fn until(self) -> Option<Instant> {
         match self {
-            Self::Enters { until } | Self::Waits { until } | Self::Holds { until } => Some(until),
-            Self::Ends => None,
+            Self::Creating { until } | Self::Waiting { until } | Self::Holding { until } => {
+                Some(until)
+            }
+            Self::Removing => None,
         }
     }
 }

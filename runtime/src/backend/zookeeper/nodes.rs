@@ -9,8 +9,8 @@ use std::sync::{Arc, Weak};
 
 use tokio::time::Instant;
 
-use super::error::{is_of_connection, unavailable};
-use super::node::{Node, Turn};
+use super::error::{is_connection_error, unavailable};
+use super::node::{Node, NodeState};
 use super::session::Session;
 use super::watch::watch;
 use crate::backend::{Lock, StoreError, StoreResult};
@@ -18,7 +18,7 @@ use crate::util::task;
 
 /// A guard for a request that creates or removes a node. If it is dropped without `done`, the
 /// session cleans up in the background.
-pub(super) struct Unfinished<'a> {
+pub(super) struct CleanupGuard<'a> {
     session: &'a Arc<Session>,
     lock: &'a Lock,
     is_done: bool,
@@ -32,14 +32,17 @@ impl Session {
     }
 
     /// Records that the owner's node is about to be created.
-    pub(super) fn enters<'a>(self: &'a Arc<Self>, lock: &'a Lock) -> StoreResult<Unfinished<'a>> {
+    pub(super) fn begin_create<'a>(
+        self: &'a Arc<Self>,
+        lock: &'a Lock,
+    ) -> StoreResult<CleanupGuard<'a>> {
         let mut nodes = self.nodes();
-        if nodes.get(lock).is_some_and(|node| node.turn == Turn::Ends) {
+        if nodes.get(lock).is_some_and(|node| node.state == NodeState::Removing) {
             return Err(given_up(lock));
         }
-        let turn = Turn::Enters { until: self.lasts_until() };
-        nodes.insert(lock.clone(), Node { path: None, turn, token: None });
-        Ok(Unfinished { session: self, lock, is_done: false })
+        let state = NodeState::Creating { until: self.lasts_until() };
+        nodes.insert(lock.clone(), Node { path: None, state, token: None });
+        Ok(CleanupGuard { session: self, lock, is_done: false })
     }
 
     /// Records the node at `path` as the node of `lock`, and starts watching it if it is new.
@@ -47,20 +50,20 @@ impl Session {
         self: &Arc<Self>,
         lock: &Lock,
         path: &str,
-        turn: Turn,
+        state: NodeState,
         token: Option<u64>,
     ) -> StoreResult<()> {
         let mut nodes = self.nodes();
         match nodes.get_mut(lock) {
-            Some(node) if node.turn == Turn::Ends => return Err(given_up(lock)),
+            Some(node) if node.state == NodeState::Removing => return Err(given_up(lock)),
             Some(node) if node.path.as_deref() == Some(path) => {
-                node.turn = turn;
+                node.state = state;
                 return Ok(());
             }
             _ => {}
         }
         let path: Arc<str> = path.into();
-        nodes.insert(lock.clone(), Node { path: Some(Arc::clone(&path)), turn, token });
+        nodes.insert(lock.clone(), Node { path: Some(Arc::clone(&path)), state, token });
         drop(nodes);
         let watch = watch(Arc::downgrade(self), lock.clone(), path);
         task::spawn_on(&self.home, Box::pin(watch));
@@ -69,26 +72,26 @@ impl Session {
 
     /// Records that the owner's node is about to be removed. Returns the node's path if it is known
     /// to hold the lock.
-    pub(super) fn ends<'a>(
+    pub(super) fn begin_remove<'a>(
         self: &'a Arc<Self>,
         lock: &'a Lock,
-    ) -> (Option<Arc<str>>, Unfinished<'a>) {
-        let ends = Node { path: None, turn: Turn::Ends, token: None };
+    ) -> (Option<Arc<str>>, CleanupGuard<'a>) {
+        let ends = Node { path: None, state: NodeState::Removing, token: None };
         let known = self.nodes().insert(lock.clone(), ends);
-        let held = known.filter(|node| matches!(node.turn, Turn::Holds { .. }));
-        (held.and_then(|node| node.path), Unfinished { session: self, lock, is_done: false })
+        let held = known.filter(|node| matches!(node.state, NodeState::Holding { .. }));
+        (held.and_then(|node| node.path), CleanupGuard { session: self, lock, is_done: false })
     }
 
     /// Returns the path of the owner's node if it is known to hold the lock.
     pub(super) fn held(&self, lock: &Lock) -> Option<Arc<str>> {
         let nodes = self.nodes();
-        nodes.get(lock).filter(|node| matches!(node.turn, Turn::Holds { .. }))?.path.clone()
+        nodes.get(lock).filter(|node| matches!(node.state, NodeState::Holding { .. }))?.path.clone()
     }
 
     /// Returns the state of the node at `path`, or `None` if it is unknown or was given up.
-    pub(super) fn turn(&self, lock: &Lock, path: &str) -> Option<Turn> {
+    pub(super) fn node_state(&self, lock: &Lock, path: &str) -> Option<NodeState> {
         let nodes = self.nodes();
-        Some(nodes.get(lock).filter(|node| node.path.as_deref() == Some(path))?.turn)
+        Some(nodes.get(lock).filter(|node| node.path.as_deref() == Some(path))?.state)
     }
 
     /// Forgets a deleted node. Returns `false` if it was already forgotten.
@@ -102,12 +105,12 @@ impl Session {
     }
 
     /// Marks the owner's node as given up if its deadline has passed. Returns whether it did.
-    pub(super) fn expires(&self, lock: &Lock) -> bool {
+    pub(super) fn expire_if_due(&self, lock: &Lock) -> bool {
         let mut nodes = self.nodes();
         let Some(node) = nodes.get_mut(lock) else { return false };
-        let is_over = node.turn.until().is_some_and(|until| until <= Instant::now());
+        let is_over = node.state.until().is_some_and(|until| until <= Instant::now());
         if is_over {
-            *node = Node { path: None, turn: Turn::Ends, token: None };
+            *node = Node { path: None, state: NodeState::Removing, token: None };
         }
         is_over
     }
@@ -117,7 +120,7 @@ impl Session {
         while let Some(here) = session.upgrade().filter(|session| session.is_open()) {
             match here.remove(&lock).await {
                 // Retry at once: the request itself waits for the reconnect.
-                Err(error) if is_of_connection(&error) => {}
+                Err(error) if is_connection_error(&error) => {}
                 // After any other error, the node stays until the session ends.
                 Ok(()) | Err(_) => {
                     here.nodes().remove(&lock);
@@ -128,7 +131,7 @@ impl Session {
     }
 }
 
-impl Unfinished<'_> {
+impl CleanupGuard<'_> {
     /// Disarms the guard after the servers' reply: the node is now either recorded or absent.
     pub(super) fn done(mut self) {
         self.is_done = true;
@@ -139,7 +142,7 @@ impl Unfinished<'_> {
     }
 }
 
-impl Drop for Unfinished<'_> {
+impl Drop for CleanupGuard<'_> {
     fn drop(&mut self) {
         if !self.is_done {
             let finish = finish(Arc::downgrade(self.session), self.lock.clone());
@@ -152,18 +155,18 @@ impl Drop for Unfinished<'_> {
 async fn finish(session: Weak<Session>, lock: Lock) {
     loop {
         let Some(here) = session.upgrade() else { return };
-        let turn = here.nodes().get(&lock).map(|node| node.turn);
+        let state = here.nodes().get(&lock).map(|node| node.state);
         drop(here);
-        match turn {
-            Some(Turn::Enters { until }) if until > Instant::now() => {
+        match state {
+            Some(NodeState::Creating { until }) if until > Instant::now() => {
                 tokio::time::sleep_until(until).await;
             }
-            Some(Turn::Enters { .. } | Turn::Ends) => break,
-            Some(Turn::Waits { .. } | Turn::Holds { .. }) | None => return,
+            Some(NodeState::Creating { .. } | NodeState::Removing) => break,
+            Some(NodeState::Waiting { .. } | NodeState::Holding { .. }) | None => return,
         }
     }
     if let Some(here) = session.upgrade() {
-        here.expires(&lock);
+        here.expire_if_due(&lock);
     }
     Session::end(session, lock).await;
 }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use zookeeper_client::{CreateMode, Error, MultiWriteError, MultiWriteResult, Stat};
 
 use super::error::{of_request, unavailable};
-use super::node::Turn;
+use super::node::NodeState;
 use super::place::{self, Place};
 use super::session::Session;
 use crate::backend::{
@@ -23,7 +23,7 @@ use crate::util::join::all;
 type Listed = Result<(Vec<String>, Stat), Error>;
 
 /// A node that was just made.
-struct Entered {
+struct QueuedNode {
     place: Place,
     path: String,
     /// The queue, read after the node was created.
@@ -39,15 +39,15 @@ impl Session {
         if let Some(head) = queue.iter().flatten().next() {
             return Ok(Acquired::HeldBy(head.owner()));
         }
-        let entering = self.enters(lock)?;
-        let entered = self.enter(lock, queue.is_none()).await?;
-        let head = entered.queue.first().ok_or_else(|| self.removed(lock))?;
-        let acquired = if *head == entered.place {
-            self.holds(lock, &entered.path, entered.token)?;
+        let entering = self.begin_create(lock)?;
+        let node = self.enter(lock, queue.is_none()).await?;
+        let head = node.queue.first().ok_or_else(|| self.removed(lock))?;
+        let acquired = if *head == node.place {
+            self.record_hold(lock, &node.path, node.token)?;
             Acquired::Granted
         } else {
             // Another owner created its node between our read and our write.
-            self.delete(&entered.path).await?;
+            self.delete(&node.path).await?;
             Acquired::HeldBy(head.owner())
         };
         entering.done();
@@ -63,25 +63,25 @@ impl Session {
         let queue = self.look_at_queue(&lock.key).await?;
         let is_missing = queue.is_none();
         let queue = queue.unwrap_or_default();
-        let (entered, entering) = match self.find(lock, &queue).await? {
+        let (node, entering) = match self.find(lock, &queue).await? {
             Some(place) => {
                 let path = self.path(&lock.key, &place);
-                (Entered { place, path, queue, token: None }, None)
+                (QueuedNode { place, path, queue, token: None }, None)
             }
             None => {
-                let entering = self.enters(lock)?;
+                let entering = self.begin_create(lock)?;
                 (self.enter(lock, is_missing).await?, Some(entering))
             }
         };
-        let ahead = entered.queue.iter().position(|place| *place == entered.place);
+        let ahead = node.queue.iter().position(|place| *place == node.place);
         let ahead = ahead.ok_or_else(|| self.removed(lock))?;
         let contended = if ahead == 0 {
-            self.holds(lock, &entered.path, entered.token)?;
+            self.record_hold(lock, &node.path, node.token)?;
             if entering.is_some() { Contended::Granted } else { Contended::Mine }
         } else {
             let until = Instant::now() + keep;
-            self.keep(lock, &entered.path, Turn::Waits { until }, None)?;
-            let holder = entered.queue[0].owner();
+            self.keep(lock, &node.path, NodeState::Waiting { until }, None)?;
+            let holder = node.queue[0].owner();
             Contended::Queued { holder, remaining: self.config.session, ahead: ahead - 1 }
         };
         if let Some(entering) = entering {
@@ -144,7 +144,7 @@ impl Session {
         if let Some(path) = self.held(lock) {
             let stat = self.client.check_stat(&path).await.map_err(|error| self.failed(&error))?;
             if stat.is_some() {
-                self.holds(lock, &path, None)?;
+                self.record_hold(lock, &path, None)?;
                 return Ok(Renewed::Renewed);
             }
             self.forget(lock, &path);
@@ -154,23 +154,23 @@ impl Session {
         if self.find(lock, &queue).await?.as_ref() != Some(head) {
             return Ok(Renewed::Taken);
         }
-        self.holds(lock, &self.path(&lock.key, head), None)?;
+        self.record_hold(lock, &self.path(&lock.key, head), None)?;
         Ok(Renewed::Renewed)
     }
 
     /// Records that the node at `path` holds the lock, and extends its deadline.
-    pub(super) fn holds(
+    pub(super) fn record_hold(
         self: &Arc<Self>,
         lock: &Lock,
         path: &str,
         token: Option<u64>,
     ) -> StoreResult<()> {
-        self.keep(lock, path, Turn::Holds { until: self.lasts_until() }, token)
+        self.keep(lock, path, NodeState::Holding { until: self.lasts_until() }, token)
     }
 
     /// Removes the owner's node, whether it has the lock or waits for it.
     pub(super) async fn release(self: &Arc<Self>, lock: &Lock) -> StoreResult<Released> {
-        let (held, ending) = self.ends(lock);
+        let (held, ending) = self.begin_remove(lock);
         let released = self.release_from(lock, held).await?;
         ending.done();
         Ok(released)
@@ -239,7 +239,7 @@ impl Session {
             return Ok(None);
         };
         let path = self.path(&lock.key, place);
-        if self.turn(lock, &path).is_some() {
+        if self.node_state(lock, &path).is_some() {
             return Ok(Some(place.clone()));
         }
         let stat = self.client.check_stat(&path).await.map_err(|error| self.failed(&error))?;
@@ -254,7 +254,7 @@ impl Session {
     }
 
     /// Makes a node at the end of the queue. `is_missing` says that the key had no node a moment ago.
-    async fn enter(&self, lock: &Lock, mut is_missing: bool) -> StoreResult<Entered> {
+    async fn enter(&self, lock: &Lock, mut is_missing: bool) -> StoreResult<QueuedNode> {
         let directory = self.directory(&lock.key);
         let prefix = format!("{directory}/{}", place::prefix(&lock.owner));
         let options = CreateMode::EphemeralSequential.with_acls(self.config.acls());
@@ -281,12 +281,12 @@ impl Session {
         let place = queue.iter().find(|place| place.name == name).cloned();
         let place = place.ok_or_else(|| self.removed(lock))?;
         if place.number > self.config.last_number {
-            return Err(self.begin_anew(lock, &path).await?);
+            return Err(self.restart_numbering(lock, &path).await?);
         }
         // The creation zxid is a valid token only if the queue has not changed since. Otherwise
         // another owner may have held the lock in between, and drawn a higher token.
         let token = (stat.pzxid == made_by).then(|| made_by.unsigned_abs());
-        Ok(Entered { place, path, queue, token })
+        Ok(QueuedNode { place, path, queue, token })
     }
 
     /// Atomically creates the key's node and its first child, so that no never-used container is
@@ -325,7 +325,7 @@ impl Session {
 
     /// Handles a queue that has run out of sequence numbers: deletes our node, and the key's node
     /// if it is empty, which restarts the numbering. Returns the error for the caller.
-    async fn begin_anew(&self, lock: &Lock, path: &str) -> StoreResult<StoreError> {
+    async fn restart_numbering(&self, lock: &Lock, path: &str) -> StoreResult<StoreError> {
         self.delete(path).await?;
         match self.client.delete(&self.directory(&lock.key), None).await {
             Ok(()) | Err(Error::NotEmpty | Error::NoNode) => Ok(unavailable(format!(

@@ -45,10 +45,10 @@ pub(super) struct Listener(Mutex<Option<Weak<dyn Events>>>);
 pub(super) struct Sessions {
     pub(super) config: Arc<ZookeeperConfig>,
     pub(super) listener: Arc<Listener>,
-    slot: Mutex<Slot>,
+    slot: Mutex<SessionSlot>,
 }
 
-enum Slot {
+enum SessionSlot {
     Open(Arc<Session>),
     Opening(Attempt<StoreResult<Arc<Session>>>, u32),
     None,
@@ -57,13 +57,13 @@ enum Slot {
 impl Sessions {
     pub(super) fn new(config: ZookeeperConfig) -> Self {
         let (config, listener) = (Arc::new(config), Arc::default());
-        Self { config, listener, slot: Mutex::new(Slot::None) }
+        Self { config, listener, slot: Mutex::new(SessionSlot::None) }
     }
 
     /// The session, if it has not ended.
     pub(super) fn now(&self) -> Option<Arc<Session>> {
         match &*self.slot() {
-            Slot::Open(session) if session.is_open() => Some(Arc::clone(session)),
+            SessionSlot::Open(session) if session.is_open() => Some(Arc::clone(session)),
             _ => None,
         }
     }
@@ -74,14 +74,14 @@ impl Sessions {
         let attempt = {
             let mut slot = self.slot();
             match &*slot {
-                Slot::Open(session) if session.is_open() => return Ok(Arc::clone(session)),
-                Slot::Opening(attempt, by) if *by == process::id() => attempt.clone(),
+                SessionSlot::Open(session) if session.is_open() => return Ok(Arc::clone(session)),
+                SessionSlot::Opening(attempt, by) if *by == process::id() => attempt.clone(),
                 _ => {
                     check_fork()?;
                     let (report, attempt) = Attempt::new();
                     let ended = std::mem::replace(
                         &mut *slot,
-                        Slot::Opening(attempt.clone(), process::id()),
+                        SessionSlot::Opening(attempt.clone(), process::id()),
                     );
                     drop(slot);
                     drop(ended);
@@ -94,8 +94,8 @@ impl Sessions {
             return opened;
         }
         let mut slot = self.slot();
-        if matches!(&*slot, Slot::Opening(other, _) if other.is_same_as(&attempt)) {
-            *slot = Slot::None;
+        if matches!(&*slot, SessionSlot::Opening(other, _) if other.is_same_as(&attempt)) {
+            *slot = SessionSlot::None;
         }
         let text = "the system has no thread for a session with ZooKeeper";
         Err(unavailable(text.to_owned()))
@@ -115,7 +115,9 @@ impl Sessions {
                 let opened = Session::open(config, Arc::clone(&listener)).await;
                 let states = opened.as_ref().ok().map(|session| session.client.state_watcher());
                 if let Some(sessions) = sessions.upgrade() {
-                    let slot = opened.as_ref().map_or(Slot::None, |it| Slot::Open(Arc::clone(it)));
+                    let slot = opened
+                        .as_ref()
+                        .map_or(SessionSlot::None, |it| SessionSlot::Open(Arc::clone(it)));
                     let opening = std::mem::replace(&mut *sessions.slot(), slot);
                     drop(opening);
                 }
@@ -140,7 +142,7 @@ impl Sessions {
         drop(thread::Builder::new().name("distlock-zk".to_owned()).spawn(live));
     }
 
-    fn slot(&self) -> MutexGuard<'_, Slot> {
+    fn slot(&self) -> MutexGuard<'_, SessionSlot> {
         // Poisoning is harmless: each change is a single assignment.
         self.slot.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -10,8 +10,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 use zookeeper_client::{Error, OneshotWatcher};
 
-use super::error::is_of_connection;
-use super::node::Turn;
+use super::error::is_connection_error;
+use super::node::NodeState;
 use super::place;
 use super::session::Session;
 use crate::backend::{Events, Lock};
@@ -25,17 +25,17 @@ enum Next {
 
 /// Watches a node until it is released or gone. Keeps no session alive.
 pub(super) async fn watch(session: Weak<Session>, lock: Lock, path: Arc<str>) {
-    let turn = session.upgrade().and_then(|session| session.turn(&lock, &path));
-    if matches!(turn, Some(Turn::Holds { .. })) {
+    let state = session.upgrade().and_then(|session| session.node_state(&lock, &path));
+    if matches!(state, Some(NodeState::Holding { .. })) {
         // Most holds end before this delay, which saves the watch request.
         sleep(WATCHED_AFTER).await;
     }
     loop {
         let Some(here) = session.upgrade().filter(|session| session.is_open()) else { return };
-        let looked = match here.turn(&lock, &path) {
-            Some(Turn::Holds { .. }) => look_at_own(&here, &lock, &path).await,
-            Some(Turn::Waits { .. }) => look_at_previous(&here, &lock, &path).await,
-            Some(Turn::Enters { .. } | Turn::Ends) | None => return,
+        let looked = match here.node_state(&lock, &path) {
+            Some(NodeState::Holding { .. }) => look_at_own(&here, &lock, &path).await,
+            Some(NodeState::Waiting { .. }) => look_at_previous(&here, &lock, &path).await,
+            Some(NodeState::Creating { .. } | NodeState::Removing) | None => return,
         };
         drop(here);
         match looked {
@@ -46,7 +46,7 @@ pub(super) async fn watch(session: Weak<Session>, lock: Lock, path: Arc<str>) {
             }
             Ok(Next::Look) => {}
             // Retry at once: the request itself waits for the reconnect.
-            Err(error) if is_of_connection(&error) => {}
+            Err(error) if is_connection_error(&error) => {}
             // Without a watch, waiters still poll and holders still renew.
             Ok(Next::Stop) | Err(_) => return,
         }
@@ -62,15 +62,16 @@ async fn changes_in_time(
 ) -> bool {
     let mut changed = pin!(watcher.changed());
     loop {
-        let turn = session.upgrade().and_then(|session| session.turn(lock, path));
+        let state = session.upgrade().and_then(|session| session.node_state(lock, path));
         // A released node has no deadline: keep waiting until the watched node is deleted.
-        let until = turn.and_then(Turn::until).unwrap_or_else(|| Instant::now() + LOOKS_AGAIN);
+        let until =
+            state.and_then(NodeState::until).unwrap_or_else(|| Instant::now() + RECHECK_INTERVAL);
         if timeout_at(until, &mut changed).await.is_ok() {
             return true;
         }
         match session.upgrade() {
             None => return true,
-            Some(session) if session.expires(lock) => return false,
+            Some(session) if session.expire_if_due(lock) => return false,
             Some(_) => {}
         }
     }
@@ -103,7 +104,7 @@ async fn look_at_previous(session: &Arc<Session>, lock: &Lock, path: &str) -> Re
             return Ok(Next::Stop);
         }
         Some(0) => {
-            let holds = Turn::Holds { until: session.lasts_until() };
+            let holds = NodeState::Holding { until: session.lasts_until() };
             if session.keep(lock, path, holds, None).is_err() {
                 return Ok(Next::Stop);
             }
@@ -120,4 +121,4 @@ async fn look_at_previous(session: &Arc<Session>, lock: &Lock, path: &str) -> Re
 /// point.
 const WATCHED_AFTER: Duration = Duration::from_millis(50);
 
-const LOOKS_AGAIN: Duration = Duration::from_secs(1);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
