@@ -7,7 +7,7 @@ use tokio_postgres::SimpleQueryRow;
 
 use super::call::{Answer, Call, number, owner, text};
 use super::channel::{PostgresChannel, duration, millis};
-use super::messages::text_of;
+use super::messages::decode_key;
 use crate::backend::{
     AdminChannel, BoxFuture, Holder, ListPage, ListPosition, Lock, Occupancy, Replaced, StoreResult,
 };
@@ -30,12 +30,12 @@ impl AdminChannel for PostgresChannel {
 
     /// `from.part` is the last key of the previous page, in hexadecimal.
     fn list(&self, prefix: &Arc<str>, from: ListPosition) -> BoxFuture<StoreResult<ListPage>> {
-        let first = match text_of(&from.part) {
+        let first = match decode_key(&from.part) {
             // The smallest key greater than `last`.
             Some(last) if !last.is_empty() => format!("{last}\0"),
             _ => prefix.as_ref().to_owned(),
         };
-        let call = Call::new("list").key(&first).bytes(&after_all_with(prefix));
+        let call = Call::new("list").key(&first).bytes(&prefix_end(prefix));
         self.connection.request(call.number(PAGE).number(HOLDERS_IN_LIST), page)
     }
 
@@ -80,7 +80,7 @@ fn page(answer: &Answer) -> Option<ListPage> {
         if row.get(1).is_none() {
             continue;
         }
-        let key = text_of(digits)?;
+        let key = decode_key(digits)?;
         match locks.last_mut() {
             Some((latest, holders)) if **latest == *key => holders.push(holder(row)?),
             _ => locks.push((key.into(), vec![holder(row)?])),
@@ -91,7 +91,7 @@ fn page(answer: &Answer) -> Option<ListPage> {
 }
 
 /// The exclusive upper bound of the keys with `prefix`. Empty (no bound) if `prefix` is empty.
-fn after_all_with(prefix: &str) -> Vec<u8> {
+fn prefix_end(prefix: &str) -> Vec<u8> {
     let mut bytes = prefix.as_bytes().to_vec();
     // Cannot overflow: UTF-8 never contains the byte 255.
     if let Some(last) = bytes.last_mut() {

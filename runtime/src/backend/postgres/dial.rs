@@ -44,8 +44,8 @@ pub(super) async fn connect(config: &PostgresConfig, channel: Option<&str>) -> S
         }
     }
     // The failure is permanent only if it is permanent on every server.
-    let may_pass = failures.iter().any(|failure| failure.kind == StoreErrorKind::Unavailable);
-    let kind = if may_pass { StoreErrorKind::Unavailable } else { StoreErrorKind::Refused };
+    let is_transient = failures.iter().any(|failure| failure.kind == StoreErrorKind::Unavailable);
+    let kind = if is_transient { StoreErrorKind::Unavailable } else { StoreErrorKind::Refused };
     let texts: Vec<_> = failures.iter().map(|failure| &*failure.message).collect();
     Err(StoreError::new(kind, texts.join("; ")))
 }

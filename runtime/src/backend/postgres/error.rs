@@ -11,7 +11,7 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
     if let Some(explained) = super::tls::explain(error, name) {
         return explained;
     }
-    let Some(told) = error.as_db_error() else {
+    let Some(db_error) = error.as_db_error() else {
         if root_of(error) == "server does not support TLS" {
             let text = format!(
                 "postgres at {name} has no TLS: switch it on there, or write sslmode=disable"
@@ -21,7 +21,7 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
         let text = format!("no connection to postgres at {name}: {}", root_of(error));
         return StoreError::new(StoreErrorKind::Unavailable, text);
     };
-    let (code, message) = (told.code(), told.message());
+    let (code, message) = (db_error.code(), db_error.message());
     let refused = |text| StoreError::new(StoreErrorKind::Refused, text);
     if [SqlState::INVALID_SCHEMA_NAME, SqlState::UNDEFINED_FUNCTION, SqlState::UNDEFINED_TABLE]
         .contains(code)

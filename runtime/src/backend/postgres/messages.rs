@@ -11,7 +11,7 @@ pub(super) fn deliver(payload: &str, events: &dyn Events) {
     let (Some(news), Some(key), Some(text)) = (parts.next(), parts.next(), parts.next()) else {
         return;
     };
-    let Some(key) = text_of(key) else { return };
+    let Some(key) = decode_key(key) else { return };
     match news.split_once(' ') {
         None if news == "grant" => events.granted(&key, &owner(text)),
         None if news == "replaced" => events.replaced(&key),
@@ -25,7 +25,7 @@ pub(super) fn deliver(payload: &str, events: &dyn Events) {
 }
 
 /// Reads a key, which is sent in hexadecimal digits since it may contain anything.
-pub(super) fn text_of(digits: &str) -> Option<String> {
+pub(super) fn decode_key(digits: &str) -> Option<String> {
     let digits = digits.as_bytes();
     let bytes = digits.chunks(2).map(|two| {
         let two = std::str::from_utf8(two).ok().filter(|two| two.len() == 2)?;

@@ -86,8 +86,8 @@ impl Backend for PostgresBackend {
                 Box::pin(async move {
                     let lost = move || {
                         // Remove the dead channel now: its runtime may never replace it.
-                        let is_it = |channel: &Arc<PostgresChannel>| !channel.is_open();
-                        drop(pool.upgrade().map(|pool| pool.remove(&runtime, is_it)));
+                        let is_closed = |channel: &Arc<PostgresChannel>| !channel.is_open();
+                        drop(pool.upgrade().map(|pool| pool.remove(&runtime, is_closed)));
                         if let Some(events) = losses.get().and_then(Weak::upgrade) {
                             events.interrupted();
                         }
