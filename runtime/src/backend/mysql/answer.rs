@@ -7,11 +7,11 @@ use mysql_async::{Row, Value};
 
 /// The rows of all results of one [`Step`](super::step::Step), one after the other.
 #[derive(Debug, Default)]
-pub(super) struct Answer(Vec<Line>);
+pub(super) struct Answer(Vec<TextRow>);
 
 /// A row.
 #[derive(Debug)]
-pub(super) struct Line(Vec<Option<Vec<u8>>>);
+pub(super) struct TextRow(Vec<Option<Vec<u8>>>);
 
 impl Answer {
     pub(super) fn add(&mut self, row: Row) {
@@ -20,20 +20,20 @@ impl Answer {
             // The text protocol returns only strings and `NULL`.
             _ => None,
         };
-        self.0.push(Line(row.unwrap().into_iter().map(column).collect()));
+        self.0.push(TextRow(row.unwrap().into_iter().map(column).collect()));
     }
 
-    pub(super) fn lines(&self) -> &[Line] {
+    pub(super) fn rows(&self) -> &[TextRow] {
         &self.0
     }
 
     /// The first row, for steps that return at most one.
-    pub(super) fn line(&self) -> Option<&Line> {
+    pub(super) fn row(&self) -> Option<&TextRow> {
         self.0.first()
     }
 }
 
-impl Line {
+impl TextRow {
     /// Reads a column as text. Returns `None` if it is empty or `NULL`.
     pub(super) fn text(&self, column: usize) -> Option<Arc<str>> {
         let bytes = self.0.get(column)?.as_deref()?;

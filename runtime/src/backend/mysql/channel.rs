@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use super::answer::Line;
+use super::answer::TextRow;
 use super::config::MysqlConfig;
 use super::connection::Connection;
 use super::listener::Listener;
@@ -43,13 +43,14 @@ impl MysqlChannel {
 
     /// Takes the lock if it is free, or returns its holder.
     fn take(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Contended>> {
-        let (step, owner) = (self.tables.acquire(lock, lease, new_request()), lock.owner.clone());
+        let (step, owner) =
+            (self.tables.acquire(lock, lease, new_request_id()), lock.owner.clone());
         self.connection.request(step, move |answer| {
-            let line = answer.line().ok_or_else(malformed)?;
+            let row = answer.row().ok_or_else(malformed)?;
             // The lock was released between the write and the read: retry.
-            let Some(holder) = line.text(0) else { return Ok(None) };
-            Ok(Some(match line.time_left(2) {
-                _ if line.is_true(1) => Contended::Granted,
+            let Some(holder) = row.text(0) else { return Ok(None) };
+            Ok(Some(match row.time_left(2) {
+                _ if row.is_true(1) => Contended::Granted,
                 Some(_) if holder == owner => Contended::Mine,
                 Some(remaining) => Contended::Held { holder, remaining },
                 None => return Ok(None),
@@ -63,7 +64,7 @@ impl MysqlChannel {
         }
         let (step, batch) = (self.tables.renew(batch), batch.to_vec());
         self.connection.request(step, move |answer| {
-            Ok(Some(batch.iter().map(|renewal| renewed(renewal, answer.lines())).collect()))
+            Ok(Some(batch.iter().map(|renewal| renewed(renewal, answer.rows())).collect()))
         })
     }
 }
@@ -113,11 +114,11 @@ impl Channel for MysqlChannel {
     }
 
     fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>> {
-        let step = self.tables.draw(lock, take.map(|lease| (lease, new_request())));
+        let step = self.tables.draw(lock, take.map(|lease| (lease, new_request_id())));
         let (owner, takes) = (Arc::clone(&lock.owner), take.is_some());
         self.connection.request(step, move |answer| {
-            let line = answer.line().ok_or_else(malformed)?;
-            match (line.number(0).ok_or_else(malformed)?, line.text(1)) {
+            let row = answer.row().ok_or_else(malformed)?;
+            match (row.number(0).ok_or_else(malformed)?, row.text(1)) {
                 (0, None) if takes => Ok(None),
                 (0, None) => Ok(Some(Drawn::Gone)),
                 (0, Some(holder)) if holder == owner => Err(StoreError::new(
@@ -156,20 +157,20 @@ impl Channel for MysqlChannel {
 
     fn release(&self, lock: &Lock, _claim: Duration) -> BoxFuture<StoreResult<Released>> {
         let releasing = self.connection.request(self.tables.release(lock), |answer| {
-            let line = answer.line().ok_or_else(malformed)?;
-            Ok(Some(match (line.is_true(0), line.text(1)) {
+            let row = answer.row().ok_or_else(malformed)?;
+            Ok(Some(match (row.is_true(0), row.text(1)) {
                 (true, _) => Released::Freed,
                 (false, None) => Released::Gone,
                 (false, Some(_)) => Released::Taken,
             }))
         });
         // A release occasionally deletes old rows, so no cleanup job is needed.
-        let is_time = new_request().is_multiple_of(CLEANS_EVERY);
+        let is_time = new_request_id().is_multiple_of(CLEANS_EVERY);
         let cleaning = is_time.then(|| (Arc::clone(&self.connection), self.tables.clean()));
         Box::pin(async move {
             let released = releasing.await?;
             if let Some((connection, step)) = cleaning {
-                connection.leave(step);
+                connection.send_and_forget(step);
             }
             Ok(released)
         })
@@ -177,7 +178,7 @@ impl Channel for MysqlChannel {
 
     fn inspect(&self, key: &Arc<str>) -> BoxFuture<StoreResult<Option<Holder>>> {
         self.connection.request(self.tables.inspect(key), |answer| {
-            Ok(Some(answer.line().and_then(|line| holder(line, 0))))
+            Ok(Some(answer.row().and_then(|row| holder(row, 0))))
         })
     }
 
@@ -198,12 +199,12 @@ impl AdminChannel for MysqlChannel {
     fn list(&self, prefix: &Arc<str>, from: ListPosition) -> BoxFuture<StoreResult<ListPage>> {
         // The next page starts after the last key of this page.
         self.connection.request(self.tables.list(prefix, &from.part), |answer| {
-            let lines = answer.lines();
-            let held = |line: &Line| Some((line.text(0)?, vec![holder(line, 1)?]));
-            let last = lines.last().filter(|_| lines.len() == PAGE);
-            let next = last.and_then(|line| line.text(0));
+            let rows = answer.rows();
+            let held = |row: &TextRow| Some((row.text(0)?, vec![holder(row, 1)?]));
+            let last = rows.last().filter(|_| rows.len() == PAGE);
+            let next = last.and_then(|row| row.text(0));
             Ok(Some(ListPage {
-                locks: lines.iter().filter_map(held).collect(),
+                locks: rows.iter().filter_map(held).collect(),
                 next: next.map(|part| ListPosition { part, cursor: 0 }),
             }))
         })
@@ -215,10 +216,10 @@ impl AdminChannel for MysqlChannel {
         lock: &Lock,
         lease: Duration,
     ) -> BoxFuture<StoreResult<Replaced>> {
-        let step = self.tables.replace(former.map(|owner| &**owner), lock, lease, new_request());
+        let step = self.tables.replace(former.map(|owner| &**owner), lock, lease, new_request_id());
         let (former, owner) = (former.cloned(), Arc::clone(&lock.owner));
         self.connection.request(step, move |answer| {
-            let (before, after) = match answer.lines() {
+            let (before, after) = match answer.rows() {
                 [after] => (None, after),
                 [before, after] => (holder(before, 0), after),
                 _ => return Err(malformed()),
@@ -257,9 +258,9 @@ impl Pooled for Arc<MysqlChannel> {
 }
 
 /// Derives the result of a renewal from the rows of the locks that are now held.
-fn renewed(renewal: &Renewal, held: &[Line]) -> Renewed {
-    let line = held.iter().find(|line| line.text(0).as_deref() == Some(&*renewal.lock.key));
-    match line.and_then(|line| holder(line, 1)) {
+fn renewed(renewal: &Renewal, held: &[TextRow]) -> Renewed {
+    let row = held.iter().find(|row| row.text(0).as_deref() == Some(&*renewal.lock.key));
+    match row.and_then(|row| holder(row, 1)) {
         None => Renewed::Gone,
         Some(holder) if holder.owner != renewal.lock.owner => Renewed::Taken,
         Some(holder) if holder.remaining > renewal.lease + SURPLUS => Renewed::RenewedForLonger,
@@ -269,12 +270,12 @@ fn renewed(renewal: &Renewal, held: &[Line]) -> Renewed {
 
 /// Reads the owner from `column` and the time left from the next column. `None` if the lock is
 /// free.
-fn holder(line: &Line, column: usize) -> Option<Holder> {
-    Some(Holder { owner: line.text(column)?, remaining: line.time_left(column + 1)? })
+fn holder(row: &TextRow, column: usize) -> Option<Holder> {
+    Some(Holder { owner: row.text(column)?, remaining: row.time_left(column + 1)? })
 }
 
 /// A random id that an acquire writes to the row, to find out whether it took the lock.
-fn new_request() -> u64 {
+fn new_request_id() -> u64 {
     Uuid::new_v4().as_u64_pair().1
 }
 

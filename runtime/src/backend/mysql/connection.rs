@@ -48,7 +48,7 @@ struct State {
 
 enum Session {
     Idle(Box<Conn>),
-    AtWork,
+    Busy,
     Closed,
 }
 
@@ -93,7 +93,7 @@ impl Connection {
         let state = self.state();
         match state.session {
             Session::Idle(_) => state.heard_at.elapsed() < IDLE_AT_MOST,
-            Session::AtWork => true,
+            Session::Busy => true,
             Session::Closed => false,
         }
     }
@@ -142,7 +142,7 @@ impl Connection {
     }
 
     /// Sends a step and ignores its reply.
-    pub(super) fn leave(self: &Arc<Self>, step: Step) {
+    pub(super) fn send_and_forget(self: &Arc<Self>, step: Step) {
         drop(self.send(&Arc::new(step), Instant::now()));
     }
 
@@ -160,7 +160,7 @@ impl Connection {
         state.unanswered.push(Arc::clone(&reply));
         state.waiting.push_back(Asked { step: Arc::clone(step), reply });
         let is_timed = std::mem::replace(&mut state.is_timed, true);
-        let session = std::mem::replace(&mut state.session, Session::AtWork);
+        let session = std::mem::replace(&mut state.session, Session::Busy);
         drop(state);
         if !is_timed {
             task::spawn_on(&self.home, Box::pin(Self::limit(Arc::downgrade(self))));
@@ -172,14 +172,14 @@ impl Connection {
     }
 
     fn start(self: &Arc<Self>, conn: Box<Conn>) {
-        let at_work = AtWork { connection: Arc::clone(self), has_ended: false };
+        let guard = BusyGuard { connection: Arc::clone(self), has_ended: false };
         let mut work: task::Work = Box::pin(async move {
             tokio::select! {
                 biased;
-                () = at_work.connection.closed.notified() => {}
-                () = at_work.connection.work(conn) => {}
+                () = guard.connection.closed.notified() => {}
+                () = guard.connection.work(conn) => {}
             }
-            at_work.end();
+            guard.end();
         });
         let _context = self.home.enter();
         // Poll once here to write the message: a spawned task might never run.
@@ -191,13 +191,13 @@ impl Connection {
     /// The task that fails steps when they time out. It exits once the connection stays idle.
     async fn limit(connection: Weak<Self>) {
         let mut was_idle = false;
-        while let Some(next) = connection.upgrade().and_then(|it| it.give_up_late(&mut was_idle)) {
+        while let Some(next) = connection.upgrade().and_then(|it| it.fail_overdue(&mut was_idle)) {
             sleep_until(next).await;
         }
     }
 
     /// Fails overdue steps. Returns when to check again, or `None` after two idle checks in a row.
-    fn give_up_late(&self, was_idle: &mut bool) -> Option<Instant> {
+    fn fail_overdue(&self, was_idle: &mut bool) -> Option<Instant> {
         let limit = self.config.answers_within();
         let mut state = self.state();
         // Keep steps whose callers are gone: their timeout can still reveal a dead connection.
@@ -237,14 +237,14 @@ impl Connection {
                 };
                 let count = state.waiting.iter().take_while(fits).count();
                 if count == 0 {
-                    if matches!(state.session, Session::AtWork) {
+                    if matches!(state.session, Session::Busy) {
                         state.session = Session::Idle(conn);
                     }
                     return;
                 }
                 state.waiting.drain(..count).collect::<VecDeque<_>>()
             };
-            match self.make(&mut conn, &mut batch, is_clean).await {
+            match self.send_batch(&mut conn, &mut batch, is_clean).await {
                 Ok(()) => is_clean = true,
                 Err(Error::Server(error)) => {
                     is_clean = false;
@@ -280,7 +280,7 @@ impl Connection {
 
     /// Sends `batch` as one message, and delivers each step's reply. After an error, `batch`
     /// contains the failed step, followed by the steps that the database did not reach.
-    async fn make(
+    async fn send_batch(
         &self,
         conn: &mut Conn,
         batch: &mut VecDeque<Asked>,
@@ -327,18 +327,18 @@ impl Connection {
 
 /// A guard that closes the connection if the sending task is dropped with its runtime. Otherwise
 /// the pending steps would never get a reply.
-struct AtWork {
+struct BusyGuard {
     connection: Arc<Connection>,
     has_ended: bool,
 }
 
-impl AtWork {
+impl BusyGuard {
     fn end(mut self) {
         self.has_ended = true;
     }
 }
 
-impl Drop for AtWork {
+impl Drop for BusyGuard {
     fn drop(&mut self) {
         if !self.has_ended {
             self.connection.close();

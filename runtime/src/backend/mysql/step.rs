@@ -149,7 +149,7 @@ impl Tables {
     pub(super) fn clean(&self) -> Step {
         let Self { locks, .. } = self;
         let sql = format!(
-            "DELETE FROM {locks} WHERE expires < NOW(6) - INTERVAL 1 HOUR ORDER BY expires LIMIT {CLEANS}; \
+            "DELETE FROM {locks} WHERE expires < NOW(6) - INTERVAL 1 HOUR ORDER BY expires LIMIT {ROWS_PER_CLEANUP}; \
              SELECT ROW_COUNT()"
         );
         Step::new(sql)
@@ -240,7 +240,7 @@ const LEFT: &str = "TIMESTAMPDIFF(MICROSECOND, SYSDATE(6), expires)";
 pub(super) const PAGE: usize = 1_000;
 
 /// The most rows that one cleanup deletes: more than are added between two cleanups.
-const CLEANS: usize = 1_000;
+const ROWS_PER_CLEANUP: usize = 1_000;
 
 #[cfg(test)]
 mod tests {
