@@ -89,7 +89,7 @@ impl Opened {
         if u64::try_from(metadata.mtime()).unwrap_or(0) < started_at / 1_000_000 {
             // The last write predates this boot. Skip any draws that a power failure may have lost.
             let extended = OpenOptions::new().write(true).open(path)?;
-            extended.write_all_at(b"\n", metadata.len() + MOST_FORGOTTEN)?;
+            extended.write_all_at(b"\n", metadata.len() + MAX_LOST_DRAWS)?;
         }
         Ok(Self { file, counts_from })
     }
@@ -115,7 +115,7 @@ const FIRST_PAGE: u64 = 4096;
 const FREED_EVERY: u64 = 1 << 20;
 
 /// More tokens than can be drawn in the 30 seconds that a write may take to reach the disk.
-const MOST_FORGOTTEN: u64 = 1 << 24;
+const MAX_LOST_DRAWS: u64 = 1 << 24;
 
 #[cfg(test)]
 mod tests {
@@ -172,7 +172,7 @@ mod tests {
 
         let next = Counter::new(path).draw().unwrap();
 
-        assert!(next > last + MOST_FORGOTTEN, "{next} after {last}");
+        assert!(next > last + MAX_LOST_DRAWS, "{next} after {last}");
     }
 
     #[test]

@@ -81,7 +81,7 @@ impl Folder {
         if let Some(owner) = self.owner_here(&lock.key) {
             return Ok(Acquired::HeldBy(owner));
         }
-        if let Some(next) = self.find(&self.next_file(&lock.key))?.filter(Holder::is_at_work) {
+        if let Some(next) = self.find(&self.next_file(&lock.key))?.filter(Holder::is_polling) {
             return Ok(Acquired::HeldBy(next.owner()));
         }
         Ok(match self.lock(lock)? {
@@ -96,7 +96,7 @@ impl Folder {
         if let Some(owner) = self.owner_here(&lock.key) {
             return Ok(if owner == lock.owner { Contended::Mine } else { held(owner) });
         }
-        if let Some(next) = self.become_next(lock)?.filter(Holder::is_at_work) {
+        if let Some(next) = self.become_next(lock)?.filter(Holder::is_polling) {
             let holder = self.find(&self.lock_file(&lock.key))?.unwrap_or(next);
             return Ok(held(holder.owner()));
         }
@@ -287,7 +287,7 @@ impl Holder {
     }
 
     /// Whether the process that is next in line still polls. A frozen process is skipped.
-    fn is_at_work(&self) -> bool {
+    fn is_polling(&self) -> bool {
         self.wrote_within(FROZEN_AFTER)
     }
 }

@@ -81,7 +81,7 @@ impl LockFile {
     /// locked or removed the new file first.
     fn create(path: &Path, text: &str) -> io::Result<Option<Self>> {
         let mut options = OpenOptions::new();
-        options.read(true).write(true).create_new(true).mode(FOR_ALL);
+        options.read(true).write(true).create_new(true).mode(FILE_MODE);
         let mut file = match options.open(path) {
             Ok(file) => file,
             Err(error) if error.kind() == ErrorKind::AlreadyExists => return Ok(None),
@@ -224,7 +224,7 @@ const ATTEMPTS: u32 = 1000;
 const ANOTHER_PROCESS: &str = "another process";
 
 /// The mode of a lock file, before the umask is applied.
-const FOR_ALL: u32 = 0o666;
+const FILE_MODE: u32 = 0o666;
 
 /// Longer than any owner and key.
 const LONGEST_TEXT: u64 = 64 * 1024;

@@ -143,7 +143,7 @@ async fn listen(folder: Arc<Folder>, watch: Option<Arc<Watch>>, events: Weak<dyn
         loop {
             folder.wait_until_used().await;
             loop {
-                tokio::time::sleep(LOOKS_EVERY).await;
+                tokio::time::sleep(CHECK_INTERVAL).await;
                 let Some(is_lost) = folder.has_lost_a_lock() else { break };
                 let Some(events) = events.upgrade() else { return };
                 if is_lost {
@@ -259,4 +259,4 @@ const BOUND_TO_PROCESS: &str = "a lock in a file belongs to its process until th
                                 use a store with a server for this";
 
 /// How often held files are checked, so that a removal is noticed within a second.
-const LOOKS_EVERY: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
