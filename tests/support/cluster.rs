@@ -1,5 +1,5 @@
-//! A real cluster of redis-servers: three primaries, each with a replica if so wanted, and each behind
-//! a proxy if so wanted. Slots can be moved, primaries deposed, killed and frozen.
+//! A real Redis Cluster of three primaries, optionally with a replica each and a proxy in front of
+//! every node. Tests can move slots, and fail over, kill or freeze primaries.
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -12,17 +12,17 @@ use redis::{FromRedisValue, RedisResult};
 use super::proxy::Proxy;
 use super::redis_server::{Data, RedisServer};
 
-/// A cluster; its servers end with it. Its methods block for some milliseconds.
+/// A running cluster; dropping it stops its servers. Its methods block for a few milliseconds.
 #[derive(Debug)]
 pub(crate) struct Cluster {
-    /// The primaries of the beginning, then a replica for each in the same order.
+    /// The initial primaries, then their replicas in the same order.
     servers: Vec<RedisServer>,
     ids: Vec<String>,
-    /// In front of each server, by the addresses of which the nodes are known.
+    /// One proxy per server, or none. Each node announces the address of its proxy.
     proxies: Vec<Proxy>,
 }
 
-/// What a cluster is made of.
+/// The optional parts of a cluster.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Plan {
     pub(crate) replicas: bool,
@@ -40,7 +40,7 @@ pub(crate) struct Migration<'a> {
 }
 
 impl Cluster {
-    /// Three primaries.
+    /// Starts three primaries, without replicas or proxies.
     pub(crate) fn start() -> Self {
         Self::planned(Plan::default())
     }
@@ -66,10 +66,10 @@ impl Cluster {
                     "yes",
                     "--cluster-node-timeout",
                     "1000",
-                    // A replica stands for election, however long a busy machine takes for one.
+                    // Keep replicas eligible, however long an election takes on a busy machine.
                     "--cluster-replica-validity-factor",
                     "0",
-                    // A slot without a primary is nothing to the others.
+                    // Keep serving the other slots while a slot has no primary.
                     "--cluster-require-full-coverage",
                     "no",
                     "--repl-diskless-sync-delay",
@@ -108,7 +108,7 @@ impl Cluster {
             }
         }
         for (index, replica) in self.servers.iter().enumerate().skip(PRIMARIES) {
-            // It may not have heard of its primary yet.
+            // The replica may not know its primary yet.
             let words = ["CLUSTER", "REPLICATE", &self.ids[index - PRIMARIES]];
             wait("the replica knows its primary", || try_on::<()>(replica, &words).is_ok());
         }
@@ -127,7 +127,7 @@ impl Cluster {
         }
     }
 
-    /// Whether the node tells the addresses that all are to know.
+    /// Whether `server` lists every node at its announced address, and knows all replicas.
     fn agrees(&self, server: &RedisServer) -> bool {
         let nodes: String = run_on(server, &["CLUSTER", "NODES"]);
         (0..self.servers.len()).all(|index| nodes.contains(&format!("{}@", self.address(index))))
@@ -152,12 +152,12 @@ impl Cluster {
         &self.proxies[index]
     }
 
-    /// The primaries of the beginning.
+    /// The initial primaries.
     pub(crate) fn primaries(&self) -> &[RedisServer] {
         &self.servers[..PRIMARIES]
     }
 
-    /// A key of the test's own that the primary at `index` serves at the beginning.
+    /// A unique key in a slot that the primary at `index` serves initially.
     pub(crate) fn key_at(&self, index: usize, prefix: &str) -> String {
         let [first, last] = share(index).expect("a primary");
         loop {
@@ -195,7 +195,7 @@ impl Cluster {
         panic!("no node runs {words:?}: {last:?}");
     }
 
-    /// What stands under `key`.
+    /// The value of `key`.
     pub(crate) fn get(&self, key: &str) -> Option<String> {
         self.run(&["GET", key])
     }
@@ -205,7 +205,7 @@ impl Cluster {
         (0..self.servers.len()).map(|index| self.calls_at(index, command)).sum()
     }
 
-    /// How often one server did.
+    /// How often the server at `index` ran a command, scripts included.
     pub(crate) fn calls_at(&self, index: usize, command: &str) -> u64 {
         let stats: String = run_on(&self.servers[index], &["INFO", "commandstats"]);
         let line = format!("cmdstat_{command}:calls=");
@@ -213,10 +213,10 @@ impl Cluster {
         count.map_or(0, |count| count.parse().expect("a number"))
     }
 
-    /// The slot of `key` is on its way from one primary to another, with nothing moved yet.
+    /// Starts migrating the slot of `key` between two primaries, without moving any keys yet.
     pub(crate) fn begin_to_move(&self, key: &str, from: usize, to: usize) -> Migration<'_> {
         let migration = Migration { cluster: self, slot: self.slot(key), from, to };
-        // A moment ago the slot may have come here, and not every node knows of it.
+        // Retry: the slot may have just moved to `from`, and not every node knows that yet.
         wait("the slot can be taken in", || {
             migration.set(to, "IMPORTING", from).is_ok()
                 && migration.set(from, "MIGRATING", to).is_ok()
@@ -224,14 +224,14 @@ impl Cluster {
         migration
     }
 
-    /// Makes the replica of the primary at `index` its successor, in agreement with it.
+    /// Promotes the replica of the primary at `index`, with a coordinated `CLUSTER FAILOVER`.
     pub(crate) fn depose(&self, index: usize) {
         let replica = peer(index);
         run_on::<()>(&self.servers[replica], &["CLUSTER", "FAILOVER"]);
         self.wait_for_primary(replica);
     }
 
-    /// Ends the links of the primary at `index` to its replicas, which come back at once if they can.
+    /// Disconnects the replicas of the primary at `index`. They reconnect at once if they can.
     pub(crate) fn cut_off_replicas(&self, index: usize) {
         run_on::<()>(&self.servers[index], &["CLIENT", "KILL", "TYPE", "replica"]);
     }
@@ -242,7 +242,7 @@ impl Cluster {
         self.wait_for_primary(peer(index));
     }
 
-    /// Brings a killed primary back, as the replica of its successor, in step with it.
+    /// Restarts a killed primary, and waits until it is an in-sync replica of its successor.
     pub(crate) fn revive(&self, index: usize) {
         self.servers[index].restart(Data::Kept);
         wait("it is a replica in step", || {
@@ -256,7 +256,7 @@ impl Cluster {
         });
     }
 
-    /// Of a primary of the beginning and its replica, the one that is the primary now.
+    /// The index of the current primary in the shard of the server at `index`.
     pub(crate) fn primary_of(&self, index: usize) -> usize {
         if self.is_primary(index) { index } else { peer(index) }
     }
@@ -271,7 +271,7 @@ impl Cluster {
 }
 
 impl Migration<'_> {
-    /// Moves the keys that stand in the slot by now.
+    /// Moves the keys that are currently in the slot.
     pub(crate) fn move_keys(&self) {
         let (from, to) = (&self.cluster.servers[self.from], &self.cluster.servers[self.to]);
         loop {
@@ -287,11 +287,11 @@ impl Migration<'_> {
         }
     }
 
-    /// Moves what is left, and the slot with it.
+    /// Moves the remaining keys, then assigns the slot to its new primary.
     pub(crate) fn finish(self) {
         wait("the slot has moved", || {
             self.move_keys();
-            // Refused as long as a key came in between.
+            // Redis refuses this if a key was added in the meantime.
             self.set(self.to, "NODE", self.to).is_ok()
                 && self.set(self.from, "NODE", self.to).is_ok()
         });
@@ -309,7 +309,7 @@ impl Migration<'_> {
     }
 }
 
-/// The other one that has the data of the server at `index`.
+/// The index of the other server in the shard of the server at `index`.
 fn peer(index: usize) -> usize {
     (index + PRIMARIES) % (2 * PRIMARIES)
 }
@@ -324,7 +324,7 @@ fn share(index: usize) -> Option<[u16; 2]> {
     }
 }
 
-/// One by one: Redis 6.2 knows no command for a range.
+/// Assigns `slots` to `server`. Lists every slot, because Redis 6.2 has no `ADDSLOTSRANGE`.
 fn give_slots(server: &RedisServer, slots: RangeInclusive<u16>) {
     let slots: Vec<_> = slots.map(|slot| slot.to_string()).collect();
     let mut words = vec!["CLUSTER", "ADDSLOTS"];

@@ -1,4 +1,4 @@
-//! Which commands clients send to a server, seen by MONITOR.
+//! Records the commands that clients send to a server, using `MONITOR`.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::eventually::unique_key;
 use super::redis_server::RedisServer;
 
-/// A log of the commands that clients send to a server; what a script runs inside it does not count.
+/// A log of the commands that clients send to a server. Commands inside scripts are left out.
 ///
 /// It lasts until it is dropped or the server ends. Its methods block for about a round trip and need
 /// no async runtime.
@@ -17,7 +17,7 @@ use super::redis_server::RedisServer;
 pub(crate) struct CommandLog {
     seen: Arc<Seen>,
     monitor: TcpStream,
-    /// Where the marks are sent.
+    /// The connection on which `mark` sends its `ECHO`.
     marker: Mutex<TcpStream>,
 }
 
@@ -33,7 +33,7 @@ struct Seen {
 }
 
 impl CommandLog {
-    /// Starts a log; what is sent after this is in it.
+    /// Starts logging. Every command sent after this call is recorded.
     pub(crate) fn start(server: &RedisServer) -> Self {
         let connect = || TcpStream::connect(server.address()).expect("the server runs");
         let mut monitor = connect();
@@ -45,8 +45,8 @@ impl CommandLog {
         let seen = Arc::new(Seen::default());
         let for_thread = Arc::clone(&seen);
         thread::spawn(move || {
-            // Not `lines()`: a line that is no UTF-8 must not end the log. It cannot come, since
-            // MONITOR escapes, but an error here would be silent.
+            // Not `lines()`: invalid UTF-8 must not end the log. It cannot occur, since `MONITOR`
+            // escapes its output, but an error here would be silent.
             let mut line = String::new();
             while lines.read_line(&mut line).is_ok_and(|length| length > 0) {
                 if let Some(command) = command_of_client(line.trim_end()) {
@@ -59,7 +59,7 @@ impl CommandLog {
         Self { seen, monitor, marker: Mutex::new(connect()) }
     }
 
-    /// Marks the present moment: what the server has run by now stands before the mark.
+    /// Marks the current position: every command that the server has run so far precedes the mark.
     pub(crate) fn mark(&self) -> Mark {
         let name = unique_key("mark");
         let request = format!("ECHO {name}\r\n");
@@ -81,9 +81,9 @@ impl CommandLog {
         commands[start.0..end.0].iter().filter(|command| !is_any_mark(command)).cloned().collect()
     }
 
-    /// Whether there was such a command so far, its arguments joined by blanks.
+    /// Whether any command so far matches `is_it`, which gets its words joined by spaces.
     pub(crate) fn has(&self, is_it: impl Fn(&str) -> bool) -> bool {
-        // The latest one is often meant.
+        // Search backwards: callers often look for the latest command.
         self.seen.commands().iter().rev().any(|command| is_it(command))
     }
 
@@ -121,7 +121,8 @@ impl Seen {
     }
 }
 
-/// Reads `+1700000000.123456 [0 127.0.0.1:1234] "SET" "a key" "1"`; `None` for what a script sent.
+/// Parses `+1700000000.123456 [0 127.0.0.1:1234] "SET" "a key" "1"`. Returns `None` for a command
+/// that a script ran.
 fn command_of_client(line: &str) -> Option<String> {
     let (_, rest) = line.split_once('[')?;
     let (client, rest) = rest.split_once("] ")?;
@@ -159,7 +160,7 @@ fn unescape(characters: &mut std::str::Chars<'_>, word: &mut String) {
         Some('n') => word.push('\n'),
         Some('r') => word.push('\r'),
         Some('t') => word.push('\t'),
-        // A byte that is no printable ASCII stays as it is printed: `\xc3`.
+        // Bytes that are not printable ASCII stay escaped: `\xc3`.
         Some('x') => word.push_str("\\x"),
         Some(other) => word.push(other),
         None => {}

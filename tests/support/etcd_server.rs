@@ -1,5 +1,5 @@
-//! Real etcd servers of the test's own, alone or as a cluster, and a look at what stands in them that does not go
-//! through the library: by the JSON that etcd speaks besides.
+//! Real etcd servers for tests, single or clustered. Tests inspect their contents through etcd's
+//! JSON gateway, bypassing the library.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ use super::folder::server_folder;
 use super::port::free_port;
 use super::process::freeze;
 
-/// The members of a cluster. They end with it.
+/// A running etcd cluster; dropping it stops its members.
 #[derive(Debug)]
 pub(crate) struct Etcd {
     members: Vec<Member>,
@@ -34,7 +34,7 @@ struct Member {
     child: Mutex<Option<Child>>,
 }
 
-/// What an owner wrote for a lock.
+/// The etcd entry of a lock's holder or of a waiter.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     /// Its key in etcd.
@@ -47,18 +47,18 @@ pub(crate) struct Entry {
 impl Etcd {
     /// Starts one server with further arguments.
     pub(crate) async fn start(arguments: &[&str]) -> Self {
-        // Alone it has nobody to wait for before it leads.
+        // A single member has no peers to wait for, so its election can be short.
         let fast = ["--heartbeat-interval", "10", "--election-timeout", "100"];
         Self::with_members(1, None, &[&fast, arguments].concat()).await
     }
 
-    /// Starts one server that speaks TLS besides, on the port that is returned.
+    /// Starts one server that also accepts TLS, on the returned port.
     pub(crate) async fn with_tls(arguments: &[&str]) -> (Self, u16) {
         let port = free_port();
         (Self::with_members(1, Some(port), arguments).await, port)
     }
 
-    /// Starts a cluster of three with etcd's usual times.
+    /// Starts a cluster of three with etcd's default timeouts.
     pub(crate) async fn cluster() -> Self {
         Self::with_members(3, None, &[]).await
     }
@@ -161,7 +161,7 @@ impl Etcd {
         panic!("no member leads");
     }
 
-    /// Waits until a member does what needs a leader.
+    /// Waits until `member` serves a read, which requires a leader.
     async fn answers(&self, member: usize) {
         let start = Instant::now();
         while self.post(member, "kv/range", r#"{"key":"AA=="}"#).await.is_none() {
@@ -174,7 +174,7 @@ impl Etcd {
         }
     }
 
-    /// What stands under the key of a lock: first the owner that has it, then those who wait.
+    /// The entries of the lock `key`: first the holder's, then the waiters'.
     pub(crate) async fn entries(&self, key: &str) -> Vec<Entry> {
         let first = format!("distlock/{}/", utf8_percent_encode(key, SPECIAL));
         let mut end = first.clone().into_bytes();
@@ -202,15 +202,15 @@ impl Etcd {
         entries
     }
 
-    /// How long a lease lasts, in whole seconds.
+    /// The remaining time of a lease, in whole seconds.
     pub(crate) async fn time_to_live(&self, lease: &str) -> Option<Duration> {
         let answer = self.request("lease/timetolive", &format!(r#"{{"ID":"{lease}"}}"#)).await;
-        // Zero is left out.
+        // etcd omits a field that is zero.
         let seconds = field(&answer, "TTL").unwrap_or("0");
         seconds.parse().ok().map(Duration::from_secs)
     }
 
-    /// Writes `value` under a key of etcd for so many seconds.
+    /// Writes `value` under the etcd key `name`, with a lease of `seconds`.
     pub(crate) async fn put(&self, name: &str, value: &str, seconds: u64) {
         let granted = self.request("lease/grant", &format!(r#"{{"TTL":{seconds}}}"#)).await;
         let lease = field(&granted, "ID").expect("a lease");
@@ -223,14 +223,14 @@ impl Etcd {
         self.request("kv/deleterange", &format!(r#"{{"key":"{}"}}"#, coded(name))).await;
     }
 
-    /// Removes what is known of former values.
+    /// Compacts the history up to the current revision.
     pub(crate) async fn forget_history(&self) {
         let answer = self.request("kv/range", r#"{"key":"AA=="}"#).await;
         let revision = field(&answer, "revision").expect("a number");
         self.request("kv/compaction", &format!(r#"{{"revision":"{revision}"}}"#)).await;
     }
 
-    /// Sends a request to any member that answers, again until one does.
+    /// Sends a request to each member in turn, and retries until it succeeds.
     pub(crate) async fn request(&self, path: &str, body: &str) -> String {
         let start = Instant::now();
         loop {
@@ -244,7 +244,7 @@ impl Etcd {
         }
     }
 
-    /// The answer of a member. `None` if there is none, or an error.
+    /// Sends a request to `member` and returns the reply's body, or `None` on a timeout or error.
     async fn post(&self, member: usize, path: &str, body: &str) -> Option<String> {
         let asking = async {
             let mut stream = TcpStream::connect(self.address(member)).await.ok()?;

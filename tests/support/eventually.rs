@@ -1,4 +1,4 @@
-//! Waiting for a condition instead of sleeping and hoping, and keys that no other test uses.
+//! Polling for a condition, and keys that no other test uses.
 
 use std::process;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,10 +1,10 @@
-//! Folders for what servers write.
+//! Temporary folders for the files of servers.
 
 use tempfile::TempDir;
 
 use super::storage;
 
-/// A folder that ends with the value.
+/// Creates a folder that is removed on drop.
 pub(crate) fn server_folder() -> TempDir {
     let folder = TempDir::with_prefix_in("distlock-server-", storage::parent());
     folder.expect("a temporary folder")

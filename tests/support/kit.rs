@@ -1,4 +1,4 @@
-//! What the fault kit promises.
+//! Tests of the test kit: its servers, proxy, command log and stores.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -409,7 +409,8 @@ async fn connect(proxy: &Proxy) -> MultiplexedConnection {
     client(proxy).get_multiplexed_async_connection_with_config(&impatient()).await.unwrap()
 }
 
-/// Finds a lost reply out while a test can wait for it, and takes no reply on a busy machine for lost.
+/// Timeouts that are short enough for a test to wait out a lost reply, and long enough for a slow
+/// reply on a busy machine.
 fn impatient() -> AsyncConnectionConfig {
     AsyncConnectionConfig::new()
         .set_connection_timeout(Some(SOON))
@@ -432,7 +433,7 @@ async fn next_message(pushes: &mut UnboundedReceiver<PushInfo>) -> PushInfo {
     }
 }
 
-/// A value in the server, read past the proxy.
+/// Reads `key` directly from the server, bypassing the proxy.
 async fn value(server: &RedisServer, key: &str) -> Option<String> {
     server.connection().await.get(key).await.unwrap()
 }

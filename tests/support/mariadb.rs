@@ -1,6 +1,6 @@
-//! A MariaDB server of the tests' own, and statements that do not go through the library.
+//! A MariaDB server for tests, and a way to run statements that bypasses the library.
 //!
-//! The tests of the library's own files take this file in as well.
+//! The library's unit tests include this file too.
 
 use std::path::PathBuf;
 use std::process::{ChildStdin, Command, Stdio};
@@ -14,15 +14,16 @@ use mysql_async::{Conn, Opts, Row};
 
 use super::storage;
 
-/// A server with its files in a folder of its own. Both end with it, or with this process, however that ends.
+/// A running server with its own data folder. Both go away when this value is dropped or this
+/// process exits, even by a crash.
 #[derive(Debug)]
 pub(crate) struct MariadbServer {
     folder: PathBuf,
-    /// Only kept: the server ends with it.
+    /// Never written to: `mariadb.sh` stops the server when this pipe closes.
     _life: ChildStdin,
 }
 
-/// The rows of an answer.
+/// The rows of a query result.
 pub(crate) type Rows = Vec<Vec<Option<String>>>;
 
 impl MariadbServer {
@@ -32,12 +33,12 @@ impl MariadbServer {
         &SHARED
     }
 
-    /// Starts a server without a port, which another test could have.
+    /// Starts a server on a Unix socket only, so it cannot collide with another test's port.
     pub(crate) fn start() -> Self {
         Self::start_on(None)
     }
 
-    /// Starts a server that writes down each statement.
+    /// Starts a server that logs every statement, and also listens on `port` if given.
     pub(crate) fn start_on(port: Option<u16>) -> Self {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let (process, count) = (process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
@@ -46,7 +47,7 @@ impl MariadbServer {
         let mut running = Command::new("bash")
             .args(["-c", include_str!("mariadb.sh"), "mariadb.sh"])
             .arg(&folder)
-            // Whether what was written outlasts a crash of the machine.
+            // Whether commits must survive a crash of the machine.
             .arg(if storage::is_durable() { "1" } else { "0" })
             .args(port.map(|port| port.to_string()))
             .stdin(Stdio::piped())
@@ -63,25 +64,25 @@ impl MariadbServer {
         server
     }
 
-    /// As the administrator reaches a database.
+    /// The URL of `database`, as the user root.
     pub(crate) fn url(&self, database: &str) -> String {
         let socket = self.folder.join("socket").display().to_string().replace('/', "%2F");
         format!("mysql://root@localhost/{database}?socket={socket}")
     }
 
-    /// What it was asked so far.
+    /// The log of all statements that the server has received.
     pub(crate) fn statements(&self) -> String {
         let log = fs::read(self.folder.join("statements")).unwrap();
         String::from_utf8_lossy(&log).into_owned()
     }
 
-    /// Ends the server, which starts again with the same data.
+    /// Restarts the server with the same data.
     pub(crate) fn restart(&self) {
         let url = self.url("mysql");
-        // A restart empties it.
+        // A restart empties a MEMORY table, which lets us detect it.
         run(&url, "CREATE TABLE before_restart (one INT) ENGINE = MEMORY");
         run(&url, "INSERT INTO before_restart VALUES (1)");
-        // The answer may not come any more.
+        // The server may exit before it replies.
         let _ = try_run(&url, "SHUTDOWN");
         wait_until("the server runs again", || {
             try_run(&url, "SELECT * FROM before_restart").is_ok_and(|rows| rows.is_empty())
@@ -90,12 +91,12 @@ impl MariadbServer {
     }
 }
 
-/// Runs statements, and answers by the rows of the first one.
+/// Runs `statements` and returns the rows of the first.
 pub(crate) fn run(url: &str, statements: &str) -> Rows {
     try_run(url, statements).unwrap()
 }
 
-/// On a thread of its own, since the caller may be on a runtime.
+/// Runs `statements` on a separate thread, since the caller may be inside a runtime.
 fn try_run(url: &str, statements: &str) -> mysql_async::Result<Rows> {
     thread::scope(|scope| {
         let asking = scope.spawn(|| {

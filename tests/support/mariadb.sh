@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Runs a MariaDB server, or the MySQL server whose program DISTLOCK_MYSQLD names, in the folder $1, reached by the file
-# `socket` there, until its own input ends: so the server ends with the test that started it, however that ends. A server
-# that was told to shut down is started again. It writes down what it is asked in the file `statements`.
+# Runs a MariaDB server (or the MySQL binary that DISTLOCK_MYSQLD names) in the folder $1 until
+# stdin closes, so the server stops however the test that started it ends. The server listens on
+# $1/socket, logs every statement to $1/statements, and is started again after a SHUTDOWN.
 #
-# `root` signs in without a password. If $2 is 0, nothing is kept safe from a crash of the machine. It listens on the port
-# $3, if there is one, on this machine alone.
+# `root` signs in without a password. If $2 is 0, commits are not flushed to disk. If $3 is given,
+# the server also listens on that port, on 127.0.0.1 only.
 set -euo pipefail
 folder=$1
 
@@ -12,7 +12,7 @@ server=${DISTLOCK_MYSQLD:-$(command -v mariadbd || command -v /usr/sbin/mariadbd
     echo "mariadbd is missing: these tests need it; install it with apt-get install mariadb-server-core" >&2
     exit 1
 }
-# A server that starts removes temporary tables, also those of others in the same folder.
+# On startup a server removes all temporary tables in its tmpdir, even those of other servers.
 mkdir "$folder/temporary"
 settings=(--no-defaults --datadir="$folder/data" --tmpdir="$folder/temporary" --innodb-buffer-pool-size=32M "--innodb-flush-log-at-trx-commit=$2")
 # The server refuses to run as root unless told so.
@@ -23,7 +23,7 @@ if [ -n "${DISTLOCK_MYSQLD:-}" ]; then
 else
     settings+=(--innodb-log-file-size=4M)
     mkdir "$folder/data"
-    # What mariadb-install-db does, without the programs of the client that it needs.
+    # Does the work of mariadb-install-db, which would need the client programs.
     {
         printf '%s\n' "CREATE DATABASE mysql;" "USE mysql;" "SET @auth_root_socket = NULL;"
         cat /usr/share/mysql/mysql_{system,performance}_tables.sql

@@ -1,10 +1,10 @@
-//! What the tests share: real servers, faults between client and server, and a look at the store
-//! that does not go through the library.
+//! The shared test kit: real servers, fault injection between client and server, and access to the
+//! store that bypasses the library.
 //!
-//! A test binary takes it in by `#[path = "../support/mod.rs"] mod support;`. `main.rs` beside this
-//! file is a binary of its own: it tests the kit itself.
+//! A test binary includes it with `#[path = "../support/mod.rs"] mod support;`. `main.rs` in this
+//! folder is a separate binary that tests the kit itself.
 
-// Every test binary takes in the whole kit and uses a part of it.
+// Every test binary includes the whole kit but uses only part of it.
 #![allow(dead_code, unused_imports, unused_macros)]
 
 mod cluster;

@@ -11,19 +11,19 @@ use rustix::fs::{FlockOperation, flock};
 /// A port on which nothing listens, and which no other test is given: a proxy may close its socket and
 /// open it again.
 ///
-/// Ports are given out in blocks. A process has a block for itself as long as it holds the lock on the
-/// block's file.
+/// Ports are reserved in blocks. A process owns a block while it holds the lock on the block's
+/// file.
 pub(crate) fn free_port() -> u16 {
     static PORTS: Mutex<Ports> = Mutex::new(Ports { blocks: Vec::new(), next: 0..0 });
     let mut ports = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
     (0..2 * BLOCK)
         .map(|_| ports.next())
-        // Something that is not a test of ours may listen there.
+        // An unrelated program may be listening there.
         .find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok())
         .expect("one of a thousand ports is free")
 }
 
-/// What this process may give out.
+/// The ports that this process has reserved.
 struct Ports {
     /// The first port of each block, with the locked file.
     blocks: Vec<(u16, File)>,
@@ -53,9 +53,9 @@ fn reserve_block() -> Option<(u16, File)> {
     })
 }
 
-/// The ports lie below the range from which the kernel picks those of outgoing connections: a client that
-/// keeps trying a stopped server there could be given that very port, and would then be connected to
-/// itself. The node of a cluster listens 10 000 above its port as well; those lie below that range, too.
+/// The first port of the range, which lies below the kernel's ephemeral ports. Otherwise a client
+/// that retries a stopped server could get the server's port as its source port and connect to
+/// itself. A cluster node also listens 10 000 above its port, still below the ephemeral ports.
 const FIRST: u16 = 11_000;
 const LAST: u16 = 21_000;
 const BLOCK: u16 = 500;

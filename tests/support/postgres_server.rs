@@ -1,5 +1,5 @@
-//! A PostgreSQL server of the tests' own, and a pooler in front of it. The tests inside of the library take in this file,
-//! too.
+//! A PostgreSQL server for tests, and a pooler in front of it. The library's unit tests include
+//! this file too.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use tokio_postgres::{NoTls, SimpleQueryMessage, SimpleQueryRow};
 
 use super::storage;
 
-/// Ends with its last user. It has a socket in its folder.
+/// A running server with a Unix socket in its folder. It stops on drop.
 #[derive(Debug)]
 pub(crate) struct PostgresServer {
     folder: PathBuf,
@@ -34,12 +34,12 @@ impl PostgresServer {
         })
     }
 
-    /// Starts a server without a port, which another test could have.
+    /// Starts a server on a Unix socket only, so it cannot collide with another test's port.
     pub(crate) fn start() -> Self {
         Self::start_with(&["listen_addresses="], &[])
     }
 
-    /// Starts a server with these settings, and with files that they may name.
+    /// Starts a server with `settings`, after writing the `files` (name, text) that they refer to.
     pub(crate) fn start_with(settings: &[&str], files: &[(&str, &str)]) -> Self {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
@@ -48,7 +48,7 @@ impl PostgresServer {
         fs::create_dir(&folder).unwrap();
         for (name, text) in files {
             fs::write(folder.join(name), text).unwrap();
-            // The server takes no key that others could read.
+            // PostgreSQL rejects a private key that other users can read.
             fs::set_permissions(folder.join(name), fs::Permissions::from_mode(0o600)).unwrap();
         }
         if rustix::process::getuid().is_root() {
@@ -67,13 +67,13 @@ impl PostgresServer {
         server
     }
 
-    /// Makes it a standby, which takes no writes.
+    /// Restarts the server as a standby, which rejects writes.
     pub(crate) fn demote(&self) {
         fs::write(self.folder.join("data/standby.signal"), "").unwrap();
         self.restart();
     }
 
-    /// Ends the server as an operator does, without waiting for its clients, and starts it again.
+    /// Restarts the server with a fast shutdown, which does not wait for clients.
     pub(crate) fn restart(&self) {
         let mut process = self.process.lock().unwrap_or_else(PoisonError::into_inner);
         stop(&mut process);
@@ -87,7 +87,7 @@ impl PostgresServer {
         self.url_at(5432, database)
     }
 
-    /// As [`url`](Self::url), by way of a pooler that gives each transaction another session.
+    /// Like [`url`](Self::url), but through a pooler that assigns a session per transaction.
     pub(crate) fn pooled_url(&self, database: &str) -> String {
         self.pooler.get_or_init(|| start_pooler(&self.folder));
         let url = self.url_at(POOLER_PORT, database);
@@ -95,7 +95,7 @@ impl PostgresServer {
         url
     }
 
-    /// The URL of a database by the socket of this port.
+    /// The URL of `database` through the Unix socket for `port`.
     pub(crate) fn url_at(&self, port: u16, database: &str) -> String {
         let folder = self.folder.display().to_string().replace('/', "%2F");
         format!("postgres://postgres@{folder}:{port}/{database}")
@@ -117,7 +117,7 @@ impl Drop for PostgresServer {
     }
 }
 
-/// A program that ends with this value.
+/// A child process that is stopped on drop.
 #[derive(Debug)]
 struct Program(Child);
 
@@ -158,20 +158,20 @@ fn log_to<'a>(program: &'a mut Command, path: &Path) -> &'a mut Command {
     program.stdout(log.try_clone().unwrap()).stderr(log)
 }
 
-/// Lets a program end its children, too, which a kill would leave.
+/// Stops `process` with SIGINT, so that it stops its children too. SIGKILL would orphan them.
 fn stop(process: &mut Child) {
     let _ = Command::new("kill").args(["-INT", &process.id().to_string()]).status();
     let _ = process.wait();
 }
 
-/// A program of the server's. Debian keeps them out of the PATH.
+/// The path of a PostgreSQL server binary. Debian keeps them out of the PATH.
 fn server_program(name: &str) -> PathBuf {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let newest = versions.map(|version| version.path().join("bin").join(name)).max();
     newest.unwrap_or_else(|| name.into())
 }
 
-/// Runs a program that refuses to run as root.
+/// The command for a program that refuses to run as root: root runs it as the user postgres.
 fn as_postgres(program: &Path) -> Command {
     if !rustix::process::getuid().is_root() {
         return Command::new(program);

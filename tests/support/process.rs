@@ -1,7 +1,8 @@
 //! Child processes: the test binary itself, started again to play another instance.
 //!
-//! A binary that uses them has a test that is the child's whole life, named by [`Process::start`]. It
-//! returns at once where it is run as a test, and else does what [`Orders`] says.
+//! A binary that uses them has one test that serves as the child's `main`; its name is passed to
+//! [`Process::start`]. In a normal test run it returns at once. In a child it follows its
+//! [`Orders`].
 
 use std::env;
 use std::io::{BufRead, Write};
@@ -13,11 +14,11 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
-/// A running child. It ends with this handle, and with the process of the test.
+/// A running child. It ends when this handle is dropped or the test process exits.
 #[derive(Debug)]
 pub(crate) struct Process(Child);
 
-/// What a child is told.
+/// A child's instructions: named values in its environment, and words on its stdin.
 #[derive(Debug)]
 pub(crate) struct Orders {
     words: mpsc::Receiver<String>,
@@ -49,7 +50,7 @@ impl Process {
     /// Sends a word, which the child gets by [`Orders::next_word`].
     pub(crate) fn tell(&mut self, word: &str) {
         let stdin = self.0.stdin.as_mut().expect("piped");
-        // If the child has gone, its test finds out by what is missing.
+        // If the child has exited, the test notices that its reports are missing.
         let _ = writeln!(stdin, "{word}").and_then(|()| stdin.flush());
     }
 
@@ -69,7 +70,7 @@ impl Process {
         let _ = self.0.wait();
     }
 
-    /// Waits until it has ended by itself; whether all went well.
+    /// Waits for the child to exit, and returns whether it succeeded.
     pub(crate) fn wait(&mut self, limit: Duration) -> bool {
         let start = Instant::now();
         loop {
@@ -86,8 +87,8 @@ impl Process {
     }
 }
 
-/// Stops a child by SIGSTOP, and waits until it stands: on a busy machine its threads go on for some time
-/// after the signal.
+/// Sends SIGSTOP to a child and waits until it has stopped: on a busy machine its threads keep
+/// running for a while after the signal.
 pub(crate) fn freeze(child: &Child) {
     let pid = Pid::from_child(child);
     kill_process(pid, Signal::STOP).expect("our own child");
@@ -106,7 +107,7 @@ impl Drop for Process {
 }
 
 impl Orders {
-    /// The orders, in a child; `None` where the test runs as a test.
+    /// Returns the orders in a child process, and `None` in a normal test run.
     pub(crate) fn given() -> Option<Self> {
         env::var_os(MARK)?;
         let (told, words) = mpsc::channel();
@@ -116,7 +117,7 @@ impl Orders {
                     return;
                 }
             }
-            // The pipe closes with the test's process, however that ends.
+            // The pipe closes when the test process exits, even by a crash.
             std::process::exit(1);
         });
         Some(Self { words })
@@ -142,5 +143,5 @@ fn variable(name: &str) -> String {
 
 const MARK: &str = "DISTLOCK_CHILD";
 
-/// Far longer than the busiest machine takes.
+/// The timeout for a child to stop after SIGSTOP: far more than a busy machine needs.
 const STANDS_WITHIN: Duration = Duration::from_secs(60);

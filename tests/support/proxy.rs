@@ -1,10 +1,10 @@
-//! A TCP proxy in front of a server, which makes the faults of a network.
+//! A TCP proxy in front of a server, which injects network faults.
 //!
-//! It runs on a thread of its own, so it works on while the runtime of the test is blocked, paused or
-//! gone. What it does to single requests follows the Redis protocol: a rule names the first words of a
-//! request, such as `"SET"` or `"CLIENT KILL"`, and meets the next request that begins so, on any
-//! connection. As on a real network nothing is lost from the middle of a stream: where a reply is
-//! dropped, nothing follows it on that connection.
+//! It runs on its own thread, so it keeps working while the test's runtime is blocked, paused or
+//! gone. Faults for single requests rely on the Redis protocol: a rule gives the first words of a
+//! request, such as `"SET"` or `"CLIENT KILL"`, and applies to the next matching request on any
+//! connection. As with real TCP, nothing is lost from the middle of a stream: after a dropped
+//! reply, nothing more arrives on that connection.
 
 mod gate;
 mod link;
@@ -33,7 +33,7 @@ pub(crate) struct Proxy {
     thread: Option<JoinHandle<()>>,
 }
 
-/// What the listening socket is to do, with the channel that tells when it is done.
+/// A command for the listening socket, with a channel that signals completion.
 #[derive(Debug)]
 enum SocketOrder {
     Close(mpsc::Sender<()>),
@@ -46,7 +46,7 @@ impl Proxy {
         Self::start_as(upstream, Shared::new(false))
     }
 
-    /// Starts a proxy in front of a server that speaks anything else. It makes all faults but those of single
+    /// Starts a proxy for any other protocol. It supports all faults except those for single
     /// requests.
     pub(crate) fn blind(upstream: SocketAddr) -> Self {
         Self::start_as(upstream, Shared::new(true))
@@ -111,8 +111,8 @@ impl Proxy {
         self.shared.rules().bytes_per_second = Some(bytes_per_second);
     }
 
-    /// Holds back what is sent, both ways; connections stay open. `heal` lets it through, as when a
-    /// network comes back within the patience of TCP.
+    /// Holds back traffic in both directions; connections stay open. `heal` delivers it, as when a
+    /// network recovers before TCP times out.
     pub(crate) fn stall(&self) {
         self.shared.change(|state| state.stalled = true);
     }
@@ -131,13 +131,13 @@ impl Proxy {
         self.shared.change(|state| state.upstream = Some(upstream));
     }
 
-    /// From now on connections over which nothing went for so long are dead, as behind a firewall that has
-    /// forgotten them: they stay open, and nothing passes.
+    /// From now on a connection dies once it has been idle longer than `after`, as if a firewall
+    /// had forgotten it: it stays open, but nothing passes.
     pub(crate) fn forget_idle(&self, after: Duration) {
         self.shared.rules().forget_idle = Some(after);
     }
 
-    /// Refuses new connections; open ones are left alone. Returns when it is so.
+    /// Refuses new connections; open ones are left alone. Returns once the listener is closed.
     pub(crate) fn refuse(&self) {
         self.order_socket(SocketOrder::Close);
     }
@@ -158,7 +158,7 @@ impl Proxy {
         });
     }
 
-    /// Ends all lasting faults and forgets the rules for single requests that have met none.
+    /// Ends all lasting faults, and discards the rules for single requests that have not matched.
     pub(crate) fn heal(&self) {
         self.shared.rules().heal();
         self.shared.change(|state| {
@@ -259,7 +259,7 @@ async fn serve(
             }
         };
         tokio::select! {
-            // A socket that is to close must not accept a connection of the same moment.
+            // A pending `Close` must win over a connection that arrives at the same time.
             biased;
             order = socket_orders.recv() => {
                 let done = match order {
@@ -280,7 +280,8 @@ async fn serve(
             }
             accepted = accept => {
                 if let Ok((client, _)) = accepted {
-                    // Made before it is counted: a test that sees the count may cut the connection.
+                    // Create the link before counting it: a test that sees the count may cut the
+                    // connection at once.
                     let link = link::run(client, upstream, Arc::clone(shared));
                     shared.change(|state| state.accepted += 1);
                     tokio::spawn(link);

@@ -18,7 +18,8 @@ use super::port::free_port;
 use super::process::freeze;
 use super::server_clock::ServerClock;
 
-/// A redis-server on a free port, with its files in a folder of its own. Both end with it.
+/// A redis-server on a free port, with its own data folder. Dropping it stops the server and
+/// removes the folder.
 ///
 /// All methods block for some milliseconds and need no async runtime.
 #[derive(Debug)]
@@ -30,13 +31,13 @@ pub(crate) struct RedisServer {
     child: Mutex<Option<Child>>,
 }
 
-/// Variables of the environment.
+/// Environment variables.
 type Environment = Vec<(&'static str, PathBuf)>;
 
 /// What a restart does with the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Data {
-    /// What the server had written to disk is loaded again: everything, if [`RedisServer::durable`].
+    /// The server reloads its data from disk: all of it, if [`RedisServer::durable`].
     Kept,
     /// The server starts empty.
     Lost,
@@ -58,7 +59,7 @@ impl RedisServer {
         Self::start_with(arguments, Vec::new())
     }
 
-    /// Starts a server that goes by `clock`, also after a restart.
+    /// Starts a server that uses `clock`, also after a restart.
     pub(crate) fn with_clock(clock: &ServerClock, arguments: &[&str]) -> Self {
         Self::start_with(arguments, clock.environment())
     }
@@ -111,7 +112,8 @@ impl RedisServer {
         self.folder.path()
     }
 
-    /// A connection of the test's own, which is patient: what it looks at is the library's time.
+    /// Opens a connection for the test itself. Its timeouts are generous, since only the library's
+    /// timing is under test.
     pub(crate) async fn connection(&self) -> redis::aio::MultiplexedConnection {
         let client = redis::Client::open(self.url()).expect("our own URL");
         let config = AsyncConnectionConfig::new()
@@ -131,7 +133,7 @@ impl RedisServer {
         self.signal(Signal::CONT);
     }
 
-    /// Whether it was started and not killed since.
+    /// Whether the server was started and has not been killed since.
     pub(crate) fn runs(&self) -> bool {
         self.child().is_some()
     }
@@ -191,7 +193,7 @@ fn spawn(
     folder: &Path,
 ) -> Option<Child> {
     let log = folder.join("redis.log");
-    // Of an earlier run on the same folder; its lines would be taken for ours.
+    // Remove the log of an earlier run in this folder: its lines would be mistaken for new ones.
     let _ = fs::remove_file(&log);
     let mut child = Command::new("redis-server")
         .envs(environment.iter().map(|(name, value)| (name, value)))
@@ -212,7 +214,7 @@ fn spawn(
     let start = Instant::now();
     loop {
         let log = fs::read_to_string(&log).unwrap_or_default();
-        // The log, and not an answer on the port alone, proves that the answer is ours.
+        // Check the log too: a reply on the port could come from another process.
         if log.contains("Ready to accept connections") && answers(port) {
             return Some(child);
         }
@@ -233,7 +235,7 @@ fn spawn(
     }
 }
 
-/// Whether PING gets an answer, be it "-NOAUTH".
+/// Whether `PING` gets a reply other than `-LOADING`. `-NOAUTH` counts.
 fn answers(port: u16) -> bool {
     let ping = || -> io::Result<bool> {
         let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;

@@ -40,14 +40,14 @@ pub(super) fn words(request: &[u8]) -> Vec<String> {
     words
 }
 
-/// What a frame from the server is to the requests of its connection.
+/// How a frame from the server relates to the requests on its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     /// One of the confirmations of a request that changes subscriptions.
     Confirmation,
     /// A message, which answers no request.
     Message,
-    /// The answer to the oldest open request.
+    /// The reply to the oldest pending request.
     Reply,
 }
 

@@ -1,4 +1,4 @@
-//! The library's scripts, by which a proxy finds the request that a test is about.
+//! The library's Lua scripts, so that a proxy rule can match the request for a given script.
 
 use redis::Script;
 
@@ -15,7 +15,7 @@ pub(crate) const RELEASE: &str =
 pub(crate) const RENEW: &str = text!("renew.lua");
 pub(crate) const RENEW_TOGETHER: &str = text!("renew_together.lua");
 
-/// How a request that runs the script begins.
+/// The first words of a request that runs `script`.
 pub(crate) fn call_of(script: &str) -> String {
     format!("EVALSHA {}", Script::new(script).get_hash())
 }

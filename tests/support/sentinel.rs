@@ -18,7 +18,7 @@ use super::port::free_port;
 use super::process::freeze;
 use super::redis_server::{Data, RedisServer};
 
-/// The servers and sentinels of one service. All end with it.
+/// The servers and sentinels of one service. All stop on drop.
 ///
 /// All methods block, some for seconds, and need no async runtime.
 #[derive(Debug)]
@@ -28,14 +28,14 @@ pub(crate) struct SentinelSetup {
     options: SentinelOptions,
 }
 
-/// What a test wants of it.
+/// Settings for a `SentinelSetup`.
 #[derive(Clone, Debug)]
 pub(crate) struct SentinelOptions {
-    /// After what silence a sentinel takes the master for dead.
+    /// How long the master may be silent before a sentinel considers it down.
     pub(crate) down_after: Duration,
-    /// For every server and sentinel, such as TLS.
+    /// Extra arguments for every server and sentinel, for example for TLS.
     pub(crate) arguments: Vec<String>,
-    /// For servers and sentinels, if there are any: different ones.
+    /// The password of the servers and the password of the sentinels, if any.
     pub(crate) passwords: Option<(String, String)>,
 }
 
@@ -60,7 +60,8 @@ impl SentinelSetup {
         Self::with(SentinelOptions::default())
     }
 
-    /// Returns once the sentinels know each other and the replicas are in step.
+    /// Starts the service, and waits until the sentinels know each other and the replicas are in
+    /// sync.
     pub(crate) fn with(options: SentinelOptions) -> Self {
         let mut arguments = vec!["--repl-diskless-sync-delay", "0"];
         arguments.extend(options.arguments.iter().map(String::as_str));
@@ -93,12 +94,12 @@ impl SentinelSetup {
         }
     }
 
-    /// The URL for a client of a service of another name, without passwords.
+    /// The URL for a client of `service`, without passwords.
     pub(crate) fn url_for(&self, service: &str) -> String {
         format!("redis-sentinel://{}/{service}", self.hosts())
     }
 
-    /// The sentinels, as in a URL.
+    /// The addresses of the sentinels, comma-separated as in a URL.
     pub(crate) fn hosts(&self) -> String {
         let hosts = self.sentinels.iter().map(|sentinel| format!("127.0.0.1:{}", sentinel.port));
         hosts.collect::<Vec<_>>().join(",")
@@ -160,15 +161,15 @@ impl SentinelSetup {
             let asked = ["SENTINEL", "FAILOVER", Self::SERVICE];
             match self.run::<String>(port.expect("a sentinel runs"), false, &asked) {
                 Ok(_) => return former,
-                // The last one is not over yet, or no replica is good enough yet.
+                // The previous failover is still running, or no replica is eligible yet.
                 Err(error) => assert!(start.elapsed() < LIMIT, "no failover: {error}"),
             }
             thread::sleep(POLL_EVERY);
         }
     }
 
-    /// Starts servers again that were killed, as replicas of the present master, and waits until all
-    /// are ready for the next failover.
+    /// Restarts killed servers as replicas of the current master, and waits until all are ready for
+    /// the next failover.
     pub(crate) fn heal(&self) {
         let master = self.wait_for_master(None).port();
         let master = self.index_of(master);
@@ -216,7 +217,7 @@ impl SentinelSetup {
         self.run_at::<()>(&self.servers[replica], &["REPLICAOF", "127.0.0.1", &port]);
     }
 
-    /// Waits until all others are in step with `master`.
+    /// Waits until all other servers are in sync with `master`.
     fn wait_for_replicas(&self, master: usize) {
         let start = Instant::now();
         let online = || {
@@ -305,7 +306,8 @@ impl Drop for Sentinel {
     }
 }
 
-/// Names the replicas and the other sentinels, which they would find out in some seconds else.
+/// The text of a sentinel's config file. It lists the replicas and the other sentinels, because
+/// discovery would take seconds.
 fn configuration(setup: &SentinelSetup, index: usize, ports: &[u16]) -> String {
     let service = SentinelSetup::SERVICE;
     let id = |index: usize| format!("{:040x}", index + 1);
@@ -354,7 +356,7 @@ fn spawn(config: &PathBuf, setup: &SentinelSetup, port: u16) -> Child {
             panic!("cannot start redis-server ({error}): run ./tests/run, which installs it")
         });
     let start = Instant::now();
-    // That it is ours who answers there: the sentinels' ids are checked when they meet.
+    // `PING` does not prove that this is our sentinel, but the sentinels check each other's ids.
     while setup.run::<String>(port, false, &["PING"]).is_err() {
         let log = fs::read_to_string(&log).unwrap_or_default();
         let ended = child.try_wait().expect("the sentinel is our child").is_some();

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use super::folder::server_folder;
 
-/// A wall clock that the servers go by that are started with it. All other clocks stay right.
+/// A fake wall clock for the servers that are started with it. Other clocks are unaffected.
 ///
 /// It needs libfaketime, and a Redis that starts under it: that of `tests/install-server redis8` does, those
 /// of Debian do not, since their allocator asks for the time before the library is ready.
@@ -24,12 +24,12 @@ pub(crate) struct ServerClock {
 #[derive(Debug, Default)]
 struct Offset {
     now: i64,
-    /// The furthest that it ever was.
+    /// The largest offset so far.
     furthest: i64,
 }
 
 impl ServerClock {
-    /// `None` where the variable `LIBFAKETIME` does not name the library.
+    /// Creates a clock, or returns `None` if `LIBFAKETIME` (the library's path) is not set.
     pub(crate) fn find() -> Option<Self> {
         let library = env::var_os("LIBFAKETIME")?.into();
         let clock = Self { library, folder: server_folder(), offset: Mutex::default() };
@@ -37,7 +37,7 @@ impl ServerClock {
         Some(clock)
     }
 
-    /// Sets it forward by so many milliseconds, or back.
+    /// Moves the clock forward by `milliseconds`, or back if negative.
     pub(crate) fn change(&self, milliseconds: i64) {
         let mut offset = self.offset();
         offset.now += milliseconds;
@@ -45,13 +45,13 @@ impl ServerClock {
         self.write(offset.now);
     }
 
-    /// Whether it has shown a later time than it would show now, had it not been set back.
+    /// Whether the clock was set back from its largest offset and has not caught up.
     pub(crate) fn is_behind(&self) -> bool {
         let offset = self.offset();
         offset.now < offset.furthest
     }
 
-    /// Sets it forward until it is not behind.
+    /// Moves the clock forward to its largest offset so far.
     pub(crate) fn catch_up(&self) {
         let mut offset = self.offset();
         offset.now = offset.furthest;
@@ -63,7 +63,7 @@ impl ServerClock {
     }
 
     fn write(&self, ahead: i64) {
-        // Renamed, so that nobody reads half of it.
+        // Write, then rename, so that a server never reads a partial file.
         let written = self.folder.path().join("next");
         let sign = if ahead < 0 { '-' } else { '+' };
         let (seconds, rest) = (ahead.unsigned_abs() / 1000, ahead.unsigned_abs() % 1000);
@@ -71,12 +71,12 @@ impl ServerClock {
         fs::rename(&written, self.file()).expect("our own folder");
     }
 
-    /// The environment of a server that goes by it.
+    /// The environment variables that make a server use this clock.
     pub(super) fn environment(&self) -> Vec<(&'static str, PathBuf)> {
         vec![
             ("LD_PRELOAD", self.library.clone()),
             ("FAKETIME_TIMESTAMP_FILE", self.file()),
-            // Read at each look at the time.
+            // Re-read the file whenever the server asks for the time.
             ("FAKETIME_NO_CACHE", "1".into()),
             ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
         ]

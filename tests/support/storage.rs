@@ -3,10 +3,10 @@
 use std::env;
 use std::path::{Path, PathBuf};
 
-/// The folder in which each server gets one of its own: in memory, where the system has a place for that.
+/// The parent of all server folders: in memory, if the system has such a file system.
 ///
-/// A server that writes something down before it answers is silent for as long as a busy disk takes, which can be
-/// seconds, and would be taken for one that is gone.
+/// A server that flushes before it replies can stall for seconds on a busy disk, and would then be
+/// considered dead.
 pub(crate) fn parent() -> PathBuf {
     match env::var_os(NAMED) {
         Some(named) => named.into(),
@@ -15,7 +15,8 @@ pub(crate) fn parent() -> PathBuf {
     }
 }
 
-/// Whether what is written must outlast a crash of the machine, as it does for users. Not in memory.
+/// Whether writes must survive a crash of the machine, as in production. True only if
+/// `DISTLOCK_SERVERS_IN` is set.
 pub(crate) fn is_durable() -> bool {
     env::var_os(NAMED).is_some()
 }
@@ -23,5 +24,5 @@ pub(crate) fn is_durable() -> bool {
 /// The variable that names another folder. The benchmark of the stores sets it.
 pub(crate) const NAMED: &str = "DISTLOCK_SERVERS_IN";
 
-/// Linux has it.
+/// Linux's in-memory file system.
 const MEMORY: &str = "/dev/shm";

@@ -1,4 +1,4 @@
-//! The servers of one store, whichever it is: for programs that run on any of them.
+//! Starts the servers of a store by name, for programs that can run on any store.
 
 use std::net::SocketAddr;
 
@@ -17,7 +17,7 @@ use super::postgres_server::PostgresServer;
 #[cfg(feature = "zookeeper")]
 use super::zookeeper_server::ZookeeperServer;
 
-/// A store that runs, and ends with this value.
+/// A running store, which stops on drop.
 #[derive(Debug)]
 pub(crate) enum StoreServer {
     Redis(RedisServer),
@@ -34,11 +34,11 @@ pub(crate) enum StoreServer {
 }
 
 impl StoreServer {
-    /// All stores with a program of their own, by the names that `tests/run --store` has for them.
+    /// The stores that separate processes can share, named as in `tests/run --store`.
     pub(crate) const NAMES: [&str; 7] =
         ["redis", "quorum", "postgres", "mysql", "etcd", "zookeeper", "file"];
 
-    /// Whether this program was built with what the store needs: a feature of the store's name.
+    /// Whether this build supports the store. Some stores need the cargo feature of their name.
     pub(crate) fn is_built(name: &str) -> bool {
         match name {
             "postgres" => cfg!(feature = "postgres"),
@@ -75,7 +75,7 @@ impl StoreServer {
         })
     }
 
-    /// Where its servers listen. Nowhere, if it has none.
+    /// The addresses of the store's servers; empty for the file store.
     pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
         match self {
             Self::Redis(server) => vec![server.address()],
@@ -100,7 +100,7 @@ impl StoreServer {
             Self::Quorum(_) => format!("redlock://{hosts}"),
             #[cfg(feature = "postgres")]
             Self::Postgres(..) => format!("postgres://postgres@{hosts}/postgres"),
-            // Whoever starts it has an empty database there.
+            // The database `mysql` exists on every new server, and holds no locks yet.
             #[cfg(feature = "mysql")]
             Self::Mysql(..) => format!("mysql://root@{hosts}/mysql"),
             #[cfg(feature = "etcd")]
@@ -111,7 +111,8 @@ impl StoreServer {
         }
     }
 
-    /// Ends the servers, and starts them again with what they had written down. On Redis that is nothing.
+    /// Restarts the servers with the data that they have persisted. The single Redis persists
+    /// nothing.
     pub(crate) fn restart(&self) {
         match self {
             Self::Redis(server) => server.restart(Data::Kept),

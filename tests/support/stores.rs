@@ -1,5 +1,5 @@
-//! Every store that a behaviour test runs on, and a look at what stands in it that does not go
-//! through the client under test.
+//! The stores that behaviour tests run on, and access to their contents that bypasses the client
+//! under test.
 
 use std::fmt::Debug;
 use std::pin::Pin;
@@ -27,8 +27,8 @@ mod redisson;
 #[cfg(feature = "zookeeper")]
 mod zookeeper;
 
-/// Runs each test on every store that can do what it needs, as `the_test::memory`, `the_test::redis` and so
-/// on. After a colon stands what not every store can do; the words are in [`stores!`].
+/// Runs each test on every store that supports it, as `the_test::memory`, `the_test::redis` and so
+/// on. A test lists the abilities that it needs after a colon; they are defined in [`stores!`].
 ///
 /// On memory, and on a quorum of three stores in memory, the clock is paused, so leases and waits cost no
 /// time. Elsewhere several threads run, and time is real. So a test may sleep where the passing of time is what
@@ -45,9 +45,9 @@ mod zookeeper;
 /// }
 /// ```
 ///
-/// rustfmt leaves the inside of a macro alone. Where that hurts, write the tests as plain functions and
-/// name them: `on_every_store! { released_lock_is_free, ttl_is_the_lease: leases }`; one that is not named is
-/// an unused function, which the compiler reports.
+/// rustfmt does not format the inside of a macro. To avoid that, write the tests as plain functions
+/// and list them: `on_every_store! { released_lock_is_free, ttl_is_the_lease: leases }`. The
+/// compiler reports a test that is missing from the list as an unused function.
 macro_rules! on_every_store {
     ($(
         $(#[$attribute:meta])*
@@ -59,7 +59,7 @@ macro_rules! on_every_store {
     };
     ($($(#[$attribute:meta])* $name:ident $(: $($need:ident)+)?),* $(,)?) => {$(
         mod $name {
-            // One for all stores, so that another store costs the compiler next to nothing.
+            // All stores share this function, so each store adds almost no compile time.
             fn test(store: $crate::support::Store) {
                 let has_paused_time = store.has_paused_time();
                 $crate::support::run(Box::pin(super::$name(store)), has_paused_time);
@@ -71,8 +71,8 @@ macro_rules! on_every_store {
 }
 pub(crate) use on_every_store;
 
-/// The same for plain functions of a `&Store`, which have no runtime or make their own. Time is real on every
-/// store.
+/// Like `on_every_store!`, for sync tests that take a `&Store` and use no runtime or build their
+/// own. Time is real on every store.
 macro_rules! on_every_store_without_a_runtime {
     ($($name:ident $(: $($need:ident)+)?),* $(,)?) => {$(
         mod $name {
@@ -86,7 +86,7 @@ macro_rules! on_every_store_without_a_runtime {
 }
 pub(crate) use on_every_store_without_a_runtime;
 
-/// Declares the stores: `NAME: what it cannot do;`, where `Store::NAME()` makes one.
+/// Declares the stores, each as `NAME: the abilities it lacks;`. `Store::NAME()` must exist.
 macro_rules! stores {
     ($d:tt abilities: $($ability:ident)+; $($(#[$only:meta])* $store:ident: $($lack:ident)*;)+) => {
         /// Makes a test of the function `test` for each store that has all of the abilities.
@@ -98,7 +98,7 @@ macro_rules! stores {
         }
 
         macro_rules! test_on {
-            // Left out for what the store cannot do.
+            // Generate no test if the store lacks the ability.
             $($(
                 ($store [$lack $d($d more:ident)*] $d($d attribute:tt)*) => {};
             )*)+
@@ -118,11 +118,11 @@ macro_rules! stores {
     };
 }
 
-// What a test may need:
+// The abilities that a test may need:
 //
-//   admin       people can look at who holds and who waits, and change an owner
+//   admin       an operator can list holders and waiters, and change an owner
 //   detach      a holder can leave its lock to another process
-//   foreign     other programs can write something under a key that is no lock
+//   foreign     other programs can write a value that is not a lock under a key
 //   groups      several owners can hold a lock together
 //   leases      a lock ends with its lease, whatever its process does, and shows the time that is left
 //   min_hold    a lock can last longer than its owner
@@ -130,7 +130,7 @@ macro_rules! stores {
 //   order       waiting clients are served in the order in which they came
 //   short       a lease can be shorter than two seconds, and the time that is left is known to the millisecond
 //   single      one value in one place is the whole lock
-//   unwatched   nobody is told that somebody deleted a lock: that is found out by looking
+//   unwatched   deleting a lock sends no notification, so only a later request detects it
 stores! { $
     abilities: admin detach foreign groups leases min_hold offers order short single unwatched;
 
@@ -149,7 +149,7 @@ stores! { $
     #[cfg(feature = "zookeeper")]
     zookeeper: detach foreign groups leases min_hold;
 }
-// Not redundant, as clippy takes it to be where a macro has made the macros.
+// Clippy wrongly calls this import redundant when the macros are generated by a macro.
 #[allow(clippy::single_component_path_imports)]
 pub(crate) use {on_stores_with, test_on};
 
@@ -176,40 +176,42 @@ pub(crate) enum Store {
     Other(Arc<dyn OtherStore>),
 }
 
-/// A store that tests look into by this alone. Each has a file of its own in `stores/`.
+/// Access to a store that has no variant of its own in `Store`. Each has a file in `stores/`.
 #[async_trait]
 pub(crate) trait OtherStore: Debug + Send + Sync {
-    /// A client on this store, with settings to come.
+    /// A builder for a client on this store.
     fn builder(&self) -> LockClientBuilder;
 
-    /// Who holds `key`.
+    /// The owner that holds `key`.
     async fn owner_of(&self, key: &str) -> Option<String>;
 
-    /// Removes `key` as a person could.
+    /// Removes `key`, as an operator could.
     async fn remove(&self, key: &str);
 
-    /// How many clients stand in the queue for `key`. A store without `order` may say 1 for all of them.
+    /// How many clients are queued for `key`. A store without `order` may return 1 for any number
+    /// of waiters.
     async fn waiting(&self, key: &str) -> usize;
 
-    /// What is left until `key` expires. For tests that need `leases`.
+    /// The time until `key` expires. For tests that need `leases`.
     async fn remaining(&self, _key: &str) -> Option<Duration> {
         panic!("the test needs `leases`, and does not say so");
     }
 
-    /// Makes another owner hold `key` for a time, whoever does now, for tests that need `leases`. Without a
-    /// time, sets it to a text that is no lock, for those that need `foreign`.
+    /// With a `ttl`, makes `value` the owner of `key`, replacing any holder (needs `leases`).
+    /// Without a `ttl`, sets `key` to a string that is not a lock (needs `foreign`).
     async fn put_foreign(&self, _key: &str, _value: &str, _ttl: Option<Duration>) {
         panic!("the test needs `leases` or `foreign`, and does not say so");
     }
 
-    /// Sets the free `key` to what is not even a text. For tests that need `foreign`.
+    /// Sets the free `key` to a value that is not a string. For tests that need `foreign`.
     async fn put_other_type(&self, _key: &str) {
         panic!("the test needs `foreign`, and does not say so");
     }
 }
 
 impl Store {
-    /// Whether tests have the time to themselves here: it goes on only while all wait for it.
+    /// Whether tests on this store pause tokio's clock, so that it advances only when all tasks are
+    /// idle.
     pub(crate) fn has_paused_time(&self) -> bool {
         matches!(self, Self::Memory(_) | Self::Quorum(_))
     }
@@ -234,7 +236,7 @@ impl Store {
         self.builder().build().expect("default settings work")
     }
 
-    /// The same with settings to come.
+    /// A builder for a client on this store.
     pub(crate) fn builder(&self) -> LockClientBuilder {
         match self {
             Self::Memory(store) => LockClient::builder().memory_store(store.clone()),
@@ -244,7 +246,7 @@ impl Store {
         }
     }
 
-    /// What stands under `key`: of a lock its owner.
+    /// The value of `key`. For a lock, this is its owner.
     pub(crate) async fn owner_of(&self, key: &str) -> Option<String> {
         match self {
             Self::Memory(store) => store.get(key),
@@ -256,10 +258,10 @@ impl Store {
         }
     }
 
-    /// What is left until `key` expires; `None` if it is not there.
+    /// The time until `key` expires; `None` if it does not exist.
     pub(crate) async fn remaining(&self, key: &str) -> Option<Duration> {
         match self {
-            // The store in memory shows no times; a client that has nothing to do with the test does.
+            // `MemoryStore` does not expose TTLs, so ask through a separate client.
             Self::Memory(_) | Self::Quorum(_) => {
                 let holder = self.client().holder(LockKey::literal(key.to_owned())).await;
                 holder.expect("a lock or nothing").map(|(_, remaining)| remaining)
@@ -274,7 +276,7 @@ impl Store {
         }
     }
 
-    /// Sets `key` to a text as another program could, over whatever stands there.
+    /// Overwrites `key` with a string, as another program could.
     pub(crate) async fn put_foreign(&self, key: &str, value: &str, ttl: Option<Duration>) {
         match self {
             Self::Memory(store) => store.insert_foreign(key, value, ttl),
@@ -320,7 +322,7 @@ impl Store {
     }
 }
 
-/// Who holds `key` on most of `nodes`: without the number of the round that each value ends in.
+/// The owner of `key` on a majority of `nodes`, without the `~round` suffix of the stored values.
 pub(crate) fn owner_at(nodes: &[MemoryStore], key: &str) -> Option<String> {
     let owners: Vec<_> = nodes
         .iter()

@@ -9,7 +9,7 @@ pub(crate) fn acquire_command() -> &'static str {
     if major_version() < 7 { "EVALSHA" } else { "SET" }
 }
 
-/// Of `Redis server v=7.0.15 sha=...`.
+/// The installed server's major version, parsed from `Redis server v=7.0.15 sha=...`.
 fn major_version() -> u32 {
     static VERSION: OnceLock<u32> = OnceLock::new();
     *VERSION.get_or_init(|| {

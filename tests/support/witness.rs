@@ -1,9 +1,10 @@
-//! A witness outside of Redis: bodies of any process tell it what they do, and it says afterwards how
-//! many were at work at once.
+//! A witness outside the store: locked bodies in any process report their activity to it, and it
+//! works out afterwards how many ran at once.
 //!
-//! All times are of one clock, which the processes of a machine share. A body reports from inside its
-//! polls; each report carries when that poll of the locked call began, so before the library looked at the
-//! lock, and the lock's local deadline. So the witness can tell what a lock must prevent from what none can:
+//! All times come from one clock that the processes of a machine share. A body reports (ticks) from
+//! inside its polls. Each tick carries the lock's local deadline and the start of that poll of the
+//! locked call, taken before the library checked the lock. This separates the faults that a lock
+//! must prevent from those that no lock can:
 //!
 //! - a tick after another body's enter is an **overlap**, and so is any tick from a poll that began
 //!   after the local deadline;
@@ -62,21 +63,21 @@ struct Tick {
     sent_at: u64,
 }
 
-/// What the witness has seen.
+/// The witness's verdict on all reports.
 #[derive(Debug, Default)]
 pub(crate) struct Testimony {
     pub(crate) bodies: usize,
     /// Bodies that came to their end.
     pub(crate) completed: usize,
-    /// How many were at work at once at most, ticks within frozen polls left out.
+    /// The most bodies that ran at once, ignoring ticks from frozen polls.
     pub(crate) most_at_once: usize,
-    /// What must not happen, in words.
+    /// A description of each overlap. Must be empty.
     pub(crate) overlaps: Vec<String>,
     /// Ticks from inside a poll in which the process was frozen, after another body's enter.
     pub(crate) frozen_ticks: usize,
     /// Writes with a token lower than one seen before, which a fenced storage refuses.
     pub(crate) refused_writes: usize,
-    /// Of these, writes that were not made in a frozen poll.
+    /// The `refused_writes` that were not made in a frozen poll.
     pub(crate) refused_writes_in_time: usize,
 }
 
@@ -104,7 +105,7 @@ impl Witness {
         self.address
     }
 
-    /// Notes that `process` is frozen from some moment in `work` until `resume` lets it run on.
+    /// Runs `work`, which freezes `process`, records that interval as frozen, then calls `resume`.
     pub(crate) fn frozen<T>(
         &self,
         process: u32,
@@ -148,7 +149,7 @@ impl Witness {
 
     /// Judges all that was reported.
     pub(crate) fn testimony(&self) -> Testimony {
-        // What was sent is here: the sockets are local, but their threads need a moment.
+        // Give the reader threads a moment to process the reports that were already sent.
         thread::sleep(Duration::from_millis(50));
         self.seen.state().judge()
     }
@@ -228,7 +229,7 @@ impl State {
         seen
     }
 
-    /// An overlap, with what helps to find its cause. All times are relative to the tick.
+    /// Describes an overlap, with details for debugging. All times are relative to the tick.
     fn describe(&self, body: &Body, tick: &Tick, other: &Body) -> String {
         let before = |time: u64| i128::from(tick.sent_at) - i128::from(time);
         let freezes = self.frozen.get(&body.process).into_iter().flatten();
@@ -253,7 +254,7 @@ impl State {
             let in_time = body.ticks.iter().filter(|tick| !self.was_frozen_in(body.process, tick));
             let last = in_time.map(|tick| tick.sent_at).max().unwrap_or(body.entered_at);
             changes.push((body.entered_at, 1));
-            // At work up to and with its last tick.
+            // A body counts as running up to and including its last tick.
             changes.push((last + 1, -1));
         }
         changes.sort_unstable();
@@ -290,11 +291,11 @@ thread_local! {
 /// How many bodies of this process have reported.
 static BODIES: AtomicU64 = AtomicU64::new(0);
 
-/// A process's line to the witness.
+/// A process's connection to the witness.
 #[derive(Clone, Debug)]
 pub(crate) struct Reporter(Arc<Mutex<TcpStream>>);
 
-/// A body's own line.
+/// Sends the reports of one body.
 #[derive(Clone, Debug)]
 pub(crate) struct BodyReporter {
     reporter: Reporter,
@@ -307,7 +308,7 @@ pub(crate) struct BodyReporter {
 #[derive(Debug)]
 struct BodyPoll {
     began_at: u64,
-    /// The latest deadline that is known of the lock.
+    /// The last known deadline of the lock.
     deadline: u64,
 }
 
@@ -323,13 +324,14 @@ impl Reporter {
         self.send(&format!("say {word}\n"));
     }
 
-    /// Runs a locked call whose body reports. Without this a poll counts from when it reached the body: a process that
-    /// is frozen after the library's look at the lock, and before the body, then seems to have begun too late.
+    /// Wraps a locked call to record when each of its polls begins. Otherwise a poll is timed from
+    /// when it reaches the body, and seems to begin too late if the process is frozen between the
+    /// library's check of the lock and the body.
     pub(crate) fn call<F: Future>(call: F) -> impl Future<Output = F::Output> {
         Call(Box::pin(call))
     }
 
-    /// Runs a body that reports: enter at its first tick, leave at its end.
+    /// Runs `work` as a body, reporting a first tick when it starts and `leave` when it ends.
     pub(crate) async fn body<F: Future>(
         &self,
         held: HeldLock,
@@ -337,7 +339,7 @@ impl Reporter {
     ) -> F::Output {
         let fence = held.fencing_token().await.map_or(0, distlock::FencingToken::get);
         let poll = Arc::new(Mutex::new(BodyPoll { began_at: 0, deadline: u64::MAX }));
-        // Counted: two bodies of a process may begin in the same microsecond.
+        // Use a counter as the id: two bodies of a process may begin in the same microsecond.
         let body = BODIES.fetch_add(1, Ordering::Relaxed);
         let reporter =
             BodyReporter { reporter: self.clone(), body, fence, poll: Arc::clone(&poll) };
@@ -358,7 +360,7 @@ impl Reporter {
 }
 
 impl BodyReporter {
-    /// "I am at work." Also stands for a write to a fenced storage.
+    /// Reports that the body is running. Also counts as a write to a fenced storage.
     pub(crate) fn tick(&self) {
         self.report("tick");
     }

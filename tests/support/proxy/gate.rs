@@ -30,7 +30,7 @@ impl Gate {
         GateWaiter { opened: self.opened.subscribe(), reached: self.reached.clone() }
     }
 
-    /// Waits until what is to be held back has come.
+    /// Waits until the request or reply has reached the gate.
     #[track_caller]
     pub(crate) fn reached(&self) -> impl Future<Output = ()> {
         let caller = std::panic::Location::caller();
@@ -41,12 +41,12 @@ impl Gate {
         }
     }
 
-    /// Whether what is to be held back has come.
+    /// Whether the request or reply has reached the gate.
     pub(crate) fn is_reached(&self) -> bool {
         *self.reached.borrow()
     }
 
-    /// Lets it pass.
+    /// Lets the request or reply pass.
     pub(crate) fn open(&self) {
         self.opened.send_replace(true);
     }

@@ -18,7 +18,7 @@ use super::rules::{RequestFault, Shared};
 
 /// Carries one connection until an end closes it or the test cuts it.
 ///
-/// Which cuts concern it is settled when this is called, not when it is first polled.
+/// Reads the fault counters when called, so a cut before the first poll still applies.
 pub(super) fn run(
     client: TcpStream,
     upstream: SocketAddr,
@@ -68,7 +68,7 @@ async fn carry(
 
 struct Link<'a> {
     shared: &'a Shared,
-    /// How many black holes there were when the connection began.
+    /// The value of `State::holes` when the connection was accepted.
     holes: usize,
     progress: Mutex<Progress>,
 }
@@ -79,27 +79,27 @@ struct Progress {
     open: VecDeque<Open>,
     silent: bool,
     subscribed: bool,
-    /// When something went over it last.
+    /// When the connection last carried data.
     used_at: Option<Instant>,
 }
 
 struct Open {
     fault: Option<RequestFault>,
-    /// How many confirmations stand for the reply, where the request changes subscriptions.
+    /// How many confirmations are still due, if the request changes subscriptions.
     confirmations: usize,
 }
 
-/// Something on its way through the proxy.
+/// A request, reply or chunk of bytes that is queued for delivery.
 struct Transfer {
     bytes: Vec<u8>,
     due: Instant,
     gate: Option<GateWaiter>,
-    /// In place of this transfer the connection falls silent.
+    /// Whether to drop this transfer and all later traffic on the connection.
     silence: bool,
 }
 
 impl Link<'_> {
-    /// Ends when the client has closed and what it sent before has arrived.
+    /// Forwards requests until the client has closed and all its data is delivered.
     async fn carry_requests(&self, mut client: ReadHalf<'_>, server: WriteHalf<'_>) {
         let (transfers, arriving) = unbounded_channel();
         let read = async move {
@@ -115,7 +115,8 @@ impl Link<'_> {
         tokio::join!(read, self.deliver(arriving, server));
     }
 
-    /// Ends when the server has closed, or a rule cuts, and what was sent before has arrived.
+    /// Forwards replies until the server closes or a rule cuts the connection, and all earlier data
+    /// is delivered.
     async fn carry_replies(&self, mut server: ReadHalf<'_>, client: WriteHalf<'_>) {
         let (transfers, arriving) = unbounded_channel();
         let read = async move {
@@ -131,7 +132,7 @@ impl Link<'_> {
         tokio::join!(read, self.deliver(arriving, client));
     }
 
-    /// How much of what has arrived goes on next.
+    /// How many bytes of `buffer` to forward next; `None` if more must arrive first.
     fn next_length(&self, buffer: &[u8]) -> Option<usize> {
         if self.shared.is_blind() {
             return (!buffer.is_empty()).then_some(buffer.len());
@@ -164,7 +165,8 @@ impl Link<'_> {
                 None
             }
             Some(RequestFault::Answer(reply)) => {
-                // The server's answer to this keeps the place of the reply in the stream.
+                // Send a `PING` instead: its reply marks where the fake reply belongs in the
+                // stream.
                 bytes = b"*1\r\n$4\r\nPING\r\n".to_vec();
                 Some(RequestFault::Answer(reply))
             }
@@ -224,7 +226,7 @@ impl Link<'_> {
             Role::Confirmation => {
                 let open = progress.open.front_mut()?;
                 open.confirmations = open.confirmations.saturating_sub(1);
-                // The rule meets the first of them, so that nothing is let through before it.
+                // Apply the fault to the first confirmation, so that none gets through before it.
                 let fault = open.fault.take();
                 if open.confirmations == 0 {
                     progress.open.pop_front();
@@ -254,13 +256,13 @@ impl Link<'_> {
                 if rate.is_some() {
                     time::sleep(Duration::from_secs(1) / PIECES_PER_SECOND).await;
                 }
-                // If the end has gone, the rest is for nobody; the reader of that end notices it.
+                // Ignore the error if the peer has gone: the read half notices that.
                 let _ = to.write_all(bytes).await;
             }
         }
     }
 
-    /// Something is to go over it, unless nothing did for so long that it was forgotten.
+    /// Records traffic, and silences the connection if it was idle longer than `forget_idle`.
     fn use_connection(&self) {
         let after = self.shared.rules().forget_idle;
         let mut progress = self.progress();

@@ -1,4 +1,4 @@
-//! What is to go wrong: the state of the network, and the rules for single requests.
+//! The faults to inject: the state of the network, and the rules for single requests.
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -9,28 +9,29 @@ use tokio::sync::watch;
 
 use super::gate::GateWaiter;
 
-/// What the handle of the proxy and its connections share.
+/// State shared by the `Proxy` handle and its connections.
 #[derive(Debug, Default)]
 pub(super) struct Shared {
-    /// Whether requests and replies are passed on as they come, and nobody knows where one ends.
+    /// Whether bytes are forwarded as they arrive, without being parsed into frames.
     is_blind: bool,
     rules: Mutex<Rules>,
     state: watch::Sender<State>,
 }
 
-/// The network as it is now; each connection compares the counters with those of its beginning.
+/// The current state of the network. Each connection compares the counters with the values they had
+/// when it was accepted.
 #[derive(Clone, Debug, Default)]
 pub(super) struct State {
     pub(super) accepted: usize,
     pub(super) blackhole: bool,
-    /// How many black holes there were.
+    /// How often `Proxy::blackhole` was called.
     pub(super) holes: usize,
     /// How often all connections were cut.
     pub(super) cuts: usize,
     /// Whether the last cut is a reset.
     pub(super) reset: bool,
     pub(super) stalled: bool,
-    /// Where new connections lead, if not to the server of the beginning.
+    /// The server for new connections, if it differs from the initial server.
     pub(super) upstream: Option<SocketAddr>,
 }
 
@@ -39,18 +40,19 @@ pub(super) struct Rules {
     pub(super) delay_requests: Duration,
     pub(super) delay_replies: Duration,
     pub(super) bytes_per_second: Option<u32>,
-    /// After what silence a connection is dead.
+    /// The idle time after which a connection dies.
     pub(super) forget_idle: Option<Duration>,
     pub(super) requests: Vec<String>,
     next: Vec<(Vec<String>, RequestFault)>,
-    /// Whether a single request or reply was to be late. The library takes a connection for dead if another one
-    /// answers its `PING` meanwhile, so none does.
+    /// Whether a rule was added that delays or holds a single request or reply. Every `PING` is
+    /// then cut, because the library considers a slow connection dead if a `PING` succeeds on
+    /// another connection.
     is_slow: bool,
-    /// Replies in place of the server's, for as long as the fault lasts.
+    /// Fake replies for all matching requests, until `heal`.
     replies: Vec<(Vec<String>, Vec<u8>)>,
 }
 
-/// What is to happen to one request or its reply.
+/// A fault for one request or its reply.
 #[derive(Debug)]
 pub(super) enum RequestFault {
     Answer(Vec<u8>),
@@ -101,7 +103,7 @@ impl Rules {
         self.replies.push((words_of(command), reply));
     }
 
-    /// Notes a request and takes out the oldest rule for it.
+    /// Logs a request and returns its fault, consuming the oldest one-time rule that matches.
     pub(super) fn meet(&mut self, words: &[String]) -> Option<RequestFault> {
         self.requests.push(words.iter().map(|word| shortened(word)).collect::<Vec<_>>().join(" "));
         let meets = |rule: &[String]| {
@@ -128,7 +130,7 @@ fn words_of(command: &str) -> Vec<String> {
     command.split_whitespace().map(str::to_owned).collect()
 }
 
-/// A script is a word of a request, too.
+/// Truncates a word for the request log: a word can be a whole script.
 fn shortened(word: &str) -> Cow<'_, str> {
     match word.char_indices().nth(SHOWN_CHARACTERS) {
         Some((end, _)) => Cow::Owned(format!("{}...", &word[..end])),

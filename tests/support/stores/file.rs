@@ -21,12 +21,12 @@ impl Store {
 }
 
 impl LockFolder {
-    /// The files with this ending that are about `key`, each with its owner.
+    /// The files for `key` with the extension `ending`, each with its owner.
     fn files(&self, key: &str, ending: &str) -> Vec<(PathBuf, String)> {
         let files = fs::read_dir(self.0.path()).unwrap().map(|entry| entry.unwrap().path());
         let files = files.filter(|path| path.extension().is_some_and(|end| end == ending));
         let named = files.filter_map(|path| {
-            // It may have been removed by now.
+            // The file may have been removed since it was listed.
             let text = fs::read_to_string(&path).ok()?;
             let (owner, rest) = text.split_once('\n')?;
             (rest.strip_suffix('\n') == Some(key)).then(|| (path, owner.to_owned()))

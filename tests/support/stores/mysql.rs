@@ -62,7 +62,8 @@ impl OtherStore for Database {
         run(self.0, &format!("DELETE FROM distlock_locks WHERE name = {}", literal(key)));
     }
 
-    /// The database knows of nobody who waits, but somebody else than the holder has asked for the lock.
+    /// Returns 1 if the statement log shows an acquire by an owner other than the holder. The
+    /// database does not record waiters.
     async fn waiting(&self, key: &str) -> usize {
         let holder = self.owner_of(key).await.unwrap_or_default();
         let (asks, holder) = (format!("VALUES ({}, ", literal(key)), literal(&holder));

@@ -65,7 +65,7 @@ impl OtherStore for Database {
     }
 }
 
-/// A text as a literal.
+/// Encodes `text` as a `bytea` literal.
 fn bytes(text: &str) -> String {
     let digits: String = text.bytes().map(|byte| format!("{byte:02x}")).collect();
     format!("'\\x{digits}'::bytea")

@@ -14,13 +14,13 @@ use super::{OtherStore, Store};
 #[derive(Debug)]
 struct RedissonServer {
     server: RedisServer,
-    /// Nothing in the store says who waits, so the commands have to.
+    /// Used to detect waiters, which the store itself does not record.
     log: CommandLog,
 }
 
 impl Store {
     pub(crate) fn redisson() -> Self {
-        // It ends with its last user.
+        // The server stops when its last user drops it.
         static SHARED: Mutex<Weak<RedissonServer>> = Mutex::new(Weak::new());
         let mut shared = SHARED.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
         Self::Other(shared.upgrade().unwrap_or_else(|| {
@@ -55,7 +55,7 @@ impl OtherStore for RedissonServer {
         self.run::<()>(&["DEL", key]).await;
     }
 
-    /// Somebody else than the holder has asked for the lock.
+    /// Returns 1 if the command log shows an acquire by an owner other than the holder.
     async fn waiting(&self, key: &str) -> usize {
         let holder = self.owner_of(key).await.unwrap_or_default();
         // EVALSHA <hash> 1 <key> <owner> <lease>
@@ -74,7 +74,7 @@ impl OtherStore for RedissonServer {
 
     async fn put_foreign(&self, key: &str, value: &str, ttl: Option<Duration>) {
         let mut change = redis::pipe();
-        // The key is never free in between.
+        // Use a transaction, so that the key is never free in between.
         change.atomic().del(key).hset(key, value, 1);
         if let Some(ttl) = ttl {
             change.pexpire(key, i64::try_from(ttl.as_millis()).unwrap());

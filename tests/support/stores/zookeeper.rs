@@ -20,11 +20,11 @@ struct LockPath {
     root: String,
 }
 
-/// The server, and a session of somebody who looks at it.
+/// The server, and a session for inspecting it.
 struct Shared {
     server: ZookeeperServer,
     observer: Client,
-    /// Where the session of the observer lives. Taken when dropped.
+    /// The runtime that drives the session of `observer`. Taken in `drop`.
     home: Option<Runtime>,
 }
 
@@ -37,7 +37,7 @@ impl Store {
 }
 
 impl Shared {
-    /// It ends with its last user.
+    /// Returns the shared server, which stops when its last user drops it.
     fn get() -> Arc<Self> {
         static SHARED: Mutex<Weak<Shared>> = Mutex::new(Weak::new());
         let mut shared = SHARED.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
@@ -83,7 +83,7 @@ impl LockPath {
     }
 }
 
-/// What a node says; `None` if it is gone.
+/// Unwraps a reply; `None` if the node does not exist.
 fn there<T>(answer: Result<T, Error>) -> Option<T> {
     match answer {
         Err(Error::NoNode) => None,
@@ -95,7 +95,8 @@ fn there<T>(answer: Result<T, Error>) -> Option<T> {
 impl OtherStore for LockPath {
     fn builder(&self) -> LockClientBuilder {
         let url = format!("zookeeper://{}{}?session=60s", self.shared.server.address(), self.root);
-        // On a busy machine each request waits for nine threads, of which five are Java's.
+        // Long timeouts: on a busy machine each request waits for nine threads, five of them in the
+        // JVM.
         LockClient::builder().url(url).connect_timeout(SLOW).response_timeout(SLOW)
     }
 
