@@ -1,15 +1,15 @@
-//! What the attribute costs: a build, a crate that uses it often, and a call.
+//! Measures the cost of the attribute: build time, expansion time and call overhead.
 //!
 //! ```sh
 //! cargo bench -p distlock-bench --bench attribute             # all four
 //! cargo bench -p distlock-bench --bench attribute -- calls    # or those that are named
 //! ```
 //!
-//! `build`: a clean build of `distlock-macros` and all that it needs. `service`: clean debug builds of
-//! a service with axum, and how long distlock and tokio take in them. `expansion`: a crate of 500
-//! functions, checked with the attribute and without it; the compiler's own account tells the part of
-//! the expansion. `calls`: the memory store, nobody else there, so that what is left is the wrapper;
-//! by median and 90th percentile of batches.
+//! `build`: a clean build of `distlock-macros` and its dependencies. `service`: clean debug builds
+//! of an axum service, with the time that distlock and tokio take. `expansion`: a crate of 500
+//! functions, checked with and without the attribute; `-Ztime-passes` gives the share of macro
+//! expansion. `calls`: uncontended calls on the memory store, which leaves only the wrapper's cost;
+//! prints the median and 90th percentile of batches.
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -67,7 +67,7 @@ fn service() -> Outcome {
     let mut shares = Vec::new();
     for _ in 0..SERVICE_BUILDS {
         let target = TempDir::new()?;
-        // As for any dependency that is not taken from a folder.
+        // Build distlock like a registry dependency, not like a path dependency.
         let like_others = [("CARGO_INCREMENTAL", "0"), ("RUSTFLAGS", "--cap-lints allow")];
         run(cargo(package.path(), target.path()).envs(like_others).args(["build", "--timings"]))?;
         let report = fs::read_to_string(target.path().join("cargo-timings/cargo-timing.html"))?;
@@ -93,7 +93,7 @@ fn expansion() -> Outcome {
     write_package(package.path())?;
     let check = |name: &str| {
         let mut command = cargo(package.path(), target.path());
-        // The compiler's account of its time is for nightly, unless it is told that this is one.
+        // `-Ztime-passes` needs nightly, or this variable.
         command.env("RUSTC_BOOTSTRAP", "1");
         command.args(["rustc", "--profile", "check", "--bin", name, "--", "-Ztime-passes"]);
         command
@@ -106,7 +106,7 @@ fn expansion() -> Outcome {
         let source = package.path().join(format!("src/bin/{name}.rs"));
         let mut whole = Vec::new();
         let mut expanding = Vec::new();
-        // The first run builds what the crate needs.
+        // Round 0 builds the dependencies and is not timed.
         for round in 0..=ROUNDS {
             fs::write(&source, fs::read(&source)?)?;
             let started = Instant::now();
@@ -122,7 +122,7 @@ fn expansion() -> Outcome {
     Ok(())
 }
 
-/// Begins a package that depends on distlock with `feature`, and on `others`.
+/// Writes the manifest of a package that depends on distlock with `feature`, and on `others`.
 fn write_manifest(at: &Path, feature: &str, others: &str) -> Outcome {
     let runtime = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../runtime");
     let manifest = format!(
@@ -228,7 +228,7 @@ fn calls() -> Outcome {
         locks.lock(LockKey::literal("bench:7")).run(|_| nested()).await?
     }))?;
     let locks = locks.blocking();
-    // Outside of the runtime: this is what the calls are made for.
+    // Blocking calls are meant to run outside a runtime.
     drop(runtime);
     locks.scope_default(|| {
         let call = || locked_sync(black_box(7)).map(drop);

@@ -5,10 +5,10 @@
 //! REDIS_URL=redis://127.0.0.1/ cargo bench -p distlock-bench --bench layer
 //! ```
 //!
-//! Requests go straight into the router, without sockets, so that only the layer is measured. One after
-//! the other each has a key of its own; beside them stand the lock alone, without a layer, and on Redis
-//! the two round trips that a lock cannot do without. Then many at once, for the throughput. Without
-//! `REDIS_URL` only the store in memory is measured.
+//! Requests go straight into the router, without sockets, so that only the layer is measured. The
+//! first table times sequential requests, each with its own key. Its baselines are the lock without
+//! a layer and, on Redis, the two round trips that any lock needs. The second table gives the
+//! throughput of concurrent requests. Without `REDIS_URL` only the memory store is measured.
 
 use std::env;
 use std::error::Error;
@@ -71,7 +71,7 @@ async fn measure(store: &str, locks: &LockClient, calls: usize) {
     }
 }
 
-/// What one acquire and one release cost on the wire.
+/// Times two `PING`s: the network cost of one acquire and one release.
 async fn round_trips(url: &str) -> Result<(), Box<dyn Error>> {
     let connection = redis::Client::open(url)?.get_multiplexed_async_connection().await?;
     let two = async |_number| {

@@ -1,4 +1,4 @@
-//! The steps.
+//! The steps that the micro benchmark measures.
 
 use std::future::{Future, poll_fn};
 use std::hint::black_box;
@@ -67,7 +67,7 @@ fn nested_call(iterations: u64) {
     });
 }
 
-/// The same with a key that is rendered for it, as most are.
+/// Like `nested_call`, but renders the key from a template, as most calls do.
 fn nested_call_of_template(iterations: u64) {
     block_on(async {
         let locks = LockClient::in_memory();
@@ -89,7 +89,7 @@ fn poll(iterations: u64) {
     });
 }
 
-/// What of the step before is the runtime's.
+/// The baseline for `poll`: the runtime's own cost of a poll.
 fn poll_without_lock(iterations: u64) {
     block_on(pending_times(iterations));
 }

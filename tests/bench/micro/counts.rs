@@ -1,4 +1,4 @@
-//! What was counted, now and when it was last written down.
+//! The measured counts, compared with those saved in `counts.txt`.
 
 use std::fmt::Write;
 use std::fs;
@@ -38,7 +38,7 @@ impl Counts {
 
     pub(crate) fn save(&self) {
         let text = self.0.iter().fold(String::new(), |mut text, (case, instructions, _)| {
-            // Writing to a text does not fail.
+            // Writing to a `String` cannot fail.
             let _ = writeln!(text, "{case} {instructions:.0}");
             text
         });
@@ -47,5 +47,5 @@ impl Counts {
 }
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/micro/counts.txt");
-/// What hash seeds and the like make of the same program.
+/// The noise between runs of one binary, from hash seeds and the like.
 const TOLERATED_PERCENT: f64 = 2.0;

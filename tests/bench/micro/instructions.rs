@@ -4,8 +4,7 @@ use std::process::Command;
 
 use crate::cases::Case;
 
-/// Instructions an iteration: the difference between many and few, so that what happens once does
-/// not count.
+/// Instructions per iteration. Subtracts a short run from a long run to cancel one-time costs.
 pub(crate) fn of(case: &Case) -> f64 {
     let (few, many) = (1_000, 5_000);
     (total(case, many) - total(case, few)) / (many - few) as f64

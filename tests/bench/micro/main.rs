@@ -1,8 +1,8 @@
 //! Instructions and time of the steps that every locked call takes.
 //!
-//! Instructions are counted by valgrind, which must be installed: they hardly vary, so that a small
-//! change shows on a busy machine, too. `counts.txt` holds what they were; `--save` writes it anew.
-//! Everything runs on the store in memory: it is the library's own work that is counted.
+//! valgrind counts the instructions, and must be installed. The counts hardly vary, so a small
+//! change shows even on a busy machine. `counts.txt` holds the baseline; `--save` rewrites it.
+//! Everything runs on the memory store, so only the library's own work is counted.
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -47,7 +47,7 @@ fn measure() -> Counts {
     counts
 }
 
-/// Nanoseconds an iteration: the best of some runs, which was disturbed least.
+/// Nanoseconds per iteration in the fastest, and so least disturbed, of `RUNS` runs.
 fn nanos(case: &Case) -> f64 {
     let run = || {
         let begun_at = Instant::now();

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use crate::clock::now_ns;
 use crate::support::{Orders, Process};
 
-/// A running instance. It ends with this value.
+/// A running instance, killed on drop.
 #[derive(Debug)]
 pub(crate) struct Instance {
     pub(crate) process: Process,
@@ -23,9 +23,9 @@ pub(crate) struct Instance {
 /// What an instance does.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Role {
-    /// Has the lock for as long as it can.
+    /// Holds the lock until it is lost.
     Keeper,
-    /// Wants the lock again and again, for a millisecond each time.
+    /// Acquires the lock in a loop, and holds it for a millisecond each time.
     Customer,
 }
 
@@ -50,10 +50,10 @@ impl Instance {
         Self { process: Process::start_program(&program, &orders), report, _folder: folder }
     }
 
-    /// What it has reported so far.
+    /// The sections that the instance has reported so far.
     pub(crate) fn sections(&self) -> Vec<Section> {
         let report = fs::read_to_string(&self.report).unwrap_or_default();
-        // The last line may be half there.
+        // The last line may be incomplete.
         let whole = report.rsplit_once('\n').map_or("", |(whole, _)| whole);
         let times: Vec<_> = whole.lines().map(|it| it.parse().expect("a time")).collect();
         let sections = times.chunks(2);
@@ -63,7 +63,7 @@ impl Instance {
     }
 }
 
-/// The life of an instance.
+/// The `main` of an instance.
 pub(crate) fn run(orders: &Orders) {
     let mut report = File::create(orders.text("report")).expect("the folder is there");
     let mut note_time = || writeln!(report, "{}", now_ns()).expect("the disk has room");

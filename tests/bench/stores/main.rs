@@ -77,5 +77,5 @@ async fn measure(names: Vec<&'static str>) {
     }
 }
 
-/// On a disk wherever `/tmp` may be in memory.
+/// The parent of the server folders. Unlike `/tmp`, which may be in memory, it is on disk.
 const FOLDER: &str = "/var/tmp";

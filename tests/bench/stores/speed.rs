@@ -13,7 +13,7 @@ use crate::statements::Statements;
 use crate::statistics::percentile;
 use crate::store::Store;
 
-/// In milliseconds.
+/// The median and 99th percentile, in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Figure {
     p50: f64,
@@ -32,8 +32,8 @@ impl fmt::Display for Figure {
     }
 }
 
-/// Takes and releases a free lock, another one each time. With it, where there is PostgreSQL, the
-/// [statements](Statements) alone.
+/// Times acquire and release of a free lock on each store, with a new key each time. If PostgreSQL
+/// is among them, also times its bare [statements](Statements).
 pub(crate) async fn free_locks(stores: &[Store]) -> (Vec<Figure>, Option<Figure>) {
     let clients: Vec<_> = stores.iter().map(Store::client).collect();
     let mut by_hand = None;
@@ -62,7 +62,7 @@ pub(crate) async fn free_locks(stores: &[Store]) -> (Vec<Figure>, Option<Figure>
             }
         }
         if round == 0 {
-            // It opened what is needed.
+            // Discard the warm-up round, which opened the connections.
             took.iter_mut().chain([&mut took_by_hand]).for_each(Vec::clear);
         }
     }
@@ -75,7 +75,8 @@ fn milliseconds(since: Instant) -> f64 {
     since.elapsed().as_secs_f64() * 1e3
 }
 
-/// From the end of the work in one process to its beginning in the next, where four processes always want the lock.
+/// Times the gap from the end of one process's section to the start of another's, while four
+/// processes contend for the lock.
 pub(crate) fn hand_overs(stores: &[Store]) -> Vec<Figure> {
     let mut gaps = vec![Vec::new(); stores.len()];
     for turn in 0..TURNS {
@@ -95,7 +96,7 @@ pub(crate) fn hand_overs(stores: &[Store]) -> Vec<Figure> {
     gaps.iter().map(|gaps| Figure::of(gaps)).collect()
 }
 
-/// In milliseconds.
+/// The gaps between consecutive sections of different instances, in milliseconds.
 fn gaps_between(instances: &[Instance], since_ns: u64) -> Vec<f64> {
     let sections = instances.iter().enumerate().flat_map(|(instance, it)| {
         it.sections().into_iter().map(move |section| (section, instance))
@@ -110,7 +111,7 @@ fn gaps_between(instances: &[Instance], since_ns: u64) -> Vec<f64> {
     gaps.collect()
 }
 
-/// What a write costs that waits for the disk, which most stores do for each lock.
+/// Times a write that is synced to disk, as most stores make for each lock.
 pub(crate) fn disk() -> Figure {
     let mut file = tempfile::tempfile_in(crate::FOLDER).expect("a file on the disk");
     let mut write = |_| {

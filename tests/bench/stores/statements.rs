@@ -1,4 +1,5 @@
-//! What distlock asks of PostgreSQL for a free lock, by hand: two prepared statements and nothing around them.
+//! The baseline for a free lock on PostgreSQL: distlock's two statements, prepared and sent without
+//! the library.
 
 use tokio_postgres::{Client, NoTls, Statement};
 
@@ -11,7 +12,7 @@ pub(crate) struct Statements {
 }
 
 impl Statements {
-    /// On a store that has the tables. `None` if it is not PostgreSQL.
+    /// Prepares the statements on a migrated store. `None` if the store is not PostgreSQL.
     pub(crate) async fn prepare(store: &Store) -> Option<Self> {
         if store.name != "postgres" {
             return None;

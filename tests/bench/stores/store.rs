@@ -4,15 +4,15 @@ use distlock::LockClient;
 
 use crate::support::{Proxy, StoreServer};
 
-/// A store that runs. Its servers end with it.
+/// A running store. Its servers stop on drop.
 #[derive(Debug)]
 pub(crate) struct Store {
     pub(crate) name: &'static str,
     pub(crate) url: String,
-    /// A way to each of its servers that can be cut. None for files.
+    /// One proxy per server, for cutting the network. Empty for the file store.
     pub(crate) proxies: Vec<Proxy>,
     pub(crate) url_by_proxies: String,
-    /// Only kept, so that it runs.
+    /// Keeps the servers running.
     _server: StoreServer,
 }
 
@@ -33,7 +33,7 @@ impl Store {
         store
     }
 
-    /// Another instance of a service.
+    /// A new client, which acts as another instance of a service.
     pub(crate) fn client(&self) -> LockClient {
         LockClient::builder().url(&self.url).build().expect("default settings work")
     }

@@ -12,16 +12,17 @@ use crate::instance::{Instance, Role};
 use crate::store::Store;
 use crate::support::Proxy;
 
-/// What happened in one store, each time with a lease of 10 seconds, which is the default.
+/// The results for one store, each with the default lease of 10 seconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Outcome {
     killed: Next,
     frozen: Next,
-    /// First when the holder's work was stopped. `None` where there is no network.
+    /// The time until the holder stopped, and until the waiter got the lock. `None` for a store
+    /// without a network.
     cut_off: Option<(Duration, Next)>,
 }
 
-/// When the next one had the lock, if that was within the [limit](LIMIT).
+/// The time until the waiter got the lock; `None` if it exceeded the [limit](LIMIT).
 type Next = Option<Duration>;
 
 impl fmt::Display for Outcome {
@@ -40,7 +41,7 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// All at the same time, since it is a matter of waiting.
+/// Measures all stores concurrently, since the time is spent waiting.
 pub(crate) async fn all(stores: &[Store]) -> Vec<Outcome> {
     eprintln!("holders in trouble: half a minute");
     futures_util::future::join_all(stores.iter().map(in_store)).await
@@ -82,7 +83,7 @@ async fn after_a_cut(store: &Store) -> Option<(Duration, Next)> {
     Some((Duration::from_nanos(stopped_ns - cut_ns), next))
 }
 
-/// An instance that has the lock.
+/// Starts an instance and waits until it holds the lock.
 async fn keeper(url: &str, key: &str) -> Instance {
     let keeper = Instance::start(Role::Keeper, url, key);
     while keeper.sections().is_empty() {
@@ -91,7 +92,7 @@ async fn keeper(url: &str, key: &str) -> Instance {
     keeper
 }
 
-/// How long after the trouble another instance gets in, which has waited before.
+/// Starts a waiter, calls `trouble`, and returns how long the waiter then takes to get the lock.
 async fn next_after(store: &Store, key: &str, trouble: impl FnOnce()) -> Next {
     let client = store.client();
     let waiting = client.lock(LockKey::literal(key.to_owned())).wait(2 * LIMIT).acquire();

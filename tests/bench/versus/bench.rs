@@ -1,4 +1,4 @@
-//! What all scenarios share.
+//! The state that all scenarios share, and the order in which contestants run.
 
 use crate::child::Child;
 use crate::contestant::Name;
@@ -23,8 +23,8 @@ impl Bench {
         Job::new(scenario, contestant, &self.server.url())
     }
 
-    /// Lets the contestants take turns: a round that counts, then the timed ones, each beginning
-    /// with another contestant.
+    /// Runs the contestants in turn: one round that counts commands, then the timed rounds. Each
+    /// round starts with a different contestant.
     pub(crate) fn take_turns(
         &mut self,
         contestants: &[Name],
@@ -33,8 +33,8 @@ impl Bench {
         self.take_turns_of(1, contestants, turn);
     }
 
-    /// The same with so many short rounds in place of each timed one: what disturbs the machine for
-    /// a second or two then disturbs all contestants alike.
+    /// Like `take_turns`, with `parts` short rounds for each timed round, so that a second or two
+    /// of noise affects all contestants alike.
     pub(crate) fn take_turns_of(
         &mut self,
         parts: usize,
@@ -55,8 +55,8 @@ impl Bench {
         }
     }
 
-    /// Lets the contestants take turns of a moment each, so many a round, in processes that live as long
-    /// as the round: a machine that others use, too, has another speed every second.
+    /// Gives each contestant `turns` short turns per round, in a process that lives for the whole
+    /// round. Turns are short because a shared machine changes speed every second.
     pub(crate) fn take_short_turns(
         &mut self,
         turns: usize,
@@ -77,7 +77,7 @@ impl Bench {
                     note(*name, &outcome);
                 }
                 kind = Round::Timed;
-                // Each begins as often as any other.
+                // Rotate, so that each contestant goes first equally often.
                 children.rotate_left(1);
             }
         }

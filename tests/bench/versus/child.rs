@@ -20,7 +20,7 @@ pub(crate) struct Child {
 pub(crate) struct Report(BTreeMap<String, Vec<Vec<f64>>>);
 
 impl Child {
-    /// Starts it and waits until it is ready.
+    /// Starts a child for `job` and waits until it is ready.
     pub(crate) fn start(job: &Job) -> Self {
         let mut process = program_of(job.contestant)
             .args(job.to_arguments())
@@ -35,18 +35,18 @@ impl Child {
         child
     }
 
-    /// Lets it begin, or go on.
+    /// Tells the child to start or continue.
     pub(crate) fn go(&mut self) {
         let input = self.process.stdin.as_mut().expect("it was piped");
         input.write_all(b"go\n").expect("the child reads");
     }
 
-    /// Waits until it says that it is ready once more; what it reported until then.
+    /// Waits until the child is ready again, and returns its reports up to then.
     pub(crate) fn await_ready(&mut self) -> Report {
         self.read_until(READY)
     }
 
-    /// Waits for its end.
+    /// Waits until the child is done, and returns its remaining reports.
     pub(crate) fn finish(mut self) -> Report {
         self.read_until(DONE)
     }
@@ -73,7 +73,7 @@ impl Child {
     }
 }
 
-/// This one, as a rule.
+/// The command that runs `contestant`: this binary, unless it is written in another language.
 fn program_of(contestant: Name) -> Command {
     let this = || Command::new(std::env::current_exe().expect("this program has a path"));
     program::of(contestant).unwrap_or_else(this)
@@ -81,7 +81,7 @@ fn program_of(contestant: Name) -> Command {
 
 impl Drop for Child {
     fn drop(&mut self) {
-        // It may be gone already.
+        // The child may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

@@ -14,7 +14,8 @@ pub(crate) fn cpu_ns() -> u64 {
     nanos(clock_gettime(ClockId::ProcessCPUTime))
 }
 
-/// Keeps a core busy: a timer is too coarse for a hold of a millisecond. How long it really took.
+/// Spins for `duration`, and returns the nanoseconds that it really took. A timer is too coarse for
+/// a hold of a millisecond.
 pub(crate) fn work(duration: Duration) -> u64 {
     let begun_ns = now_ns();
     let until = begun_ns + duration.as_nanos() as u64;

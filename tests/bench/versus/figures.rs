@@ -1,4 +1,4 @@
-//! What was measured in a scenario, and what it is held against.
+//! The results of a scenario, and the targets that they are checked against.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ struct Verdict {
     limit: Limit,
 }
 
-/// What distlock must reach.
+/// A target that distlock must meet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Limit {
     AtLeast(f64),
@@ -56,20 +56,20 @@ impl Figures {
         self.rounds(contestant, metric).map_or(f64::NAN, median)
     }
 
-    /// The median of what the first has for each one that the second has, round by round.
+    /// The median of the per-round ratios `one / other`.
     pub(crate) fn ratio(&self, one: Name, other: Name, metric: &str) -> f64 {
         self.ratios(one, other, metric, 1).pop().unwrap_or(f64::NAN)
     }
 
-    /// The [`ratio`](Self::ratio) of each of so many `runs`, in which both took several turns.
+    /// The [`ratio`](Self::ratio) for each of `runs` runs, each of which may have several turns.
     pub(crate) fn ratios(&self, one: Name, other: Name, metric: &str, runs: usize) -> Vec<f64> {
         let [ones, others] = [one, other].map(|name| self.rounds(name, metric).unwrap_or_default());
         let ratios: Vec<_> = ones.iter().zip(others).map(|(one, other)| one / other).collect();
-        // From the end: the first turn of the first run counts commands.
+        // Chunk from the end: the first run is shorter, since its first turn only counts commands.
         ratios.rchunks(ratios.len().div_ceil(runs).max(1)).map(median).collect()
     }
 
-    /// Notes in a column how distlock compares with each of the others in the run that was worst for it.
+    /// Adds a column with distlock's ratio to each other contestant, from distlock's worst run.
     pub(crate) fn add_worst_run(&mut self, metric: &str, runs: usize, worse: fn(f64, f64) -> f64) {
         for other in self.contestants.clone() {
             let worst = self.ratios(Name::Distlock, other, metric, runs).into_iter().reduce(worse);
@@ -88,9 +88,9 @@ impl Figures {
         })
     }
 
-    /// Holds a value against what it must reach.
+    /// Records a verdict on whether `value` meets `limit`.
     pub(crate) fn judge(&mut self, what: impl Into<String>, value: f64, limit: Limit) {
-        // What was not measured is not judged.
+        // Skip values that were not measured.
         if value.is_finite() {
             self.verdicts.push(Verdict { what: what.into(), value, limit });
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::contestant::Name;
 
-/// One contestant's part in one scenario, as it stands on a child's command line.
+/// One contestant's part in one scenario, passed on a child's command line.
 #[derive(Clone, Debug)]
 pub(crate) struct Job {
     pub(crate) scenario: &'static str,
@@ -24,7 +24,7 @@ impl Job {
         self
     }
 
-    /// What the parent set; zero if it set nothing.
+    /// The value of a setting; zero if the parent did not set it.
     pub(crate) fn setting(&self, name: &str) -> u64 {
         self.settings.get(name).copied().unwrap_or(0)
     }
@@ -40,7 +40,7 @@ impl Job {
         arguments
     }
 
-    /// `None` for the command line of a user.
+    /// Parses a child's command line. `None` if a user started the program.
     pub(crate) fn from_arguments(arguments: &[String]) -> Option<Self> {
         let [first, scenario, contestant, url, settings @ ..] = arguments else { return None };
         if first != JOB {

@@ -1,9 +1,9 @@
-//! Measures distlock beside the raw protocol and beside other crates.
+//! Compares distlock with raw Redis commands and with other crates.
 //!
-//! Every measurement is a process of its own (this same program, see `station`), so that CPU time and
-//! memory are one contestant's alone. The parent starts a redis-server for all of them, lets the
-//! contestants take turns round by round, and compares within a round: the machine may be noisy, but
-//! then it is so for all. The first round is not timed: it warms up, and counts commands.
+//! Every measurement runs in its own process (this same program, see `station`), so that CPU time
+//! and memory belong to one contestant. The parent starts one redis-server, runs the contestants in
+//! turn, and compares within a round, so that noise affects all alike. The first round is not
+//! timed: it warms up and counts commands.
 
 use std::process::ExitCode;
 

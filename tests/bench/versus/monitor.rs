@@ -1,5 +1,5 @@
-//! Counts the commands that clients send, as MONITOR shows them: what scripts call by themselves is
-//! marked there, and INFO counts it like the rest.
+//! Counts the commands that clients send. Uses `MONITOR`, which marks the commands that scripts
+//! run; `INFO` cannot tell them apart.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -55,7 +55,8 @@ impl Drop for Monitor {
     }
 }
 
-/// `1700000000.123456 [0 127.0.0.1:50000] "SET" ...`, not from a script, not of the harness.
+/// Whether a line such as `1700000000.123456 [0 127.0.0.1:50000] "SET" ...` comes from a
+/// contestant, not from a script or the harness.
 fn is_sent(line: &str) -> bool {
     let Some((_, rest)) = line.split_once('[') else { return false };
     let Some((source, command)) = rest.split_once(']') else { return false };

@@ -1,4 +1,4 @@
-//! What the command line asks for.
+//! Command-line options.
 
 use crate::contestant::Name;
 use crate::scenario;
@@ -6,14 +6,14 @@ use crate::scenario;
 /// How to measure, and what.
 #[derive(Debug)]
 pub(crate) struct Options {
-    /// Timed rounds; the untimed one comes on top.
+    /// The number of timed rounds, not counting the untimed round.
     pub(crate) rounds: usize,
     pub(crate) extent: Extent,
-    /// How many tasks take free locks; what the scenario says if there is none.
+    /// How many tasks acquire free locks; empty means the scenario's defaults.
     tasks: Vec<u64>,
-    /// Who takes part; all if there is none.
+    /// The contestants to run; empty means all.
     contestants: Vec<Name>,
-    /// Scenarios with one of these names, or whose name begins so; all if there is none.
+    /// The names or name prefixes of the scenarios to run; empty means all.
     scenarios: Vec<String>,
 }
 
@@ -21,7 +21,7 @@ pub(crate) struct Options {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Extent {
     Full,
-    /// All scenarios in about two minutes: to see that they work, and the rough order.
+    /// Runs all scenarios in about two minutes, as a smoke test and for a rough ranking.
     Quick,
 }
 
@@ -91,7 +91,7 @@ impl Options {
         is_wanted && contestant.is_installed()
     }
 
-    /// One of two extents.
+    /// Returns `full` or `quick`, depending on the extent.
     pub(crate) fn pick<T>(&self, full: T, quick: T) -> T {
         match self.extent {
             Extent::Full => full,

@@ -13,18 +13,18 @@ pub(crate) enum Round {
     Timed,
 }
 
-/// What came of a turn.
+/// The result of a turn.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) reports: Vec<Report>,
-    /// In a counted round only.
+    /// The number of commands sent; `None` in a timed round.
     pub(crate) commands: Option<f64>,
     pub(crate) server_cpu_ns: f64,
     pub(crate) server_preemptions: f64,
 }
 
 impl Round {
-    /// Has the jobs done at the same time, each by a process of its own.
+    /// Runs the jobs concurrently, each in its own process.
     pub(crate) fn run(self, bench: &mut Bench, jobs: &[Job]) -> Outcome {
         let mut children: Vec<_> = jobs.iter().map(Child::start).collect();
         bench.server.watch_calls();
@@ -34,7 +34,7 @@ impl Round {
         })
     }
 
-    /// What comes of `work`, and what the server saw of it.
+    /// Runs `work`, and returns its reports with the server's counters for that time.
     pub(crate) fn watch(self, bench: &mut Bench, work: impl FnOnce() -> Vec<Report>) -> Outcome {
         let preemptions_before = bench.server.preemptions();
         let monitor = (self == Self::Counted).then(|| Monitor::start(&bench.server));
@@ -54,7 +54,7 @@ impl Outcome {
         self.reports.iter().map(|report| report.one(name)).sum()
     }
 
-    /// A kind of rows of all children.
+    /// The rows called `name`, from all children.
     pub(crate) fn rows<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Vec<f64>> + 'a {
         self.reports.iter().flat_map(move |report| report.rows(name))
     }

@@ -1,4 +1,4 @@
-//! The redis-server that all contestants share, and questions to it.
+//! The redis-server that all contestants share, and its statistics.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-/// A server on a free port, which ends with this.
+/// A server on a free port, killed on drop.
 #[derive(Debug)]
 pub(crate) struct Server {
     kind: Kind,
@@ -88,20 +88,20 @@ impl Server {
         field(&self.ask("INFO clients"), "connected_clients:") - 1.0
     }
 
-    /// Watches how long calls occupy the server, from here on.
+    /// Resets the slow log and the latency statistics.
     pub(crate) fn watch_calls(&mut self) {
         self.ask("CONFIG SET slowlog-log-slower-than 1000");
         self.ask("SLOWLOG RESET");
         self.ask("CONFIG RESETSTAT");
     }
 
-    /// How many calls took more than a millisecond; the log keeps 128. Of a time by the clock: one in
-    /// which the server lost its core counts, too.
+    /// How many calls took more than a millisecond; the log keeps 128. This is wall time, so a call
+    /// during which the server was preempted counts too.
     pub(crate) fn slow_calls(&mut self) -> f64 {
         self.ask("SLOWLOG LEN").trim_start_matches(':').parse().unwrap_or(f64::NAN)
     }
 
-    /// How many microseconds scripts took, so many of a hundred of them at the most ("p50", "p99").
+    /// A percentile (`"p50"`, `"p99"`) of script latency, in microseconds.
     pub(crate) fn script_us(&mut self, percentile: &str) -> f64 {
         let info = self.ask("INFO latencystats");
         let line = info.lines().find_map(|line| line.strip_prefix(SCRIPTS));
@@ -111,7 +111,7 @@ impl Server {
         value.and_then(|value| value.trim().parse().ok()).unwrap_or(f64::NAN)
     }
 
-    /// How often the server lost its core to others while it had work.
+    /// How often the server was preempted.
     pub(crate) fn preemptions(&self) -> f64 {
         let path = format!("/proc/{}/status", self.process.id());
         let status = std::fs::read_to_string(path).unwrap_or_default();

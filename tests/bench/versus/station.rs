@@ -1,15 +1,15 @@
-//! A child's side of the talk with its parent: says that it is ready, waits for the word, and says
-//! what it measured. Lines of a name and numbers, which `child` reads.
+//! The child's side of the protocol with its parent: it announces that it is ready, waits for `go`,
+//! and reports its results. Each report is a line with a name and numbers, parsed in `child`.
 
 use std::io::{self, BufRead, Write};
 
-/// Says that all is set up, and blocks until the parent lets it begin.
+/// Announces that the child is ready, and blocks until the parent sends `go`.
 pub(crate) fn ready() {
     say(READY);
     await_word();
 }
 
-/// Blocks until the parent says the next word.
+/// Blocks until the parent sends a line.
 pub(crate) fn await_word() {
     let mut line = String::new();
     let read = io::stdin().lock().read_line(&mut line).unwrap_or(0);
@@ -29,7 +29,7 @@ pub(crate) fn report(name: &str, values: &[f64]) {
     say(&row);
 }
 
-/// Ends the process: what peers leave running in the background is of no interest.
+/// Reports `done` and exits, without waiting for the background tasks of contestants.
 pub(crate) fn done() -> ! {
     say(DONE);
     std::process::exit(0)

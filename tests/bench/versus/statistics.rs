@@ -1,6 +1,6 @@
-//! Numbers about numbers.
+//! Summary statistics.
 
-/// The middle one; with an even count the mean of the two. NaN of none.
+/// The median; for an even count, the mean of the middle two. NaN if `values` is empty.
 pub(crate) fn median(values: &[f64]) -> f64 {
     let sorted = sorted(values);
     match sorted.len() {
@@ -10,7 +10,7 @@ pub(crate) fn median(values: &[f64]) -> f64 {
     }
 }
 
-/// The value that the given share of all does not exceed. NaN of none.
+/// The nearest-rank percentile, with `share` from 0 to 1. NaN if `values` is empty.
 pub(crate) fn percentile(values: &[f64], share: f64) -> f64 {
     let sorted = sorted(values);
     let rank = (share * sorted.len() as f64).ceil() as usize;
@@ -25,7 +25,7 @@ pub(crate) fn max(values: &[f64]) -> f64 {
     values.iter().copied().fold(f64::NAN, f64::max)
 }
 
-/// Jain's index: 1 if all have the same, 1/n if one has it all.
+/// Jain's fairness index: 1 if all shares are equal, 1/n if only one share is nonzero.
 pub(crate) fn jain(shares: &[f64]) -> f64 {
     let sum: f64 = shares.iter().sum();
     let squares: f64 = shares.iter().map(|share| share * share).sum();

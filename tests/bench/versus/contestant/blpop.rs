@@ -1,5 +1,5 @@
-//! What python-redis-lock does, by hand: waits by a blocking pop for a signal that a release pushes,
-//! then tries again. A blocking command has a connection to itself.
+//! The algorithm of python-redis-lock, in Rust: a waiter blocks in `BLPOP` until a release pushes a
+//! signal, then retries. Each blocked waiter needs its own connection.
 
 use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::Duration;

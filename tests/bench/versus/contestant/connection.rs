@@ -1,5 +1,5 @@
-//! The connection of the hand-written contestants: the type and the settings that distlock uses, so
-//! that the difference is the lock's.
+//! Connections for the hand-written contestants. They have distlock's type and settings, so that
+//! any difference comes from the lock.
 
 use std::time::Duration;
 
@@ -24,8 +24,7 @@ pub(super) async fn connect(url: &str) -> MultiplexedConnection {
     open(url, &options()).await
 }
 
-/// Whose requests do not wait for ever: with the time-out that the client crate sets if it is not told
-/// otherwise.
+/// Connects with the `redis` crate's default response timeout.
 pub(super) async fn connect_with_time_out(url: &str) -> MultiplexedConnection {
     open(url, &options().set_response_timeout(Some(Duration::from_millis(500)))).await
 }

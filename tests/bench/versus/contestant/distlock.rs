@@ -1,4 +1,4 @@
-//! Ourselves.
+//! distlock as a contestant.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use distlock::{
 
 pub(crate) struct Distlock {
     client: LockClient,
-    /// Of locks that several may hold at once.
+    /// The options for shared or limited locks; `None` for plain locks.
     options: Option<LockOptions>,
 }
 
@@ -17,7 +17,8 @@ impl Distlock {
         Self::connect_as(Self::client(url, lease)).await
     }
 
-    /// Keeps a lock among this process's waiters for so long before the others have their turn.
+    /// Connects a client that passes a lock among its own waiters for up to `turn` before other
+    /// processes get it.
     pub(crate) async fn connect_with_turns(url: &str, lease: Duration, turn: Duration) -> Self {
         Self::connect_as(Self::client(url, lease).local_handoff(u32::MAX, turn)).await
     }
@@ -52,7 +53,7 @@ impl Distlock {
         request.run(|_| async {}).await.expect("no loss");
     }
 
-    /// The client itself, for what only it can do.
+    /// The request for `key`, for scenarios that use distlock's API directly.
     pub(crate) fn request(&self, key: u64) -> LockRequest {
         let request = self.plain(key);
         match &self.options {

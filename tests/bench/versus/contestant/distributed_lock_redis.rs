@@ -18,7 +18,7 @@ pub(crate) struct DistributedLockRedis {
     kind: Kind,
 }
 
-/// Which of its locks is taken.
+/// The kind of lock to acquire.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Kind {
     Lock,
@@ -43,7 +43,7 @@ impl DistributedLockRedis {
         Self { provider: provider.build().await.expect("the server runs"), kind }
     }
 
-    /// Of the plain locks only one that is free.
+    /// Acquires the lock. A plain lock must be free, since the crate does not wait for it.
     pub(super) async fn hold(&self, key: u64) -> Held {
         let name = key_text(key);
         match self.kind {
@@ -68,7 +68,7 @@ impl DistributedLockRedis {
         }
     }
 
-    /// Keeps all readers out.
+    /// Acquires the write lock.
     pub(super) async fn hold_alone(&self, key: u64) -> Held {
         let lock = self.provider.create_reader_writer_lock(&key_text(key));
         Held::Write(lock.acquire_write(None).await.expect("waits for ever"))
@@ -85,5 +85,5 @@ pub(super) async fn release(held: Held) {
     released.expect("it was ours");
 }
 
-/// With which its semaphore begins, too.
+/// The retry interval of readers, equal to the initial interval of the crate's semaphore.
 const BETWEEN_TRIES: Duration = Duration::from_millis(10);

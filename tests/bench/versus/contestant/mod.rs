@@ -1,4 +1,5 @@
-//! Who is measured. All do the same work, each in the way that its documentation shows.
+//! The lock implementations under comparison. All do the same work, each as its documentation
+//! shows.
 
 use std::fmt;
 use std::future::Future;
@@ -29,41 +30,40 @@ use self::raw::Words;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Name {
     Distlock,
-    /// On the only node of a cluster.
+    /// distlock on a single-node cluster.
     DistlockCluster,
-    /// On such a node that refuses the script for several slots.
+    /// distlock on a single-node cluster that refuses the multi-slot script.
     DistlockPipelines,
-    /// While viewers look at the server.
+    /// distlock while viewers list the server's locks.
     DistlockViewed,
-    /// Its locks that [`LIMIT`] may hold at once.
+    /// distlock's locks with up to [`LIMIT`] holders.
     DistlockLimited,
-    /// Its locks that any number may hold at once.
+    /// distlock's shared locks.
     DistlockShared,
-    /// `SET NX PX`, and compare-and-delete by a script: what no lock can do without.
+    /// `SET NX PX` and a compare-and-delete script: the minimum for any lock.
     Raw,
-    /// The same client with distlock's commands, which look for waiters as well: as fast as distlock could be
-    /// if it did nothing but send them.
+    /// Like `Raw`, but with distlock's commands, which also check for waiters: the speed that
+    /// distlock would have if it only sent them.
     RawQueued,
-    /// The least that waits: a release that hands over in a script and tells by a message, and one
-    /// round trip in which the receiver confirms. No care for what goes wrong.
+    /// The minimal lock with waiting: the release script hands over and publishes a message, and
+    /// the receiver confirms in one round trip. It handles no failures.
     RawGrant,
-    /// A script that counts the holders, asked again and again.
+    /// Polls a script that counts the holders.
     RawLimited,
-    /// What the quickest library of another language does, a blocking pop for a signal, without the
-    /// library and the language.
+    /// A Rust version of the `BLPOP` wait in python-redis-lock, the fastest non-Rust library.
     Blpop,
     AsyncRedisLock,
     DistributedLockRedis,
-    /// Its locks with readers and a writer.
+    /// The reader-writer lock of `distributed-lock-redis`.
     DistributedReaders,
     DistributedSemaphore,
-    /// That library.
+    /// Python's `python-redis-lock`.
     PythonRedisLock,
-    /// `bsm/redislock` of Go.
+    /// Go's `bsm/redislock`.
     Redislock,
-    /// `RLock` of Java.
+    /// The `RLock` of Java's Redisson.
     Redisson,
-    /// That of Go.
+    /// Go's `redsync`.
     Redsync,
     Rslock,
 }
@@ -116,12 +116,12 @@ impl Name {
         Self::Rslock,
     ];
 
-    /// Those that can wait for a lock. (`distributed-lock-redis` gives up at once if there is one
-    /// server.)
+    /// The contestants that can wait for a lock. (With one server, `distributed-lock-redis` gives
+    /// up at once.)
     pub(crate) const WAITING: [Self; 4] =
         [Self::Distlock, Self::RawGrant, Self::AsyncRedisLock, Self::Rslock];
 
-    /// Those, and the ones of other languages.
+    /// `WAITING`, plus the Go and Java libraries.
     pub(crate) const SHARING: [Self; 7] = [
         Self::Distlock,
         Self::RawGrant,
@@ -132,7 +132,7 @@ impl Name {
         Self::Rslock,
     ];
 
-    /// Those, and the ones that have a connection for each waiter.
+    /// `SHARING`, plus the contestants that need a connection per waiter.
     pub(crate) const HANDING_OVER: [Self; 9] = [
         Self::Distlock,
         Self::RawGrant,
@@ -145,7 +145,7 @@ impl Name {
         Self::Rslock,
     ];
 
-    /// Those that take what is free.
+    /// The contestants that are compared on free locks.
     pub(crate) const TAKING: [Self; 9] = [
         Self::Distlock,
         Self::Raw,
@@ -158,11 +158,11 @@ impl Name {
         Self::Rslock,
     ];
 
-    /// Those that let [`LIMIT`] in at once.
+    /// The contestants that admit [`LIMIT`] holders at once.
     pub(crate) const LIMITED: [Self; 3] =
         [Self::DistlockLimited, Self::RawLimited, Self::DistributedSemaphore];
 
-    /// Those that let any number in at once, or one alone.
+    /// The contestants that have reader-writer locks.
     pub(crate) const SHARED: [Self; 2] = [Self::DistlockShared, Self::DistributedReaders];
 
     pub(crate) const fn text(self) -> &'static str {
@@ -190,12 +190,12 @@ impl Name {
         }
     }
 
-    /// Whether this machine has it.
+    /// Whether the contestant is installed on this machine.
     pub(crate) fn is_installed(self) -> bool {
         !program::is_foreign(self) || program::of(self).is_some()
     }
 
-    /// A published library.
+    /// Whether the contestant is a published third-party library.
     pub(crate) fn is_peer(self) -> bool {
         matches!(
             self,
@@ -253,7 +253,7 @@ impl Contestant {
     /// Takes the lock, however long that takes, runs `body` and releases.
     pub(crate) async fn section<T: Send>(&self, key: u64, body: impl FnOnce() -> T + Send) -> T {
         match self {
-            // Its way to run a body under a lock.
+            // distlock has its own API for running a body under a lock.
             Self::Distlock(locks) => locks.section(key, body).await,
             _ => {
                 let hold = self.hold(key).await;
@@ -264,15 +264,16 @@ impl Contestant {
         }
     }
 
-    /// An empty section as a future of this contestant alone: no larger than it must be, where there
-    /// are very many.
+    /// An empty section whose future is sized for this contestant only, for scenarios with very
+    /// many waiters.
     pub(crate) fn small_section(
         self: &Arc<Self>,
         key: u64,
     ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let this = Arc::clone(self);
         match &**self {
-            // An async block would keep the request beside the call that it was moved into.
+            // An async block would reserve space for both the request and the call that consumes
+            // it.
             Self::Distlock(locks) => {
                 let section = locks.request(key).run(|_| async {});
                 Box::pin(section.map(|outcome| outcome.expect("no loss")))
@@ -299,8 +300,8 @@ impl Contestant {
         }
     }
 
-    /// Takes the lock, by a future of this contestant alone: [`hold`](Self::hold) has room for the
-    /// largest of them, eleven kilobytes.
+    /// Acquires the lock with a future sized for this contestant only. The future of
+    /// [`hold`](Self::hold) has room for the largest contestant: eleven kilobytes.
     pub(crate) fn small_hold(
         self: &Arc<Self>,
         key: u64,
@@ -337,7 +338,7 @@ impl Contestant {
         }
     }
 
-    /// Takes a lock alone that is shared otherwise.
+    /// Acquires a reader-writer lock exclusively.
     pub(crate) async fn hold_alone(&self, key: u64) -> Hold {
         match self {
             Self::Distlock(locks) => Hold::Distlock(locks.hold_alone(key).await),
@@ -348,7 +349,7 @@ impl Contestant {
         }
     }
 
-    /// Releases, and waits for the answer.
+    /// Releases the lock and waits for the reply.
     pub(crate) async fn release(&self, hold: Hold) {
         match (self, hold) {
             (_, Hold::Distlock(guard)) => guard.release().await.expect("no loss"),
@@ -380,7 +381,7 @@ impl fmt::Debug for Hold {
     }
 }
 
-/// The text of a key, for those that do not render one by a template.
+/// The text of a key, for contestants that have no key templates.
 pub(crate) fn key_text(key: u64) -> String {
     format!("bench:lock:{key}")
 }

@@ -1,17 +1,18 @@
-//! Contestants in other languages, each a program of its own. `tests/peers/bench` fetches them, and says by
-//! variables where they are.
+//! Contestants in other languages, each a separate program. `tests/peers/bench` fetches them and
+//! passes their paths in environment variables.
 
 use std::env;
 use std::process::Command;
 
 use super::Name;
 
-/// Whether it is written in another language.
+/// Whether the contestant is written in another language.
 pub(super) fn is_foreign(name: Name) -> bool {
     variable_of(name).is_some()
 }
 
-/// The program, without what it is to do. `None` if this one takes the part, or if it is not installed.
+/// The contestant's command, without the job's arguments. `None` if the contestant runs in this
+/// binary or is not installed.
 pub(crate) fn of(name: Name) -> Option<Command> {
     let found = env::var_os(variable_of(name)?)?;
     let source = |path| format!("{}/{path}", env!("CARGO_MANIFEST_DIR"));

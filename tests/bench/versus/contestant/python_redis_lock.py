@@ -1,4 +1,4 @@
-"""The part of python-redis-lock in a hand-over: the holder of many keys, or those who wait for them.
+"""python-redis-lock in the hand-over scenario, as the holder of many keys or as their waiters.
 
 Talks to the benchmark as its other children do (station.rs).
 """

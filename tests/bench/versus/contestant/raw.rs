@@ -1,5 +1,5 @@
-//! The two commands that a lock is made of, or those that distlock makes it of. The latter with a time-out:
-//! what any lock costs that keeps distlock's promises, before its own first line.
+//! A lock made of two bare commands: either the minimal pair or distlock's. The latter are sent
+//! with a timeout, and give the lowest cost of any lock with distlock's guarantees.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -20,9 +20,10 @@ pub(crate) struct Raw {
 /// Which commands are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Words {
-    /// The least: take the lock if it is free, delete it if it is still ours.
+    /// The minimum: set the key if it is free, delete it if it is still ours.
     Least,
-    /// Those of distlock, which name the holder and look for waiters in the same two round trips.
+    /// distlock's commands, which also return the holder and check for waiters, still in two round
+    /// trips.
     Distlocks,
 }
 
@@ -42,7 +43,7 @@ impl Raw {
         Self { connection, lease_ms: lease.as_millis() as u64, words }
     }
 
-    /// For a lock that is free.
+    /// Acquires a lock that must be free.
     pub(crate) async fn hold(&self, key: u64) -> Held {
         let names_holder = self.words == Words::Distlocks;
         let id = Uuid::new_v4().simple();
@@ -56,7 +57,7 @@ impl Raw {
         set.arg("PX").arg(self.lease_ms);
         let reply: Option<String> =
             set.query_async(&mut self.connection.clone()).await.expect("the server runs");
-        // Either the holder before, or whether it was set.
+        // With `GET` the reply is the previous holder; without it, `OK` if the key was set.
         assert_eq!(reply.is_none(), names_holder, "nobody else has it");
         held
     }
@@ -100,7 +101,7 @@ impl Words {
     }
 }
 
-/// As long as the name of a process mostly is.
+/// A process name of typical length.
 const PROCESS: &str = "shop-7d9f:4711";
 const CLAIM_MS: u32 = 500;
 

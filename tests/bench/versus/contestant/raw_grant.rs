@@ -1,5 +1,5 @@
-//! The least that waits without polling. It trusts that nothing ever fails, so it is no lock, but
-//! how fast one could be.
+//! The minimal way to wait without polling. It assumes that nothing fails, so it is not a usable
+//! lock, only a bound on a lock's speed.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
@@ -106,7 +106,7 @@ impl Waiting {
         }
         let Some(Value::BulkString(owner)) = push.data.get(1) else { return };
         if let Some(sender) = self.forget(&String::from_utf8_lossy(owner)) {
-            // Whoever waited may be gone.
+            // The waiter may be gone.
             let _ = sender.send(());
         }
     }

@@ -1,5 +1,5 @@
-//! What is mostly written by hand for a limited lock: a script that counts the holders, and another try a moment
-//! later if there are too many. Nobody renews it, and whoever comes at the right moment is next.
+//! A typical hand-written semaphore: a script counts the holders, and the caller retries shortly if
+//! there are too many. It has no renewal and no fairness.
 
 use std::sync::LazyLock;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! One task whose calls do not wait for their releases: how many round trips a call takes. One is half of
-//! what the raw protocol takes for a lock and its release, which are two; PING stands beside it.
+//! Measures how many round trips a call takes when a single task releases in the background. A
+//! round trip is taken as half of a raw acquire and release; `PING` is shown for comparison.
 
 use super::{LEASE, with_contestant};
 use crate::bench::Bench;
@@ -10,17 +10,17 @@ use crate::job::Job;
 use crate::station;
 use crate::statistics::median;
 
-/// What is timed, turn by turn, in one process: so that all of it meets the same machine.
+/// The kinds of call that are timed. They take turns in one process, so all see the same load.
 #[derive(Clone, Copy)]
 enum Call {
-    /// The least that a round trip by the same kind of connection takes.
+    /// The cheapest round trip on this kind of connection.
     Ping,
     /// Two round trips: a lock and its release, by hand.
     Raw,
     /// The default: the call returns when its lock is released.
     Awaited,
-    /// One key again and again: each call sends the last one's release in front of its own request. Where a
-    /// round trip is as short as the wake-ups at its ends, that takes two of them.
+    /// Reuses one key, so each call sends the previous call's release ahead of its own request.
+    /// This takes two round trips if a round trip is as short as the wake-ups at its ends.
     SameKey,
     /// A key that was not used before.
     NewKey,
@@ -52,7 +52,7 @@ pub(super) fn work(job: &Job) {
     let (turns, url) = (job.setting("turns"), job.url.clone());
     with_contestant(job, |contestant| async move {
         let raw = Contestant::connect(Name::Raw, &url, LEASE).await;
-        // On a worker, as a server's tasks are.
+        // Run on a worker thread, as a server's tasks do.
         let task = tokio::spawn(async move {
             take_turns(&contestant, &raw, 3).await;
             station::ready();

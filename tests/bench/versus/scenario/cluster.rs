@@ -1,4 +1,4 @@
-//! Free locks on the only node of a cluster, in turns with one server.
+//! Compares free locks on a single-node cluster with those on a standalone server.
 
 use crate::bench::Bench;
 use crate::contestant::Name;
@@ -11,7 +11,7 @@ pub(super) fn measure(scenario: &'static str, bench: &mut Bench) {
         return eprintln!("  left out without --features cluster");
     }
     let node = Server::start_clustered(&[]);
-    // The script for several slots is the only one here that is not loaded beforehand.
+    // Disabling `EVAL` blocks only the multi-slot script: the others used here are preloaded.
     let refusing = Server::start_clustered(&["--rename-command", "EVAL", ""]);
     let servers = [
         (Name::Distlock, bench.server.url()),

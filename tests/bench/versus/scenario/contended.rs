@@ -15,7 +15,7 @@ use crate::job::Job;
 use crate::station;
 use crate::statistics::jain;
 
-/// Waiters by process, and what distlock must reach there.
+/// A number of processes and of waiters in each, with distlock's targets for that load.
 struct Crowd {
     processes: u64,
     waiters: u64,
@@ -48,17 +48,18 @@ pub(super) fn measure_share(scenario: &'static str, bench: &mut Bench) {
     }
 }
 
-/// How long a process may keep the lock among its own waiters: what that spares, and what others pay.
+/// Varies how long a process may keep the lock among its own waiters, to show the gain and the cost
+/// to other processes.
 pub(super) fn measure_turns(scenario: &'static str, bench: &mut Bench) {
-    // The first one is over before a lock can be passed on.
+    // A turn of 1 µs ends before any local hand-over.
     for turn_us in [1, 5_000, 20_000, 100_000] {
         let title = format!("{scenario}-{}-ms", turn_us / 1_000);
         observe_share(title, bench, (4, 16, 16), turn_us, &[Name::Distlock]).print();
     }
 }
 
-/// So many processes with so many waiters each, of which each gets so many sections of a millisecond.
-/// The turns of a process are of their usual length if `turn_us` is zero.
+/// Runs `processes` processes with `waiters` waiters each. Every waiter runs `share` sections of a
+/// millisecond. A `turn_us` of zero keeps the default `local_handoff`.
 pub(super) fn observe_share(
     title: String,
     bench: &mut Bench,
@@ -86,7 +87,7 @@ pub(super) fn observe_share(
     figures
 }
 
-/// As many empty sections as can be had.
+/// Measures the throughput of empty sections.
 pub(super) fn measure_rate(scenario: &'static str, bench: &mut Bench) {
     let window_ms = bench.options.pick(2_000, 1_000);
     for crowd in &CROWDS {
@@ -122,7 +123,7 @@ pub(super) fn work(job: &Job) {
         warm_up(&contestant).await;
         station::ready();
         let (begun_ns, cpu_before) = (now_ns(), crate::clock::cpu_ns());
-        // A share of none is a window.
+        // If `share` is zero, run for `window_ms` instead.
         let (share, window_ms) = (job.setting("share"), job.setting("window_ms"));
         let until_ns = begun_ns + window_ms * 1_000_000;
         let hold = Duration::from_micros(job.setting("hold_us"));
@@ -152,7 +153,7 @@ pub(super) fn work(job: &Job) {
     });
 }
 
-/// Waits for a lock once, so that whatever waiting needs is connected.
+/// Waits for a lock once, to open any connections that waiting needs.
 pub(super) async fn warm_up(contestant: &Contestant) {
     let key = KEYS_OF_WARM_UP + u64::from(std::process::id());
     let first = contestant.hold(key).await;

@@ -1,4 +1,4 @@
-//! The holder's process is killed: how soon after the end of its leases others go on.
+//! Kills the holder's process, and measures how soon after its leases expire the waiters proceed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::statistics::{max, median};
 
 pub(super) fn measure(scenario: &'static str, bench: &mut Bench) {
     let mut figures = Figures::new(scenario);
-    // The raw one trusts that nobody dies.
+    // `RawGrant` is left out: it assumes that no holder dies.
     let contestants = [Name::Distlock, Name::AsyncRedisLock, Name::Rslock];
     bench.take_turns(&contestants, |bench, name, round| {
         if round == Round::Counted {
@@ -45,7 +45,7 @@ pub(super) fn measure(scenario: &'static str, bench: &mut Bench) {
     figures.print();
 }
 
-/// When the server will forget the key, by the machine's clock.
+/// When the key will expire, on the machine's monotonic clock.
 fn lease_end_ns(bench: &mut Bench, key: u64) -> f64 {
     let reply = bench.server.ask(&format!("PTTL {}", key_text(key)));
     let left_ms: f64 = reply.trim_start_matches(':').parse().expect("a lock has a lease");

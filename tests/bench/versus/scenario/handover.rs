@@ -25,7 +25,7 @@ pub(super) fn measure(scenario: &'static str, bench: &mut Bench) {
     let wait_ms = bench.options.pick(5_000, 2_000);
     let mut samples: BTreeMap<Name, Vec<f64>> = BTreeMap::new();
     bench.take_turns(&Name::HANDING_OVER, |bench, name, round| {
-        // Counted with a crowd behind each key, timed with one waiter.
+        // Count commands with many waiters per key, but time with a single waiter.
         let waiters = if round == Round::Counted { CROWD } else { 1 };
         let job = bench.job(scenario, name).with("keys", KEYS);
         let job = job.with("wait_ms", wait_ms).with("waiters", waiters);
@@ -66,7 +66,7 @@ pub(super) fn measure(scenario: &'static str, bench: &mut Bench) {
     figures.print();
 }
 
-/// From each release to the begin of the body that it let in, in milliseconds.
+/// The time from each release to the start of the next body, in milliseconds.
 fn latencies(released: &Report, began: &Report) -> Vec<f64> {
     let began: BTreeMap<u64, f64> =
         began.rows("began").iter().map(|row| (row[0] as u64, row[1])).collect();
@@ -98,7 +98,7 @@ async fn hold(contestant: &Contestant, keys: u64, wait: Duration) {
     }
 }
 
-/// Takes that many locks.
+/// Acquires the locks `0..keys`.
 pub(super) async fn hold_all(contestant: &Contestant, keys: u64) -> Vec<Hold> {
     let mut holds = Vec::new();
     for key in 0..keys {
@@ -107,7 +107,7 @@ pub(super) async fn hold_all(contestant: &Contestant, keys: u64) -> Vec<Hold> {
     holds
 }
 
-/// Waits for that many locks, with so many waiters each, and reports when each body began.
+/// Starts `waiters` waiters for each of `keys` locks, and reports when each body began.
 pub(super) async fn wait_for(contestant: &Arc<Contestant>, keys: u64, waiters: u64) {
     warm_up(contestant).await;
     station::ready();

@@ -1,4 +1,4 @@
-//! Code that never lets its runtime go: whether locks survive it.
+//! Checks whether locks survive code that blocks every worker of the runtime.
 
 use std::sync::Arc;
 use std::thread;
@@ -16,7 +16,7 @@ use crate::station;
 
 pub(super) fn measure(scenario: &'static str, bench: &mut Bench) {
     let mut figures = Figures::new(scenario);
-    // What renews.
+    // These contestants renew their locks.
     bench.take_turns(&[Name::Distlock, Name::AsyncRedisLock], |bench, name, round| {
         if round == Round::Counted {
             return;
@@ -41,7 +41,7 @@ pub(super) fn work(job: &Job) {
         for _ in 0..workers {
             tokio::spawn(async { thread::sleep(BLOCKED) });
         }
-        // The thread that is blocked on this runs no tasks of others.
+        // The thread in `block_on` does not run spawned tasks.
         std::future::pending::<()>().await;
     });
 }

@@ -48,7 +48,7 @@ pub(super) fn measure(scenario: &'static str, bench: &mut Bench) {
 pub(super) fn work(job: &Job) {
     with_contestant(job, |contestant| async {
         let contestant = Arc::new(contestant);
-        // The first time nobody looks: whatever waiting needs is connected.
+        // An untimed first run opens any connections that waiting needs.
         run(&contestant, job.setting("tasks")).await;
         loop {
             station::ready();

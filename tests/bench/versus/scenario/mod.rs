@@ -1,5 +1,5 @@
-//! What is measured. A scenario has two halves: `measure`, in the parent, hands out jobs and makes
-//! figures of what comes back; `work`, in a child, does the job.
+//! The scenarios. Each has two halves: `measure` runs in the parent, hands out jobs and turns the
+//! reports into figures; `work` runs in a child and does the job.
 
 use std::future::Future;
 use std::thread;
@@ -39,7 +39,7 @@ pub(crate) fn names() -> Vec<&'static str> {
     ALL.iter().map(|scenario| scenario.name).collect()
 }
 
-/// Measures what is wanted.
+/// Measures the scenarios that the command line selects.
 pub(crate) fn measure(bench: &mut Bench) {
     for scenario in &ALL {
         if bench.options.wants(scenario.name) {
@@ -49,7 +49,7 @@ pub(crate) fn measure(bench: &mut Bench) {
     }
 }
 
-/// Does a child's job; a child that hangs ends, and the benchmark with it.
+/// Runs a child's job. After `LONGEST_JOB` the child exits, which fails the benchmark.
 pub(crate) fn work(job: &Job) {
     let text = format!("{job:?} took longer than {LONGEST_JOB:?}");
     thread::spawn(move || {

@@ -57,7 +57,7 @@ pub(super) fn work(job: &Job) {
     });
 }
 
-/// How often was read in one turn, and how long the writer waited each time.
+/// Runs one turn. Returns the number of reads, and each wait of the writer in nanoseconds.
 async fn run(contestant: &Arc<Contestant>, writes: bool) -> (u64, Vec<u64>) {
     let until_ns = now_ns() + TURN.as_nanos() as u64;
     let mut readers = JoinSet::new();

@@ -16,7 +16,7 @@ pub(super) fn measure(scenario: &'static str, bench: &mut Bench) {
         if let Some(commands) = outcome.commands {
             figures.add(name, "commands/call", commands / CALLS as f64);
         } else {
-            // CPU time: nothing here waits, and it does not suffer from what else the machine does.
+            // Use CPU time: nothing here waits, and other load on the machine does not distort it.
             figures.add(name, "ns/call", outcome.sum("cpu_ns") / CALLS as f64);
         }
     });

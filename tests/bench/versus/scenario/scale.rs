@@ -27,10 +27,10 @@ pub(super) fn measure(scenario: &'static str, bench: &mut Bench) {
     }
 }
 
-/// Its jobs are those of the scenarios that it is made of.
+/// Never called: this scenario uses the jobs of other scenarios.
 pub(super) fn work(job: &Job) {
     panic!("{job:?} has no work of its own");
 }
 
-/// Of all processes together.
+/// The number of sections, summed over all processes.
 const SECTIONS: u64 = 500;

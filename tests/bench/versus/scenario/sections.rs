@@ -1,4 +1,4 @@
-//! What is known of sections that many waiters of several processes ran under one lock.
+//! Statistics of the sections that the waiters of several processes ran under one lock.
 
 use std::collections::BTreeMap;
 
@@ -39,20 +39,20 @@ impl Sections {
         self.0.len()
     }
 
-    /// From the first wish to the last end.
+    /// The time from the first request to the end of the last section.
     pub(super) fn total_ns(&self) -> f64 {
         let first = self.0.iter().map(|section| section.asked_ns).fold(f64::NAN, f64::min);
         let last = self.0.iter().map(|section| section.begun_ns + section.held_ns);
         last.fold(f64::NAN, f64::max) - first
     }
 
-    /// One after the other, without a gap.
+    /// The total time if the sections had run back to back.
     pub(super) fn ideal_ns(&self) -> f64 {
         self.0.iter().map(|section| section.held_ns).sum()
     }
 
-    /// How evenly the sections were spread when the first waiter had its whole share: at the end all
-    /// have theirs, however unfair it was until then.
+    /// Jain's fairness index at the moment when the first waiter completed its `share`. At the end
+    /// all waiters have equal counts, however unfair the run was.
     pub(super) fn jain(&self, share: usize) -> f64 {
         let mut had: BTreeMap<_, f64> = self.0.iter().map(|s| (s.waiter, 0.0)).collect();
         for section in &self.0 {

@@ -1,4 +1,4 @@
-//! Many tasks, each with a lock of its own: what a lock costs that nobody else wants.
+//! The cost of an uncontended lock: many tasks, each with its own key.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub(super) fn measure_one_thread(scenario: &'static str, bench: &mut Bench) {
     measure_on(scenario, bench, 1);
 }
 
-/// What it costs that several could hold the lock: a free one is compared with a free plain one.
+/// Compares free shared and limited locks with a free plain lock.
 pub(super) fn measure_kinds(scenario: &'static str, bench: &mut Bench) {
     let plain = [Name::Distlock, Name::DistlockShared];
     let contestants: Vec<_> = plain.into_iter().chain(Name::LIMITED).collect();
@@ -55,7 +55,8 @@ fn measure_on(scenario: &'static str, bench: &mut Bench, threads: u64) {
     }
 }
 
-/// So many tasks on so many threads (as the runtime likes it, if none) take so many keys in turns.
+/// Runs `tasks` tasks that cycle through `keys` keys. `threads` is 1 for a single thread, or 0 for
+/// tokio's default.
 pub(super) fn observe(
     title: String,
     bench: &mut Bench,
@@ -100,7 +101,7 @@ pub(super) fn work(job: &Job) {
         let contestant = Arc::new(contestant);
         let (tasks, keys) = (job.setting("tasks"), job.setting("keys"));
         run(&contestant, (tasks, keys)).await;
-        // Until the parent has seen enough, and ends the process.
+        // Repeat until the parent kills this process.
         loop {
             station::ready();
             let (begun_ns, cpu_before) = (now_ns(), cpu_ns());
@@ -112,7 +113,7 @@ pub(super) fn work(job: &Job) {
     });
 }
 
-/// How many pairs the tasks got done in one turn.
+/// Runs one turn, and returns the number of acquire/release pairs.
 async fn run(contestant: &Arc<Contestant>, (tasks, keys): (u64, u64)) -> u64 {
     let until_ns = now_ns() + TURN.as_nanos() as u64;
     let mut running = JoinSet::new();
@@ -121,7 +122,7 @@ async fn run(contestant: &Arc<Contestant>, (tasks, keys): (u64, u64)) -> u64 {
         running.spawn(async move {
             let mut pairs = 0;
             while now_ns() < until_ns {
-                // Of no other task, since there are as many keys for each.
+                // No other task uses this key, since `keys` is a multiple of `tasks`.
                 contestant.section((task + pairs * tasks) % keys, || ()).await;
                 pairs += 1;
             }

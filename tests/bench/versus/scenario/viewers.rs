@@ -1,4 +1,5 @@
-//! Free locks beside four viewers, as a page and three of `distlock watch` are, on a server with a million other keys.
+//! Measures free locks while four viewers (say, one page and three `distlock watch`) list the locks
+//! of a server with a million other keys.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -40,7 +41,7 @@ pub(super) fn measure(scenario: &'static str, bench: &mut Bench) {
                 "all seen after s",
                 viewers.await_ready().one("seconds"),
             );
-            // So that it leaves no locks behind.
+            // Let the child finish, so that it releases its locks.
             viewers.go();
             viewers.finish();
         }
@@ -53,7 +54,7 @@ pub(super) fn measure(scenario: &'static str, bench: &mut Bench) {
     bench.server.forget_everything();
 }
 
-/// The mean, since viewers disturb now and then.
+/// Acquire/release pairs per second. Uses the mean, since viewers interfere only in bursts.
 fn pairs_a_second(locks: &mut Child, time: Duration) -> f64 {
     let (begun_at, mut pairs) = (Instant::now(), 0.0);
     while begun_at.elapsed() < time {
@@ -66,7 +67,7 @@ fn pairs_a_second(locks: &mut Child, time: Duration) -> f64 {
 pub(super) fn work(job: &Job) {
     runtime(job).block_on(async {
         let client = || {
-            // It outlasts the times in which this process is stopped.
+            // The timeout must outlast the turns in which this process is stopped.
             let builder = LockClient::builder().response_timeout(3 * TURN);
             builder.url(&job.url).build().expect("the URL of the server")
         };
@@ -84,7 +85,7 @@ pub(super) fn work(job: &Job) {
     });
 }
 
-/// Returns when it has seen all locks that are held, and searches on.
+/// Lists locks until it has seen all held locks, then continues the scan in the background.
 async fn view(client: LockClient) {
     let (mut pages, mut seen) = (client.locks("").paced(), HashSet::new());
     while seen.len() < HELD {
@@ -98,5 +99,5 @@ async fn view(client: LockClient) {
 const HELD: usize = 10;
 const VIEWERS: usize = 4;
 const TURNS: usize = 8;
-/// As long as a roll call takes.
+/// The length of a turn, equal to that of a roll call.
 const TURN: Duration = Duration::from_secs(2);

@@ -1,4 +1,4 @@
-//! Very many waiters: what they cost while they wait, and how fast they can all be sent home.
+//! Very many waiters: what they cost while they wait, and how fast they can all be cancelled.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub(super) fn measure(scenario: &'static str, bench: &mut Bench) {
     }
 }
 
-/// Has so many wait on so many keys, and then sends them home.
+/// Starts `waiters` waiters spread over `keys` keys, then cancels them.
 pub(super) fn observe(
     title: String,
     bench: &mut Bench,
@@ -77,7 +77,8 @@ async fn crowd(contestant: &Arc<Contestant>, waiters: u64, keys: u64) {
     warm_up(contestant).await;
     station::ready();
     let bytes_before = resident_bytes();
-    // The least that the harness needs to send them home; a `JoinSet` takes 64 bytes for each of them.
+    // Plain handles are the cheapest way to cancel the waiters; a `JoinSet` takes 64 bytes per
+    // task.
     let mut waiting = Vec::with_capacity(waiters as usize);
     for number in 0..waiters {
         waiting.push(tokio::spawn(contestant.small_section(number % keys)));
@@ -92,7 +93,7 @@ async fn crowd(contestant: &Arc<Contestant>, waiters: u64, keys: u64) {
     let begun_ns = now_ns();
     waiting.iter().for_each(JoinHandle::abort);
     for waiter in waiting {
-        // Cancelled, or at its end.
+        // The task was either cancelled or already finished.
         let _ = waiter.await;
     }
     station::report("cancel_ms", &[(now_ns() - begun_ns) as f64 / 1e6]);

@@ -1,6 +1,7 @@
 //! Very many locks that are held, and have to be renewed.
 //!
-//! `raw` holds none. It has the server count for as long, as often: what that meets is the machine's.
+//! `raw` is the control and holds no locks. It runs a busy loop in the server as often and as long
+//! as renewals would run, so its slow calls are the machine's noise.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +48,7 @@ fn measure_size(
     figures
 }
 
-/// Holds `locks` for some of their leases.
+/// Holds `locks` locks over several renewals, and measures the cost.
 pub(super) fn observe(
     title: String,
     bench: &mut Bench,
@@ -87,19 +88,19 @@ pub(super) fn work(job: &Job) {
         let contestant = Arc::new(contestant);
         let bytes_before = resident_bytes();
         let holds = take(&contestant, job.setting("locks")).await;
-        // The first renewals are over when it begins.
+        // Let the first renewals pass before measuring.
         tokio::time::sleep(LEASE / 3).await;
         station::ready();
         let cpu_before = cpu_ns();
         tokio::time::sleep(window).await;
         station::report("cpu_ns", &[(cpu_ns() - cpu_before) as f64]);
         station::report("bytes", &[resident_bytes() - bytes_before]);
-        // Afterwards, since to look at very many is work.
+        // Do this last: checking so many locks costs CPU time itself.
         station::report("latest_renewal", &[latest_renewal(&holds).await]);
     });
 }
 
-/// Has the server count as often as it would renew so many locks.
+/// Runs the busy loop in the server at the rate of renewal requests for `locks` locks.
 async fn count(raw: &Raw, locks: u64, window: Duration) {
     let mut ticks = tokio::time::interval(WATCHED.mul_f64(RENEWED_AT_ONCE / locks as f64));
     let mut count_for = async |time| {
@@ -117,8 +118,8 @@ async fn count(raw: &Raw, locks: u64, window: Duration) {
     station::report("latest_renewal", &[f64::NAN]);
 }
 
-/// Each taker's holds, in a place of the right size: what the harness would take in vain for larger ones
-/// counts as the contestant's.
+/// Acquires `locks` locks and returns each task's holds. The vectors are sized exactly, since spare
+/// capacity would count as the contestant's memory.
 async fn take(contestant: &Arc<Contestant>, locks: u64) -> Vec<Vec<Hold>> {
     let mut taking = JoinSet::new();
     for first in 0..TAKERS {
@@ -134,11 +135,12 @@ async fn take(contestant: &Arc<Contestant>, locks: u64) -> Vec<Vec<Hold>> {
     taking.join_all().await
 }
 
-/// The largest part of a lease that was over before its renewal, as distlock itself sees it.
+/// The largest fraction of a lease that elapsed before its renewal, as distlock reports it.
 async fn latest_renewal(holds: &[Vec<Hold>]) -> f64 {
     let until = tokio::time::Instant::now() + WATCHED;
     let mut least = LEASE;
-    // One taker's at a time: a look at all of them would keep a core from the server for milliseconds.
+    // Check one task's holds at a time: checking all would take a core from the server for
+    // milliseconds.
     for holds in holds.iter().cycle() {
         if tokio::time::Instant::now() >= until {
             break;
