@@ -1,4 +1,4 @@
-//! Getting a lock, and what stands in the store then.
+//! Acquiring a lock, and what the store then contains.
 
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ async fn ttl_is_the_lease_of_the_call(store: Store) {
         let ttl = store.remaining(&key).await.unwrap();
         assert!(ttl <= lease && ttl >= lease - slack(&store), "{ttl:?} of {lease:?}");
         let by_our_clock = guard.remaining();
-        // Less the drift: one per cent, and two milliseconds.
+        // Subtract the drift allowance: one per cent plus two milliseconds.
         let earliest = lease - lease / 100 - ms(2) - slack(&store);
         assert!(by_our_clock < lease && by_our_clock >= earliest, "{by_our_clock:?}");
         guard.release().await.unwrap();

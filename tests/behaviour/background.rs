@@ -1,4 +1,5 @@
-//! `release = "background"`: the call returns when its body is done, and the lock goes all the same.
+//! `release = "background"`: the call returns when its body is done, and the lock is still
+//! released.
 
 use std::sync::Mutex;
 
@@ -125,7 +126,7 @@ async fn callers_exclude_each_other(store: Store) {
     freed(&store, &key).await;
 }
 
-/// Looks, when it is dropped, whether the key is still held by `owner`.
+/// Records on drop whether `held` still owns the key.
 struct LastLook<'a> {
     stands: &'a StandsNow,
     held: HeldLock,
@@ -222,12 +223,12 @@ struct Scene {
 }
 
 impl Scene {
-    /// Releases are sent within a moment, by the client's own thread.
+    /// A client that may postpone releases briefly and send them from its own thread.
     fn postponing() -> Self {
         Self::new(|builder| builder)
     }
 
-    /// Releases are sent by their callers.
+    /// A client whose callers send their releases themselves.
     fn at_once() -> Self {
         Self::new(|builder| builder.response_timeout(SOON).local_handoff(0, ms(0)))
     }
@@ -243,7 +244,8 @@ impl Scene {
         in_background(&self.client, &self.key)
     }
 
-    /// Connects what the client needs, so that the next release is the test's.
+    /// Opens the client's connections and lets the first release finish, so that the next release
+    /// is the test's.
     async fn warm(&self) {
         self.request().run(|_| async {}).await.unwrap();
         eventually("all is quiet", SOON, async || self.releases() == 1).await;
@@ -278,7 +280,7 @@ async fn call_returns_before_the_answer_to_its_release() {
     }
 }
 
-/// A postponed release would need the client's own connection: where there is none, it is sent at once.
+/// A postponed release needs the driver's connection. Without it, the release is sent at once.
 #[tokio::test]
 async fn lock_is_released_where_the_client_gets_no_connection_of_its_own() {
     let scene = Scene::postponing();
@@ -293,7 +295,7 @@ async fn lock_is_released_where_the_client_gets_no_connection_of_its_own() {
     }
 }
 
-/// Nobody may poll the runtime after the call: its thread computes, or waits for something else.
+/// The runtime might not be polled after the call: its thread may be busy or blocked.
 #[test]
 fn release_is_sent_before_the_call_returns() {
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
@@ -301,7 +303,7 @@ fn release_is_sent_before_the_call_returns() {
     runtime.block_on(async {
         scene.client.on(&scene.key).acquire().await.unwrap().release().await.unwrap();
     });
-    // The client's own thread cannot do it either.
+    // Keep the driver's thread from sending the release instead.
     scene.proxy.refuse();
 
     runtime.block_on(scene.request().run(|_| async {})).unwrap();
@@ -310,8 +312,8 @@ fn release_is_sent_before_the_call_returns() {
     other_runtime.block_on(freed(&scene.store, &scene.key));
 }
 
-/// The next call follows the release on the same connection: a round trip for each, though all are on one
-/// key.
+/// Each call follows the previous release on the same connection, so it takes one round trip even
+/// though all calls use one key.
 #[tokio::test]
 async fn call_takes_one_round_trip() {
     let scene = Scene::at_once();
@@ -328,13 +330,13 @@ async fn call_takes_one_round_trip() {
     assert!(took >= 4 * trip && took < 4 * trip + SLACK, "{took:?} for 4 calls");
 }
 
-/// A second task at each call would wake a second thread to share the work.
+/// Spawning a task per call would wake a second worker thread.
 #[tokio::test]
 async fn answer_to_a_release_needs_no_task() {
     let scene = Scene::at_once();
     scene.warm().await;
     let tasks = || Handle::current().metrics().num_alive_tasks();
-    // The one that reads, and for some time after a request the one that finds out what is late.
+    // The reader task, and the timeout task that lives on for a while after a request.
     let of_the_connection = 2;
     eventually("no other is left", SOON, async || tasks() <= of_the_connection).await;
 
@@ -345,7 +347,7 @@ async fn answer_to_a_release_needs_no_task() {
     freed(&scene.store, &scene.key).await;
 }
 
-/// It takes more than one answer.
+/// After `NOSCRIPT` the release needs a second request.
 #[tokio::test]
 async fn release_whose_script_the_server_forgot_goes_on() {
     for scene in [Scene::postponing(), Scene::at_once()] {
@@ -363,8 +365,8 @@ async fn release_whose_script_the_server_forgot_goes_on() {
     }
 }
 
-/// Releases that get no answer, for each reason that there is: by the caller's connection, where the
-/// client's own one need not wait for its time-out, and by that one.
+/// Covers each way to lose a release's reply, both on the driver's connection and on the caller's,
+/// where the driver need not wait for the timeout.
 #[tokio::test]
 async fn unanswered_release_is_repeated() {
     type Fault = fn(&Proxy);
@@ -382,14 +384,13 @@ async fn unanswered_release_is_repeated() {
 
             freed(&scene.store, &scene.key).await;
             eventually(fault, SOON, async || scene.releases() >= 3).await;
-            // And it is over with that.
+            // No release is pending any more.
             scene.client.shutdown(SOON).await.unwrap();
         }
     }
 }
 
-/// A firewall forgot the connections while the body ran: whatever is sent on them is in vain, and nobody says
-/// so.
+/// A firewall forgets the connections while the body runs, and silently drops all their traffic.
 #[tokio::test]
 async fn lock_is_released_though_its_connections_fell_silent() {
     let scene = Scene::postponing();
@@ -401,11 +402,11 @@ async fn lock_is_released_though_its_connections_fell_silent() {
 
     call.await.unwrap();
 
-    // By its release, and not by the end of its lease.
+    // The release frees the key, long before its lease would end.
     freed(&scene.store, &scene.key).await;
 }
 
-/// Another connection overtakes the release: what it meets there is on its way out.
+/// A try on another connection overtakes the release, and finds a lock that is about to be freed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn try_that_overtakes_the_release_waits_for_it() {
     let scene = Scene::at_once();

@@ -36,14 +36,14 @@ on_every_store! {
     dropped_shutdown_can_be_called_again,
 }
 
-/// A client whose store is slow to answer, and where to look.
+/// A store whose replies a proxy delays, if the store is Redis.
 struct Scene {
     store: Store,
     proxy: Option<Proxy>,
 }
 
 const DELAY: Duration = ms(15);
-/// What is not given back stays for as long.
+/// A lock that is not released stays held this long.
 const LEASE: Duration = ms(6_000);
 
 impl Scene {
@@ -67,7 +67,7 @@ impl Scene {
     }
 
     async fn nothing_is_left(&self, key: &str, n: usize) {
-        // On a real server: long before a lease ends, or a place in a queue.
+        // On a real server this is long before a lease or a queue entry expires.
         let within = bound(&self.store, ms(200), SLACK);
         match &self.store {
             // On each node, not only on most.
@@ -92,13 +92,13 @@ impl Scene {
                 .await;
             }
         }
-        // Not through the client under test: whoever comes next. What was sent last may have come to
-        // the server only now, and its release right behind it.
+        // Acquire with a fresh client. It may have to wait: the last request may only now reach the
+        // server, with its release right behind it.
         let next = self.store.client().on(key).wait(within).acquire().await;
         next.unwrap_or_else(|error| panic!("n = {n}: {error}")).release().await.unwrap();
     }
 
-    /// Ends with a look at the wire.
+    /// On Redis, checks that commands for `key` have stopped.
     async fn nothing_is_sent_for(&self, key: &str) {
         if let Store::Redis(server) = &self.store {
             nothing_is_sent(server, |command| command.contains(key)).await;
@@ -106,15 +106,15 @@ impl Scene {
     }
 }
 
-/// Nobody renews what is gone; and what is still given back, since it was written last or an answer
-/// was late, is settled soon.
+/// Checks that no renewal is sent, and that releases stop soon. A release may still follow a
+/// last-moment request or a late reply.
 async fn nothing_is_sent(server: &RedisServer, concerns: impl Fn(&str) -> bool) {
     let log = CommandLog::start(server);
     let release = words_of_a_release(server, &log).await;
     let start = Instant::now();
     loop {
         let mark = log.mark();
-        // What is left of a hold is renewed within a third of its lease.
+        // A leaked hold would be renewed within a third of its lease.
         tokio::time::sleep(LEASE / 3 + ms(500)).await;
         let sent: Vec<_> =
             log.since(mark).into_iter().filter(|command| concerns(command)).collect();
@@ -127,7 +127,7 @@ async fn nothing_is_sent(server: &RedisServer, concerns: impl Fn(&str) -> bool) 
     }
 }
 
-/// How each release begins.
+/// The first two words of a release command.
 async fn words_of_a_release(server: &RedisServer, log: &CommandLog) -> String {
     let client = LockClient::builder().url(server.url()).build().unwrap();
     let (key, mark) = (unique_key("release"), log.mark());
@@ -152,7 +152,8 @@ impl Wake for Alarm {
     }
 }
 
-/// Polls `future` `polls` times, as it asks for it, and drops it. True if it was done before.
+/// Polls `future` up to `polls` times, waiting for a wake-up in between, then drops it. Returns
+/// whether it completed.
 async fn dropped_after<F: Future>(polls: usize, moment: Moment, future: F) -> bool {
     let alarm = Arc::new(Alarm::default());
     let waker = Waker::from(Arc::clone(&alarm));
@@ -169,7 +170,7 @@ async fn dropped_after<F: Future>(polls: usize, moment: Moment, future: F) -> bo
     false
 }
 
-/// Drops what `call` makes at each of its awaits, and runs `check` after each.
+/// Drops a future from `call` at each of its awaits in turn, and runs `check` after each drop.
 async fn at_every_await<F: Future>(mut call: impl FnMut() -> F, mut check: impl AsyncFnMut(usize)) {
     for moment in [Moment::AfterPoll, Moment::AfterWake] {
         let mut polls = 0;
@@ -203,7 +204,7 @@ async fn dropped_run_leaves_nothing(store: Store) {
 
 async fn dropped_first_call_of_a_client_leaves_nothing(store: Store) {
     let (scene, key) = (Scene::of(store), unique_key("cancel-first"));
-    // Each time it has to connect, too.
+    // Use a new client each time, so that the call has to connect too.
     let call = || {
         let client = scene.client();
         let request = client.on(&key);
@@ -225,7 +226,7 @@ async fn dropped_waiter_leaves_nothing(store: Store) {
     for moment in [Moment::AfterPoll, Moment::AfterWake] {
         for polls in 0.. {
             let guard = holder.on(&key).acquire().await.unwrap();
-            // Once the waiter stands in the queue, or has gone.
+            // Release once the waiter is queued or has been dropped.
             let release = async {
                 tokio::time::sleep(3 * DELAY).await;
                 guard.release().await.unwrap();
@@ -496,14 +497,15 @@ async fn call_that_is_never_polled_again_does_not_keep_its_grant() {
     gate.open();
 
     let other = LockClient::builder().url(server.url()).build().unwrap();
-    // If the forgotten one had it, its lease would be renewed for ever.
+    // If the forgotten call held the lock, it would be renewed for ever.
     let other = other.on(&key).wait(LONG / 2).acquire().await.unwrap();
 
     other.release().await.unwrap();
     drop(forgotten);
 }
 
-/// A grant that came so late that it has to be renewed first, and the caller that leaves then.
+/// The grant arrives so late that it must be renewed first, and the caller is dropped during that
+/// renewal.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dropped_at_the_renewal_of_a_late_grant_leaves_nothing() {
     let scene = Scene::of(Store::redis());

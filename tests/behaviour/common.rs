@@ -1,9 +1,8 @@
 //! Small helpers of the behaviour tests.
 //!
-//! Of times: where time is paused they are exact, and the tests ask for what is promised. On a real
-//! server they pass on a busy machine, too: there a test tells what works from what does not by the
-//! order of events, or by two times that lie seconds apart, such as the wake-up and the timer behind
-//! it. How fast it is there is for the benchmarks to say.
+//! With paused time, durations are exact and tests assert the promised figures. On a real server
+//! tests must also pass on a busy machine, so they rely on the order of events, or on outcomes that
+//! lie seconds apart, such as a wake-up and its fallback timer. Speed is left to the benchmarks.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -25,45 +24,46 @@ pub(crate) const fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
 }
 
-/// For a condition that is only late when something is broken. Half of the usual lease: what is free
-/// by then was released.
+/// The timeout for a condition that is late only if something is broken. It is half the default
+/// lease, so a lock that is free by then was released, not expired.
 pub(crate) const SOON: Duration = ms(5_000);
 
-/// What a busy machine may add to a time. What a broken feature adds must be a good deal more.
+/// The delay that a busy machine may add. A broken feature must add much more to be detected.
 pub(crate) const SLACK: Duration = ms(3_000);
 
-/// A lease, a wait or a time-out whose end no test sees.
+/// A lease, wait or timeout that outlasts any test.
 pub(crate) const LONG: Duration = ms(60_000);
 
-/// A lease that is renewed however busy the machine is: two seconds of it are left when that is due.
+/// A lease that is renewed in time even on a busy machine: two seconds are left when the renewal is
+/// due.
 pub(crate) const RENEWED: Duration = ms(3_000);
 
-/// Longer than [`RENEWED`]: what is still held after this was renewed.
+/// Longer than [`RENEWED`], so a lock that is still held afterwards was renewed.
 pub(crate) const PAST_ONE_LEASE: Duration = ms(3_500);
 
 /// A wait within which a store answers, however busy the machine is.
 pub(crate) const ANSWERED: Duration = ms(1_000);
 
-/// After this at the earliest a waiter looks again by itself, if its holder's lease does not end
-/// before: the pace of a contender less its jitter.
+/// The earliest that a waiter polls the store without a wake-up, unless the holder's lease ends
+/// sooner: the contender's interval minus its jitter.
 pub(crate) const LOOKS_AGAIN: Duration = ms(3_750);
 
-/// By now a waiter that was woken has the lock, and one that was not does not look yet.
+/// Long enough for a woken waiter to get the lock, but too short for a waiter to poll by itself.
 pub(crate) const WOKEN: Duration = ms(2_500);
 
-/// A bound for a time: to the point where time is paused, and on a real server one that tells what
-/// works from what does not.
+/// Picks a time bound: the exact `paused` on a store with paused time, otherwise `real`, which only
+/// needs to separate working from broken.
 pub(crate) fn bound(store: &Store, paused: Duration, real: Duration) -> Duration {
     if store.has_paused_time() { paused } else { real }
 }
 
-/// What may be added to a time on `store`: nothing where time is paused, up to the next millisecond.
+/// The tolerance for durations on `store`: one millisecond of rounding if time is paused.
 pub(crate) fn slack(store: &Store) -> Duration {
     bound(store, ms(1), SLACK)
 }
 
 pub(crate) trait LockText {
-    /// A request for the lock of this text.
+    /// A request for the lock with the literal key `key`.
     fn on(&self, key: &str) -> LockRequest;
 }
 
@@ -97,19 +97,19 @@ pub(crate) async fn begun<B: Future<Output = ()> + Send + 'static>(
     call
 }
 
-/// A body that never ends by itself, but panics when it is polled on after its lock was lost: so a test
-/// fails at once that would hang.
+/// A body that never completes. It panics if polled after its lock was lost, so that the test fails
+/// instead of hanging.
 pub(crate) fn never_ends(held: HeldLock) -> impl Future<Output = ()> {
     let mut was_lost = false;
     poll_fn(move |_| {
         assert!(!was_lost, "the body is polled on after its lock was lost");
-        // If it was lost within this very poll, the next one is the first that must not be.
+        // The lock may have been lost during this poll, so only the next poll is an error.
         was_lost = held.is_lost();
         Poll::Pending
     })
 }
 
-/// Waits until `count` instances stand in the store's queue for `key`.
+/// Waits until `count` clients are in the store's queue for `key`.
 pub(crate) async fn queued(store: &Store, key: &str, count: usize) {
     match store {
         // Time moves only once everything that can happen has happened.
@@ -122,7 +122,8 @@ pub(crate) async fn queued(store: &Store, key: &str, count: usize) {
     }
 }
 
-/// Waits until a call waits for `key`, which its own client holds. Not every store hears of that.
+/// Waits until a call is waiting for `key`, which its own client holds. Not every store sees such a
+/// waiter.
 pub(crate) async fn waits_for_its_own(store: &Store, client: &LockClient, key: &str) {
     let waits = || client.held().waiting().iter().any(|wait| wait.key() == key);
     eventually(&format!("a call waits for {key}"), LONG, async || waits()).await;
@@ -131,7 +132,7 @@ pub(crate) async fn waits_for_its_own(store: &Store, client: &LockClient, key: &
     }
 }
 
-/// Waits until `count` instances stand in the queue of a server for `key`.
+/// Waits until `count` clients are in the queue for `key` on `server`.
 pub(crate) async fn queued_at(server: &RedisServer, key: &str, count: usize) {
     let queue = format!("distlock:{{{key}}}:queue");
     let mut connection = server.connection().await;
@@ -141,8 +142,8 @@ pub(crate) async fn queued_at(server: &RedisServer, key: &str, count: usize) {
     .await;
 }
 
-/// Waits until nobody holds `key`, which was given back in the background: within the 200 ms that are
-/// promised where time is paused; on a real server long before the usual lease ends.
+/// Waits for a background release of `key`: up to the promised 200 ms if time is paused, and up to
+/// half the default lease on a real server.
 pub(crate) async fn freed(store: &Store, key: &str) {
     freed_within(store, key, bound(store, ms(200), SOON)).await;
 }
@@ -164,7 +165,7 @@ struct Counts {
     total: AtomicUsize,
 }
 
-/// A body that is inside until this is dropped.
+/// Counts one body as inside until dropped.
 pub(crate) struct Visit(Inside);
 
 impl Inside {
@@ -180,12 +181,12 @@ impl Inside {
         self.0.now.load(Ordering::SeqCst)
     }
 
-    /// How many were inside at once at most.
+    /// The most bodies that were inside at once.
     pub(crate) fn most(&self) -> usize {
         self.0.most.load(Ordering::SeqCst)
     }
 
-    /// How many came in.
+    /// How many bodies have entered in total.
     pub(crate) fn total(&self) -> usize {
         self.0.total.load(Ordering::SeqCst)
     }
@@ -197,7 +198,7 @@ impl Drop for Visit {
     }
 }
 
-/// A look at one key without async, for a `Drop`.
+/// Reads the owner of one key synchronously, for use in `Drop`.
 #[derive(Debug)]
 pub(crate) struct StandsNow {
     store: Store,
@@ -214,7 +215,7 @@ impl StandsNow {
             let runtime = Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(self.store.owner_of(&self.key))
         };
-        // This thread may be one of a runtime, which cannot wait for another one.
+        // Use a new thread: this thread may belong to a runtime, where `block_on` panics.
         thread::scope(|scope| scope.spawn(look).join().unwrap())
     }
 }

@@ -1,5 +1,5 @@
-//! The way to Redis: it opens late, is forgotten by a firewall, leads to a replica or through an old proxy, and
-//! asks for a new password.
+//! Connecting to Redis when it is reachable late, a firewall forgets the connection, the address
+//! leads to a replica or an old proxy, or the password changes.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -30,7 +30,7 @@ async fn connect_goes_on_trying_until_the_way_to_redis_opens() {
     proxy.refuse();
 
     let connecting = tokio::spawn(LockClient::builder().url(proxy.url()).wait(LONG).connect());
-    // A sidecar that starts later than the program.
+    // Simulates a sidecar that starts later than the program.
     sleep(ms(500)).await;
     assert!(!connecting.is_finished(), "it gave up");
     proxy.heal();
@@ -73,7 +73,7 @@ async fn single_try_succeeds_on_a_connection_that_a_firewall_forgot() {
     }
 }
 
-/// A listener that leads to one server after the other, as a service of Kubernetes does.
+/// Starts a listener that forwards connections to `servers` in turn, like a Kubernetes service.
 async fn in_turns(servers: [SocketAddr; 2]) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -101,14 +101,14 @@ async fn replica_is_never_taken_for_the_server() {
         info.contains("master_link_status:up")
     })
     .await;
-    // It lags for ever: what is written from now on does not arrive.
+    // Point the replica at a dead port, so that no further writes reach it.
     run(&replica, &["REPLICAOF", "127.0.0.1", &free_port().to_string()]).await;
     for first in [[&replica, &master], [&master, &replica]] {
         let address = in_turns(first.map(RedisServer::address)).await;
         let locks = LockClient::connect(&format!("redis://{address}/")).await.unwrap();
         let key = unique_key("replica");
 
-        // Renewed by the driver, whose connection is another one.
+        // The driver renews this lock, on a separate connection.
         let guard = locks.on(&key).lease(ms(600)).acquire().await.unwrap();
         assert!(timeout(ms(1200), guard.lost()).await.is_err(), "lost");
         assert!(owner_of(&master, &key).await.is_some());
@@ -140,7 +140,7 @@ async fn server_that_speaks_resp2_only_serves_locks_by_timer() {
     eventually("it is free", SOON, async || owner_of(&server, &key).await.is_none()).await;
 }
 
-/// What the server does not speak is found out within the first try.
+/// The fallback to RESP2 happens within the first try.
 #[tokio::test]
 async fn first_single_try_succeeds_on_a_server_that_speaks_resp2_only() {
     let server = RedisServer::with_arguments(&["--rename-command", "HELLO", ""]);
@@ -185,7 +185,7 @@ async fn each_connection_signs_in_by_the_credentials_of_the_moment() {
     assert!(asked.load(Ordering::SeqCst) > before);
 }
 
-/// As in a failover, of which the driver hears nothing while it has no connection.
+/// Simulates a failover, which the driver cannot notice while it has no connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn holder_that_never_renewed_learns_at_once_that_another_one_has_its_lock() {
     let server = RedisServer::start();
@@ -196,6 +196,6 @@ async fn holder_that_never_renewed_learns_at_once_that_another_one_has_its_lock(
 
     run(&server, &["CLIENT", "KILL", "TYPE", "normal"]).await;
 
-    // By itself it would look after a third of the lease.
+    // The first regular renewal would only come after a third of the lease.
     assert!(timeout(SOON + SLACK, guard.lost()).await.is_ok(), "it was not told");
 }

@@ -109,7 +109,7 @@ async fn stale_holder_is_refused_by_the_storage(store: Store) {
 
 async fn lost_lock_gets_no_token(store: Store) {
     let (key, client) = (unique_key("no-token"), store.client());
-    // No renewal finds out before.
+    // Use a long lease, so that no renewal detects the loss first.
     let guard = client.on(&key).lease(LONG).acquire().await.unwrap();
     store.put_foreign(&key, "intruder", Some(ms(60_000))).await;
 
@@ -141,7 +141,7 @@ async fn tokens_grow_over_the_loss_of_the_counter() {
 /// The grant is the first of two steps, and the second one, the token, fails.
 #[tokio::test]
 async fn grant_whose_token_cannot_be_drawn_is_given_back() {
-    // Its own, since the counter serves all of a server's keys.
+    // Use a separate server, since all keys of a server share the counter.
     let server = Arc::new(RedisServer::start());
     let store = Store::Redis(Arc::clone(&server));
     let (key, client) = (unique_key("clobbered"), store.client());

@@ -43,7 +43,7 @@ async fn start_holder(folder: &TempDir, client: &LockClient) -> Process {
     holder
 }
 
-/// Not a test, but the life of another process.
+/// Not a test: the `main` of a child process.
 #[test]
 fn child() {
     let Some(orders) = Orders::given() else { return };
@@ -70,7 +70,7 @@ fn child() {
                     let items: u32 = fs::read_to_string(&stock).unwrap().parse().unwrap();
                     tokio::time::sleep(Duration::from_micros(200)).await;
                     let Some(rest) = items.checked_sub(1) else { return false };
-                    // In one step: the process may be killed at any moment.
+                    // Write atomically: the process may be killed at any moment.
                     let new = stock.with_extension(std::process::id().to_string());
                     fs::write(&new, rest.to_string()).unwrap();
                     fs::rename(&new, &stock).unwrap();
@@ -111,7 +111,7 @@ async fn frozen_process_keeps_its_lock_and_goes_on_with_it() {
     let mut holder = start_holder(&folder, &client).await;
 
     holder.pause();
-    // Five of its leases.
+    // Wait for five of the holder's leases.
     let error = client.lock(key()).wait(Duration::from_millis(500)).acquire().await.unwrap_err();
     assert_eq!(error.kind(), LockErrorKind::Timeout);
     holder.resume();
@@ -122,7 +122,7 @@ async fn frozen_process_keeps_its_lock_and_goes_on_with_it() {
     assert!(try_lock(&client).await.is_some());
 }
 
-/// It is the next to get the lock, and does not take it.
+/// The frozen waiter is next in line, but never takes the lock.
 #[tokio::test]
 async fn frozen_waiter_holds_the_others_up_for_a_moment_only() {
     let folder = TempDir::new().unwrap();
@@ -165,7 +165,7 @@ async fn nothing_is_sold_twice_when_processes_are_killed() {
     assert!((items - 2..=items).contains(&sold), "{sold} of {items}");
 }
 
-/// As a job does that cleans old files away.
+/// A cleanup job for old files could do this.
 #[tokio::test]
 async fn holder_whose_file_is_removed_loses_its_lock_within_a_second() {
     let folder = TempDir::new().unwrap();
@@ -193,7 +193,7 @@ async fn cancelled_waiter_never_gets_the_lock() {
         assert_eq!(waiting.unwrap_err().kind(), LockErrorKind::Timeout);
     }
     guard.release().await.unwrap();
-    // What the waiters left behind is gone soon, and then nobody has it or is next to get it.
+    // The waiters' leftovers disappear soon, so that no holder and no next waiter remains.
     eventually("the lock is free", SOON, async || try_lock(&holder).await.is_some()).await;
 }
 
@@ -219,7 +219,7 @@ async fn busy_process_does_not_keep_another_one_out() {
     callers.iter().for_each(tokio::task::JoinHandle::abort);
 }
 
-/// Other stores have clocks of their own, for whose drift a hold ends a little sooner there.
+/// On other stores a hold ends slightly early, to allow for the drift of the store's clock.
 #[tokio::test]
 async fn max_hold_is_there_to_the_end() {
     let folder = TempDir::new().unwrap();

@@ -1,4 +1,5 @@
-//! A lock goes from one process to another while work goes on: as a text, or because an operator takes it away.
+//! Moving a held lock to another process: as the text of a `DetachedLock`, or by an operator's
+//! `force_unlock`.
 
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ async fn detached_lock_is_taken_by_one_of_several_and_by_nobody_in_between(store
     let text = guard.detach(LONG).await.unwrap().to_string();
     assert!(held.is_lost());
     assert!(web.on(&key).try_acquire().await.unwrap().is_none());
-    // Nobody renews it, and it is still there after its lease.
+    // The detached lock is not renewed, but outlasts its original lease.
     assert!(store.remaining(&key).await.unwrap() > LONG / 2);
 
     let detached: DetachedLock = text.parse().unwrap();
@@ -72,7 +73,7 @@ async fn detached_lock_that_nobody_takes_is_free_after_its_time(store: Store) {
     assert_eq!(error.kind(), LOST);
 }
 
-/// As where a queue delivers a message again.
+/// This is needed when a queue redelivers a message.
 async fn guard_goes_back_into_the_text_that_it_came_from(store: Store) {
     let (key, client) = (unique_key("again"), store.client());
     let guard = client.on(&key).acquire().await.unwrap();
@@ -158,7 +159,7 @@ async fn lock_taken_from_its_holder_goes_to_the_next_in_line(store: Store) {
     assert!(unlocked.was_held() && unlocked.may_still_run(), "{unlocked:?}");
     assert!(unlocked.may_run_for() < LONG, "{unlocked:?}");
     let guard = waiter.await.unwrap().unwrap();
-    // Its next renewal is due after a third of a minute.
+    // The holder must be notified: its next renewal is only due after 20 seconds.
     let stopped = tokio::time::timeout(SOON, stuck).await.expect("it was told");
     assert_eq!(stopped.unwrap().unwrap_err().kind(), LOST);
     guard.check().unwrap();
@@ -210,7 +211,7 @@ async fn holder_that_is_gone_already_costs_nobody_the_lock(store: Store) {
     assert!(!client.force_unlock(&status).await.unwrap().was_held());
 }
 
-/// Two of its servers could give the lock to two owners.
+/// Two nodes of a quorum could give the lock to different owners.
 #[tokio::test(start_paused = true)]
 async fn quorum_refuses_to_change_an_owner() {
     let (store, key) = (Store::quorum(), unique_key("quorum"));

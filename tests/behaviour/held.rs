@@ -43,7 +43,8 @@ async fn extend_is_the_lease_from_now_on(store: Store) {
     let ttl = store.remaining(&key).await.unwrap();
     assert!(ttl >= new - slack(&store) && ttl <= new, "{ttl:?}");
     assert!(guard.remaining() >= new - ms(92) - slack(&store), "{:?}", guard.remaining());
-    // The next renewal is due a third into it, and to the new lease; none before takes anything off.
+    // The next renewal is due after a third of the new lease, and uses that lease. No earlier
+    // renewal shortens it.
     let mut last = ttl;
     eventually("it is renewed", SOON, async || {
         tokio::time::sleep(ms(50)).await;

@@ -1,4 +1,5 @@
-//! Keys that stay for a time: a job that runs once on all instances together, however fast it is.
+//! `min_hold`: the key stays for a minimum time, so that even a fast job runs once across all
+//! instances.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ on_every_store! {
     places_beside_others_stay_as_well: min_hold groups,
 }
 
-/// Longer than a machine is late.
+/// The `min_hold` of these tests: longer than any delay on a busy machine.
 const MINIMUM: Duration = ms(4_000);
 
 fn once_a_tick() -> LockOptions {
@@ -83,7 +84,7 @@ async fn body_that_takes_longer_frees_the_lock_when_it_ends(store: Store) {
     assert_eq!(store.owner_of(&key).await, None);
 }
 
-/// Who waited until the minimum is over would run the job again.
+/// A call that waited out `min_hold` would run the job again.
 async fn call_tries_once_unless_it_sets_a_wait_of_its_own(store: Store) {
     let key = unique_key("tries");
     let client = store.builder().wait(LONG).build().unwrap();
@@ -98,7 +99,7 @@ async fn call_tries_once_unless_it_sets_a_wait_of_its_own(store: Store) {
     assert!(start.elapsed() >= MINIMUM - slack(&store));
 }
 
-/// Nor later, though the waiter expected the end of the lease.
+/// The waiter gets the lock right when `min_hold` ends, although it expected to wait for the lease.
 async fn lock_is_passed_on_at_its_time(store: Store) {
     let (client, other) = (store.client(), store.client());
     for waiting in [&client, &other] {
@@ -127,7 +128,7 @@ async fn releases_in_the_background_leave_the_key(store: Store) {
     assert!(start.elapsed() >= MINIMUM, "after {:?}", start.elapsed());
 }
 
-/// At most two in any time of that length.
+/// At most two calls run within any period of `min_hold`.
 async fn places_beside_others_stay_as_well(store: Store) {
     let (key, client) = (unique_key("places"), store.client());
     let call = || client.on(&key).options(once_a_tick().max_holders(2)).run(|_| async {});
@@ -139,7 +140,7 @@ async fn places_beside_others_stay_as_well(store: Store) {
     assert!(start.elapsed() >= MINIMUM, "after {:?}", start.elapsed());
 }
 
-/// The store is away when the tick comes.
+/// The store is down when the job is due.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn faults_are_retried_for_as_long_as_the_call_says() {
     let server = RedisServer::durable();
@@ -154,13 +155,13 @@ async fn faults_are_retried_for_as_long_as_the_call_says() {
     server.restart(Data::Kept);
     assert_eq!(call.await.unwrap().unwrap(), "done");
 
-    // Somebody has run it: that is no fault, and nothing to wait for.
+    // The job has already run. A held lock is not a fault, so it is not retried.
     let error = client.on(&key).options(options()).run(|_| async {}).await.unwrap_err();
     assert_eq!(error.kind(), LockErrorKind::Timeout, "{error}");
 }
 
-/// The request took effect and its answer was lost: the lock is given back and taken again, for the body has not
-/// run.
+/// The acquire took effect but its reply was lost. The body has not run, so the lock is released
+/// and acquired again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn job_runs_though_the_answer_to_its_first_try_is_lost() {
     let server = RedisServer::start();

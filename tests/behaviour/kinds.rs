@@ -1,5 +1,5 @@
-//! Locks that several hold at once: who is in beside whom, in which order they come in, and what of the plain
-//! lock holds for them.
+//! Shared and limited locks: which holders may overlap, their order of entry, and the guarantees
+//! that carry over from plain locks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,7 +79,7 @@ async fn limit_holds_for_all_instances(store: Store) {
             calls.spawn(request.run(move |held| async move {
                 let visit = inside.enter();
                 sleep(ms(5)).await;
-                // However slowly the others come.
+                // Stay until three holders have overlapped, however slowly the others arrive.
                 let three = async {
                     while inside.most() < 3 {
                         sleep(ms(5)).await;
@@ -139,7 +139,7 @@ async fn one_who_wants_the_lock_alone_gets_in_between_readers_that_always_overla
 
     let writer = store.client();
     for _ in 0..5 {
-        // Far less than a lease, after which a reader that stood still would be gone.
+        // Wait far less than a lease, so that success cannot come from a stalled reader expiring.
         let alone = writer.on(&key).wait(SOON).run(|_| async { inside.now() });
         assert_eq!(alone.await.unwrap(), 0);
     }
@@ -263,7 +263,7 @@ async fn queue_of_a_process_is_bounded(store: Store) {
     drop(timeout(SOON, waits).await.expect("there is room again").unwrap());
 }
 
-/// By the rank of the kinds: one holder, two, three, any number.
+/// The kinds, strictest first: one holder, two, three, any number.
 async fn nested_call_enters_a_lock_that_is_at_least_as_strict(store: Store) {
     let client = store.client();
     let kinds = [limited(1), limited(2), limited(3), SHARED];
@@ -310,7 +310,7 @@ async fn siblings_take_turns_on_a_limited_place_and_run_side_by_side_on_a_shared
     }
 }
 
-/// What a store cannot promise it refuses at once, and says why.
+/// A store rejects an unsupported option at once, and gives the reason.
 #[tokio::test]
 async fn stores_without_such_locks_say_so() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,4 +1,5 @@
-//! Looking at locks: who holds them and who waits, what a process has, and whether the running code is inside.
+//! Inspecting locks: their holders and waiters, the locks of a process, and whether the running
+//! code holds a lock.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

@@ -32,7 +32,7 @@ on_every_store! {
 const LEASE: Duration = ms(3_000);
 const LOST: LockErrorKind = LockErrorKind::Lost { completed: false };
 
-/// The store told so at a renewal, which was before the lease had run out unconfirmed.
+/// Asserts that a renewal's reply reported the loss, rather than the lease running out unconfirmed.
 fn assert_found_at_a_renewal(error: &LockError) {
     assert_eq!(error.kind(), LOST, "{error}");
     assert!(error.to_string().contains("the store says"), "{error}");
@@ -132,12 +132,12 @@ async fn strict_tells_that_the_body_was_perhaps_not_alone(store: Store) {
     });
     assert_eq!(call.await.unwrap_err().kind(), kind);
 
-    // By hand.
+    // With a guard.
     let guard = client.on(&key).strict().acquire().await.unwrap();
     body().await;
     assert_eq!(guard.release().await.unwrap_err().kind(), kind);
 
-    // Without `strict`, and without a loss.
+    // There is no error without `strict`, or without a loss.
     client.on(&key).run(|_| body()).await.unwrap();
     assert_eq!(client.on(&key).strict().run(|_| async { 1 }).await.unwrap(), 1);
 }
@@ -212,8 +212,8 @@ async fn guard_is_lost_at_max_hold_and_the_key_runs_out(store: Store) {
 
     guard.lost().await;
 
-    // Nothing was renewed past the cap, so this takes no release. A whole lease from the last renewal
-    // would be left for another third of it.
+    // No renewal reached past the cap, so the key expires without a release. An uncapped last
+    // renewal would leave another third of the lease.
     let left = store.remaining(&key).await;
     let at_most = bound(&store, ms(60), lease / 6);
     assert!(left.is_none_or(|left| left <= at_most), "{left:?} past the cap");
@@ -318,7 +318,7 @@ async fn frozen_holder_finds_its_lock_lost_at_the_first_look() {
     assert!(store.client().on(&key).try_acquire().await.unwrap().is_some());
 }
 
-/// The thread is blocked: time must go on by itself, and nobody renews the lock.
+/// Uses real time, because the thread is blocked. That also keeps the lock from being renewed.
 #[tokio::test]
 async fn body_does_not_begin_if_it_took_too_long_to_make() {
     let (client, inside) = (LockClient::in_memory(), Inside::default());

@@ -29,7 +29,7 @@ async fn holder_and_waiter(
     (guard, waiter)
 }
 
-/// Nobody tells the waiter, and the holder's next renewal comes long after its `wait`.
+/// The waiter is not notified, and the holder's next renewal comes long after the waiter's `wait`.
 async fn deleted_lock_is_had_within_the_default_wait(store: Store) {
     let key = unique_key("deleted");
     let (_guard, waiter) = holder_and_waiter(&store, &key).await;
@@ -79,15 +79,15 @@ async fn timeout_on_a_lock_without_ttl_says_what_to_do(store: Store) {
     assert!(text.contains("no TTL") && text.contains("remove the key"), "{text}");
 }
 
-/// The next body begins without a key in the store. It must not run on like that until the usual
-/// renewal, a third of a lease later.
+/// The next body starts while the key is missing from the store. It must be stopped before the
+/// regular renewal, a third of a lease later.
 async fn key_deleted_before_a_hold_passes_on_is_noticed_soon(store: Store) {
     let key = unique_key("passed-on");
     let client = store.builder().local_handoff(8, LONG).build().unwrap();
     let guard = client.on(&key).lease(LONG).acquire().await.unwrap();
     let waiter = tokio::spawn(client.on(&key).lease(LONG).wait(LONG).acquire());
     waits_for_its_own(&store, &client, &key).await;
-    // So long ago the store has confirmed the lock.
+    // Let the store's last confirmation of the lock age.
     tokio::time::sleep(LONG / 50).await;
     store.remove(&key).await;
     let deleted = guard.owner().to_owned();
@@ -130,7 +130,7 @@ fn behind(proxy: &Proxy) -> LockClient {
     LockClient::builder().url(proxy.url()).response_timeout(LONG).build().unwrap()
 }
 
-/// The grant has ended by then, and the lock is free.
+/// By the time the reply arrives, the grant has expired and the lock is free.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn answer_later_than_the_lease_is_tried_again_within_wait() {
     let server = RedisServer::shared();

@@ -1,11 +1,11 @@
 //! What the library promises, tried through its public API on every store.
 //!
-//! A test of `on_every_store!` runs on every store that can do what it needs. What only one store does stands in
-//! a module of its name (`file`). Tests of faults run on Redis alone, with a proxy in between (`network`),
-//! with a server of their own (`server`), with several (`quorum`, `replicas`), or with processes of
-//! their own under a witness outside of Redis (`processes`).
+//! A test in `on_every_store!` runs on every store that supports it. Tests for a single store are
+//! in a module named after it (`file`). Fault tests run on Redis only: through a proxy (`network`),
+//! on their own server (`server`), on several servers (`quorum`, `replicas`), or in child processes
+//! under an external witness (`processes`).
 //!
-//! Faults that users of distributed locks have met, and the modules or tests of this folder that try them:
+//! Faults that users of distributed locks have met, and the modules or tests that cover them:
 //!
 //! | two holders at once, because | tried by |
 //! |---|---|
@@ -64,14 +64,14 @@
 //!
 //! | calls that fail after a failover, because | tried by |
 //! |---|---|
-//! | the former master was asked on | `sentinel`, `cluster::failover::deposed_primary_is_left_for_its_successor`, `server::outages::hold_and_wait_outlast_a_server_that_is_read_only_for_a_moment` |
+//! | requests still went to the former master | `sentinel`, `cluster::failover::deposed_primary_is_left_for_its_successor`, `server::outages::hold_and_wait_outlast_a_server_that_is_read_only_for_a_moment` |
 //! | a slot had moved | `cluster::moving_slots` |
 //! | the lock and its queue were in two slots | `cluster::requests::keys_of_any_bytes_lock_wait_and_release` |
 //! | a dead connection was used again | `network::connections` |
 //! | the server refused writes, and was asked in a tight loop | `network::refusals::server_that_takes_no_writes_is_told_without_a_storm`, `server::data::full_server_keeps_what_is_held` |
 //!
-//! Who enters a lock that a running call already holds is a matrix of its own, at the top of
-//! `reentrancy`. Options in each of their values: `acquire`, `loss`, `background`, `waiting`, `fencing`.
+//! A table at the top of `reentrancy` shows which calls enter a lock that is already held. The
+//! values of each option are covered in `acquire`, `loss`, `background`, `waiting` and `fencing`.
 
 #[path = "../support/mod.rs"]
 mod support;

@@ -1,4 +1,4 @@
-//! Locks in MariaDB, as a caller sees what is different there.
+//! Behaviour that is specific to locks in MariaDB.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use mysql_async::{Conn, Opts};
 
 use crate::support::{mysql_url, unique_key};
 
-/// An administrator who looks at a row `FOR UPDATE`, say, and ends the transaction later.
+/// For example, an administrator selects the row `FOR UPDATE` and commits later.
 #[tokio::test(flavor = "multi_thread")]
 async fn row_that_somebody_keeps_locked_is_no_error_of_a_call_that_waits() {
     let client = LockClient::connect(mysql_url()).await.unwrap();
@@ -31,7 +31,7 @@ async fn row_that_somebody_keeps_locked_is_no_error_of_a_call_that_waits() {
     waiting.await.unwrap().unwrap().release().await.unwrap();
 }
 
-/// Nothing tells it before that.
+/// MariaDB cannot notify the holder any earlier.
 #[tokio::test(flavor = "multi_thread")]
 async fn holder_whose_lock_was_taken_learns_of_it_by_its_next_renewal() {
     let [client, operator, other] =

@@ -1,4 +1,5 @@
-//! Beside programs that lock the same key by `SET NX PX`. Real libraries are in `tests/peers/`.
+//! Interoperation with programs that lock the same key with `SET NX PX`. Real libraries are tested
+//! in `tests/peers/`.
 
 use std::time::Duration;
 
@@ -75,9 +76,9 @@ async fn busy_client_lets_the_next_in_line_in_over_a_slow_network() {
     let waiting = tokio::spawn(next.on(&key).run(async |_| ()));
     queued_at(&server, &key, 1).await;
 
-    // Once is enough, unless the machine holds the waiter up.
+    // One round is enough, unless a busy machine delays the waiter.
     for _ in 0..5 {
-        // Its work.
+        // The busy client's work.
         tokio::time::sleep(ms(200)).await;
         guard.release().await.unwrap();
         guard = busy.on(&key).acquire().await.unwrap();

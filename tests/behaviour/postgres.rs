@@ -20,8 +20,9 @@ async fn client(url: &str) -> LockClient {
     client
 }
 
-/// Whatever the process was doing, such as taking or releasing the lock: the server ends that step alone, and others
-/// get the lock when its lease ends. The process finds its sessions gone, and goes on with new ones.
+/// The server completes a frozen process's step, such as an acquire or release, by itself, and
+/// others get the lock when the lease ends. On waking, the process finds its sessions gone and
+/// opens new ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_process_that_is_frozen_in_the_middle_of_a_step_holds_nobody_up() {
     let (server, witness) = (PostgresServer::start(), Witness::start());
@@ -44,7 +45,7 @@ async fn a_process_that_is_frozen_in_the_middle_of_a_step_holds_nobody_up() {
     for _ in 0..3 {
         let bodies = witness.testimony().bodies;
         witness.wait_for_body(theirs.id(), bodies + 1);
-        // Whoever is at work on a lock waits from now on, in the middle of it.
+        // Lock the table, so that the next step blocks halfway.
         database.batch_execute("BEGIN; LOCK TABLE distlock.locks").await.unwrap();
         eventually("a step is under way", LONG, async || {
             let steps = "SELECT FROM pg_stat_activity \
@@ -71,7 +72,7 @@ async fn bodies_never_overlap_while_processes_freeze_and_die() {
     freeze_and_kill_processes(&url);
 }
 
-/// A way to a server that can lose a reply, and the connection with it.
+/// A proxy that can drop a reply, together with its connection.
 struct Lossy {
     address: SocketAddr,
     loses: Arc<Mutex<Option<String>>>,
@@ -90,8 +91,8 @@ impl Lossy {
         Self { address, loses }
     }
 
-    /// Loses the reply to the next call of a function in the database. It begins with the bytes of a key, also if it was
-    /// prepared before.
+    /// Drops the reply to the next call of the database function `function`. A call is recognised
+    /// by the key literal after the name, which prepared statements have too.
     fn lose_reply_to(&self, function: &str) {
         *self.loses.lock().unwrap() = Some(format!("{function}(E'"));
     }
@@ -108,7 +109,7 @@ async fn carry(client: TcpStream, server: SocketAddr, loses: Arc<Mutex<Option<St
     // The server may have ended with its test.
     let Ok(server) = TcpStream::connect(server).await else { return };
     let (mut from_server, mut to_server) = server.into_split();
-    // Both directions are one task, so they see this in order.
+    // Both directions run in one task, so `Relaxed` is enough.
     let is_lost = AtomicBool::new(false);
     let requests = async {
         let mut buffer = [0; 4096];
@@ -139,7 +140,8 @@ async fn carry(client: TcpStream, server: SocketAddr, loses: Arc<Mutex<Option<St
     }
 }
 
-/// The row was written, and its owner has not heard of it: it finds it, alone or among several holders.
+/// The row was written but the reply was lost. The owner finds its row, whether it is the only
+/// holder or one of several.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_step_whose_reply_is_lost_is_done_once() {
     let port = free_port();
@@ -196,7 +198,7 @@ async fn connections_are_encrypted_and_the_server_is_checked() {
         ("server.crt", &*ours.certificate),
         ("server.key", &*ours.key),
         ("ca.crt", &*trusted),
-        // Whoever comes by the network shows a certificate.
+        // Clients that connect over TCP must present a certificate.
         (
             "hba.conf",
             "local all all trust\nhostssl all all 127.0.0.1/32 trust clientcert=verify-ca\n",

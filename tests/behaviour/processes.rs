@@ -1,4 +1,4 @@
-//! Instances as processes of their own: killed, frozen, shut down, under a witness outside of Redis.
+//! Instances in separate processes, which are killed, frozen and shut down under a `Witness`.
 
 use std::time::{Duration, Instant};
 
@@ -112,7 +112,7 @@ impl Play {
     }
 }
 
-/// The whole life of a child; passes at once where it is run as a test.
+/// The `main` of a child process. In a normal test run it returns at once.
 #[test]
 fn child() {
     let Some(orders) = Orders::given() else { return };
@@ -125,7 +125,7 @@ fn child() {
     let tasks: Vec<_> = (0..play.tasks)
         .map(|number| {
             let (mut play, client, reporter) = (play.clone(), client.clone(), reporter.clone());
-            // Several tasks that shall hold at once take keys of their own.
+            // A trailing `*` gives each task its own key, so that all can hold at once.
             if play.key.ends_with('*') {
                 play.key.push_str(&number.to_string());
             }
@@ -177,7 +177,7 @@ async fn hold_here(
         reporter.body(held, |body| play.work(body))
     });
     Reporter::call(call).await.unwrap();
-    // Once this has come to the witness, all before it has.
+    // Once this word has reached the witness, so have all earlier reports.
     reporter.say("left here");
     witness.wait_for_word("left here");
     entered
@@ -202,7 +202,7 @@ async fn frozen_holder_is_not_polled_again() {
     assert_no_overlap(&witness.testimony());
 }
 
-/// While the other one is still at work.
+/// The frozen holder resumes while the next holder's body is still running.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn frozen_holder_that_wakes_up_beside_the_next_one_is_not_polled_again() {
     let (server, witness, key) = (RedisServer::start(), Witness::start(), unique_key("beside"));
@@ -231,7 +231,8 @@ async fn frozen_holder_that_wakes_up_beside_the_next_one_is_not_polled_again() {
     assert_eq!((seen.bodies, seen.completed), (2, 1));
 }
 
-/// What no lock can prevent, and a fenced storage does: the poll goes on in which it was frozen.
+/// A process frozen inside a poll finishes that poll. No lock can prevent this, but a fenced
+/// storage refuses its writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn holder_frozen_inside_a_poll_is_refused_by_a_fenced_storage() {
     let (server, witness, key) = (RedisServer::start(), Witness::start(), unique_key("inside"));
@@ -249,7 +250,7 @@ async fn holder_frozen_inside_a_poll_is_refused_by_a_fenced_storage() {
     };
     witness.frozen(holder.id(), while_frozen, || holder.resume());
 
-    // It ends its poll, and is told afterwards.
+    // The holder finishes its poll before it can learn of the loss.
     witness.wait_for_word(&format!("{}:done", holder.id()));
     let seen = witness.testimony();
     assert!(seen.frozen_ticks > 0 && seen.refused_writes > 0, "{seen:#?}");
@@ -284,7 +285,7 @@ async fn killed_holder_costs_its_lease() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_waiters_are_passed_over() {
     let (server, witness, key) = (RedisServer::start(), Witness::start(), unique_key("waiters"));
-    // Of the one who releases comes the time that each grant stands unconfirmed.
+    // The releasing client's `claim_lease` sets how long a grant may stay unconfirmed.
     let claim = ms(1_500);
     let releases = LockClient::builder().url(server.url()).claim_lease(claim).build().unwrap();
     let guard = releases.on(&key).acquire().await.unwrap();
@@ -335,7 +336,7 @@ async fn many_waiters_that_came_and_went_leave_nothing_to_outwait() {
     assert_no_overlap(&witness.testimony());
 }
 
-/// A frozen waiter at the head: the grant to it lapses, and later it waits on.
+/// The first waiter is frozen: its grant lapses, and it keeps waiting after it resumes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn frozen_waiter_is_passed_over_and_served_later() {
     let (server, witness, key) =
@@ -403,12 +404,13 @@ pub(crate) fn freeze_and_kill_processes(url: &str) {
     assert!(seen.completed > 20, "{seen:#?}");
 }
 
-/// 30 keys are gone at once when their process shuts down in order, and run out when it is killed.
+/// 30 keys are freed at once when their process shuts down gracefully, and expire when it is
+/// killed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shut_down_frees_at_once_and_a_kill_by_the_lease() {
     let (server, witness) = (RedisServer::start(), Witness::start());
     for in_order in [true, false] {
-        // Shut down in order it takes far less than the lease, however busy the machine is.
+        // A graceful shutdown takes far less than this lease, however busy the machine is.
         let lease = if in_order { ms(30_000) } else { ms(2_000) };
         let play = Play { tasks: 30, lease, ..Play::new(&format!("{}*", unique_key("end"))) };
         let mut player = play.start(&server, &witness);
@@ -437,7 +439,7 @@ async fn shut_down_frees_at_once_and_a_kill_by_the_lease() {
     }
 }
 
-/// A child whose store goes away ends all the same, with errors and without a body.
+/// The children keep running bodies, without overlap, across three restarts of a durable server.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn processes_recover_by_themselves_from_a_restart_of_the_server() {
     let server = RedisServer::durable();
@@ -486,7 +488,7 @@ async fn processes_on_a_quorum_never_meet_while_nodes_come_and_go() {
         std::thread::sleep(ms(200));
     }
 
-    // Each of them has its turn again.
+    // Wait until each child has run three bodies.
     children.iter().for_each(|child| witness.wait_for_body(child.id(), 3));
     children.iter_mut().for_each(|child| child.tell("shut down"));
     let all_down = async || witness.count_of("is down") == children.len();

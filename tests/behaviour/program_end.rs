@@ -1,7 +1,7 @@
-//! The end of a program: what it gives up in its last moment is free then, and not after a lease.
+//! Locks that a program drops just before it exits are freed at once, not after a lease.
 //!
-//! A child does it and ends at once, as a program does that returns from `main`: what it has left to
-//! another thread or task is not done any more.
+//! A child drops its locks and exits immediately, as if returning from `main`. Any work that it
+//! left to another thread or task never runs.
 
 use std::process::exit;
 
@@ -21,7 +21,7 @@ const WAYS: &[&str] = &[
     "guards of blocking calls are dropped",
 ];
 
-/// The whole life of a child; passes at once where it is run as a test.
+/// The `main` of a child process. In a normal test run it returns at once.
 #[test]
 fn child() {
     let Some(orders) = Orders::given() else { return };
@@ -84,7 +84,8 @@ async fn locks_on_a_quorum_are_free_at_once() {
     all_ways(&format!("redlock://{}/", hosts.join(",")), &nodes.iter().collect::<Vec<_>>()).await;
 }
 
-/// Has a client, forks, and blocks for a lock in the new process; passes at once where it is run as a test.
+/// The `main` of a child that builds a client, forks, and makes a blocking call in the fork. In a
+/// normal test run it returns at once.
 #[cfg(all(unix, feature = "blocking"))]
 #[test]
 fn forking_child() {

@@ -1,7 +1,7 @@
 //! A quorum of real servers, some of them refused, frozen, or restarted without data.
 //!
-//! What every store promises is tried on a quorum in memory by `on_every_store!`; late and lost requests
-//! in every mixture, with the seed that made them, are tried beside the code.
+//! `on_every_store!` tests the common guarantees on an in-memory quorum. Seeded mixes of late and
+//! lost requests are in the library's unit tests.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::common::{Inside, LockText, RENEWED, SLACK, SOON, WOKEN, ms};
 use crate::support::{Data, RedisServer, eventually, unique_key};
 
-/// One node's time for an answer, of the client's response time-out a quarter.
+/// The timeout for one node: a quarter of the client's response timeout.
 const NODE_TIMEOUT: Duration = ms(250);
 
 struct Nodes(Vec<RedisServer>);
@@ -80,7 +80,7 @@ async fn node_that_is_refused_or_frozen_delays_nobody() {
             let guard = client.on(&format!("{fault} {round}")).acquire().await.unwrap();
             guard.release().await.unwrap();
         }
-        // Had each of them waited for that node once, it would be twice as long.
+        // Waiting for that node once per round would take twice this limit.
         assert!(start.elapsed() < 50 * NODE_TIMEOUT, "{fault}: {:?}", start.elapsed());
         match fault {
             "refused" => nodes.0[1].restart(Data::Lost),
@@ -150,12 +150,12 @@ async fn hold_is_lost_in_time_when_a_majority_falls_silent() {
     nodes.are_empty(SOON).await;
 }
 
-/// The holder's lease is far from its end, and so is the next look at a timer.
+/// Only a notification can wake the waiter in time: the lease's end and the next poll are far off.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiters_of_other_clients_are_told_of_a_release() {
     let nodes = Nodes::start(3);
     let (holder, waiter) = (nodes.client(), nodes.client());
-    // The one that tells is not the first, which is down.
+    // Kill the first node, so that the notification must come from another.
     nodes.0[0].kill();
     let held = holder.on("told").lease(ms(60_000)).acquire().await.unwrap();
     let waiting = tokio::spawn(async move {
@@ -179,12 +179,12 @@ async fn waiters_of_other_clients_are_told_of_a_release() {
     nodes.are_empty(SOON).await;
 }
 
-/// Tokens of a key grow, whichever nodes there are.
+/// The tokens of a key grow, whichever nodes form the majority.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fencing_tokens_grow_from_majority_to_majority() {
     let nodes = Nodes::durable(3);
     let client = nodes.client();
-    // One whose counter is far ahead of its clock, and so of all others.
+    // Set one node's counter far ahead of its clock, and so of the other nodes.
     let ahead = 8_000_000_000_000_000_u64;
     let id = format!("{}-{}", ahead / 2048, ahead % 2048);
     redis::cmd("XADD")
@@ -205,7 +205,7 @@ async fn fencing_tokens_grow_from_majority_to_majority() {
         assert!(token.get() > last, "{token} after {last}");
         last = token.get();
         nodes.0[down].restart(Data::Kept);
-        // Both sides are there again before the next one goes.
+        // Wait until the client uses the restarted node before killing the next.
         eventually("all nodes are used", SOON, async || {
             let key = unique_key("probe");
             let _guard = client.on(&key).acquire().await.unwrap();
@@ -230,7 +230,7 @@ async fn bodies_never_meet_while_nodes_come_and_go() {
                         let _visit = inside.enter();
                         tokio::time::sleep(ms(5)).await;
                     });
-                    // Trouble is no wonder here; only meeting is a fault.
+                    // Errors are expected here; only an overlap fails the test.
                     drop(call.await);
                 }
             })
@@ -252,7 +252,7 @@ async fn bodies_never_meet_while_nodes_come_and_go() {
     }
     assert_eq!(inside.most(), 1);
     assert!(inside.total() > 20, "{} bodies", inside.total());
-    // A place that was asked for of a frozen node may come late, and lasts for 15 seconds.
+    // A frozen node may create a queue entry late, and the entry lasts 15 seconds.
     nodes.are_empty(ms(20_000)).await;
 }
 
@@ -277,7 +277,7 @@ async fn what_makes_no_quorum_is_refused_at_once() {
     );
 }
 
-/// N stores of any kind.
+/// A quorum can mix nodes given as a URL, a `redis::Client` and a `MemoryStore`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_may_be_of_several_kinds() {
     let servers = [RedisServer::start(), RedisServer::start()];

@@ -1,6 +1,6 @@
 //! Reentrancy follows the call chain: who enters, who waits, who is refused.
 //!
-//! Where a call on a key stands that the running body holds, and what becomes of it:
+//! A call on a key that the running body holds behaves according to where it is made:
 //!
 //! | the call is made | it |
 //! |---|---|
@@ -58,7 +58,7 @@ on_every_store! {
     local_tasks_inherit_only_from_the_body_that_drives_them,
 }
 
-/// The error of a call that another owner kept out.
+/// Asserts that the call timed out and reported a likely self-deadlock.
 fn kept_out<T: std::fmt::Debug>(outcome: Result<T, LockError>) {
     let error = outcome.unwrap_err();
     assert_eq!(error.kind(), LockErrorKind::Timeout, "{error}");
@@ -165,7 +165,7 @@ async fn branch_waits_for_its_sibling_no_longer_than_its_wait(store: Store) {
     let (key, client) = (unique_key("sibling-wait"), store.client());
     let outer = client.on(&key).run(|_| async {
         let (done, is_done) = oneshot::channel::<()>();
-        // Inside for as long as the other one waits.
+        // `long` stays inside for as long as `short` waits.
         let long = client.on(&key).run(|_| tokio::time::timeout(LONG, is_done));
         let short = async {
             tokio::task::yield_now().await;
@@ -196,7 +196,7 @@ async fn scopes_of_one_nested_guard_enter_one_after_the_other(store: Store) {
         call.await.unwrap();
     };
     let outer = client.on(&key).run(|_| async {
-        // Nobody has looked from inside before the first poll that follows another one.
+        // Yield first, so that this body's scope is first used in its second poll.
         let nested = client.on(&key).run(|_| async {
             tokio::task::yield_now().await;
             tokio::join!(visit(), visit());
@@ -311,7 +311,7 @@ async fn instrumented_task_enters_and_keeps_the_lock(store: Store) {
             gone.await.unwrap();
             request.run(|held| async move { held.owner().to_owned() }).await
         }));
-        // It joins at its first poll.
+        // The child joins the hold at its first poll.
         begun.await.unwrap();
         (child, held.owner().to_owned())
     });

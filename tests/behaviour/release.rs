@@ -103,7 +103,7 @@ async fn body_dropped_at_any_await_leaves_nothing(store: Store) {
     assert!(client.on(&key).try_acquire().await.unwrap().is_some());
 }
 
-/// Looks, when it is dropped, whether the key is still held by `owner`.
+/// Records on drop whether `held` still owns the key.
 struct LastLook<'a> {
     stands: &'a StandsNow,
     held: HeldLock,
@@ -148,7 +148,7 @@ async fn body_is_dropped_before_its_lock_is_released(store: Store) {
     let call = client.on(&key).run(|held| body(look(held, end), "pending"));
     assert!(tokio::time::timeout(ms(500), call).await.is_err());
     freed(&store, &key).await;
-    // At its end, of which our clock is sure a per cent before the store's.
+    // At `max_hold`. Our deadline comes one per cent before the key expires in the store.
     let end = ends();
     let request = client.on(&key).lease(lease).max_hold(lease);
     let call = request.run(|held| body(look(held, end), "pending"));
@@ -207,8 +207,8 @@ async fn release_of_a_lapsed_lock_is_no_error_unless_strict(store: Store) {
     }
 }
 
-/// What was written can be read only some time after the work returned. The lock is outermost, so
-/// it is still held by then.
+/// A transaction's writes become visible only some time after its work returns. The lock is
+/// outermost, so it is still held then.
 async fn transaction_inside_the_lock_loses_no_update(store: Store) {
     async fn in_transaction(stock: &std::sync::atomic::AtomicU32) {
         use std::sync::atomic::Ordering::SeqCst;
@@ -230,7 +230,7 @@ async fn transaction_inside_the_lock_loses_no_update(store: Store) {
     assert_eq!(stock.into_inner(), 60);
 }
 
-/// Works where no runtime is. Blocks meanwhile, so that a paused clock does not run away.
+/// Runs `work` outside any runtime. Blocks meanwhile, so that a paused clock does not advance.
 fn on_a_thread(work: impl FnOnce() + Send + 'static) {
     std::thread::spawn(work).join().unwrap();
 }
@@ -268,7 +268,7 @@ async fn future_dropped_outside_of_any_runtime_releases(store: Store) {
 async fn waiter_is_served_by_a_guard_dropped_outside_of_any_runtime(store: Store) {
     let (key, client) = (unique_key("no-runtime-waiter"), store.client());
     let guard = client.on(&key).acquire().await.unwrap();
-    // Whichever comes first releases by itself.
+    // Either waiter may get the lock first, and releases it by itself.
     let waiter = || tokio::spawn(client.on(&key).wait(LONG).run(|_| async {}));
     let waiters = [waiter(), waiter()];
     crate::common::waits_for_its_own(&store, &client, &key).await;

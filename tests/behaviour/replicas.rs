@@ -1,4 +1,4 @@
-//! Locks that count only once replicas have them, and what a failover forgets without.
+//! `min_replicas`: a lock counts only once replicas have it. Without it, a failover can lose locks.
 
 use std::time::Duration;
 
@@ -38,12 +38,12 @@ impl Pair {
         self.builder().min_replicas(min_replicas).build().unwrap()
     }
 
-    /// From now on the replica hears nothing, as when it is about to be promoted.
+    /// Stops replication, as just before the replica is promoted.
     async fn part(&self) {
         run(&self.replica, &["REPLICAOF", "NO", "ONE"]).await;
     }
 
-    /// The primary is gone, and the replica is promoted with what it has.
+    /// Kills the primary, and returns a client of the promoted replica.
     fn fail_over(&self) -> LockClient {
         self.primary.kill();
         LockClient::builder().url(self.replica.url()).build().unwrap()
@@ -64,12 +64,12 @@ async fn lock_counts_once_the_replica_has_it() {
     let mut replica = pair.replica.connection().await;
     let there: Option<String> = replica.get("both").await.unwrap();
     assert_eq!(there.as_deref(), Some(guard.owner()));
-    // Over some renewals.
+    // Wait through several renewals.
     tokio::time::sleep(PAST_ONE_LEASE).await;
     assert!(!guard.is_lost());
     guard.release().await.unwrap();
 
-    // By way of the queue.
+    // Now with a grant from the queue.
     let held = pair.client(0).on("queue").acquire().await.unwrap();
     let waiting = tokio::spawn(async move { client.on("queue").acquire().await.map(drop) });
     crate::common::queued_at(&pair.primary, "queue", 1).await;
@@ -116,8 +116,9 @@ async fn failover_to_a_replica_that_lags_forgets_a_lock_that_was_not_waited_for(
     assert!(!first.is_lost() && !second.is_lost(), "this is what min_replicas is for");
 }
 
-/// With all replicas that may be promoted, no failover makes two holders. The lock of the first
-/// half is never obtained; that of the second is lost before the new primary gives it away.
+/// If `min_replicas` covers every replica that can be promoted, a failover never yields two
+/// holders. The key `late` is never obtained; `held` is lost before the new primary grants it
+/// again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failover_to_a_replica_that_was_waited_for_makes_no_two_holders() {
     let pair = Pair::start().await;
@@ -150,7 +151,7 @@ async fn failover_to_a_replica_that_was_waited_for_makes_no_two_holders() {
     assert_eq!(error.kind(), LockErrorKind::Lost { completed: false }, "{error}");
 }
 
-/// Those who ask at the same time wait for the replicas together.
+/// Concurrent acquires share their `WAIT` for the replicas.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_locks_are_waited_for_together() {
     let pair = Pair::start().await;
@@ -211,14 +212,14 @@ fn client_of(url: String, min_replicas: u32) -> LockClient {
     builder.min_replicas(min_replicas).build().unwrap()
 }
 
-/// What a replica has of `key`.
+/// The value of `key` on a replica.
 async fn on_replica(replica: &RedisServer, key: &str) -> Option<String> {
     let mut connection = replica.connection().await;
     redis::cmd("READONLY").exec_async(&mut connection).await.unwrap();
     connection.get(key).await.unwrap()
 }
 
-/// Tries for a lock that its replicas do not get, and finds no trace of it afterwards.
+/// Asserts that a lock that cannot reach its replicas fails, and leaves no key behind.
 async fn is_not_to_be_had(client: &LockClient, key: &str, owner: impl Fn() -> Option<String>) {
     for wait in [Duration::ZERO, ms(500)] {
         let start = Instant::now();
@@ -241,13 +242,13 @@ async fn lock_in_a_cluster_counts_once_the_replica_of_its_node_has_it() {
     let others = elsewhere.each_ref().map(|key| client.on(key).lease(RENEWED).acquire());
     let [first, second] = others;
     let others = [first.await.unwrap(), second.await.unwrap()];
-    // Over some renewals.
+    // Wait through several renewals.
     tokio::time::sleep(PAST_ONE_LEASE).await;
     assert!(!guard.is_lost() && others.iter().all(|guard| !guard.is_lost()));
 
     cluster.server(3).pause();
     is_not_to_be_had(&client, &late, || cluster.get(&late)).await;
-    // What is held needs the replica of its own node.
+    // A held lock depends only on the replica of its own node.
     timeout(LONG, guard.lost()).await.unwrap();
     drop(guard);
     assert!(others.iter().all(|guard| !guard.is_lost()));
@@ -268,7 +269,7 @@ async fn lock_whose_slot_moves_is_waited_for_at_its_new_node() {
     let guard = client.on(&key).lease(RENEWED).acquire().await.unwrap();
     let migration = cluster.begin_to_move(&key, 0, 1);
     migration.move_keys();
-    // Over a renewal that the old node hands on.
+    // Wait through a renewal that the old node redirects.
     tokio::time::sleep(ms(1_500)).await;
     assert!(!guard.is_lost());
     migration.finish();
@@ -282,7 +283,7 @@ async fn lock_whose_slot_moves_is_waited_for_at_its_new_node() {
     cluster.server(4).resume();
 }
 
-/// The replica that is elected lacks what came last; who was told of a grant is in it all the same.
+/// The elected replica lacks the latest writes, but has every lock granted under `min_replicas`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failover_in_a_cluster_forgets_only_what_was_not_waited_for() {
     let cluster = cluster().await;
@@ -292,7 +293,8 @@ async fn failover_in_a_cluster_forgets_only_what_was_not_waited_for() {
     let lease = ms(20_000);
     let kept = waits.on(&early).lease(lease).acquire().await.unwrap();
     let (primary, replica) = (cluster.server(0), cluster.server(3));
-    // What is on its way to a frozen replica arrives when it thaws; what comes after this does not.
+    // A frozen replica still gets data already sent to it. Cut its link so that it misses later
+    // writes.
     replica.pause();
     cluster.cut_off_replicas(0);
     let unheard = plain.on(&forgotten).lease(lease).acquire().await.unwrap();
@@ -322,7 +324,7 @@ async fn node_of_a_cluster_that_forbids_waiting_says_so_at_the_start() {
     assert!(!text.contains("secret"), "{text}");
 }
 
-/// Both replicas of a service must have it, also with another master.
+/// Both replicas must have the lock, also after a failover.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lock_under_sentinels_counts_once_the_replicas_have_it() {
     let setup = spawn_blocking(SentinelSetup::start).await.unwrap();
@@ -345,6 +347,6 @@ async fn lock_under_sentinels_counts_once_the_replicas_have_it() {
 
     let former = setup.order_failover();
     setup.wait_for_master(Some(former));
-    // As soon as the others follow it.
+    // This succeeds once the other servers replicate from the new master.
     client.on(&after).wait(LONG).run(|_| async {}).await.unwrap();
 }

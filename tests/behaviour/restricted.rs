@@ -15,7 +15,7 @@ async fn run<T: redis::FromRedisValue>(server: &RedisServer, words: &[&str]) -> 
     command.arg(&words[1..]).query_async(&mut server.connection().await).await.unwrap()
 }
 
-/// Passes a lock from one client to another, which has the default `wait`, and draws a fencing token.
+/// Passes a lock from one client to another, which has the default `wait`.
 async fn passes_on(server: &RedisServer, url: &str, key: &str) {
     let [first, second] = [(); 2].map(|()| LockClient::builder().url(url).build().unwrap());
     let guard = first.on(key).acquire().await.unwrap();
@@ -54,7 +54,7 @@ async fn waiters_go_by_timer_where_subscriptions_are_unknown() {
     passes_on(&server, &server.url(), &unique_key("no-subscriptions")).await;
 }
 
-/// A line of the documentation.
+/// The words of the `ACL SETUSER app` line in a documentation page.
 fn documented(page: &'static str) -> Vec<&'static str> {
     let line = page.lines().find(|line| line.starts_with("ACL SETUSER app "));
     line.expect("a line to copy").split(' ').collect()
@@ -119,7 +119,7 @@ async fn locks_of_several_slots_are_renewed_where_scripts_must_declare_their_key
     let proxy = Proxy::start(server.address());
     let port = proxy.address().port().to_string();
     run::<()>(&server, &["CONFIG", "SET", "cluster-announce-port", &port]).await;
-    // One by one: Redis 6.2 knows no command for a range.
+    // List every slot: Redis 6.2 has no `ADDSLOTSRANGE`.
     let slots: Vec<_> = (0..16384).map(|slot| slot.to_string()).collect();
     let words = ["CLUSTER", "ADDSLOTS"].into_iter().chain(slots.iter().map(String::as_str));
     run::<()>(&server, &words.collect::<Vec<_>>()).await;

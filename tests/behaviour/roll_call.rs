@@ -21,7 +21,7 @@ async fn clients_of_a_redis_cluster_name_their_locks() {
     clients_name_their_locks(&cluster.url()).await;
 }
 
-/// With so many keys that a search takes eight seconds at least.
+/// Adds so many keys that a search takes at least eight seconds.
 async fn fill(server: &RedisServer, tag: &str) {
     let mut connection = server.connection().await;
     for part in 0..300 {
@@ -32,14 +32,14 @@ async fn fill(server: &RedisServer, tag: &str) {
 }
 
 async fn clients_name_their_locks(url: &str) {
-    // No renewal makes a client listen.
+    // Use a very long lease, so that a client cannot start listening because of a renewal.
     let client = || LockClient::builder().url(url).lease(10 * LONG).wait(LONG).build().unwrap();
     let (holder, waiter, viewer) = (client(), client(), client());
     let _guards = [
         holder.on("jobs:held").acquire().await.unwrap(),
         holder.on("other:held").acquire().await.unwrap(),
     ];
-    // Its holder is gone, and only the waiter knows of it.
+    // This lock's holder is gone, so only the waiter knows of it.
     holder.on("jobs:stuck").min_hold(10 * LONG).wait(LONG).run(async |_| ()).await.unwrap();
     let _waiting = tokio::spawn(waiter.on("jobs:stuck").acquire());
 

@@ -66,8 +66,8 @@ fn client_is_used_from_one_runtime_after_the_other(store: &Store) {
             guard.release().await.unwrap();
             waiter.await.unwrap().unwrap().release().await.unwrap();
         });
-        // The waiter may have been given the lock here while the store was asked for a place in the queue. That is
-        // taken back in the background.
+        // The waiter may have got the lock locally while its request to join the store's queue was
+        // in flight. That request is undone in the background.
         eventually("nothing is left", || stands.owner().is_none());
     }
 }
@@ -124,16 +124,16 @@ fn waiter_of_a_runtime_that_stopped_is_passed_over(store: &Store) {
         let polled = tokio::time::timeout(ms(300), waiter.as_mut()).await;
         assert!(polled.is_err(), "it waits");
     });
-    // In line before the next one, and not polled any more.
+    // `waiter` is first in line, but is no longer polled.
     running.block_on(guard.release()).unwrap();
 
     let start = Instant::now();
     let guard = running.block_on(client.on(&key).wait(LONG).acquire()).unwrap();
 
-    // A claim or two, of 500 ms.
+    // This takes one or two claim leases of 500 ms.
     assert!(start.elapsed() < LOOKS_AGAIN, "{:?}", start.elapsed());
     running.block_on(guard.release()).unwrap();
-    // Polled again it gets its turn.
+    // When polled again, `waiter` gets its turn.
     stopped.block_on(async { waiter.await.unwrap().release().await.unwrap() });
 }
 
@@ -177,7 +177,7 @@ fn runtime_that_ends_releases_its_bodies(store: &Store) {
     eventually("released without its runtime", || stands.owner().is_none());
 }
 
-/// The driver sends what a runtime leaves behind that ends, or is not polled any more.
+/// The driver sends the release if the caller's runtime is dropped or no longer polled.
 fn release_in_the_background_needs_no_runtime_after_the_call(store: &Store) {
     let client = store.client();
     for ends in [false, true] {
@@ -221,12 +221,12 @@ fn call_outside_of_any_runtime_is_refused(store: &Store) {
     assert!(error.to_string().contains("tokio"), "{error}");
 }
 
-/// Calls that are refused at once, or served by the memory store, need not wait for anything: whoever repeats
-/// them would never let the holder run.
+/// Calls that are refused at once, or served by the memory store, have nothing to wait for. Unless
+/// they yield, a loop of them starves the holder.
 fn calls_without_a_pause_let_the_others_of_their_thread_run(store: &Store) {
     let (key, client) = (unique_key("spins"), store.client());
     let (done, is_done) = std::sync::mpsc::channel();
-    // A thread that is left behind if it spins for ever.
+    // Use a separate thread, which can be abandoned if it spins for ever.
     thread::spawn(move || {
         current_thread().block_on(async {
             let guard = client.on(&key).acquire().await.unwrap();
@@ -282,7 +282,7 @@ fn hold_of_a_runtime_that_is_not_polled_is_renewed() {
 
     assert!(!guard.is_lost());
     assert_eq!(stands.owner().as_deref(), Some(guard.owner()));
-    // So that it does not end by itself.
+    // Extend the lease, so that only a release can free the key.
     runtime.block_on(guard.extend(LONG)).unwrap();
     drop(guard);
     eventually("released, without its runtime", || stands.owner().is_none());
@@ -374,7 +374,8 @@ fn panic_of_a_waker_does_not_end_the_renewals() {
     let guard = runtime.block_on(store.client().on(&key).acquire()).unwrap();
     let _entered = runtime.enter();
     let mut waiter = Box::pin(client.on(&key).wait(LONG).acquire());
-    // Until it waits: a store that is slow to answer has nobody to wake before that.
+    // Poll until the call is queued. With a slow store the driver has no waiter to wake before
+    // that.
     eventually("it stands in the queue", || {
         let waker = Waker::noop();
         assert!(waiter.as_mut().poll(&mut Context::from_waker(waker)).is_pending());

@@ -12,12 +12,12 @@ use tokio::time::Instant;
 use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, SLACK, SOON, ms};
 use crate::support::{RedisServer, SentinelOptions, SentinelSetup, eventually, unique_key};
 
-/// A setup, started off the runtime: that takes a second or two.
+/// Starts a setup on a blocking thread, since that takes a second or two.
 async fn start(options: SentinelOptions) -> Arc<SentinelSetup> {
     spawn_blocking(|| Arc::new(SentinelSetup::with(options))).await.unwrap()
 }
 
-/// Does something to the setup that blocks.
+/// Runs blocking `work` on the setup, off the runtime.
 async fn with<T: Send + 'static>(
     setup: &Arc<SentinelSetup>,
     work: impl FnOnce(&SentinelSetup) -> T + Send + 'static,
@@ -41,17 +41,17 @@ async fn owner(server: &RedisServer, key: &str) -> Option<String> {
 /// Waits until both replicas have all that was written so far.
 async fn replicated(server: &RedisServer) {
     let mut connection = server.connection().await;
-    // It waits for what this connection wrote, and so for all before.
+    // `WAIT` covers this connection's last write, and so all earlier writes.
     connection.set::<_, _, ()>("written", "last").await.unwrap();
     eventually("both replicas are in step", FAILOVER, async || {
         let mut wait = redis::cmd("WAIT");
-        // A short one: the connection has a time-out of its own.
+        // Keep `WAIT` short: the connection has its own timeout.
         wait.arg(2).arg(100).query_async::<usize>(&mut connection).await.unwrap() == 2
     })
     .await;
 }
 
-/// What a failover must do to holders, waiters and newcomers, however it comes about.
+/// Checks that holders, waiters and new callers follow the failover that `fail_over` causes.
 async fn failover_is_followed(fail_over: fn(&SentinelSetup) -> u16) {
     let setup = start(SentinelOptions::default()).await;
     let [holds, waits] = [(); 2].map(|()| builder(&setup).build().unwrap());
@@ -89,13 +89,13 @@ async fn failover_is_followed(fail_over: fn(&SentinelSetup) -> u16) {
         is_there
     })
     .await;
-    // A lock that the new master knows as held, because its release came too late for it, is free
-    // long before its lease of ten seconds ends.
+    // The new master may have missed a release. That lock must be freed long before its lease of
+    // ten seconds ends.
     let before = passes.load(Ordering::Relaxed);
     let flows = async || passes.load(Ordering::Relaxed) > before + 10;
     eventually("a busy lock is passed on", ms(8_000), flows).await;
     busy.abort();
-    // What was held is confirmed there, long before a renewal would be due.
+    // A held lock is confirmed on the new master, long before a renewal would be due.
     eventually("the hold is confirmed by the new master", FAILOVER, async || {
         assert!(!held_guard.is_lost(), "the replicas were in step");
         held_guard.remaining() + start.elapsed() > ms(10_000)
@@ -105,7 +105,8 @@ async fn failover_is_followed(fail_over: fn(&SentinelSetup) -> u16) {
     // The waiter is still in line, and gets its lock.
     contended_guard.release().await.unwrap();
     let guard = tokio::time::timeout(FAILOVER, waiter).await.unwrap().unwrap().unwrap();
-    // On a busy machine the sentinels may have replaced the new master, too, which counts as one for a moment more.
+    // On a busy machine the sentinels may have replaced the new master too, and it still acts as a
+    // master for a moment.
     let owner_now = async |key: &str| {
         let master = with(&setup, move |setup| setup.wait_for_master(Some(former)).port()).await;
         owner(server_on(&setup, master), key).await
@@ -119,7 +120,7 @@ async fn failover_is_followed(fail_over: fn(&SentinelSetup) -> u16) {
     eventually("nobody holds it", FAILOVER, async || owner_now(&held).await.is_none()).await;
 }
 
-/// Those who hold a lock together keep it, and the one who waits to be alone gets in after them.
+/// The readers keep their shared lock, and the waiting writer gets it after them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn holders_of_one_lock_outlast_a_failover() {
     let setup = start(SentinelOptions::default()).await;
@@ -182,20 +183,21 @@ async fn master_that_falls_silent_is_replaced_under_holders_waiters_and_newcomer
     failover_is_followed(SentinelSetup::pause_master).await;
 }
 
-/// The former master runs on, for some seconds as a second master that answers as ever.
+/// The former master keeps running, and for some seconds still replies as a second master.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn master_that_steps_down_is_left_by_holders_waiters_and_newcomers() {
     failover_is_followed(SentinelSetup::order_failover).await;
 }
 
-/// A master that was cut off from the sentinels, but not from us, has to be left without its help.
+/// The client must leave a master that the sentinels cannot demote, although it still replies
+/// normally.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn isolated_master_that_still_answers_is_left() {
     let setup = start(SentinelOptions::default()).await;
     let locks = builder(&setup).build().unwrap();
     let key = unique_key("isolated");
     let former = with(&setup, |setup| setup.wait_for_master(None).port()).await;
-    // Whoever wants to make it a replica is not let in; who is in, stays.
+    // Deny the commands with which sentinels demote the master and disconnect its clients.
     locks.on(&key).acquire().await.unwrap().release().await.unwrap();
     let isolated = server_on(&setup, former);
     let mut administrator = isolated.connection().await;
@@ -228,10 +230,10 @@ async fn sentinels_that_do_not_answer_and_services_that_they_do_not_know_are_tol
     let error = LockClient::connect(&format!("redis://{sentinel}/")).await.unwrap_err();
     assert!(error.to_string().contains("is a sentinel"), "{error}");
 
-    // One that is frozen costs nothing, and a single one is enough.
+    // A frozen sentinel causes no delay, and one working sentinel is enough.
     let locks = builder(&setup).connect().await.unwrap();
     let guard = locks.on(&unique_key("blind")).lease(RENEWED).acquire().await.unwrap();
-    // So that it is renewed, which is another connection's work.
+    // Wait for a renewal, so that the driver's connection is open too.
     eventually("it is to be renewed", FAILOVER, async || guard.remaining() < ms(2_400)).await;
     eventually("it is renewed", FAILOVER, async || guard.remaining() > ms(2_400)).await;
     setup.pause_sentinel(0);
@@ -247,7 +249,7 @@ async fn sentinels_that_do_not_answer_and_services_that_they_do_not_know_are_tol
     assert!(start.elapsed() < ms(500) + SLACK, "{:?}", start.elapsed());
     let text = error.to_string();
     assert!(text.contains("orders") || text.contains("within"), "{text}");
-    // What is open does not need them.
+    // Open connections do not need the sentinels.
     tokio::time::sleep(PAST_ONE_LEASE).await;
     assert!(!guard.is_lost());
     locks.on(&unique_key("blind")).acquire().await.unwrap().release().await.unwrap();
@@ -309,7 +311,7 @@ async fn documented_rights_at_the_sentinels_are_enough() {
     let refused: Vec<Vec<redis::Value>> = setup.run_at_sentinels(&["ACL", "LOG"]);
     assert!(refused.iter().all(Vec::is_empty), "{refused:?}");
     drop(locks);
-    // Nobody is left to be told.
+    // Dropping the client ends its subscriptions at the sentinels.
     eventually("nobody listens any more", FAILOVER, async || {
         let clients: Vec<String> = setup.run_at_sentinels(&["CLIENT", "LIST"]);
         !clients.iter().any(|clients| clients.contains("user=watch"))
@@ -317,6 +319,6 @@ async fn documented_rights_at_the_sentinels_are_enough() {
     .await;
 }
 
-/// For what comes about by a failover: the sentinels have half a second of patience, vote, and wait
-/// for replicas; the rest is for a busy machine.
+/// The timeout for the effects of a failover. The sentinels wait half a second, vote, and wait for
+/// replicas; the rest is slack for a busy machine.
 const FAILOVER: Duration = Duration::from_secs(20);

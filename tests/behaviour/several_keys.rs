@@ -114,7 +114,7 @@ async fn one_wait_bounds_them_all(store: Store) {
 
     let took = start.elapsed();
     assert_eq!((error.kind(), error.key()), (LockErrorKind::Timeout, Some(&*b)));
-    // A wait for each of them would end two seconds later.
+    // A separate `wait` for each key would end two seconds later.
     let late = bound(&store, ms(1), until_free * 2 / 3);
     assert!(took >= wait && took <= wait + late, "{took:?}");
 }
@@ -156,7 +156,7 @@ async fn losing_one_of_them_stops_the_body(store: Store) {
 
     assert_eq!(error.kind(), LockErrorKind::Lost { completed: false });
     assert_eq!(error.key(), Some(&*b));
-    // Renewed together with the look at b, it would stay for a lease.
+    // `a` was renewed together with `b`, so without a release it would stay for a lease.
     let within = bound(&store, ms(200), lease / 2);
     eventually("a is free", within, async || store.owner_of(&a).await.is_none()).await;
 }
@@ -169,7 +169,7 @@ async fn one_lost_while_waiting_for_the_next_is_no_success(store: Store) {
     queued(&store, &b, 1).await;
 
     store.remove(&a).await;
-    // Until a renewal has found it out, or the time of the last one has passed.
+    // Wait until a renewal has detected the loss, or the lease has run out.
     tokio::time::sleep(lease).await;
     guard.release().await.unwrap();
 

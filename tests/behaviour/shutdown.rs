@@ -1,4 +1,4 @@
-//! The orderly end of a client.
+//! Graceful shutdown of a client.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -48,7 +48,7 @@ async fn bodies_get_until_the_deadline(store: Store) {
     let call = tokio::spawn(client.on(&key).run(|_| async move {
         begin.send(()).unwrap();
         gone.await.unwrap();
-        // What the chain holds already, it may still enter.
+        // A nested call may still enter a lock that its chain already holds.
         inner.run(|_| async { 7 }).await.unwrap()
     }));
     begun.await.unwrap();
@@ -87,7 +87,7 @@ async fn bodies_that_do_not_end_are_dropped_and_their_keys_are_gone(store: Store
     client.shutdown(ms(100)).await.unwrap();
 
     let took = start.elapsed();
-    // If it took more than a second longer, it would not tell that all is released.
+    // More than a second past the deadline, `shutdown` would have returned an error.
     assert!(took >= ms(100) && took <= ms(100) + slack(&store), "{took:?}");
     assert_eq!(inside.now(), 0, "all bodies are dropped");
     for key in &keys {
@@ -142,7 +142,7 @@ async fn guard_by_hand_is_only_no_longer_renewed(store: Store) {
 
     let error = client.shutdown(ms(50)).await.unwrap_err();
 
-    // A second after the deadline, for code that cannot be stopped.
+    // `shutdown` gives up a second after the deadline on code that it cannot stop.
     assert_eq!(error.kind(), LockErrorKind::ShutDown, "{error}");
     assert!(error.to_string().contains(&key), "it says which one: {error}");
     assert!(error.to_string().starts_with("a guard"), "and who holds it: {error}");
@@ -219,7 +219,7 @@ async fn other_clients_are_not_touched(store: Store) {
     assert!(other.on(&unique_key("other")).acquire().await.is_ok());
 }
 
-/// The hold is over then, but not the lock in the store.
+/// After the shutdown the hold is over, but the key is still in the store.
 #[tokio::test]
 async fn release_of_a_guard_after_the_shut_down_is_waited_for() {
     let server = RedisServer::start();
@@ -237,7 +237,7 @@ async fn release_of_a_guard_after_the_shut_down_is_waited_for() {
     assert_eq!(left, None);
 }
 
-/// It would join a queue after those there were told, and wait in it for nothing.
+/// Otherwise the call would join the queue after its waiters were notified, and wait in vain.
 #[tokio::test]
 async fn try_under_way_at_the_shut_down_is_refused_and_queues_nowhere() {
     let server = RedisServer::start();
@@ -261,8 +261,8 @@ async fn try_under_way_at_the_shut_down_is_refused_and_queues_nowhere() {
     drop(guard);
 }
 
-/// A call was given up on a runtime that is not polled any more. Whether its request still comes nobody knows,
-/// but the store says that there is no lock of its.
+/// A call was dropped on a runtime that is no longer polled. Its request may still arrive, but the
+/// store reports no lock for it.
 #[tokio::test]
 async fn call_given_up_on_a_silent_runtime_does_not_hold_it_up() {
     let store = Store::Redis(RedisServer::shared());

@@ -1,5 +1,4 @@
-//! Encrypted connections: with a private authority, with a certificate of our own, and with what is
-//! wrong about either.
+//! TLS connections: with a private CA, with a client certificate, and with errors in either.
 
 use std::fs;
 use std::process::{Child, Command, Stdio};
@@ -16,7 +15,7 @@ use tempfile::TempDir;
 use crate::common::{LockText, queued_at};
 use crate::support::{RedisServer, eventually, free_port, server_folder, unique_key};
 
-/// An authority.
+/// A certificate authority.
 pub(crate) struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 /// A certificate and its key, in PEM.
@@ -37,7 +36,7 @@ impl Authority {
         self.0.pem()
     }
 
-    /// Its own certificate, which no server should show.
+    /// The authority's own certificate, which no server should present.
     fn identity(&self) -> Identity {
         Identity { certificate: self.pem(), key: self.0.key().serialize_pem() }
     }
@@ -54,16 +53,16 @@ impl Authority {
     }
 }
 
-/// A server that speaks TLS on `port`, and in clear on another one for the test.
+/// A server with TLS on `port`, and a plaintext port for the test itself.
 struct TlsServer {
     server: Arc<RedisServer>,
     port: u16,
-    /// How a server is told about its certificates.
+    /// The `redis-server` arguments for its certificates.
     settings: Vec<String>,
     files: TempDir,
 }
 
-/// A sentinel that speaks TLS, alone with one server.
+/// A single TLS sentinel that monitors one server.
 struct TlsSentinel {
     port: u16,
     child: Child,
@@ -71,7 +70,7 @@ struct TlsSentinel {
 }
 
 impl TlsServer {
-    /// `clients`: whether they have to prove who they are.
+    /// Starts a server. `clients` says whether clients must present a certificate.
     fn start(authority: &Authority, identity: &Identity, clients: &str) -> Self {
         Self::start_with(authority, identity, clients, &[])
     }
@@ -164,12 +163,12 @@ async fn lock_passes_on_over_tls_with_a_private_authority() {
     first.on(&key).acquire().await.unwrap().release().await.unwrap();
 }
 
-/// Each node is spoken to as the URL says, also at the addresses that the nodes themselves tell.
+/// The URL's TLS setting applies to every node, including addresses that the cluster announces.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_of_a_cluster_are_spoken_to_over_tls() {
     let authority = Authority::new("ours");
     let identity = authority.issue(&["127.0.0.1"]);
-    // Else the nodes talk on a port of the range from which the kernel picks those of outgoing connections.
+    // By default the cluster bus could get a port in the kernel's ephemeral range.
     let nodes_port = free_port().to_string();
     let server = TlsServer::start_with(
         &authority,

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use crate::common::{ANSWERED, LONG, LockText, PAST_ONE_LEASE, RENEWED, ms, queued_at};
 use crate::support::{CommandLog, RedisServer, unique_key};
 
-/// So long that no call here lasts until a renewal is due.
+/// Long enough that no call here reaches a renewal.
 const LEASE: Duration = ms(12_000);
 
 struct Scene {
@@ -139,7 +139,7 @@ async fn waiters_of_one_client_ask_once_for_all_of_them() {
 async fn renewals_come_every_third_of_the_lease_in_one_command_and_end_with_the_hold() {
     let Scene { server, client, log, .. } = &scene().await;
     let keys: Vec<_> = (0..50).map(|_| unique_key("batch")).collect();
-    // Sent together, so that they are in step.
+    // Acquire them together, so that their renewals are due together.
     let calls = keys.iter().map(|key| client.on(key).lease(RENEWED).acquire());
     let guards: Vec<_> = join_all(calls).await.into_iter().map(|guard| guard.unwrap()).collect();
     let mark = log.mark();

@@ -1,4 +1,4 @@
-//! Requests of the same moment go to each node together.
+//! Concurrent requests are batched per node.
 
 use std::time::Instant;
 
@@ -75,7 +75,7 @@ async fn node_that_refuses_the_script_for_many_slots_gets_pipelines() {
     let (cluster, keys) = (Cluster::start(), keys());
     let client = client(&cluster);
     let guards = take(&client, &keys).await;
-    // That script alone is not loaded yet.
+    // Forbid `EVAL`: only the multi-slot script is not loaded yet.
     for server in cluster.primaries() {
         let mut connection = server.connection().await;
         let rules = ["SETUSER", "default", "-eval"];

@@ -19,7 +19,7 @@ async fn deposed_primary_is_left_for_its_successor() {
     second.on(&keys[2]).acquire().await.unwrap().release().await.unwrap();
 
     assert!(second.holder(literal(&keys[0])).await.unwrap().is_some());
-    // What comes from their primaries are no scripts.
+    // Replication sends a script's effects, not the script, so it does not count here.
     let scripts =
         |replica| cluster.calls_at(replica, "evalsha") + cluster.calls_at(replica, "eval");
     assert_eq!([3, 4, 5].map(scripts), [0; 3]);
@@ -40,7 +40,7 @@ async fn deposed_primary_is_left_for_its_successor() {
     renewed.release().await.unwrap();
 }
 
-/// In agreement, so that nothing is lost: nothing overlaps, hangs or fails.
+/// A coordinated failover loses no data, so nothing may overlap, hang or fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn primaries_are_deposed_under_load() {
     let cluster = Cluster::planned(Plan { replicas: true, ..Plan::default() });
@@ -57,8 +57,8 @@ async fn primaries_are_deposed_under_load() {
     }
 }
 
-/// What the primary had not yet passed on is lost with it, so that here an overlap cannot be ruled
-/// out; what it had is kept, and the other slots notice nothing.
+/// Unreplicated writes die with the primary, so an overlap cannot be ruled out. Replicated locks
+/// survive, and other slots are unaffected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_primary_is_followed_by_its_replica_under_load() {
     let cluster = Cluster::planned(Plan { replicas: true, ..Plan::default() });
@@ -90,8 +90,8 @@ async fn killed_primary_is_followed_by_its_replica_under_load() {
     assert!(failures.is_empty(), "{failures:#?}");
 }
 
-/// A node that is there and says nothing harms its own slots and no others: neither what is held
-/// there, nor who begins, nor who waits.
+/// A frozen node affects only its own slots. Holders, waiters and new clients on other nodes carry
+/// on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn silent_node_harms_its_own_slots_only() {
     let cluster = Cluster::start();
@@ -106,7 +106,7 @@ async fn silent_node_harms_its_own_slots_only() {
     let start = Instant::now();
     while start.elapsed() < ms(5_000) {
         load.goes_on(5, WOKEN).await;
-        // Whoever wants something of it fails in time, and holds nobody up.
+        // A call to the frozen node fails in time and delays no other call.
         let error = client.on(&silent).wait(ms(200)).acquire().await.unwrap_err();
         assert!(error.is_retryable(), "{error}");
         assert!(!kept.is_lost(), "renewed all along");

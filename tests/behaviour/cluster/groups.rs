@@ -50,7 +50,7 @@ impl Pairs {
         eventually("they go on", LONG / 2, async || self.inside.total() >= before + 20).await;
     }
 
-    /// Ends them. How many were inside at once at most.
+    /// Stops the callers, and returns the most that were inside at once.
     async fn end(self) -> usize {
         self.stop.store(true, Ordering::Relaxed);
         self.tasks.join_all().await;
@@ -58,7 +58,8 @@ impl Pairs {
     }
 }
 
-/// Between the moves of its keys a lock is on two nodes: nobody comes in then, and nobody is lost.
+/// While its keys migrate, a lock is split over two nodes. No new holder may enter then, and no
+/// holder may be lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn holders_outlast_the_moves_of_their_slot() {
     let cluster = Cluster::start();
@@ -80,7 +81,7 @@ async fn holders_outlast_the_moves_of_their_slot() {
     eventually("it is free", SOON, async || cluster.get(&key).is_none()).await;
 }
 
-/// In agreement, so that nothing is lost.
+/// The failover is coordinated, so no data is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn limit_holds_while_primaries_are_deposed() {
     let cluster = Cluster::planned(Plan { replicas: true, ..Plan::default() });

@@ -21,7 +21,7 @@ async fn release_wakes_a_waiter_on_either_kind_of_channel() {
         let guard = first.on(&key).acquire().await.unwrap();
         let asked = cluster.calls_of("hscan");
         let waiting = tokio::spawn(second.on(&key).acquire());
-        // Its single try and its contender were told who the holder is.
+        // The direct try and the contender each look up the holder with `HSCAN`.
         eventually("it waits", SOON, async || cluster.calls_of("hscan") >= asked + 2).await;
         let start = Instant::now();
 

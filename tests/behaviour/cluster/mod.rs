@@ -21,7 +21,7 @@ fn client(cluster: &Cluster) -> LockClient {
     LockClient::builder().url(cluster.url()).build().unwrap()
 }
 
-/// Calls for one lock from several clients, under a witness, until it is stopped.
+/// Several clients that contend for one lock under a `Witness`, until stopped.
 struct Load {
     witness: Witness,
     stop: Arc<AtomicBool>,
@@ -88,7 +88,7 @@ impl Load {
         eventually(&what, within, async || self.grants() >= before + count).await;
     }
 
-    /// Ends it. What failed.
+    /// Stops the load and returns its errors.
     async fn stop(&mut self) -> Vec<String> {
         self.stop.store(true, Ordering::Relaxed);
         let mut failures = Vec::new();
@@ -98,7 +98,7 @@ impl Load {
         failures
     }
 
-    /// Ends it, with no overlap. What failed.
+    /// Stops the load, asserts that no bodies overlapped, and returns its errors.
     async fn end(mut self) -> Vec<String> {
         let failures = self.stop().await;
         let seen = self.witness.testimony();

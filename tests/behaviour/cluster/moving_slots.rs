@@ -8,7 +8,7 @@ use super::{Load, client, go_on};
 use crate::common::{LONG, LockText, SOON, WOKEN, literal, ms};
 use crate::support::{Cluster, CommandLog, acquire_command, eventually};
 
-/// A request to the node that had the slot is sent on, and the next one goes to the right node.
+/// A request to the slot's old node is redirected, and later requests go straight to the new node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lock_whose_slot_has_moved_is_found_again() {
     let cluster = Cluster::start();
@@ -31,8 +31,8 @@ async fn lock_whose_slot_has_moved_is_found_again() {
     .await;
 }
 
-/// While a slot is on its way, no script can have a lock and a queue that is not there: every step
-/// goes on all the same, on either node.
+/// While a slot migrates, Redis refuses a script that names both a lock and a missing queue key.
+/// Every step must still work, on either node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lock_is_taken_waited_for_and_released_while_its_slot_is_on_its_way() {
     let cluster = Cluster::start();
@@ -42,7 +42,7 @@ async fn lock_is_taken_waited_for_and_released_while_its_slot_is_on_its_way() {
     let token = before.fencing_token().await.unwrap();
     let migration = cluster.begin_to_move(&key, 0, 1);
 
-    // It stands where it stood.
+    // The lock is still on the old node.
     before.extend(ms(20_000)).await.unwrap();
     let (waited, released) = tokio::join!(second.on(&key).fencing().acquire(), async {
         tokio::time::sleep(ms(50)).await;
@@ -51,7 +51,7 @@ async fn lock_is_taken_waited_for_and_released_while_its_slot_is_on_its_way() {
     released.unwrap();
     let during = waited.unwrap();
     assert!(during.fencing_token().await.unwrap() > token);
-    // It stands at the new node, which lets in only who was sent there.
+    // The lock is on the new node, which accepts only redirected requests (`ASKING`).
     during.extend(ms(20_000)).await.unwrap();
     assert_eq!(first.holder(literal(&key)).await.unwrap().unwrap().0, during.owner());
     let (waited, released) = tokio::join!(first.on(&key).acquire(), async {
@@ -66,7 +66,7 @@ async fn lock_is_taken_waited_for_and_released_while_its_slot_is_on_its_way() {
     assert_eq!(cluster.get(&key), None);
 }
 
-/// Waiters that stood in the queue before are served while the slot is on its way, and after it.
+/// Waiters that were already queued are served during and after the migration.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiters_outlast_the_move_of_their_slot() {
     let cluster = Cluster::start();

@@ -1,4 +1,4 @@
-//! What goes to which node, how it is announced there, and what becomes of a lost reply.
+//! Routing of requests to nodes, release notifications, and lost replies.
 
 use std::time::Instant;
 
@@ -11,7 +11,7 @@ use crate::processes::{Play, assert_no_overlap};
 use crate::support::scripts::{CONTEND, RELEASE, RENEW, call_of};
 use crate::support::{Cluster, Plan, Proxy, Witness, acquire_command, eventually, unique_key};
 
-/// Processes with several tasks each, in all shares of the slots.
+/// Runs processes with several tasks each, on a key of every primary.
 #[test]
 fn lock_passes_between_processes() {
     let cluster = Cluster::shared();
@@ -87,7 +87,7 @@ async fn user_without_shard_channels_hears_by_ordinary_ones() {
     assert_eq!(cluster.calls_of("spublish"), published);
 }
 
-/// The lock and what stands beside it share a slot, whatever bytes the key has.
+/// A lock and its side keys share a slot, whatever bytes the key has.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_of_any_bytes_lock_wait_and_release() {
     let cluster = Cluster::shared();
@@ -105,7 +105,7 @@ async fn keys_of_any_bytes_lock_wait_and_release() {
     }
 }
 
-/// Renewals go by node and not by slot.
+/// Renewals are batched per node, not per slot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousand_locks_are_renewed_with_few_commands() {
     let cluster = Cluster::start();
@@ -125,7 +125,7 @@ async fn thousand_locks_are_renewed_with_few_commands() {
         .await;
 
     let scripts = calls("evalsha") + calls("eval") - scripts_before;
-    // As few as there are moments at which some are due.
+    // The count depends on how many distinct moments have renewals due.
     assert!(scripts <= 500, "{scripts} scripts for a thousand renewals");
     assert!(guards.iter().all(|guard| !guard.is_lost()));
     for guard in guards {
@@ -134,8 +134,8 @@ async fn thousand_locks_are_renewed_with_few_commands() {
     client.shutdown(SOON).await.unwrap();
 }
 
-/// Every request's reply is lost once: the request is not sent again by the way, what it did is
-/// found, and nothing stays behind.
+/// Loses the reply of each kind of request once. The router must not resend the request; the client
+/// discovers its effect, and leaves nothing behind.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_replies_do_no_harm() {
     let cluster = Cluster::planned(Plan { proxies: true, ..Plan::default() });
@@ -155,7 +155,7 @@ async fn lose_a_reply(cluster: &Cluster, step: &str, lose: fn(&Proxy, &str)) {
         client.lease(lease).wait(ms(10_000)).build().unwrap()
     };
     let client = build(ms(3_000));
-    // So that all lines are there.
+    // Open all connections first.
     client.on(&cluster.key_at(0, "warm")).acquire().await.unwrap().release().await.unwrap();
     let [contend, renew, release] = [CONTEND, RENEW, RELEASE].map(call_of);
     let sent = |command: &str| {
@@ -209,7 +209,7 @@ async fn lose_a_reply(cluster: &Cluster, step: &str, lose: fn(&Proxy, &str)) {
     assert_eq!(cluster.get(&key).as_deref(), Some(guard.owner()), "{step}");
     drop(guard);
     eventually("it is free", SOON, async || cluster.get(&key).is_none()).await;
-    // Whatever came late would be here by now, and stay for a lease.
+    // A late request would have arrived by now, and its keys would stay for a lease.
     client.shutdown(ms(3_000)).await.unwrap();
     for side in ["queue", "waiters"] {
         let side = format!("distlock:{{{key}}}:{side}");

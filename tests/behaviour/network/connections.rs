@@ -1,4 +1,4 @@
-//! Connections end, or fall silent without an end.
+//! Connections close, or fall silent without closing.
 
 use tokio::runtime::Builder;
 use tokio::time::Instant;
@@ -16,7 +16,7 @@ async fn dead_connection_is_replaced_however_short_the_calls_are() {
     scene.proxy.blackhole();
     scene.proxy.heal();
 
-    // Each gives up long before the connection would have by itself: else it is never replaced.
+    // Each call gives up long before the response timeout. The connection must still be replaced.
     eventually("a call gets through again", LONG / 2, async || {
         client.on(&scene.key).wait(ms(400)).acquire().await.is_ok()
     })
@@ -25,7 +25,7 @@ async fn dead_connection_is_replaced_however_short_the_calls_are() {
     scene.freed().await;
 }
 
-/// The same for who cancels by itself.
+/// Like the previous test, but the callers cancel their calls themselves.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dead_connection_is_replaced_however_early_the_callers_leave() {
     let scene = Scene::new();
@@ -41,7 +41,7 @@ async fn dead_connection_is_replaced_however_early_the_callers_leave() {
     .await;
 }
 
-/// As a job meets it that a timer starts now and then: nobody polled its runtime when the server ended the idle
+/// A periodic job meets this: its runtime was not being polled when the server closed the idle
 /// connection.
 #[test]
 fn single_try_is_not_spent_on_a_connection_that_ended_while_idle() {
@@ -84,7 +84,7 @@ async fn contention_goes_on_while_connections_are_killed() {
         let mut seen = 0;
         for round in 0.. {
             tokio::time::sleep(ms(60)).await;
-            // A busy machine may need longer than that to connect: somebody gets in between the cuts.
+            // Wait for progress between cuts: a busy machine may need more than 60 ms to connect.
             while inside.total() == seen {
                 tokio::time::sleep(ms(5)).await;
             }

@@ -54,7 +54,7 @@ async fn waiter_whose_message_was_lost_gets_in_by_the_timer() {
     let guard = scene.direct().on(&scene.key).lease(ms(1_500)).acquire().await.unwrap();
     let waiter = tokio::spawn(client.on(&scene.key).wait(LONG).acquire());
     queued_at(&scene.server, &scene.key, 1).await;
-    // What the server sends from here on is lost, on every connection there is.
+    // Drop all further traffic on the open connections.
     scene.proxy.blackhole();
     guard.release().await.unwrap();
     scene.proxy.heal();
@@ -62,7 +62,7 @@ async fn waiter_whose_message_was_lost_gets_in_by_the_timer() {
 
     let guard = waiter.await.unwrap().unwrap();
 
-    // Where the holder's lease would have ended.
+    // The waiter polls when the holder's lease would have ended.
     assert!(start.elapsed() < LOOKS_AGAIN, "{:?}", start.elapsed());
     assert_eq!(scene.owner().await.as_deref(), Some(guard.owner()));
 }

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::common::{LockText, SOON, literal, ms};
 use crate::support::{Proxy, RedisServer, eventually, unique_key};
 
-/// A lost reply is soon found out; one of a busy machine is seldom taken for lost.
+/// A timeout that detects a lost reply quickly, but rarely fires on a merely busy machine.
 const RESPONSE: Duration = ms(400);
 
 /// A server with a proxy in front of it, and a key.
@@ -44,7 +44,7 @@ impl Scene {
             .connect_timeout(RESPONSE)
     }
 
-    /// A client behind the proxy that has connected all it needs.
+    /// A client behind the proxy, with its connections already open.
     async fn client(&self) -> LockClient {
         self.warm(self.builder()).await
     }
@@ -59,12 +59,12 @@ impl Scene {
         client
     }
 
-    /// A client that no fault of the proxy's meets.
+    /// A client that bypasses the proxy.
     fn direct(&self) -> LockClient {
         LockClient::builder().url(self.server.url()).build().unwrap()
     }
 
-    /// When the key expires at the latest: of several looks the one that was answered fastest.
+    /// An upper bound on when the key expires: the tightest of 20 `PTTL` samples.
     async fn key_ends_by(&self) -> Instant {
         let mut connection = self.server.connection().await;
         let mut ends = Vec::new();
@@ -79,7 +79,7 @@ impl Scene {
         self.server.connection().await.get(&self.key).await.unwrap()
     }
 
-    /// The key is given back, long before the usual lease ends.
+    /// Waits until the key is released, long before the default lease would end.
     async fn freed(&self) {
         eventually("the key is free", SOON, async || self.owner().await.is_none()).await;
     }

@@ -31,7 +31,7 @@ async fn wait_bounds_a_call_whatever_the_network_does() {
             true => scene.warm(builder).await,
             false => builder.build().unwrap(),
         };
-        // Nothing but the wait ends a call of the first one.
+        // Only `wait` can end a call of `patient`.
         let (patient, client) = (client(patient).await, client(scene.builder()).await);
         make(&scene);
         for (client, wait) in [(&patient, ms(50)), (&patient, ms(500)), (&client, ms(500))] {
@@ -115,19 +115,19 @@ async fn tries_side_by_side_in_an_outage_all_tell_of_it() {
     }
 
     let waiting = tokio::spawn(client.on(&scene.key).wait(10 * RESPONSE).acquire());
-    // Its own try has failed by then, and it waits in the queue of the client.
+    // By then the call's direct try has failed, and it waits in the client's queue.
     tokio::time::sleep(3 * RESPONSE).await;
     let error = client.on(&scene.key).try_acquire().await.map(|guard| guard.is_some());
     assert_eq!(error.unwrap_err().kind(), LockErrorKind::Backend);
     assert_eq!(waiting.await.unwrap().unwrap_err().kind(), LockErrorKind::Backend);
 }
 
-/// The client asks for a limited number of keys at once; the waiters of the others learn of the outage
-/// all the same.
+/// The client contends for a limited number of keys at a time. Waiters for the other keys must
+/// still learn of the outage.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiters_of_very_many_keys_all_learn_of_an_outage() {
     let scene = Scene::new();
-    // One failed attempt to connect after the other, for 64 of them each, takes twice as long as they wait.
+    // Sequential failed connects, each for 64 keys, would take twice as long as `wait`.
     let client = scene.warm(scene.builder().connect_timeout(ms(2_000))).await;
     let (holder, wait) = (scene.direct(), ms(16_000));
     let keys: Vec<_> = (0..1000).map(|i| format!("{}:{i}", scene.key)).collect();

@@ -7,7 +7,7 @@ use super::Scene;
 use crate::common::{Inside, LONG, LockText, SLACK, SOON, ms, queued_at};
 use crate::support::{CommandLog, acquire_command};
 
-/// A waiting call outlasts them; a single try reports them.
+/// A waiting call retries past transient errors; a single try reports them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refusals_that_pass_are_outwaited() {
     let scene = Scene::new();
@@ -32,7 +32,7 @@ async fn refusals_that_pass_are_outwaited() {
         guard.release().await.unwrap();
         scene.freed().await;
 
-        // One try is told at once, unless the answer means that the master is elsewhere by now.
+        // A single try fails at once, unless the error means that the master has moved.
         scene.proxy.answer_next(acquire_command(), answer);
         let tried = client.on(&scene.key).try_acquire().await;
         if answer.starts_with("-READONLY") {

@@ -26,7 +26,7 @@ async fn release_that_gets_no_answer_keeps_the_value_and_goes_on() {
 
         assert_eq!(call.await.unwrap(), 42, "{fault}");
 
-        // Not as long as it may take to be sure, which is a lease.
+        // The call does not wait until the release is certain, which could take a lease.
         assert!(start.elapsed() < RESPONSE + SLACK, "{fault}: {:?}", start.elapsed());
         scene.freed().await;
     }
@@ -89,7 +89,7 @@ async fn late_release_does_not_touch_the_next_holder_of_the_same_client() {
     assert_eq!(scene.owner().await, None);
 }
 
-/// A lock that is known to be lost is not released with patience.
+/// A call does not wait for the release of a lock that is known to be lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leaving_after_the_loss_takes_no_time() {
     let scene = Scene::new();

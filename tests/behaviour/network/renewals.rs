@@ -11,7 +11,8 @@ use super::{RESPONSE, Scene};
 use crate::common::{Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SLACK, SOON, ms};
 use crate::support::eventually;
 
-/// A body under a short lease while `fault` happens: true if it ran to its end undisturbed.
+/// Runs a body for `last` under `lease` while a rival keeps trying for the lock. Returns whether
+/// the body completed without a loss.
 async fn survives(scene: &Scene, client: &LockClient, lease: Duration, last: Duration) -> bool {
     let (inside, key) = (Inside::default(), scene.key.clone());
     let rival = scene.direct();
@@ -65,8 +66,8 @@ async fn renewal_that_is_refused_for_a_moment_is_tried_again() {
     assert!(survives(&scene, &client, ms(3_000), ms(4_000)).await);
 }
 
-/// To connect takes several round trips, for which a short lease has no time once its renewal is due. So the
-/// client's own connection is opened as soon as there is such a lease, also if it is never renewed.
+/// Connecting takes several round trips, too long for a short lease whose renewal is already due.
+/// So the driver connects as soon as such a lease begins, even if it is never renewed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn client_connects_for_renewals_as_soon_as_a_short_lease_begins() {
     let scene = Scene::new();
@@ -79,14 +80,15 @@ async fn client_connects_for_renewals_as_soon_as_a_short_lease_begins() {
     eventually("it has a connection for renewals beside the caller's", SOON, connected).await;
 }
 
-/// What a lease has no time for says nothing of the connection, on which others are renewed.
+/// A reply that is too late for a short lease does not prove that the connection is dead. Other
+/// locks are still renewed on it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lease_too_short_for_its_renewal_does_not_cost_the_others_their_connection() {
     let scene = Scene::new();
     let client = scene.warm(scene.builder().response_timeout(LONG)).await;
     scene.proxy.delay_replies(ms(50));
     let long = client.on(&scene.key).lease(RENEWED).acquire().await.unwrap();
-    // It was renewed, on a connection of the client's own, which now knows how long a reply takes.
+    // Wait for one renewal, so that the driver is connected and has measured the round trip.
     eventually("it is to be renewed", SOON, async || long.remaining() < ms(2_400)).await;
     eventually("it is renewed", SOON, async || long.remaining() > ms(2_400)).await;
     let connections = scene.proxy.connections();
@@ -138,7 +140,7 @@ async fn hold_outlasts_a_reconnect() {
     assert!(survived);
 }
 
-/// The same where a reconnect takes several slow round trips.
+/// Like the previous test, but reconnecting takes several slow round trips.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hold_outlasts_a_reconnect_over_a_slow_network() {
     let scene = Scene::new();
@@ -156,7 +158,7 @@ async fn hold_outlasts_a_reconnect_over_a_slow_network() {
     assert!(survived);
 }
 
-/// A dead connection is noticed by a renewal early enough for another one.
+/// A renewal detects the dead connection early enough to be retried.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hold_outlasts_a_dead_connection() {
     let scene = Scene::new();
@@ -184,7 +186,7 @@ async fn body_is_dropped_before_the_key_can_expire() {
         let held = held;
         let _visit = inside.enter();
         scene.proxy.blackhole();
-        // No renewal is under way any more.
+        // Let any renewal in flight finish.
         tokio::time::sleep(ms(20)).await;
         ends.set(Some((Instant::now() + held.remaining(), scene.key_ends_by().await)));
         held.lost().await;
@@ -198,11 +200,11 @@ async fn body_is_dropped_before_the_key_can_expire() {
     assert_eq!(inside.now(), 0);
     let (ours, of_the_store) = ends.get().expect("it had the time to look");
     assert!(ours < of_the_store, "{:?} after the key", ours - of_the_store);
-    // The wrapper is woken there; nothing of the body is polled from there on, however late that is.
+    // The call is woken at the deadline. However late it then runs, the body is not polled again.
     assert!(dropped_at < ours + SLACK, "{:?} after the deadline", dropped_at - ours);
 }
 
-/// However long it takes until the renewal is sent.
+/// `max_hold` applies however long the renewal takes to be sent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extend_that_is_slow_to_be_sent_does_not_reach_past_max_hold() {
     let scene = Scene::new();
@@ -212,7 +214,7 @@ async fn extend_that_is_slow_to_be_sent_does_not_reach_past_max_hold() {
     // The hold began before this.
     let last_end = Instant::now() + ms(6_000);
     scene.proxy.delay_next_reply("HELLO", ms(3_000));
-    // On a runtime of its own, which has to connect first.
+    // Extend from a new runtime, which has to connect first.
     let held = (*guard).clone();
     let extended = tokio::task::spawn_blocking(move || {
         let runtime = Builder::new_current_thread().enable_all().build().unwrap();
@@ -221,7 +223,7 @@ async fn extend_that_is_slow_to_be_sent_does_not_reach_past_max_hold() {
 
     extended.await.unwrap().unwrap();
 
-    // As it was before it connected, it would last for three seconds more.
+    // A TTL computed before connecting would end three seconds too late.
     let ends = scene.key_ends_by().await;
     assert!(ends <= last_end + ms(1_500), "{:?} too long", ends - last_end);
     drop(guard);

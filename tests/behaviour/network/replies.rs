@@ -1,4 +1,4 @@
-//! The reply to an acquire, or to what belongs to it, is lost or late.
+//! The reply to an acquire, or to one of its follow-up requests, is lost or late.
 
 use distlock::LockErrorKind;
 use futures_util::future::join_all;
@@ -29,7 +29,7 @@ async fn acquire_whose_reply_is_lost_is_one_hold_all_the_same() {
 
         let guard = client.on(&scene.key).lease(LONG).wait(LONG).acquire().await.unwrap();
 
-        // Of another owner the lease would be outwaited.
+        // A retry under a new owner would have to wait out the lease.
         assert!(start.elapsed() < SOON, "{fault}: {:?}", start.elapsed());
         assert_eq!(scene.owner().await.as_deref(), Some(guard.owner()), "{fault}");
         assert!(guard.remaining() > LONG / 2, "{fault}: {:?}", guard.remaining());
@@ -38,7 +38,7 @@ async fn acquire_whose_reply_is_lost_is_one_hold_all_the_same() {
     }
 }
 
-/// The lock is the new owner's when it asks again.
+/// The retry finds that the lock already belongs to the new owner.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lock_that_is_handed_over_is_taken_once_though_the_reply_is_lost() {
     let faults: [(&str, Fault); 2] = [
@@ -48,7 +48,7 @@ async fn lock_that_is_handed_over_is_taken_once_though_the_reply_is_lost() {
     for (fault, make) in faults {
         let scene = Scene::new();
         let client = scene.client().await;
-        // Its script is known to the server from here on.
+        // `detach` also loads the script that `attach` uses.
         let guard = scene.direct().on(&scene.key).acquire().await.unwrap();
         let detached = guard.detach(LONG).await.unwrap();
         make(&scene);
@@ -110,7 +110,7 @@ async fn slow_token_does_not_let_a_body_start_on_a_lapsed_lock() {
         }
     }));
     queued_at(&scene.server, &scene.key, 1).await;
-    // What the queue grants comes without a token.
+    // A grant from the queue has no token, so the token takes a separate request.
     let draw = call_of(DRAW);
     scene.proxy.delay_next_reply(&draw, lease + ms(100));
 
@@ -121,7 +121,7 @@ async fn slow_token_does_not_let_a_body_start_on_a_lapsed_lock() {
     scene.freed().await;
 }
 
-/// Where a round trip takes long, what was cancelled is settled by its own answer all the same.
+/// Even with slow round trips, a cancelled request is settled by its own reply.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cancelled_call_over_a_slow_network_is_settled_by_one_answer() {
     let scene = Scene::new();
@@ -136,12 +136,12 @@ async fn cancelled_call_over_a_slow_network_is_settled_by_one_answer() {
 
     let mark = log.mark();
     tokio::time::sleep(ms(1_200)).await;
-    // But for the question whether the slow connection is dead.
+    // Ignore the `PING` that checks whether the slow connection is dead.
     let sent: Vec<_> = log.since(mark).into_iter().filter(|command| command != "PING").collect();
     assert_eq!(sent, [""; 0], "nothing is sent again and again");
 }
 
-/// A call whose first request is under way, and that nobody polls any more, holds up no other one.
+/// A call that is no longer polled while its first request is in flight does not block other calls.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn try_that_is_never_polled_again_is_in_nobodys_way() {
     for held in [false, true] {
@@ -151,7 +151,7 @@ async fn try_that_is_never_polled_again_is_in_nobodys_way() {
         if !held {
             guard.release().await.unwrap();
         } else {
-            // Let go once the others wait.
+            // Release once the other calls are waiting.
             tokio::spawn(async move {
                 tokio::time::sleep(ms(300)).await;
                 guard.release().await.unwrap();
@@ -169,10 +169,10 @@ async fn try_that_is_never_polled_again_is_in_nobodys_way() {
             outcome.unwrap();
         }
 
-        // If the try was granted, its lease is what the others wait for.
+        // If the forgotten try was granted, the other calls wait out its lease.
         assert!(start.elapsed() < LOOKS_AGAIN, "held: {held}: {:?}", start.elapsed());
         assert!(client.on(&scene.key).try_acquire().await.unwrap().is_some());
-        // Polled again it gets its turn, or is told that it came too late.
+        // When polled again, the forgotten call either gets the lock or learns that it is too late.
         if let Ok(guard) = forgotten.await {
             assert_eq!(scene.owner().await.as_deref(), Some(guard.owner()));
             guard.release().await.unwrap();

@@ -34,7 +34,7 @@ async fn forgotten_scripts_are_sent_again() {
     assert_eq!(owner(&server, "scripts").await, None);
 }
 
-/// What Redis forgets, no lock can know: but the holder learns of it at its next renewal.
+/// No lock can prevent Redis from losing data, but the holder finds out at its next renewal.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn holder_learns_of_a_restart_without_data_at_its_next_renewal() {
     let server = RedisServer::start();
@@ -63,7 +63,7 @@ async fn holder_learns_of_a_restart_without_data_at_its_next_renewal() {
 
     let error = outcome.unwrap_err();
     assert_eq!(error.kind(), LockErrorKind::Lost { completed: false });
-    // And not only since the lease had run out unconfirmed.
+    // The store reported the loss; the lease did not merely run out unconfirmed.
     assert!(error.to_string().contains("the store says"), "{error}");
 }
 
@@ -82,7 +82,7 @@ async fn waiter_gets_in_after_everything_was_flushed() {
     let error = guard.check().unwrap_err();
     assert!(error.to_string().contains("the store says"), "{error}");
     let guard = waiter.await.unwrap().unwrap();
-    // No message came: it looks when the holder's lease would have ended.
+    // No message came, so the waiter polls when the holder's lease would have ended.
     assert!(start.elapsed() < LOOKS_AGAIN, "{:?}", start.elapsed());
     assert_eq!(owner(&server, "flushed").await.as_deref(), Some(guard.owner()));
 }

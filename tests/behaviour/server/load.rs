@@ -26,7 +26,7 @@ async fn sixty_long_bodies_cost_one_thread_and_few_commands() {
     let mark = log.mark();
     tokio::time::sleep(RENEWED).await;
     let renewals = log.since(mark).len();
-    // Each by itself would be 180.
+    // Without batching there would be 180.
     assert!(renewals <= 60, "{renewals} commands for 60 locks in one lease");
     for call in calls {
         call.await.unwrap().unwrap();
@@ -54,7 +54,8 @@ async fn body_that_changes_threads_releases() {
     for call in calls {
         call.await.unwrap().unwrap();
     }
-    // Whoever asked the store for a place on behalf of the others may still be given the lock, and gives it back.
+    // The contender that queued in the store for these calls may still be granted the lock, and
+    // then releases it.
     eventually("nobody holds it", SOON, async || owner(&server, &key).await.is_none()).await;
 }
 
@@ -128,7 +129,7 @@ async fn many_keys_cost_two_connections_and_leave_nothing() {
     .await;
 }
 
-/// The name of an instance is the operator's to choose; messages must survive it.
+/// The operator chooses the instance name, so wake-up messages must work with any name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn instance_of_any_name_is_woken_or_refused_at_the_start() {
     let server = RedisServer::shared();

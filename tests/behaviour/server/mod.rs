@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use crate::common::{LockText, ms};
 use crate::support::RedisServer;
 
-/// What these tests call a connection that is silent. One of a busy machine seldom is for so long.
+/// The response and connect timeout of these tests. A busy machine rarely stalls this long.
 const SILENCE: Duration = ms(400);
 
 fn builder(server: &RedisServer) -> LockClientBuilder {
@@ -31,7 +31,7 @@ async fn owner(server: &RedisServer, key: &str) -> Option<String> {
     server.connection().await.get(key).await.unwrap()
 }
 
-/// Runs a body under `lease` for `last`, with `fault` from when it has begun.
+/// Runs a body for `last` under `lease`, and starts `fault` once the body has begun.
 async fn body_with(
     client: &LockClient,
     key: &str,
@@ -44,7 +44,7 @@ async fn body_with(
         tokio::time::sleep(last).await;
     });
     let fault = async {
-        // Else the call says why not.
+        // If the body never begins, the call's error gives the reason.
         if begun.await.is_ok() {
             fault.await;
         }

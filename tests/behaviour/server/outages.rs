@@ -44,7 +44,7 @@ async fn wait_bounds_a_call_on_a_frozen_server() {
     }
     server.resume();
 
-    // What it had received meanwhile is undone.
+    // The acquires that the server received while frozen are undone.
     let freed = async || owner(&server, "frozen").await.is_none();
     eventually("nothing is left", SOON, freed).await;
     client.on("frozen").acquire().await.unwrap().release().await.unwrap();
@@ -140,8 +140,8 @@ async fn killed_clients_come_back() {
         }
     };
 
-    // It ends after a renewal, and long before the waiter looks by itself, as it did at its last
-    // reconnect.
+    // The body ends after a renewal, and long before the waiter's next poll. The waiter last polled
+    // when it reconnected.
     body_with(&client, "killed", (ms(6_000), ms(3_200)), fault).await.unwrap();
 
     let start = Instant::now();
@@ -165,8 +165,8 @@ async fn hold_and_queue_outlast_a_restart_with_data() {
         assert!(owner(&server, "restart").await.is_some());
     };
 
-    // It ends after a renewal, and long before the waiter looks by itself, as it did when the server
-    // was there again.
+    // The body ends after a renewal, and long before the waiter's next poll. The waiter last polled
+    // when the server came back.
     body_with(&client, "restart", (ms(6_000), ms(2_500)), fault).await.unwrap();
 
     let start = Instant::now();

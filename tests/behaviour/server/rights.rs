@@ -42,7 +42,7 @@ async fn password_that_changes_at_run_time_is_told_without_a_storm_and_recovered
         let line = info.lines().find(|line| line.starts_with("total_connections_received:"));
         line.unwrap().split(':').nth(1).unwrap().trim().parse().unwrap()
     };
-    // In this order: one that is about to subscribe is found in either.
+    // This order also catches a connection that subscribes between the two commands.
     for kind in ["normal", "pubsub"] {
         let mut kill = redis::cmd("CLIENT");
         kill.arg(&["KILL", "TYPE", kind, "SKIPME", "yes"]);
@@ -80,6 +80,6 @@ async fn user_without_channels_is_served_all_the_same() {
     guard.release().await.unwrap();
     waiter.await.unwrap().unwrap().release().await.unwrap();
 
-    // Every half of a second, since nobody announces anything.
+    // Without notifications the waiter polls every half second.
     assert!(start.elapsed() < WOKEN, "{:?}", start.elapsed());
 }

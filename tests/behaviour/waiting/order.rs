@@ -1,4 +1,4 @@
-//! Who has the lock next.
+//! The order in which waiters get the lock.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -21,7 +21,7 @@ on_every_store! {
     other_client_is_not_starved_by_a_busy_one,
 }
 
-/// Starts waiters one after the other; each notes its number when it is in.
+/// Queues one waiter per client, in order. Each records its number when it gets the lock.
 async fn queue_up(
     store: &Store,
     key: &str,
@@ -46,7 +46,7 @@ async fn waiters_of_one_client_are_served_in_order_of_arrival(store: Store) {
     let (key, client) = (unique_key("fifo"), store.client());
     let guard = client.on(&key).acquire().await.unwrap();
     let order = Arc::new(Mutex::new(Vec::new()));
-    // Polled once in their order, they stand in the queue of the client.
+    // Poll each waiter once, in order, to put it in the client's queue.
     let mut waiters: Vec<Pin<Box<dyn Future<Output = ()> + Send>>> = Vec::new();
     for number in 0..10 {
         let (request, order) = (client.on(&key).wait(LONG), Arc::clone(&order));
@@ -120,7 +120,7 @@ async fn local_waiter_inherits_the_place_of_the_first_one(store: Store) {
     let leaver = tokio::spawn(waiter(&early, "leaver"));
     queued(&store, &key, 1).await;
     let mut heir = waiter(&early, "heir");
-    // From here on it stands in the queue of its client.
+    // The first poll puts `heir` in its client's queue.
     assert!(poll_once(heir.as_mut()).await.is_pending());
     let heir = tokio::spawn(heir);
     let other = tokio::spawn(waiter(&late, "other"));
@@ -161,7 +161,7 @@ async fn other_client_gets_its_turn_beside_a_busy_one(store: Store) {
     gets_in_beside_a_busy_client(&store, bound(&store, ms(100), WOKEN)).await;
 }
 
-/// Without a queue in the store it is by chance which of its tries finds the lock free.
+/// Without a queue in the store, chance decides which try finds the lock free.
 async fn other_client_is_not_starved_by_a_busy_one(store: Store) {
     gets_in_beside_a_busy_client(&store, LONG / 4).await;
 }

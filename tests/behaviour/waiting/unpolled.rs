@@ -17,11 +17,12 @@ on_every_store! {
     waiter_dropped_at_the_grant_gives_it_back,
     unpolled_local_waiter_does_not_own_what_is_passed_on,
     waiters_behind_an_unpolled_one_have_it_in_their_order_after_one_claim,
-    // Elsewhere the key is free at once, which does not show that an offer has lapsed.
+    // On other stores the key is free at once, so a free key does not show that an offer has
+    // lapsed.
     unpolled_waiter_is_not_in_the_way_of_a_try: offers,
 }
 
-/// A waiter that stands in the queue and is not polled any more.
+/// Returns a waiter that is queued and no longer polled.
 async fn sleeper<'a>(
     store: &Store,
     client: &'a LockClient,
@@ -62,7 +63,7 @@ async fn unpolled_waiter_does_not_own_the_lock(store: Store) {
     guard.release().await.unwrap();
     let other = store.client().on(&key).wait(LONG).acquire().await.unwrap();
 
-    // It passes on after one claim lease (500 ms).
+    // The lock passes on after one claim lease (500 ms).
     assert!(start.elapsed() < bound(&store, ms(600), LOOKS_AGAIN), "{:?}", start.elapsed());
     assert_eq!(store.owner_of(&key).await.as_deref(), Some(other.owner()));
     other.release().await.unwrap();
@@ -77,7 +78,7 @@ async fn unpolled_waiter_gets_the_lock_once_it_is_polled_again(store: Store) {
     let client = store.client();
     let sleeper = sleeper(&store, &client, &key).await;
     guard.release().await.unwrap();
-    // Its offer has lapsed.
+    // Wait until the offer to `sleeper` has lapsed.
     freed_within(&store, &key, SOON).await;
 
     let guard = sleeper.await.unwrap();
@@ -109,7 +110,7 @@ async fn waiter_dropped_at_the_grant_gives_it_back(store: Store) {
         tokio::time::sleep(ms(3)).await;
         let _ = poll_once(waiter.as_mut()).await;
         guard.release().await.unwrap();
-        // At different moments of the grant, the claim, the offer.
+        // Vary when the waiter is dropped, relative to the grant, the claim and the offer.
         for _ in 0..round {
             tokio::task::yield_now().await;
         }
@@ -130,7 +131,7 @@ async fn unpolled_local_waiter_does_not_own_what_is_passed_on(store: Store) {
 
     assert!(start.elapsed() < bound(&store, ms(600), LOOKS_AGAIN), "{:?}", start.elapsed());
     other.release().await.unwrap();
-    // And it is served when it comes back.
+    // `sleeper` is served when it is polled again.
     sleeper.await.unwrap().release().await.unwrap();
     freed_within(&store, &key, SOON).await;
 }

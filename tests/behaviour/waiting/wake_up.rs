@@ -40,7 +40,7 @@ async fn waiter_gets_a_whole_lease_however_long_it_waited(store: Store) {
     guard.release().await.unwrap();
     let guard = waiter.await.unwrap().unwrap();
 
-    // Of the half that a call has for certain when it begins, some is spent already.
+    // A call starts with at least half its lease, and some of that has passed by now.
     assert!(guard.remaining() > lease / 4, "{:?}", guard.remaining());
     assert!(store.remaining(&key).await.unwrap() > lease / 4);
 }
@@ -58,7 +58,7 @@ async fn waiter_outwaits_a_holder_that_never_releases(store: Store) {
     guard.release().await.unwrap();
 }
 
-/// Whoever had the lock before, and for how long.
+/// The previous holder's lease makes no difference.
 async fn each_local_waiter_gets_the_lease_that_it_asked_for(store: Store) {
     let (key, client) = (unique_key("own-lease"), store.client());
     let guard = client.on(&key).lease(ms(6_000)).acquire().await.unwrap();
@@ -71,7 +71,8 @@ async fn each_local_waiter_gets_the_lease_that_it_asked_for(store: Store) {
             tokio::spawn(request.run(move |held| async move {
                 let (left, ttl) = (held.remaining(), store.remaining(&key).await.unwrap());
                 assert!(left <= lease && left >= lease / 3, "{left:?} of {lease:?}");
-                // If this process dies now, others wait for this lease, not for one of before.
+                // If this process dies now, others wait for this lease, not for an earlier
+                // holder's.
                 assert!(ttl <= lease && ttl >= lease / 3, "{ttl:?} of {lease:?}");
             }))
         })
@@ -101,7 +102,7 @@ async fn guard_by_hand_passes_on_to_a_local_waiter(store: Store) {
 
         let guard = waiter.await.unwrap();
 
-        // The owner in the store may be the same; the old hold is over all the same.
+        // The old hold is over, even though the owner in the store may be unchanged.
         assert!(old.is_lost() && !guard.is_lost());
         assert!(old.extend(ms(1_000)).await.is_err());
         assert_eq!(store.owner_of(&key).await.as_deref(), Some(guard.owner()));

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-/// Carries connections to one server. Its threads end with its connections.
+/// A proxy for one server. Its threads end with its connections.
 pub(crate) struct Cable {
     address: SocketAddr,
     state: Arc<State>,
@@ -18,7 +18,8 @@ struct State {
     accepted: AtomicUsize,
     is_closed: AtomicBool,
     is_unplugged: AtomicBool,
-    /// Whether the next request that makes a node is the last one whose reply arrives.
+    /// Whether to drop all replies, starting with the reply to the next request that creates a
+    /// node.
     loses_creation: AtomicBool,
     loses_replies: AtomicBool,
 }
@@ -56,7 +57,7 @@ impl Cable {
         }
     }
 
-    /// Ends all connections, and new ones at once, until it is [plugged in](Self::plug_in).
+    /// Closes all connections, and rejects new ones until [plugged in](Self::plug_in).
     pub(crate) fn unplug(&self) {
         self.state.is_unplugged.store(true, Ordering::SeqCst);
         self.cut();
@@ -71,7 +72,7 @@ impl Cable {
         self.state.accepted.load(Ordering::SeqCst)
     }
 
-    /// The server makes the next node that is asked for, and no reply arrives from then on until the connection is cut.
+    /// Lets the next create request run, then drops all replies until the connection is cut.
     pub(crate) fn lose_reply_to_creation(&self) {
         self.state.loses_creation.store(true, Ordering::SeqCst);
     }
@@ -96,7 +97,7 @@ fn carry(client: &TcpStream, server: &TcpStream, state: &Arc<State>) {
     let (mut from, mut to, requests) = ends();
     thread::spawn(move || {
         while let Some(frame) = read_frame(&mut from) {
-            // After the length come the number of the request and its kind.
+            // The length is followed by the request's id (xid) and opcode.
             let kind = frame.get(8..12).map(|kind| i32::from_be_bytes(kind.try_into().unwrap()));
             if kind.is_some_and(|kind| CREATIONS.contains(&kind))
                 && requests.loses_creation.swap(false, Ordering::SeqCst)
@@ -137,5 +138,5 @@ fn read_frame(from: &mut TcpStream) -> Option<Vec<u8>> {
     }
 }
 
-/// `create`, `multi`, `create2` and `createContainer`, as the protocol numbers them.
+/// The opcodes of `create`, `multi`, `create2` and `createContainer`.
 const CREATIONS: [i32; 4] = [1, 14, 15, 19];

@@ -15,14 +15,14 @@ mod cable;
 /// Far longer than anything takes here.
 const SOON: Duration = Duration::from_secs(90);
 
-/// How long the sessions of processes last that are killed or frozen.
+/// The session timeout of the processes that are killed or frozen.
 const SESSION: Duration = Duration::from_secs(4);
 
 fn key() -> LockKey {
     LockKey::literal("stock:lock:7")
 }
 
-/// A client at an address, with a session that lasts longer than a busy machine stands.
+/// A client whose session outlasts any stall of a busy machine.
 async fn client(address: &str) -> LockClient {
     LockClient::builder()
         .url(format!("zookeeper://{address}/locks?session=60s"))
@@ -38,7 +38,7 @@ async fn try_lock(client: &LockClient) -> Option<LockGuard> {
     client.lock(key()).try_acquire().await.unwrap()
 }
 
-/// Waits for the lock. When it came, too.
+/// Spawns a waiter, which returns its guard and the time of the grant.
 fn wait_for_lock(client: &LockClient) -> tokio::task::JoinHandle<(LockGuard, Instant)> {
     let client = client.clone();
     tokio::spawn(async move {
@@ -52,7 +52,7 @@ async fn nodes(server: &ZookeeperServer, count: usize) {
     eventually(&what, SOON, async || server.ephemeral_nodes().len() == count).await;
 }
 
-/// Not a test, but the life of another process.
+/// Not a test: the `main` of a child process.
 #[test]
 fn child() {
     let Some(orders) = Orders::given() else { return };
@@ -67,7 +67,7 @@ fn child() {
         let outcome: Result<(), _> = client.lock(key()).run(work).await;
         let error = outcome.unwrap_err();
         assert!(matches!(error.kind(), LockErrorKind::Lost { .. }), "{error}");
-        // It works on, with another session.
+        // The client keeps working, with a new session.
         client.lock(key()).run(async |_| {}).await.unwrap();
     });
 }
@@ -120,7 +120,7 @@ async fn process_that_was_frozen_for_two_sessions_has_lost_its_lock_and_works_on
     assert!(holder.wait(SOON), "it did not lose the lock, or does not work any more");
 }
 
-/// The node is there, and the answer has just come or not yet.
+/// The process is frozen once its node exists, just before or after the reply arrives.
 #[tokio::test]
 async fn process_that_was_frozen_while_it_took_its_lock_takes_it_after_all() {
     let server = ZookeeperServer::start();
@@ -130,7 +130,7 @@ async fn process_that_was_frozen_while_it_took_its_lock_takes_it_after_all() {
     nodes(&server, 1).await;
 
     holder.pause();
-    // For longer than it waits for an answer.
+    // Stay frozen for longer than the response timeout.
     tokio::time::sleep(2 * SESSION).await;
     nodes(&server, 0).await;
     holder.resume();
@@ -138,7 +138,8 @@ async fn process_that_was_frozen_while_it_took_its_lock_takes_it_after_all() {
     eventually("it has the lock", SOON, async || begun.exists()).await;
 }
 
-/// Its own clock tells it, long before a server can: so it has stopped when the next one begins.
+/// The holder's own clock reports the loss long before a server can, so it stops before the next
+/// holder begins.
 #[tokio::test]
 async fn process_that_reaches_no_server_loses_its_lock_before_anybody_gets_it_and_works_on() {
     let server = ZookeeperServer::start();
@@ -161,7 +162,7 @@ async fn process_that_reaches_no_server_loses_its_lock_before_anybody_gets_it_an
     nodes(&server, 0).await;
 }
 
-/// For longer than the client tries to release it.
+/// The connection stays down for longer than the client retries the release.
 #[tokio::test]
 async fn lock_that_was_given_up_without_a_connection_is_free_when_there_is_one() {
     let server = ZookeeperServer::start();
@@ -178,7 +179,7 @@ async fn lock_that_was_given_up_without_a_connection_is_free_when_there_is_one()
     nodes(&server, 0).await;
 }
 
-/// Without its watch it would ask again four seconds later at the earliest.
+/// Without its watch the waiter would poll four seconds later at the earliest.
 #[tokio::test]
 async fn waiter_whose_connection_was_cut_has_the_lock_soon_after_its_release() {
     let server = ZookeeperServer::start();
@@ -193,7 +194,7 @@ async fn waiter_whose_connection_was_cut_has_the_lock_soon_after_its_release() {
         cable.cut();
         if !is_released_meanwhile {
             eventually("it comes back", SOON, async || cable.accepted() > before).await;
-            // By then it has asked whether it still waits.
+            // By then the waiter has rechecked its place in the queue.
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
         held.release().await.unwrap();
@@ -212,7 +213,7 @@ async fn node_whose_reply_was_lost_is_found_again_by_its_owner() {
     let server = ZookeeperServer::start();
     let cable = Cable::to(&server.address());
     let (holder, caller) = (client(&server.address()).await, client(&cable.address()).await);
-    // Makes the node above all keys.
+    // Create the parent node of all keys first.
     caller.lock(LockKey::literal("another")).run(async |_| {}).await.unwrap();
     for is_held in [false, true] {
         let held = if is_held { try_lock(&holder).await } else { None };
