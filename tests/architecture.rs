@@ -10,7 +10,7 @@ use std::{env, fs};
 
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
-/// From the top down.
+/// The rooms, from the top down.
 const ROOMS: &[&[&str]] = &[
     &["lib", "__private", "guide"],
     &["layer"],
@@ -48,7 +48,7 @@ fn files_do_not_import_each_other_in_circles() {
     assert!(circles.is_empty(), "files that import each other in a circle: {circles:#?}");
 }
 
-/// The number of the room from the top.
+/// The index of `module`'s room in `ROOMS`.
 fn room(module: &str) -> usize {
     let first = module.split("::").next().unwrap_or_default();
     ROOMS.iter().position(|rooms| rooms.contains(&first)).unwrap_or_else(|| {
@@ -87,7 +87,7 @@ impl Files {
         Self { imports }
     }
 
-    /// The largest sets of files in which each one reaches each other one.
+    /// The import cycles: the strongly connected components with more than one file.
     fn circles(&self) -> BTreeSet<BTreeSet<String>> {
         let reached: BTreeMap<&String, BTreeSet<&String>> =
             self.imports.keys().map(|file| (file, self.reachable(file))).collect();
@@ -147,8 +147,8 @@ fn split(path: &str) -> Vec<String> {
     path.split("::").map(str::to_owned).collect()
 }
 
-/// The file in which `path` begins to name an item. An item that `lib.rs` defines or re-exports is left out:
-/// only docs name it so.
+/// The module file that holds the item at `path`. `None` for items that `lib.rs` defines or
+/// re-exports: only docs use such paths.
 fn file_of(path: &[String], sources: &BTreeMap<String, TokenStream>) -> Option<String> {
     (1..=path.len())
         .rev()
@@ -162,7 +162,7 @@ fn find_paths(tokens: TokenStream, place: &[String], paths: &mut Vec<Vec<String>
     let mut at = 0;
     while at < tokens.len() {
         match &tokens[at] {
-            // Skips what is only for tests: up to its block or semicolon.
+            // Skip a test-only item, up to its block or semicolon.
             TokenTree::Punct(hash) if hash.as_char() == '#' && is_for_tests(tokens.get(at + 1)) => {
                 at += 2;
                 while !ends_item(&tokens[at]) {
@@ -190,7 +190,8 @@ fn find_paths(tokens: TokenStream, place: &[String], paths: &mut Vec<Vec<String>
     }
 }
 
-/// Follows one path, a tree of them in braces included. Where it ends in `tokens`.
+/// Parses one path, including a `{...}` tree, into `paths`. Returns the index where it ends in
+/// `tokens`.
 fn follow(
     tokens: &[TokenTree],
     mut at: usize,

@@ -1,4 +1,4 @@
-//! Locks by calls that block.
+//! The blocking API.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -67,7 +67,7 @@ fn threads_of_several_instances_exclude_each_other(store: &Store) {
 fn a_wait_ends_in_time(store: &Store) {
     let name = unique_key("blocking");
     let guard = client(store).lock(key(&name)).acquire().unwrap();
-    // So long that the store answers, however busy the machine is.
+    // Long enough for the store to reply, however busy the machine is.
     let wait = Duration::from_secs(1);
 
     let started = Instant::now();
@@ -79,7 +79,8 @@ fn a_wait_ends_in_time(store: &Store) {
     assert!(started.elapsed() >= wait && started.elapsed() < 5 * wait, "{:?}", started.elapsed());
     assert!(other.lock(key(&name)).try_acquire().unwrap().is_none());
     guard.release().unwrap();
-    // A free lock may still be kept for the caller that gave up, until the client has taken back its place.
+    // The lock may still be reserved for the caller that timed out, until its client has left the
+    // queue.
     let patient = waiting(Duration::from_secs(60));
     other.lock(key(&name)).options(patient).acquire().unwrap().release().unwrap();
 }

@@ -1,4 +1,4 @@
-//! What is said of a store in trouble, however many calls, locks and releases it fails: a few lines.
+//! A failing store causes only a few warnings, however many calls, locks and releases fail.
 //!
 //! A binary of its own, since warnings are limited for the whole process.
 

@@ -43,7 +43,7 @@ fn everything_breaks_and_the_lock_holds() {
     run(&["--seed", "1", "--minutes", "0.9"]);
 }
 
-/// On the store that needs no server. The long runs of `.ci/run drill` are on all of them.
+/// Uses the store that needs no server. The long runs of `.ci/run drill` cover all stores.
 #[test]
 fn another_store_than_redis_holds_as_well() {
     run(&["--store", "file", "--seed", "1", "--minutes", "0.1"]);
@@ -62,7 +62,7 @@ fn run(arguments: &[&str]) {
     assert!(passed.unwrap(), "see the table above");
 }
 
-/// A worker is this very program, started with an order; without one this does nothing.
+/// The `main` of a worker process. In a normal test run it does nothing.
 #[test]
 fn process_of_the_drill() {
     worker::carry_out();

@@ -1,4 +1,4 @@
-//! The story of `examples/fenced_store.rs`: a real database refuses a holder that was frozen.
+//! Runs `examples/fenced_store.rs`: a real database refuses a holder that was frozen.
 
 use std::env;
 use std::process::Command;
@@ -31,7 +31,7 @@ fn database_that_does_not_look_at_tokens_loses_a_write() {
     assert_eq!((ending.items, ending.sold), (9, 2));
 }
 
-/// The other process is this very program, started with an order; without one this does nothing.
+/// The `main` of the other process. In a normal test run it does nothing.
 #[test]
 fn process_that_is_frozen() {
     carry_out();

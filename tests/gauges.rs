@@ -1,7 +1,7 @@
 //! What a scrape finds while locks are held and waited for, with a real exporter.
 //!
-//! A binary of its own, since a thread records this, which only a recorder of the whole process hears. The exporter
-//! forgets whatever nobody records for some seconds.
+//! This is a separate binary because a background thread records these metrics, which needs a
+//! global recorder. The exporter drops any series that is idle for a few seconds.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -24,7 +24,7 @@ static EXPORTER: LazyLock<PrometheusHandle> = LazyLock::new(|| {
 
 const FORGETS_AFTER: Duration = Duration::from_secs(5);
 
-/// How long a test waits for what must come within a second or two.
+/// The timeout for events that should happen within a second or two.
 const SOON: Duration = Duration::from_secs(30);
 
 /// The value of a series. `None` if the scrape does not have it.
@@ -46,7 +46,7 @@ async fn age_of_a_hold_grows_while_its_body_only_sleeps_and_is_gone_after_its_en
     let locks = client();
     let body = tokio::spawn(locks.lock(lock_key!("sleeper")).run(|_| sleep(SOON)));
 
-    // For longer than the exporter remembers what nobody records.
+    // Keep checking for longer than the exporter's idle timeout.
     let mut last = 0.0;
     while last < 2.0 * FORGETS_AFTER.as_secs_f64() {
         let before = last;
@@ -63,7 +63,8 @@ async fn age_of_a_hold_grows_while_its_body_only_sleeps_and_is_gone_after_its_en
     assert_eq!(scraped(r#"distlock_held{lock="sleeper"}"#).unwrap_or(0.0), 0.0);
 }
 
-/// The first lost lock since the start is often the only one: a counter that begins with it never rises.
+/// Counters must start at zero. The first lost lock is often the only loss, and a series that
+/// starts at 1 shows no increase.
 #[tokio::test]
 async fn events_of_a_known_name_are_there_before_the_first_one() {
     let locks = client();
@@ -75,7 +76,7 @@ async fn events_of_a_known_name_are_there_before_the_first_one() {
     eventually("they are there", SOON, async || lost().is_some()).await;
     assert_eq!([lost(), unlocked(), gone()], [Some(0.0); 3]);
 
-    // No call comes for longer than the exporter remembers.
+    // Make no call for longer than the exporter's idle timeout.
     sleep(2 * FORGETS_AFTER).await;
     assert_eq!([lost(), unlocked(), gone()], [Some(0.0); 3]);
 }
@@ -123,7 +124,7 @@ async fn renewals_are_counted() {
     drop(guard);
 }
 
-/// Quantiles of several instances have no sum: buckets do.
+/// Buckets can be summed across instances; quantiles cannot.
 #[tokio::test]
 async fn times_are_in_buckets() {
     let locks = client();

@@ -1,5 +1,5 @@
-//! Clients of the first release meet a lock that several hold at once: they wait for it, and never break in; and
-//! those who hold it together neither starve them nor are starved.
+//! Clients of the first release meet shared and limited locks: they wait and never break in, and
+//! neither side starves the other.
 
 #[path = "released/old_program.rs"]
 mod old_program;
@@ -83,7 +83,7 @@ async fn compete(url: &str) {
     assert!(seen.bodies > alone, "{seen:#?}");
 }
 
-/// Those who hold the lock together, for the witness one body: it begins with the first and ends with the last.
+/// Reports overlapping holders to the witness as one body, from the first entry to the last exit.
 #[derive(Clone)]
 struct Room {
     reporter: Reporter,
@@ -129,9 +129,9 @@ impl Room {
     }
 }
 
-/// What a released client does that is told to compete, see `released/player.rs`.
+/// The workload of a released client that is told to `compete`; see `released/player.rs`.
 const TASKS: u32 = 3;
 const ROUNDS: u32 = 15;
 
-/// Nobody waits that long: with everybody served in turn it takes seconds.
+/// Far longer than any wait: with fair turns the test takes seconds.
 const LIMIT: Duration = Duration::from_secs(60);

@@ -44,7 +44,7 @@ fn each_alert_is_tried() {
     }
 }
 
-/// Each text in the dashboard.
+/// All strings in a JSON value.
 fn texts(value: &Value) -> Vec<&str> {
     match value {
         Value::String(text) => vec![text],
@@ -73,7 +73,7 @@ fn queries_of_the_dashboard_can_be_asked() {
     promtool(&["check", "rules"], &path);
 }
 
-/// What a service shows after some calls.
+/// The scrape of a service after some calls.
 fn scrape() -> String {
     let times = Matcher::Prefix("distlock_".to_owned());
     let builder = PrometheusBuilder::new().set_buckets_for_metric(times, &[1.0]).unwrap();
@@ -134,7 +134,7 @@ fn alerts_and_dashboard_name_what_is_there() {
             }
             named.insert(name.to_owned());
         }
-        // What is summed up by a label, or shown.
+        // Labels in `by (...)` and `on (...)` must exist too.
         let lists = ["by (", "on ("].iter().flat_map(|before| text.split(before).skip(1));
         let lists = lists.filter_map(|rest| rest.split_once(')'));
         for label in lists.flat_map(|(list, _)| list.split(", ")) {

@@ -56,13 +56,14 @@ impl Site {
         }
     }
 
-    /// What every body does, on whichever thread it runs.
+    /// The body of every way: checks in the server that this client holds `key`. Works on any
+    /// thread.
     fn body(&self, key: &str) {
         self.ran.fetch_add(1, Ordering::SeqCst);
         let holder = self.server.runs().then(|| {
             let client = redis::Client::open(self.server.url()).unwrap();
             let mut connection = client.get_connection().unwrap();
-            // Another type than a text is nobody's lock.
+            // A value that is not a string has no holder.
             redis::Commands::get::<_, Option<String>>(&mut connection, key).unwrap_or_default()
         });
         let is_ours = |holder: String| holder.starts_with(&format!("{INSTANCE}/"));
@@ -154,7 +155,7 @@ const WAYS: &[(&str, Way)] = &[
     }),
     ("nested", |site| {
         Box::pin(async move {
-            // The outer lock is in memory, so that only the inner one meets the false answers.
+            // The outer lock is in memory, so only the inner lock gets the fake replies.
             let outer = LockClient::in_memory();
             let nested = async |_| {
                 site.locks.lock(key("nested")).run(async |_| site.body("nested")).await.is_ok()
@@ -208,20 +209,20 @@ async fn open_attribute(site: &Site) -> Result<Option<HeldLock>, LockError> {
     Ok(held)
 }
 
-/// What the store answers, or does not.
+/// How the store replies, or fails to.
 #[derive(Clone, Copy, Debug)]
 enum Answer {
     /// This owner holds every lock.
     HeldBy(&'static str),
-    /// Under every key stands a list.
+    /// Every key holds a list.
     OtherType,
-    /// Nobody listens.
+    /// The server refuses connections.
     Refused,
-    /// Connections are open, and nothing comes.
+    /// Connections stay open, but no reply arrives.
     Silence,
-    /// Another program holds every lock, and this comes in place of the answer to a first try.
+    /// Another program holds every lock, and this text replaces the reply to a first try.
     ToTheTry(&'static str),
-    /// This comes in place of every answer that could grant a lock.
+    /// This text replaces every reply that could grant a lock.
     ToEverything(&'static str),
 }
 
@@ -351,5 +352,5 @@ async fn site_that_says_so_runs_its_body_if_the_store_fails_and_not_if_the_lock_
 const INSTANCE: &str = "till:1";
 /// A wait within which a server answers, however busy the machine is.
 const ANSWERED: Duration = Duration::from_secs(1);
-/// A wait whose end no test sees.
+/// A wait that outlasts any test.
 const LONG: Duration = Duration::from_secs(60);

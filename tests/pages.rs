@@ -26,8 +26,8 @@ fn links_lead_to_files_and_headings() {
     assert!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));
 }
 
-/// `runtime/src/links.md` leads the links of the manual to modules. One that is missing there leads to
-/// a file that rustdoc does not have.
+/// `runtime/src/links.md` maps the manual's links to modules. A link that is missing there points
+/// to a file that rustdoc does not have.
 #[test]
 fn links_of_the_manual_work_in_rustdoc() {
     let in_rustdoc = definitions(&read(Path::new("runtime/src/links.md")));
@@ -94,7 +94,7 @@ fn definitions(text: &str) -> BTreeMap<String, String> {
     lines.map(|(label, target)| (label.to_owned(), target.to_owned())).collect()
 }
 
-/// What the headings of a page are called in links.
+/// The anchors of a page's headings.
 fn headings(text: &str) -> impl Iterator<Item = String> {
     let lines = text.lines().filter(|line| line.starts_with('#'));
     lines.map(|line| {

@@ -1,6 +1,6 @@
 //! The end of a service, as `examples/service/stop.rs` shows it: a signal while its handlers are stuck under their locks.
 
-// Both examples take in the file that stops them.
+// Both examples include `service/stop.rs`.
 #![allow(clippy::duplicate_mod)]
 
 use std::io::{BufRead, BufReader, Write};
@@ -26,7 +26,7 @@ mod grpc_stock;
 #[path = "support/mod.rs"]
 mod support;
 
-/// Not a test, but the services: this binary again, started by the tests below.
+/// Not a test: the `main` of the service processes that the tests below start.
 #[test]
 fn service() {
     match env::var(SERVICE).as_deref() {
@@ -64,7 +64,7 @@ async fn grpc_methods_free_their_locks_on_ctrl_c() {
     service.frees(400, Signal::INT).await;
 }
 
-/// An example that serves. Its handlers work for an hour.
+/// A running example service. Its handlers work for an hour.
 struct Service {
     process: Child,
     address: SocketAddr,
@@ -91,7 +91,7 @@ impl Service {
         let address = lines
             .find_map(|line| line.split_once("listening on http://")?.1.parse().ok())
             .expect("the example says where it listens");
-        // Else the service could not write to it any more.
+        // Keep draining stdout, or the service could no longer write to it.
         thread::spawn(move || lines.for_each(drop));
         Self { process, address, redis, _folder: folder }
     }
@@ -108,7 +108,7 @@ impl Service {
         let address = format!("http://{}", self.address);
         tokio::spawn(async move {
             let mut client = StockClient::connect(address).await.unwrap();
-            // It has no answer when the service ends.
+            // The call gets no reply when the service stops.
             let _ = client.deduct(DeductRequest { sku_id, quantity: 1 }).await;
         });
     }
@@ -135,7 +135,7 @@ impl Service {
 
 impl Drop for Service {
     fn drop(&mut self) {
-        // If a test has failed, it still runs.
+        // The service is still running if the test failed.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

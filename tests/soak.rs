@@ -1,4 +1,4 @@
-//! The soak of `examples/soak.rs`, as short as a test must be.
+//! A short run of `examples/soak.rs`.
 
 #![cfg(target_os = "linux")]
 

@@ -1,4 +1,4 @@
-//! What a client tells of its locks by their names, without any feature.
+//! A client's statistics by lock name, which need no cargo feature.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ async fn stats_say_what_is_so_now_and_what_was() {
     assert_eq!(stock.usual_hold, Some(Duration::from_secs(2)));
     assert!(stock.renewed >= 18, "{stock:?}");
 
-    // One that gives up, one that is lost, and one that is released.
+    // The waiter gives up, `first` is lost, and `second` is released.
     waiter.abort();
     store.remove("stock:1");
     timeout(Duration::from_secs(60), first.lost()).await.unwrap();

@@ -1,4 +1,4 @@
-//! A strict user's crate: that it compiles is the test (see `tests/strict/`); here its functions run.
+//! Runs the functions of the strict crates in `tests/strict/`. The main test is that they compile.
 
 use std::sync::Arc;
 

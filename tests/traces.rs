@@ -1,7 +1,7 @@
-//! What traces tell of locks, as OpenTelemetry gets it.
+//! The spans of locks, as OpenTelemetry receives them.
 //!
-//! A binary of its own: calls that block wait on the client's thread, which only a subscriber of the whole process
-//! hears.
+//! This is a separate binary because blocking calls wait on the client's thread, which only a
+//! global subscriber sees.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -24,7 +24,7 @@ fn client() -> LockClient {
     LockClient::in_memory()
 }
 
-/// The ended spans of that name whose `field` is `value`.
+/// The finished spans called `name` whose field `by` equals `value`.
 fn found(name: &str, by: &str, value: &str) -> Vec<SpanData> {
     let is_it = |span: &SpanData| span.name == name && field(span, by).as_deref() == Some(value);
     SPANS.all().into_iter().filter(is_it).collect()
@@ -118,7 +118,7 @@ async fn inside_the_lock(locks: &LockClient) -> Result<(), LockError> {
     Ok(())
 }
 
-/// As the page says.
+/// Checks the effect of attribute order that the manual describes.
 #[tokio::test]
 async fn instrument_below_the_attribute_has_the_wait_and_above_it_has_the_work() {
     let locks = client();

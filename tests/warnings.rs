@@ -1,7 +1,7 @@
-//! What a user is warned of, once, about the server that the locks are on.
+//! The one-time warnings about the server that holds the locks.
 //!
-//! A binary of its own: the driver has a thread of its own, which only a subscriber of the whole
-//! process hears.
+//! This is a separate binary because the driver logs on its own thread, which only a global
+//! subscriber sees.
 
 use std::sync::{LazyLock, Mutex, MutexGuard};
 use std::time::Duration;
@@ -72,7 +72,8 @@ async fn run(server: &RedisServer, words: &[&str]) {
     command.arg(&words[1..]).exec_async(&mut server.connection().await).await.unwrap();
 }
 
-/// Two clients compete, so that both connections of each are opened, and again after they ended.
+/// Makes two clients compete, so that they open their connections. Then kills the connections and
+/// repeats.
 async fn use_both_connections(server: &RedisServer, url: &str) {
     let build = || LockClient::builder().url(url).wait(Duration::from_secs(20)).build().unwrap();
     let clients = [build(), build()];
@@ -104,7 +105,7 @@ async fn policy_that_evicts_locks_is_told_once_for_each_client() {
     assert!(told[0].contains("may evict locks"), "{told:?}");
     assert!(told[0].contains("distlock.policy=allkeys-lru"), "{told:?}");
 
-    // Where nothing is evicted, or nobody may ask, there is nothing to say.
+    // There is no warning if the server does not evict, or if the user may not run `INFO`.
     let server = RedisServer::start();
     use_both_connections(&server, &server.url()).await;
     assert_eq!(about(&server.address().to_string()), [""; 0]);
@@ -115,7 +116,7 @@ async fn policy_that_evicts_locks_is_told_once_for_each_client() {
     assert_eq!(about("secret"), [""; 0]);
 }
 
-/// Without the channel all works by timer, and one warning says so.
+/// Without access to the channel, waiters poll, and one warning says so.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn missing_channel_is_told_once_for_each_client() {
     drop(warnings());
@@ -123,13 +124,13 @@ async fn missing_channel_is_told_once_for_each_client() {
     let rights = ["ACL", "SETUSER", "deaf", "on", ">secret", "~*", "resetchannels", "+@all"];
     run(&server, &rights).await;
     use_both_connections(&server, &server.url().replace("//", "//deaf:secret@")).await;
-    // Only the one that waited had to listen.
+    // Only the client that waited had to subscribe.
     let told = about("waiters go by timer");
     assert_eq!(told.len(), 1, "{told:?}");
     assert!(told[0].contains("distlock:*"), "{told:?}");
 }
 
-/// A release may be the first to find out, also one that nobody waits for.
+/// A release, even in the background, may be the first to detect the loss.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn release_that_finds_the_lock_gone_is_told() {
     drop(warnings());
@@ -159,7 +160,7 @@ async fn failed_release_of_a_dropped_guard_is_told() {
         async |key: &str| client.lock(LockKey::literal(key.to_owned())).acquire().await.unwrap();
     let [taken, unanswered] = ["taken", "unanswered"].map(unique_key);
 
-    // No renewal finds the intruder first.
+    // Use a long lease, so that no renewal finds the intruder first.
     let guard =
         client.lock(LockKey::literal(taken.clone())).lease(30 * lease).acquire().await.unwrap();
     run(&server, &["SET", &taken, "intruder"]).await;
@@ -173,14 +174,14 @@ async fn failed_release_of_a_dropped_guard_is_told() {
     drop(guard);
     eventually("it is told", Duration::from_secs(20), async || !about(&unanswered).is_empty())
         .await;
-    // It is repeated until the lease has ended, and told once.
+    // The release is retried until the lease ends, but logged only once.
     client.shutdown(Duration::from_secs(20)).await.unwrap();
     let told = about(&unanswered);
     assert_eq!(told.len(), 1, "{told:?}");
     assert!(told[0].contains("release got no answer"), "{told:?}");
 }
 
-/// The driver had no time to see it.
+/// The thread is blocked, so the driver cannot notice the expiry before the guard is dropped.
 #[tokio::test]
 async fn lock_that_ran_out_is_told_by_whoever_notices() {
     drop(warnings());

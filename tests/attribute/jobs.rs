@@ -1,4 +1,4 @@
-//! Locks whose keys stay for a while, so that a job runs once a tick.
+//! `min_hold`: the key stays for a while, so that a job runs once per tick.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ async fn keys_do_not_stay_if_one_of_them_was_not_free() {
     assert!(held(&client, "jobs:hourly").await);
 }
 
-/// The key that stays is of this process, which does not hold it any more.
+/// The remaining key names this process as its owner, but the process no longer holds the lock.
 #[tokio::test(start_paused = true)]
 async fn error_of_a_job_that_has_run_speaks_of_no_deadlock() {
     let client = LockClient::in_memory();
@@ -88,7 +88,7 @@ async fn call_inside_a_job_that_gets_not_all_keys_leaves_the_job_its_minimum() {
     }
 }
 
-/// Others stand by for less than the minimum: so they run the job only if it is given up.
+/// `wait` is shorter than `min_hold`, so a standby runs the job only after `give_up_min_hold`.
 #[distributed_lock(key = "jobs:standby", min_hold = "30s", wait = "10s", guard = held, client = client)]
 async fn with_standby(client: &LockClient, works: bool) -> Result<(), LockError> {
     let _ = client;

@@ -1,4 +1,4 @@
-//! `#[distributed_lock]`: what its options do, and that a function stays what it was.
+//! `#[distributed_lock]`: its options work, and the function otherwise behaves as before.
 //!
 //! | file | what is tried |
 //! |---|---|

@@ -1,4 +1,5 @@
-//! `#[distributed_lock]`: options with a choice, in each of their values; and what wins over what.
+//! `#[distributed_lock]`: each value of the options that offer a choice, and which setting takes
+//! precedence.
 
 use std::time::Duration;
 
@@ -7,13 +8,13 @@ use tokio::time::sleep;
 
 use super::client_without_server;
 
-/// A client, and the store to take its locks away with.
+/// A client, and its store so that a test can remove locks.
 fn shop() -> (LockClient, MemoryStore) {
     let store = MemoryStore::new();
     (LockClient::builder().memory_store(store.clone()).build().unwrap(), store)
 }
 
-/// The same with everything that a builder can set the other way round.
+/// Like `shop`, but the client is strict, not reentrant, and does not wait.
 fn strict_shop() -> (LockClient, MemoryStore) {
     let store = MemoryStore::new();
     let builder = LockClient::builder().memory_store(store.clone());
@@ -24,7 +25,7 @@ fn kind<T: std::fmt::Debug>(outcome: Result<T, LockError>) -> LockErrorKind {
     outcome.unwrap_err().kind()
 }
 
-/// Works long enough for a renewal to find the lock gone, and says whether it saw that.
+/// Removes `key`, sleeps until a renewal has noticed, and returns whether `held` reports the loss.
 async fn lose(store: &MemoryStore, key: &str, held: &HeldLock) -> bool {
     store.remove(key);
     sleep(Duration::from_secs(30)).await;

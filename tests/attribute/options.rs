@@ -276,7 +276,7 @@ async fn a_declared_lock_brings_its_key_and_settings() {
     let call = || declared(&client, "north", 7);
 
     assert!(call().await.unwrap());
-    // Its `wait` of zero holds: nothing else would end this call.
+    // The template sets `wait` to zero, so this call is refused at once.
     let refused = contended(&client, "attr:stock:north:7:north", call()).await;
     assert_eq!(refused.unwrap_err().kind(), LockErrorKind::Timeout);
 }

@@ -132,7 +132,7 @@ async fn placeholders_name_any_binding() {
     wait = "0s",
     client = client,
     fallback = Ok(format!("{sku} {name}")),
-    // What a pattern with `..` binds is a reference here.
+    // Here the bindings of a pattern with `..` are references.
     when = *sku > 0,
 )]
 async fn fallback_sees_bindings(

@@ -18,7 +18,7 @@ lock_template! {
     PLAIN = "holders:plain";
 }
 
-/// Tries once with an ordinary lock, then with a shared one: who gets in beside those that are in already.
+/// Returns whether a plain try and a shared try for `key` succeed.
 async fn gets_in(client: &LockClient, key: &str) -> (bool, bool) {
     let key = LockKey::literal(key.to_owned());
     let plain = client.lock(&key).try_acquire().await.unwrap().is_some();

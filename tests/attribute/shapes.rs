@@ -1,5 +1,5 @@
-//! `#[distributed_lock]` on the functions that people write: what compiles without it compiles with
-//! it, and means the same.
+//! `#[distributed_lock]` on common function shapes: any function that compiles without it also
+//! compiles with it, and behaves the same.
 
 #![deny(warnings)]
 #![allow(

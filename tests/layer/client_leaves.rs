@@ -29,9 +29,8 @@ fn slow(layer: LockLayer, door: &Door) -> Router {
     Router::new().route("/", on_post(handler).route_layer(layer))
 }
 
-/// A client that leaves while its handler works, over and over: each time the lock is free promptly.
-/// Within 200 ms, it says at the end; but that is the machine's to grant, too, so what is asked for
-/// here is a release.
+/// A client repeatedly disconnects while its handler runs, and each time the lock is released. The
+/// times are printed; the goal of 200 ms is not asserted, since it depends on the machine.
 async fn client_leaves(version: Version) {
     let (store, key) = (Store::redis(), unique_key("layer"));
     let door = Door::closed();
@@ -108,7 +107,7 @@ async fn handler_that_finishes_does_so_under_its_lock_when_its_client_leaves() {
     }
 }
 
-/// Sends a line every ten milliseconds, for as long as it is asked.
+/// An app whose response body yields a line every ten milliseconds, without end.
 fn endless(layer: LockLayer) -> Router {
     let handler = || async {
         let ticks = tokio::time::interval(Duration::from_millis(10));
@@ -175,7 +174,7 @@ async fn handler_that_calls_its_own_route_is_refused_and_told_why() {
         *response.status_mut() = rejection.status();
         response
     });
-    // The server calls itself: what the first request holds does not travel with the second one.
+    // The server calls itself: the second request does not inherit the first request's lock.
     let address = std::sync::Arc::new(std::sync::OnceLock::new());
     let own = std::sync::Arc::clone(&address);
     let handler = move |_: HeldLock| async move {

@@ -24,7 +24,7 @@ impl Notes {
         std::mem::take(&mut *self.0.lock().unwrap())
     }
 
-    /// The messages of all warnings since the last look.
+    /// Takes the messages of all warnings recorded so far.
     fn warnings(&self) -> Vec<String> {
         let warnings = self.take().into_iter().filter(|(level, ..)| *level == Level::WARN);
         warnings.map(|(.., message)| message).collect()
@@ -143,7 +143,7 @@ async fn lost_store_is_one_line_and_so_is_its_return() {
     assert!(lost.contains("the lock store is lost"), "{lost}");
 
     server.restart(Data::Lost);
-    // It counts as back when no call has failed for a while.
+    // The store counts as back once no call has failed for a while.
     let mut warnings = Vec::new();
     eventually("it is back", SOON, async || {
         ask(&patient, post("/")).await;

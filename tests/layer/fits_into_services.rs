@@ -52,7 +52,7 @@ async fn every_place_of_axum_takes_it() {
 #[tokio::test]
 async fn optional_layer_goes_with_a_mapped_body() {
     for (lock, expected) in [(Some(layer()), "layer:POST"), (None, "unlocked")] {
-        // Both arms of the option answer with one type of body then.
+        // Map the body, so that both arms of the option have the same body type.
         let lock = lock.map(|lock| (MapResponseBodyLayer::new(Body::new), lock));
         let app = Router::new().route("/", on_post(key_of)).layer(option_layer(lock));
 

@@ -21,7 +21,7 @@ use crate::grpc_stock::stock::{CountReply, CountRequest, DeductReply, DeductRequ
 use crate::kit::{ANSWERED, Door, LONG, SOON, freed, hold};
 use crate::support::{Store, unique_key};
 
-/// Tells under which lock it runs.
+/// A service that reports the key of the lock that it runs under.
 #[derive(Clone)]
 struct Probe(Door);
 
@@ -40,7 +40,7 @@ impl Stock for Probe {
     }
 }
 
-/// A free port, and what comes in there.
+/// Binds a free port, and returns its address and its incoming connections.
 async fn incoming() -> (SocketAddr, TcpListenerStream) {
     let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
     (listener.local_addr().unwrap(), TcpListenerStream::new(listener))

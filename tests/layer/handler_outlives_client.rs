@@ -1,4 +1,4 @@
-//! `FinishLayer`: a handler that has begun runs to its end, whoever leaves.
+//! `FinishLayer`: a handler that has begun runs to completion, even if its client disconnects.
 
 use std::time::Duration;
 
@@ -113,7 +113,7 @@ on_every_store! {
         door.wait_for_entry(1).await;
 
         store.remove(&key).await;
-        // By then it is lost, by a renewal or since none was confirmed.
+        // By then a renewal has found the lock gone.
         tokio::time::sleep(Duration::from_millis(1_600)).await;
         door.let_in(1);
 

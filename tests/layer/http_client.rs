@@ -30,7 +30,7 @@ pub(crate) enum Version {
     Http2,
 }
 
-/// One connection; it is cut, without a word, when this is dropped.
+/// One HTTP connection. Dropping it cuts the connection without a graceful close.
 pub(crate) struct Connection {
     sender: Sender,
     driver: AbortHandle,

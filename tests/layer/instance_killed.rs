@@ -98,7 +98,7 @@ async fn instances_of_the_axum_example_sell_each_item_once_though_one_is_killed(
     assert_eq!(sold.iter().cloned().collect::<BTreeSet<_>>(), expected);
     assert_eq!(sold.len(), 60);
 
-    // One is killed at work; the lock is its own until the lease is over, and then the others'.
+    // Kill an instance inside its handler. The others get the lock only when its lease has ended.
     let [mut doomed, alive, _] = instances;
     let asked = tokio::spawn(fetch(doomed.address, post("/skus/7/deduct?work_ms=60000")));
     let is_held = async || store.owner_of("stock:lock:7").await.is_some();

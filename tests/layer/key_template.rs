@@ -1,4 +1,4 @@
-//! Templates that cannot be: told when the layer is built.
+//! Invalid key templates are rejected when the layer is built.
 
 use distlock::layer::LockLayer;
 use distlock::{LockClient, LockErrorKind};

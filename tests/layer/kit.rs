@@ -74,12 +74,12 @@ where
     Answer { status: parts.status, headers: parts.headers, body }
 }
 
-/// Holds `key` for another owner: a client of its own.
+/// Acquires `key` with `client`, as a rival of the request under test.
 pub(crate) async fn hold(client: &LockClient, key: &str) -> LockGuard {
     client.lock(LockKey::literal(key.to_owned())).acquire().await.unwrap()
 }
 
-/// Where handlers wait until the test lets them go on.
+/// A gate at which handlers wait until the test lets them continue.
 #[derive(Clone, Debug)]
 pub(crate) struct Door(Arc<Inner>);
 
@@ -93,7 +93,7 @@ struct Inner {
 }
 
 impl Door {
-    /// A closed one.
+    /// A door that blocks every handler until `let_in`.
     pub(crate) fn closed() -> Self {
         Self(Arc::new(Inner {
             inside: AtomicUsize::new(0),
@@ -110,7 +110,7 @@ impl Door {
         door
     }
 
-    /// Waits for the test, in a handler.
+    /// Called in a handler: waits until the test lets it continue.
     pub(crate) async fn pass(&self) {
         let inside = self.0.inside.fetch_add(1, Ordering::SeqCst) + 1;
         self.0.most.fetch_max(inside, Ordering::SeqCst);
@@ -121,27 +121,27 @@ impl Door {
         self.0.left.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Lets so many go on.
+    /// Lets `number` handlers continue.
     pub(crate) fn let_in(&self, number: usize) {
         self.0.open.add_permits(number);
     }
 
-    /// How many have begun.
+    /// How many handlers have reached the door.
     pub(crate) fn entered(&self) -> usize {
         self.0.entered.load(Ordering::SeqCst)
     }
 
-    /// How many have come to their end.
+    /// How many handlers have passed the door.
     pub(crate) fn finished(&self) -> usize {
         self.0.left.load(Ordering::SeqCst)
     }
 
-    /// How many are inside now.
+    /// How many handlers are at the door now.
     pub(crate) fn inside(&self) -> usize {
         self.0.inside.load(Ordering::SeqCst)
     }
 
-    /// The highest number that were inside at once.
+    /// The most handlers that were at the door at once.
     pub(crate) fn most(&self) -> usize {
         self.0.most.load(Ordering::SeqCst)
     }
@@ -159,29 +159,29 @@ impl Drop for Inside<'_> {
     }
 }
 
-/// Waits until nobody holds `key`, which was given back in the background: within the 200 milliseconds
-/// that are promised where time is paused; on a real server long before the usual lease ends.
+/// Waits for a background release of `key`: up to the promised 200 ms if time is paused, and up to
+/// half the default lease on a real server.
 pub(crate) async fn freed(store: &Store, key: &str) {
     let within = if store.has_paused_time() { Duration::from_millis(200) } else { SOON };
     eventually(&format!("{key} is free"), within, async || store.owner_of(key).await.is_none())
         .await;
 }
 
-/// For what is only late when something is broken. Half of the usual lease: what is free by then was
-/// released.
+/// The timeout for a condition that is late only if something is broken. It is half the default
+/// lease, so a lock that is free by then was released, not expired.
 pub(crate) const SOON: Duration = Duration::from_secs(5);
 
 /// A wait within which a store answers, however busy the machine is.
 pub(crate) const ANSWERED: Duration = Duration::from_secs(1);
 
-/// In which a lock would be free, if it were given back.
+/// Long enough for a release to take effect, if there was any.
 pub(crate) const A_WHILE: Duration = Duration::from_millis(350);
 
-/// A lease or a wait whose end no test sees.
+/// A lease or wait that outlasts any test.
 pub(crate) const LONG: Duration = Duration::from_secs(60);
 
-/// What may be added to a time on `store`: nothing where time is paused, and elsewhere what a busy
-/// machine adds.
+/// The tolerance for durations on `store`: zero if time is paused, otherwise the delay that a busy
+/// machine may add.
 pub(crate) fn slack(store: &Store) -> Duration {
     if store.has_paused_time() { Duration::ZERO } else { Duration::from_secs(3) }
 }

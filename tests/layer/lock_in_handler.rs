@@ -1,4 +1,4 @@
-//! The lock in the handler's hands.
+//! How a handler accesses and uses its lock.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -87,7 +87,7 @@ async fn request_used_after_its_handler_has_returned_has_no_lock() {
     let error = HeldLock::of_request(&extensions).unwrap_err();
 
     assert_eq!(error.kind(), LockErrorKind::Lost { completed: false });
-    // Nor does a handler run that the request is passed on to.
+    // A handler that later receives this request does not run either.
     let unlocked = Router::new().route("/", on_post(|_: HeldLock| async { "ran" }));
     let mut late = post("/");
     *late.extensions_mut() = extensions;
@@ -103,7 +103,7 @@ async fn attributed(client: &LockClient) -> Result<&'static str, LockError> {
 
 on_every_store! {
     async fn error_of_an_attribute_is_answered_like_one_of_the_layer(store: Store) {
-        // Tests run side by side on one server: the key of an attribute is fixed.
+        // Use a unique namespace: the attribute's key is fixed, and tests share a server.
         let client = store.builder().namespace(unique_key("layer")).build().unwrap();
         let inner = client.clone();
         let handler = move || {
@@ -149,7 +149,7 @@ async fn handler_without_its_second_lock_does_not_claim_that_nothing_was_done() 
     let error = client.lock(LockKey::literal("layer:second")).acquire().await.unwrap_err();
     let status = tonic::Status::from(error);
     assert!(status.message().contains("check before trying again"), "{status:?}");
-    // Only the layer, before the handler has begun, knows better.
+    // Only the layer knows that the handler has not begun, so only it can advise a retry.
     let answer = ask(&app, post("/")).await;
     assert!(answer.text().contains("ask another one"), "{}", answer.text());
 }

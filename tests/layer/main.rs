@@ -1,6 +1,6 @@
 //! The tower layer, through its public API: in services, in axum, in tonic, over real sockets.
 
-// Both examples bring the file that ends a service.
+// Both examples include `service/stop.rs`.
 #![allow(clippy::duplicate_mod)]
 
 #[path = "../support/mod.rs"]
@@ -14,11 +14,11 @@ mod axum_stock;
 #[path = "../../examples/grpc_stock.rs"]
 mod grpc_stock;
 
-// What a test needs.
+// Helpers.
 mod http_client;
 mod kit;
 
-// What may break.
+// Tests, grouped by what can break.
 mod client_leaves;
 mod events;
 mod fits_into_services;

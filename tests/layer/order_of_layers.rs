@@ -1,4 +1,5 @@
-//! Where the lock stands in a stack: what comes before it, what it keeps together, what it outlives.
+//! The lock's position in a stack of layers, relative to retries, transactions, timeouts and
+//! limits.
 //!
 //! From the outside in: trace, authentication, rate limit, **lock**, time-out, transaction, handler.
 
@@ -27,7 +28,7 @@ use tower_http::timeout::TimeoutLayer;
 use crate::kit::{A_WHILE, Door, SOON, ask, freed, hold, post, with_header};
 use crate::support::{CommandLog, RedisServer, eventually, on_every_store, unique_key};
 
-/// Tries again for as long as the answer is 503, each time once the test lets it.
+/// A policy that retries on 503, each time only after the test allows it.
 #[derive(Clone, Debug)]
 struct WhenTold(Arc<Semaphore>);
 
@@ -61,7 +62,7 @@ impl<B> Policy<http::Request<()>, http::Response<B>, Infallible> for WhenTold {
     }
 }
 
-/// Notes for each moment between two tries whether the key is held: by a service that fails twice.
+/// A service that replies 503 to its first two calls, and counts all calls in `$tries`.
 macro_rules! failing_twice {
     ($tries:expr) => {{
         let tries = Arc::clone(&$tries);
@@ -128,7 +129,7 @@ on_every_store! {
     async fn retry_around_the_lock_also_tries_again_for_the_lock(store: Store) {
         let key = unique_key("layer");
         let lock = LockLayer::new(&store.client(), key.clone()).wait(Duration::ZERO);
-        // The answers of the lock are told from those of the service by the user's own status.
+        // Turn the layer's rejections into 503, so that the policy retries them, and count them.
         let (refusals, retry) = (Arc::new(AtomicU64::new(0)), WhenTold::new());
         let refused = Arc::clone(&refusals);
         let lock = lock.on_rejected(move |_| {
@@ -157,7 +158,7 @@ on_every_store! {
     }
 }
 
-/// A stock with transactions: what a handler writes is there for others once it is committed.
+/// A table with transactions: a handler's write is visible to others only after the commit.
 #[derive(Clone, Default)]
 struct Table {
     committed: Arc<Mutex<u64>>,
@@ -176,7 +177,7 @@ async fn in_transaction(table: Table, request: Request, next: Next) -> Response 
     response
 }
 
-/// The classic bug, were it not for the lock: read, think, write.
+/// A read-modify-write, which loses updates without the lock.
 async fn add_one(table: Table, request: Request) -> &'static str {
     let read = *table.committed.lock().unwrap();
     tokio::task::yield_now().await;
@@ -202,7 +203,7 @@ fn counter(table: &Table, lock: LockLayer, place: Place) -> Router {
     Router::new().route("/", method)
 }
 
-/// What is in the table after 100 additions by two clients.
+/// Runs 100 additions from two clients, and returns the table's value.
 async fn add_up(app: Router, table: &Table) -> u64 {
     let clients = [(); 2].map(|()| {
         let app = app.clone();
@@ -224,7 +225,7 @@ on_every_store! {
         let lock = LockLayer::new(&store.client(), unique_key("layer"));
         assert_eq!(add_up(counter(&table, lock, Place::AroundTheTransaction), &table).await, 100);
 
-        // Why the order matters: the other way round an addition reads before the last one's commit.
+        // With the lock inside the transaction, an addition reads before the previous commit.
         let table = Table::default();
         let lock = LockLayer::new(&store.client(), unique_key("layer"));
         assert!(add_up(counter(&table, lock, Place::InsideTheTransaction), &table).await < 100);
@@ -246,7 +247,7 @@ on_every_store! {
         );
         let held = hold(&store.client(), &key).await;
         let asked = tokio::spawn(async move { ask(&app, post("/")).await });
-        // Longer than the limit: waiting for the lock is no work.
+        // Wait longer than the limit: time spent waiting for the lock does not count.
         tokio::time::sleep(limit * 2).await;
         held.release().await.unwrap();
         door.wait_for_entry(1).await;
@@ -306,8 +307,8 @@ async fn what_stands_before_the_lock_turns_requests_away_without_a_command() {
 
 #[tokio::test]
 async fn lock_around_a_limit_holds_a_place_only_of_its_own_key() {
-    // A limit inside the lock: who waits for the lock keeps the place that it was ready with, so the
-    // limit belongs outside, where it bounds those who wait as well.
+    // With a limit inside the lock, a waiter keeps the permit that it got in `poll_ready`. So the
+    // limit belongs outside, where it bounds the waiters as well.
     let client = LockClient::in_memory();
     let door = Door::closed();
     let at_door = door.clone();
@@ -328,7 +329,7 @@ async fn lock_around_a_limit_holds_a_place_only_of_its_own_key() {
     };
     let calls = [call("a"), call("a")];
     door.wait_for_entry(1).await;
-    // Both places are taken: by the one at work, and by the one that waits for it.
+    // Both permits are taken: by the running request, and by the request that waits for its lock.
     let third = call("b");
     tokio::task::yield_now().await;
     assert_eq!(door.entered(), 1);

@@ -1,4 +1,4 @@
-//! What a client sees that is not let through, byte for byte.
+//! The exact responses to rejected requests.
 
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ fn seen(status: u16, headers: &[(&str, &str)], body: &str) -> Seen {
     Seen { status, headers, body: body.into() }
 }
 
-/// A lease of which between nine and ten seconds are left after a wait, on a busy machine, too.
+/// A lease that has nine to ten seconds left after a wait of `ANSWERED`, even on a busy machine.
 const TEN_SECONDS_LATER: Duration = ANSWERED.saturating_add(Duration::from_millis(9_800));
 
 on_every_store! {
@@ -160,7 +160,7 @@ async fn silent_store_is_503_and_unavailable_and_the_handler_does_not_run() {
     expect(&app, (503, "unavailable", "14")).await;
     assert_eq!(door.entered(), 0);
 
-    // Failing open is written at the site, and nowhere else.
+    // Only the layer's own setting can make it fail open.
     let app = slow_app(layer.run_unlocked_if_unavailable(), &door);
     assert_eq!(ask(&app, post("/")).await.status, StatusCode::OK);
     assert_eq!(door.entered(), 1);
@@ -187,7 +187,7 @@ on_every_store! {
             if is_grpc {
                 assert_eq!(answer.header("grpc-status"), Some("10"));
                 assert!(answer.header("grpc-message").unwrap().contains("is unknown"));
-                // Negative: not to be retried without a look.
+                // A negative value tells the client not to retry automatically.
                 assert_eq!(answer.header("grpc-retry-pushback-ms"), Some("-1"));
             } else {
                 assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE);

@@ -1,4 +1,4 @@
-//! Until when a request holds its lock.
+//! How long a request holds its lock.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -25,7 +25,7 @@ use crate::support::{Store, on_every_store, unique_key};
 
 type Frames = mpsc::UnboundedSender<Frame<Bytes>>;
 
-/// A handler whose body is what the test sends.
+/// An app whose response body streams the frames that the test sends.
 fn streaming(layer: LockLayer) -> (Router, Frames) {
     let (frames, receiver) = mpsc::unbounded_channel();
     let receiver = std::sync::Mutex::new(Some(receiver));
@@ -101,11 +101,11 @@ on_every_store! {
             Router::new().route("/", on_post(handler).layer(layer.clone()))
         };
 
-        // Ended with its head.
+        // An empty body ends with the response head.
         let response = app("").oneshot(post("/")).await.unwrap();
         assert!(is_free(&store, &key).await);
         assert_eq!(response.headers()["content-length"], "0");
-        // Ends with its first frame.
+        // This body ends with its first frame.
         let response = app("whole").oneshot(post("/")).await.unwrap();
         assert_eq!(response.headers()["content-length"], "5");
         let mut body = response.into_body();
@@ -161,7 +161,7 @@ on_every_store! {
         let body = app.oneshot(post("/")).await.unwrap().into_body();
 
         store.remove(&key).await;
-        // By then it is lost, by a renewal or since none was confirmed.
+        // By then a renewal has found the lock gone.
         tokio::time::sleep(Duration::from_millis(1_600)).await;
         frames.send(data("whole")).unwrap();
         drop(frames);
@@ -247,7 +247,7 @@ on_every_store! {
     }
 }
 
-/// A body that says nothing of its end before it is polled, and counts its polls past it.
+/// A body that reveals its end only when polled, and panics if polled after that.
 struct Blunt(u8);
 
 impl http_body::Body for Blunt {

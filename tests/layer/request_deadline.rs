@@ -31,7 +31,7 @@ on_every_store! {
         assert_eq!(answer.header("grpc-status"), Some("4"));
         assert_eq!(answer.header("grpc-status-details-bin"), None);
         assert!(waited >= Duration::from_millis(1_450), "{waited:?}");
-        // Under paused time to the millisecond: in time for the answer's way back.
+        // The wait ends early enough for the response to travel back. Exact if time is paused.
         assert!(waited < Duration::from_millis(1_490) + slack(&store), "{waited:?}");
         assert_eq!(door.entered(), 0);
     }
@@ -68,7 +68,7 @@ on_every_store! {
         let mut near = with_header(grpc("/"), "grpc-timeout", "1H");
         near.extensions_mut().insert(Deadline::after(ANSWERED / 2));
         assert_eq!(ask(&app, near).await.header("grpc-status"), Some("4"));
-        // Not a gRPC request, and no deadline.
+        // `grpc-timeout` sets no deadline on a request that is not gRPC.
         let plain = with_header(post("/"), "grpc-timeout", "1n");
         assert_eq!(ask(&app, plain).await.status, StatusCode::LOCKED);
         let garbled = with_header(grpc("/"), "grpc-timeout", "soon");

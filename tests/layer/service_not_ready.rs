@@ -25,7 +25,7 @@ struct Probe {
 
 impl Clone for Probe {
     fn clone(&self) -> Self {
-        // Readiness is of the instance.
+        // A clone does not inherit readiness.
         Self { ready: false, running: Arc::clone(&self.running), most: Arc::clone(&self.most) }
     }
 }
@@ -99,7 +99,7 @@ on_every_store! {
         second.ready().await.unwrap();
 
         assert_eq!(store.owner_of(&key).await, None);
-        // One that was ready and is never called does not keep others out.
+        // A service that is ready but never called does not block others.
         let called = tokio::time::timeout(SOON, second.call(request(1))).await;
         called.unwrap().unwrap();
         drop(first);

@@ -49,7 +49,7 @@ on_every_store! {
     }
 }
 
-/// The placeholders of other tools are text in a key: one lock for all.
+/// Another tool's placeholder would be literal text in a key, so all requests would share one lock.
 #[tokio::test]
 async fn placeholder_of_another_tool_is_a_mistake_and_a_hash_tag_is_not() {
     let client = LockClient::in_memory();
@@ -211,7 +211,8 @@ async fn wrong_method_sends_no_lock_command_at_the_route_or_with_a_method_filter
         assert_eq!(log.since(mark), [""; 0]);
         assert_eq!(ask(app, post("/skus/7")).await.text(), "layer:7");
     }
-    // Why the docs name the place: elsewhere the layer sees the method's own fallback as well.
+    // Mounted on the router, the layer also locks the 405 fallback. This is why the docs say where
+    // to mount it.
     let mark = log.mark();
     let answer = ask(&mounted("router", layer), get("/skus/7")).await;
     assert_eq!(answer.status, StatusCode::METHOD_NOT_ALLOWED);
@@ -264,7 +265,7 @@ async fn parameter_that_the_route_lacks_is_a_fault_of_the_service() {
     let app = Router::new().route("/orders/{order_id}", locked(layer.clone()));
     assert_eq!(ask(&app, post("/orders/7")).await.status, StatusCode::INTERNAL_SERVER_ERROR);
 
-    // Around the whole router nobody knows a route yet.
+    // A layer around the whole router runs before any route is matched.
     let service = tower::Layer::layer(&layer, mounted("route", layer.clone()));
     let answer = ask(&service, post("/skus/7")).await;
     assert_eq!(answer.status, StatusCode::INTERNAL_SERVER_ERROR);
@@ -329,7 +330,7 @@ async fn declared_lock_brings_its_settings() {
 
     assert_eq!(ask(&app, post("/skus/07")).await.text(), STOCK.key(&7).as_str());
     let _held = client.lock(STOCK.key(&7)).acquire().await.unwrap();
-    // Its `wait` of zero holds: nothing else would end this call.
+    // The template sets `wait` to zero, so this request is refused at once.
     assert_eq!(ask(&app, post("/skus/7")).await.status, StatusCode::LOCKED);
 }
 

@@ -1,4 +1,4 @@
-//! Recorders of the tests' own.
+//! Metrics recorders for tests.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,30 +10,30 @@ use metrics::{
     SharedString, Unit,
 };
 
-/// Keeps what is recorded, by series.
+/// A recorder that keeps all values, by series.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Book {
     series: Arc<Mutex<BTreeMap<String, Vec<f64>>>>,
-    /// What was described, with its unit.
+    /// The described metrics, with their units.
     described: Arc<Mutex<BTreeMap<String, Option<Unit>>>>,
-    /// How long its thread is blocked by each value of a histogram.
+    /// How long recording a histogram value blocks the thread.
     blocks_for: Duration,
 }
 
 impl Book {
-    /// One that is slow to write.
+    /// A recorder that blocks on each histogram value.
     pub(crate) fn slow(blocks_for: Duration) -> Self {
         Self { blocks_for, ..Self::default() }
     }
 
-    /// Each counter with its labels, and how far it has come.
+    /// Each counter with its labels and its total.
     pub(crate) fn counts(&self) -> Vec<String> {
         let series = lock(&self.series);
         let counters = series.iter().filter(|(text, _)| text.contains("_total"));
         counters.map(|(text, values)| format!("{text} {}", values.iter().sum::<f64>())).collect()
     }
 
-    /// What one histogram was told, in turn.
+    /// The values of one histogram, in order.
     pub(crate) fn values(&self, series: &str) -> Vec<f64> {
         lock(&self.series).get(series).cloned().unwrap_or_default()
     }
@@ -108,7 +108,7 @@ impl Recorder for Book {
     }
 }
 
-/// Panics whatever it is asked for.
+/// A recorder that panics in every method.
 pub(crate) struct Broken;
 
 impl Recorder for Broken {

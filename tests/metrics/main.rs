@@ -1,7 +1,7 @@
 //! What an operator sees of locks: which series there are, and what each of them counts.
 //!
-//! Each test has a recorder of its own, which hears what is done on the test's thread: all there is with
-//! the memory store.
+//! Each test has its own thread-local recorder. With the memory store, everything happens on that
+//! thread.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -26,7 +26,7 @@ mod support;
 
 mod book;
 
-/// A client, and the store to take its locks away with.
+/// A client, and its store so that a test can remove locks.
 fn shop() -> (LockClient, MemoryStore) {
     let store = MemoryStore::new();
     (LockClient::builder().memory_store(store.clone()).build().unwrap(), store)
@@ -131,7 +131,7 @@ async fn guard_is_held_until_it_is_gone() {
 
     assert_eq!(book.values("distlock_hold_seconds lock=by hand"), [1.0, 2.0]);
 
-    // Whoever keeps the guard for longer has no lock any more.
+    // The hold ends at `max_hold`, even if the guard is kept longer.
     let kept = locks.lock(lock_key!("kept")).max_hold(seconds(10)).acquire().await.unwrap();
     sleep(seconds(60)).await;
     drop(kept);
@@ -400,7 +400,7 @@ async fn store_that_is_down_counts_and_so_does_running_unlocked() {
     );
 }
 
-/// A failed release is no error of the call, and counted.
+/// A failed release is counted, but does not fail the call.
 #[tokio::test]
 async fn failed_releases_count() {
     let book = Book::default();
@@ -459,8 +459,8 @@ async fn sell(client: &LockClient, sold: &Cell<u32>) -> Result<(), LockError> {
     Ok(())
 }
 
-/// As if the process had been frozen at that moment: the recorder is the only code of a user's that runs between the
-/// grant and the first poll of the body.
+/// A slow recorder simulates a frozen process: it is the only user code that runs between the grant
+/// and the first poll of the body.
 #[tokio::test]
 async fn body_does_not_begin_if_the_lease_ran_out_since_the_grant() {
     let book = Book::slow(Duration::from_millis(200));

@@ -1,4 +1,5 @@
-//! A Chromium without a screen, driven through a pipe: <https://chromedevtools.github.io/devtools-protocol/>.
+//! A headless Chromium, driven through a pipe:
+//! <https://chromedevtools.github.io/devtools-protocol/>.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -9,8 +10,8 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// A browser with one page. All methods block. It ends with this handle, and with the process of the test, whose end
-/// closes the pipe.
+/// A browser with one page. All methods block. It exits when its pipe closes: on drop, or when the
+/// test process ends.
 #[derive(Debug)]
 pub(crate) struct Browser {
     child: Child,
@@ -25,11 +26,11 @@ pub(crate) struct Browser {
 impl Browser {
     pub(crate) fn start() -> Self {
         let profile = TempDir::new().unwrap();
-        // It reads commands from descriptor 3 and answers on descriptor 4.
+        // Chromium reads commands from descriptor 3 and replies on descriptor 4.
         let mut child = Command::new("sh")
             .args(["-c", "exec \"$0\" \"$@\" 3<&0 4>&1 </dev/null >/dev/null 2>&1", "chromium"])
             .args(["--headless", "--remote-debugging-pipe", "--disable-gpu", "--no-first-run"])
-            // The root of a container has no sandbox, and shared memory is scarce there.
+            // The sandbox does not work as root in a container, where shared memory is also scarce.
             .args(["--no-sandbox", "--disable-dev-shm-usage"])
             .arg(format!("--user-data-dir={}", profile.path().display()))
             .arg("about:blank")
@@ -70,7 +71,7 @@ impl Browser {
         browser
     }
 
-    /// Opens a page in the place of the last one.
+    /// Navigates to `url` and waits until it has loaded.
     pub(crate) fn open(&mut self, url: &str) {
         self.value("window.isLast = true");
         let opened = self.call("Page.navigate", &json!({ "url": url }));
@@ -117,10 +118,10 @@ impl Browser {
         }
     }
 
-    /// What the browser has complained of since the start: violations of a policy, files that were not found, and
-    /// errors in scripts.
+    /// The problems that the browser has reported so far: policy violations, missing files and
+    /// script errors.
     pub(crate) fn problems(&mut self) -> &[String] {
-        // All that was told before the answer to this.
+        // Make a round trip, to collect all earlier events.
         self.value("0");
         &self.problems
     }
@@ -156,7 +157,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // The end of the pipe is the order to end.
+        // Closing the pipe tells Chromium to exit.
         drop(self.commands.take());
         let start = Instant::now();
         while self.child.try_wait().is_ok_and(|status| status.is_none()) {

@@ -63,12 +63,12 @@ async fn table_is_filled_under_any_path_and_without_a_violation_of_the_policy() 
         format!("http://{address}/admin/locks/"),
         format!("http://{proxied}/admin/locks"),
         format!("http://{proxied}/admin/locks/"),
-        // Scripts may not ask for addresses with a password, and relative ones would have it.
+        // Scripts may not fetch URLs with a password, which relative URLs would inherit here.
         format!("http://operator:secret@{address}/admin/locks"),
     ] {
         browser.open(&url);
         browser.wait_for("document.querySelectorAll('tbody tr').length === 2");
-        // The style has come, too, and the bars have drained a little.
+        // Check that the stylesheet has loaded, and that the bars have drained a little.
         browser
             .wait_for("getComputedStyle(document.querySelector('progress')).display === 'block'");
         browser.wait_for(
@@ -107,7 +107,7 @@ async fn hostile_keys_are_text_and_the_search_finds_them() {
         .wait_for("document.querySelector('#failures .timeout .key').textContent.includes('<img')");
     assert_eq!(browser.value("document.images.length"), 0);
     assert_eq!(browser.value("document.title"), "Locks");
-    // Nobody allowed to unlock.
+    // Without `allow_unlock` the action is hidden.
     assert_eq!(browser.value("document.querySelector('.action').hidden"), true);
     assert!(browser.problems().is_empty(), "{:?}", browser.problems());
 }
@@ -115,7 +115,7 @@ async fn hostile_keys_are_text_and_the_search_finds_them() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lock_is_taken_away_by_keyboard_after_a_question() {
     let [here, elsewhere] = two_clients();
-    // Its holder learns of it at the next renewal.
+    // The holder learns of the unlock at its next renewal.
     let lease = Duration::from_secs(30);
     let stuck = elsewhere.lock(LockKey::literal("stuck")).lease(lease).acquire().await.unwrap();
     let other = elsewhere.lock(LockKey::literal("other")).acquire().await.unwrap();
@@ -125,7 +125,7 @@ async fn lock_is_taken_away_by_keyboard_after_a_question() {
     let button = "document.querySelector('button[aria-label=\"Unlock stuck, held by web-2:17\"]')";
     browser.wait_for(&format!("{button} !== null"));
 
-    // The first answer is no.
+    // Cancel the confirmation the first time.
     browser.value(&format!("{button}.focus()"));
     browser.press("Enter", "\r");
     browser.wait_for("document.activeElement.id === 'cancel'");

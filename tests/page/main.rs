@@ -18,7 +18,7 @@ fn app(page: LocksPage) -> Router {
     Router::new().nest_service("/admin/locks", page)
 }
 
-/// A client whose locks stay on a busy machine, and which waits for them there.
+/// A client whose lease and wait outlast any stall of a busy machine.
 fn patient(builder: LockClientBuilder) -> LockClient {
     builder.wait(PATIENCE).lease(PATIENCE).build().unwrap()
 }

@@ -22,14 +22,14 @@ async fn text(response: Response<Body>) -> String {
     String::from_utf8(response.into_body().collect().await.unwrap().to_bytes().into()).unwrap()
 }
 
-/// What the page's script gets for these fields of the query.
+/// Fetches `locks.json` with `query`, as the page's script does.
 pub(crate) async fn locks(app: &Router, query: &str) -> Value {
     let response = ask(app, "GET", &format!("/admin/locks?file=locks.json&{query}")).await;
     assert_eq!(response.headers()["content-type"], "application/json");
     serde_json::from_str(&text(response).await).unwrap()
 }
 
-/// What the page's script sends to take a lock away, from a site that the browser names so.
+/// Sends an unlock request as the page's script does, with `site` as `Sec-Fetch-Site`.
 async fn unlock(app: &Router, lock: &Value, site: &str) -> (StatusCode, String) {
     let encoded = |field: &str| {
         let text = lock[field].as_str().unwrap();
@@ -52,7 +52,7 @@ async fn page_and_its_files_are_found_with_and_without_a_slash_at_the_end() {
         let page = text(ask(&app, "GET", path).await).await;
         let links: Vec<_> = page.split('"').filter(|link| link.starts_with("?file=")).collect();
         assert_eq!(links.len(), 3, "{links:?}");
-        // No address but the page's own.
+        // The page refers to no URL but its own.
         assert!(!page.contains("//") && !page.contains("=\"/"), "{page}");
         for link in links {
             let file = ask(&app, "GET", &format!("{path}{link}")).await;
@@ -145,7 +145,7 @@ async fn nothing_but_reading_is_answered_unless_the_application_allows_it() {
 
 #[tokio::test]
 async fn only_the_holder_that_was_shown_loses_its_lock() {
-    // With a namespace, and with what has a meaning in forms.
+    // Use a namespace, and a key with characters that are special in form data.
     let builder = LockClient::builder().memory_store(MemoryStore::new());
     let client = patient(builder.namespace("shop"));
     let app = app(page_of(&client).allow_unlock());

@@ -43,10 +43,11 @@ async fn viewers_share_one_search_that_ends_after_the_last_one() {
     };
     eventually("all see the lock", PATIENCE, all_found).await;
 
-    // One search takes twenty pages and some, and the next one may have begun. Five would take a hundred.
+    // One search takes just over twenty pages, and a second may have begun. Five searches would
+    // take a hundred.
     let scanned = scans(&server).await;
     assert!((20..80).contains(&scanned), "{scanned}");
-    // Nobody looks any more.
+    // The viewers have stopped polling.
     let mut before = scanned;
     let is_over = async || {
         tokio::time::sleep(Duration::from_secs(3)).await;
@@ -70,7 +71,7 @@ async fn waiters_of_all_processes_are_counted() {
     let is_right = async || locks(&app, "").await["waiting"] == 3;
     eventually("three wait", PATIENCE, is_right).await;
 
-    // What is released is gone from the page.
+    // A released lock disappears from the page.
     drop(guard);
     for task in waiting {
         task.await.unwrap().unwrap();

@@ -8,8 +8,8 @@ import java.util.concurrent.locks.Lock;
 import java.util.function.LongUnaryOperator;
 
 /**
- * What lines on the input tell a service in Java to do: {@code <thread> <verb> <key> [<number>]}. Each thread answers
- * with a line {@code <thread> <answer>}; a lock belongs to the thread that took it.
+ * Runs the commands that a Java peer reads from stdin: {@code <thread> <verb> <key> [<number>]}.
+ * Each thread replies with {@code <thread> <answer>}; a lock belongs to the thread that took it.
  */
 class Orders {
     interface Service {
@@ -30,11 +30,11 @@ class Orders {
                 }
             });
         }
-        // The test is over, however it ended.
+        // Stdin has closed, so the test is over.
         System.exit(0);
     }
 
-    /** What every lock can do. {@code inside} adds to the count of those who are inside, and returns it. */
+    /** Runs a verb common to all locks. {@code inside} adds to the holder count and returns it. */
     static String carryOut(String[] words, Lock lock, LongUnaryOperator inside) throws InterruptedException {
         switch (words[1]) {
             case "lock":
@@ -52,7 +52,7 @@ class Orders {
         }
     }
 
-    /** Enters often, and looks each time whether somebody else is inside. */
+    /** Takes the lock {@code rounds} times, and checks that there is no other holder. */
     private static String work(Lock lock, LongUnaryOperator inside, int rounds) throws InterruptedException {
         for (int round = 0; round < rounds; round++) {
             lock.lock();

@@ -12,7 +12,7 @@ pub(crate) const WATCHDOG: Duration = Duration::from_secs(6);
 
 pub(crate) enum Fleet {
     Server(RedisServer),
-    /// Redisson waits for a replica there, and so do we.
+    /// Both Redisson and distlock wait for a replica here.
     Sentinels(SentinelSetup),
     Cluster(Cluster),
     /// Both libraries are told to do without sharded channels.
@@ -25,7 +25,7 @@ impl Fleet {
     }
 
     pub(crate) fn sentinels() -> Self {
-        // Not so soon that Java's start looks like the master's death.
+        // Long enough that the load of starting Java does not make the master seem down.
         let down_after = Duration::from_secs(30);
         Self::Sentinels(SentinelSetup::with(SentinelOptions { down_after, ..Default::default() }))
     }
@@ -63,7 +63,7 @@ impl Fleet {
         }
     }
 
-    /// Changes the count of those who are inside of the lock, by `INCR` or `DECR`.
+    /// Applies `INCR` or `DECR` to the count of bodies inside the lock, and returns the new count.
     pub(crate) async fn count_inside(&self, command: &str) -> i64 {
         let words = [command, "inside"];
         match self {

@@ -1,4 +1,5 @@
-//! Beside other lock libraries on the same keys. `./tests/peers/run` fetches them, and runs these tests.
+//! Interoperation with other lock libraries on the same keys. `./tests/peers/run` fetches them and
+//! runs these tests.
 
 #[path = "../support/mod.rs"]
 mod support;

@@ -1,4 +1,4 @@
-//! Libraries whose lock is a text under the key, as ours is. They look again and again whether it is free.
+//! Libraries that store a lock as a string under its key, as we do, and poll until it is free.
 
 use std::env;
 use std::path::Path;

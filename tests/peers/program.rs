@@ -1,4 +1,4 @@
-//! A program with another lock library, which does what it is told by lines.
+//! A program that uses another lock library, controlled by lines on its stdin.
 
 use std::env;
 use std::io::{BufRead, BufReader, Write};
@@ -7,14 +7,14 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Ends with this handle.
+/// A running program, killed on drop.
 pub(crate) struct Program {
     process: Child,
     input: ChildStdin,
     answers: Arc<Answers>,
 }
 
-/// What was said and not read yet, each line with the thread that said it.
+/// The replies not yet read, each with the name of the thread that sent it.
 #[derive(Default)]
 struct Answers {
     lines: Mutex<Vec<(String, String)>>,
@@ -22,7 +22,7 @@ struct Answers {
 }
 
 impl Program {
-    /// Starts it, and waits until it is ready.
+    /// Starts the program and waits until it is ready.
     pub(crate) fn start(mut command: Command) -> Self {
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
@@ -47,12 +47,12 @@ impl Program {
         writeln!(self.input, "{thread} {order}").and_then(|()| self.input.flush()).unwrap();
     }
 
-    /// What the thread said to its latest order.
+    /// Waits for the next reply of `thread`.
     pub(crate) fn answer(&self, thread: &str) -> String {
         self.answer_within(thread, LONG).unwrap_or_else(|| panic!("{thread} does not answer"))
     }
 
-    /// `None` if it says nothing in that time.
+    /// Waits up to `limit` for the next reply of `thread`.
     pub(crate) fn answer_within(&self, thread: &str, limit: Duration) -> Option<String> {
         let end = Instant::now() + limit;
         let mut lines = self.answers.lines.lock().unwrap();
@@ -83,10 +83,10 @@ impl Drop for Program {
     }
 }
 
-/// The class `Peer` of the class path that this variable has.
+/// The command that runs the class `Peer`, with the class path in the environment `variable`.
 pub(crate) fn java(variable: &str) -> Command {
     let mut java = Command::new("java");
-    // It runs for seconds: to optimise would take longer.
+    // The JVM runs for seconds only, too short for full optimisation to pay off.
     java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp"]);
     java.arg(env::var_os(variable).expect("run by ./tests/peers/run")).arg("Peer");
     java

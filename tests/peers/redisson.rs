@@ -1,4 +1,4 @@
-//! Redisson's locks and ours are one lock.
+//! Redisson's locks and ours exclude each other.
 
 use std::time::{Duration, Instant};
 
@@ -8,8 +8,8 @@ use tokio::time::sleep;
 use super::fleet::{Fleet, WATCHDOG};
 use crate::support::{Orders, Process, eventually};
 
-/// A waiter that is woken is there long before that. Without a message one of ours looks after 3.75 seconds, and
-/// one in Java after the lease.
+/// A woken waiter gets the lock well within this time. Without a message, our waiter polls after
+/// 3.75 seconds, and Java's after the lease.
 const WOKEN: Duration = Duration::from_secs(2);
 
 const LONG: Duration = Duration::from_secs(60);
@@ -45,7 +45,7 @@ on_topologies! {
     client_of_the_other_format_is_told_what_to_write: server;
 }
 
-/// Not a test, but the life of another process.
+/// Not a test: the `main` of a child process.
 #[test]
 fn child() {
     let Some(orders) = Orders::given() else { return };
@@ -80,7 +80,7 @@ async fn each_waits_for_the_other_and_is_woken_by_its_release(fleet: &Fleet) {
     assert_eq!(java.ask("a", "lock stock:7"), "locked");
     assert!(client.lock(key()).try_acquire().await.unwrap().is_none());
     let waiting = tokio::spawn(client.lock(key()).lease(LONG).acquire());
-    // It has not got in, and will not look by itself for longer than it may take to wake it.
+    // After this sleep, the waiter's next poll is still more than `WOKEN` away.
     sleep(Duration::from_secs(1)).await;
     assert!(!waiting.is_finished());
     let released = Instant::now();
@@ -142,7 +142,7 @@ async fn lock_that_redisson_takes_away_is_lost(fleet: &Fleet) {
 
 async fn busy_java_service_leaves_us_a_share(fleet: &Fleet) {
     let (mut java, client) = (fleet.java(WATCHDOG), client(fleet));
-    // For longer than the test takes.
+    // These rounds outlast the test.
     java.tell("one", "work stock:7 1000000");
     java.tell("two", "work stock:7 1000000");
     for _ in 0..10 {

@@ -7,7 +7,7 @@ use std::fmt::Debug;
 
 use distlock::{BlockingClient, LockClient, LockError, LockErrorKind, LockKey, MemoryStore};
 
-/// A store, two clients of it, and what to take locks away with.
+/// Two clients, and their store so that a test can remove locks.
 struct Shop {
     store: MemoryStore,
     locks: LockClient,

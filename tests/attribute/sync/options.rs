@@ -186,7 +186,7 @@ async fn a_client_that_is_shut_down_is_answered_for_like_any_refusal() {
     assert_eq!(fails_closed(&shop.locks, "a".into()).unwrap(), "a?");
 }
 
-/// Takes the lock away and waits until that is known.
+/// Removes `key` and waits until `held` reports the loss.
 fn lose(shop: &Shop, key: &str, held: &HeldLock) -> bool {
     let deadline = Instant::now() + Duration::from_secs(10);
     shop.store.remove(key);
@@ -307,7 +307,8 @@ async fn a_sync_call_beside_a_sibling_that_waits_for_it_ends_in_time() {
     let outcome = locks
         .lock(key())
         .run(|_| async {
-            // Inside, and not polled on before this thread is free again.
+            // This sibling enters the lock, and cannot be polled while the sync call blocks the
+            // thread.
             let mut inside = Box::pin(locks.lock(key()).run(|_| std::future::pending::<()>()));
             tokio::select! {
                 biased;

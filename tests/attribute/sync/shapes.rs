@@ -1,4 +1,4 @@
-//! The functions that people write stay what they were.
+//! Common shapes of sync functions compile and behave the same with the attribute.
 
 #![deny(warnings)]
 #![allow(
@@ -154,7 +154,7 @@ fn coerces(number: u8) -> Result<Box<dyn Fn() -> u8 + Send>, LockError> {
     Ok(Box::new(move || number))
 }
 
-/// A future inside of something else is nobody's mistake.
+/// The macro must accept a return type that only contains a future.
 type Task = Box<dyn Fn(u8) -> Pin<Box<dyn Future<Output = u8>>>>;
 
 #[distributed_lock(key = "sync:task", fallback_with = |_| None)]

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The part of redsync and redislock in the benchmark. Talks to it as its other children do:
+// bench runs redsync or redislock as a child of the benchmark, with the protocol of
 // tests/bench/versus/station.rs. It is started as `--job scenario library url setting=number ...`.
 type bench struct {
 	take     lock
@@ -119,7 +119,7 @@ func (b *bench) handOver() {
 	}
 }
 
-// When a section under the lock began, and how long it lasted.
+// section runs one section under the lock, and returns its start and duration.
 func (b *bench) section(key, work int64) (begun, held int64) {
 	unlock := b.hold(key)
 	begun = now()

@@ -1,4 +1,4 @@
-// A program with the locks of redsync or bsm/redislock. See program.rs for what it is told and answers.
+// A program with the locks of redsync or bsm/redislock. See program.rs for its protocol.
 package main
 
 import (
@@ -20,7 +20,7 @@ import (
 // The time to live of a lock; neither library renews it by itself.
 const ttl = 10 * time.Second
 
-// lock takes a lock within a time, and returns what gives it back.
+// lock acquires key within wait, and returns the function that releases it.
 type lock func(key string, wait time.Duration) (unlock func() error, err error)
 
 func withRedsync(client *redis.Client) lock {

@@ -1,4 +1,4 @@
-// A program with the lock of node-redlock. See `program.rs` for what it is told and answers.
+// A program with the lock of node-redlock. See `program.rs` for its protocol.
 
 const readline = require('node:readline');
 const Redis = require('ioredis');

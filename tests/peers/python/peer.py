@@ -1,4 +1,4 @@
-"""A program with the lock of redis-py. See `program.rs` for what it is told and answers."""
+"""A program with the lock of redis-py. See `program.rs` for its protocol."""
 
 import queue
 import sys

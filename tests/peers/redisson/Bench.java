@@ -14,12 +14,12 @@ import org.redisson.api.RLock;
 import org.redisson.api.RedissonClient;
 import org.redisson.config.Config;
 
-/** Redisson's part in the benchmark. Talks to it as its other children do: `tests/bench/versus/station.rs`. */
+/** Runs Redisson as a child of the benchmark. Protocol: `tests/bench/versus/station.rs`. */
 public class Bench {
     private static final long LEASE_MS = 10_000;
     private static final long TURN_NS = 50_000_000;
     private static final long BETWEEN_RELEASES_MS = 15;
-    /** A virtual machine is slow before it knows what is often called. */
+    /** The JVM is slow until the JIT has compiled the hot code. */
     private static final long WARM_UP_NS = 30_000_000_000L;
 
     private final RedissonClient redisson;
@@ -93,7 +93,7 @@ public class Bench {
     }
 
     private void warmUpWaiting(int waiters) throws Exception {
-        // On locks of its own, since other processes are at it, too.
+        // Use a key unique to this process, since other processes are warming up too.
         long own = (1L << 32) + ProcessHandle.current().pid();
         long until = System.nanoTime() + WARM_UP_NS / 3;
         inThreads(waiters, waiter -> {
@@ -122,7 +122,7 @@ public class Bench {
         sections.forEach(rows -> rows.forEach(row -> report("section", row)));
     }
 
-    /** When it began, and how long it lasted. */
+    /** Runs one section under the lock, and returns its start and duration. */
     private long[] section(long key, long work) {
         RLock lock = lock(key);
         lock.lock();
@@ -199,7 +199,7 @@ public class Bench {
     private static void ready() throws Exception {
         System.out.println("ready");
         System.out.flush();
-        // A line; at its end the benchmark is over.
+        // Wait for a line. End of input means that the benchmark is over.
         int read;
         while ((read = System.in.read()) != '\n') {
             if (read < 0) {

@@ -10,7 +10,7 @@ pub trait Boxed: Send + Sync {
     ///
     /// # Errors
     ///
-    /// Those of the lock.
+    /// Fails if locking fails.
     #[distributed_lock(key = "strict:boxed:<self.id()>:<_name>", crate = locks, guard = held)]
     async fn default_method(&self, _name: String, _: u8) -> Result<Option<HeldLock>, LockError> {
         std::future::ready(()).await;
@@ -21,7 +21,7 @@ pub trait Boxed: Send + Sync {
     ///
     /// # Errors
     ///
-    /// Those of the lock.
+    /// Fails if locking fails.
     async fn all(&self, pair: (u64, u64), name: &str) -> Result<u64, LockError>;
 
     /// No value.

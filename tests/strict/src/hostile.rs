@@ -33,7 +33,7 @@ pub enum Option {
     None,
 }
 
-/// What the names mean here.
+/// Shows that these names refer to the enums above.
 pub const NAMES: (Option, Option, Result, Result) = (Some, None, Ok, Err);
 
 use self::Option::{None, Some};
@@ -83,7 +83,7 @@ lock_template! {
 ///
 /// # Errors
 ///
-/// Those of the lock.
+/// Fails if locking fails.
 #[distributed_lock(
     key = "strict:hostile:<__key>:<__client>:<key>",
     crate = ::locks,
@@ -109,7 +109,7 @@ pub async fn names(
     )
 }
 
-/// A fallback, and everything else of the options.
+/// A fallback, and the remaining options.
 #[distributed_lock(
     keys = ["strict:hostile:<a>", lock_key!("strict:hostile:<b>"), HOSTILE.key(&a, &b)],
     crate = ::locks,

@@ -1,4 +1,4 @@
-//! The macros in a crate that denies every lint it can: no expansion may be seen in there.
+//! The macros in a crate that denies every lint it can: no expansion may trigger a lint.
 
 #![deny(
     warnings,

@@ -6,7 +6,7 @@ use strict_prelude::{LockError, LockKey, distlock, distributed_lock, lock_key};
 ///
 /// # Errors
 ///
-/// Those of the lock.
+/// Fails if locking fails.
 #[distributed_lock(key = "strict:reexported:<id>", crate = strict_prelude::distlock)]
 pub async fn by_path(id: u64) -> Result<u64, LockError> {
     std::future::ready(Ok(id)).await
@@ -16,7 +16,7 @@ pub async fn by_path(id: u64) -> Result<u64, LockError> {
 ///
 /// # Errors
 ///
-/// Those of the lock.
+/// Fails if locking fails.
 #[distributed_lock(key = strict_prelude::PRELUDE.key(&id), crate = distlock)]
 pub async fn by_name(id: u64) -> Result<u64, LockError> {
     std::future::ready(Ok(id)).await
@@ -51,7 +51,7 @@ locked_function!(
     ///
     /// # Errors
     ///
-    /// Those of the lock.
+    /// Fails if locking fails.
     from_macro,
     "strict:macro:<id>"
 );

@@ -1,4 +1,4 @@
-//! Shapes that lints like to talk about.
+//! Function shapes that often trigger lints.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub struct Json<T>(
 ///
 /// # Errors
 ///
-/// Those of the lock.
+/// Fails if locking fails.
 #[distributed_lock(key = "strict:json:<id>", crate = locks)]
 pub async fn json(Json(Order { id, .. }): Json<Order>, _: String) -> Result<u64, LockError> {
     std::future::ready(Ok(id)).await
@@ -40,7 +40,7 @@ pub async fn json(Json(Order { id, .. }): Json<Order>, _: String) -> Result<u64,
 ///
 /// # Errors
 ///
-/// Those of the lock.
+/// Fails if locking fails.
 #[distributed_lock(key = "strict:underscore:<_id>:<_name>", crate = locks)]
 pub async fn underscored(_id: u64, _name: String, _none: &str) -> Result<(), LockError> {
     std::future::ready(Ok(())).await
@@ -50,7 +50,7 @@ pub async fn underscored(_id: u64, _name: String, _none: &str) -> Result<(), Loc
 ///
 /// # Errors
 ///
-/// Those of the lock.
+/// Fails if locking fails.
 #[distributed_lock(key = "strict:items:<id>", crate = locks, guard = held)]
 pub async fn items_first(id: u64) -> Result<u64, LockError> {
     use std::future::ready;
@@ -64,7 +64,7 @@ pub async fn items_first(id: u64) -> Result<u64, LockError> {
 ///
 /// # Errors
 ///
-/// Those of the lock.
+/// Fails if locking fails.
 #[distributed_lock(key = "strict:expected", crate = locks)]
 #[expect(clippy::unused_async, reason = "others await it")]
 pub async fn expected(
@@ -77,7 +77,7 @@ pub async fn expected(
 ///
 /// # Errors
 ///
-/// Those of the lock.
+/// Fails if locking fails.
 #[distributed_lock(key = "strict:mut:<id>", crate = locks)]
 pub async fn mutable(mut id: u64, (mut a, b): (u64, u64)) -> Result<u64, LockError> {
     std::future::ready(()).await;
@@ -90,7 +90,7 @@ pub async fn mutable(mut id: u64, (mut a, b): (u64, u64)) -> Result<u64, LockErr
 ///
 /// # Errors
 ///
-/// Those of the lock.
+/// Fails if locking fails.
 #[distributed_lock(key = "strict:exits:<order.id>", crate = locks, guard = held)]
 pub async fn exits(id: Option<u64>, order: &Order) -> Result<Option<HeldLock>, LockError>
 where
@@ -118,7 +118,7 @@ pub async fn expressions(client: Arc<LockClient>, a: u64, b: u64) -> String {
     std::future::ready(client.instance().len().to_string() + &(a + b).to_string()).await
 }
 
-/// A value and nothing to report.
+/// Returns `()` instead of a `Result`.
 #[distributed_lock(
     key = "strict:unit",
     crate = locks,
@@ -149,18 +149,18 @@ impl<T: Display + Send + Sync> Shop<T> {
     ///
     /// # Errors
     ///
-    /// Those of the lock.
+    /// Fails if locking fails.
     #[distributed_lock(key = "strict:<Self::KIND>:<self.id>:<sku.as_ref()>", crate = locks)]
     pub async fn sell<S: AsRef<str> + Send + Sync>(&self, sku: S) -> Result<S, LockError> {
         std::future::ready(()).await;
         Ok(sku)
     }
 
-    /// A method that does not look at itself.
+    /// A method that takes `self` by value.
     ///
     /// # Errors
     ///
-    /// Those of the lock.
+    /// Fails if locking fails.
     #[distributed_lock(key = "strict:shop:into:<self.id>", crate = locks)]
     pub async fn into_id(self) -> Result<T, LockError> {
         std::future::ready(()).await;
@@ -171,7 +171,7 @@ impl<T: Display + Send + Sync> Shop<T> {
     ///
     /// # Errors
     ///
-    /// Those of the lock.
+    /// Fails if locking fails.
     #[distributed_lock(key = STOCK.key(&7), crate = locks)]
     pub async fn borrow<'a>(
         self: Arc<Self>,
@@ -204,7 +204,7 @@ impl Store for Order {
 ///
 /// # Errors
 ///
-/// Those of the lock.
+/// Fails if locking fails.
 #[distributed_lock(key = "strict:outer:<id>", crate = locks)]
 #[distributed_lock(key = "strict:inner:<id>", crate = locks)]
 pub async fn stacked(id: u64) -> Result<u64, LockError> {

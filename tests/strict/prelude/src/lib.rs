@@ -1,4 +1,4 @@
-//! What a company's services import.
+//! A prelude that a company's services import.
 
 #![deny(warnings, missing_docs, unreachable_pub, clippy::all, clippy::pedantic, clippy::nursery)]
 #![allow(clippy::missing_panics_doc, clippy::significant_drop_tightening)]
@@ -11,11 +11,11 @@ pub use distlock::{distributed_lock, lock_key, lock_template, LockError, LockKey
 
 lock_template!(pub PRELUDE = "strict:prelude:<id>");
 
-/// A temporary at the end of the body, which lives longer in this edition than what it borrows.
+/// A temporary at the end of the body, which in edition 2021 outlives the locals that it borrows.
 ///
 /// # Errors
 ///
-/// Those of the lock.
+/// Fails if locking fails.
 #[distributed_lock(key = "strict:temporary:<name>", guard = held)]
 pub async fn temporary(
     (list, _): (Mutex<Vec<u8>>, u8),
@@ -26,11 +26,11 @@ pub async fn temporary(
     Ok(list.lock().unwrap().len() + whole.lock().unwrap().len())
 }
 
-/// The attribute in the edition before.
+/// The attribute in edition 2021.
 ///
 /// # Errors
 ///
-/// Those of the lock.
+/// Fails if locking fails.
 #[distributed_lock(key = "strict:older:<pair.0>:<name>", fallback_with = Err)]
 pub async fn older_edition(
     pair: (u8, String),

@@ -31,7 +31,7 @@ pub enum Option {
     None,
 }
 
-/// What the names mean here.
+/// Shows that these names refer to the enums above.
 pub const NAMES: (Option, Option, Result, Result) = (Some, None, Ok, Err);
 
 use self::Option::{None, Some};
@@ -49,7 +49,7 @@ type U64 = ::core::primitive::u64;
 ///
 /// # Errors
 ///
-/// Those of the lock.
+/// Fails if locking fails.
 #[distributed_lock(
     key = "strict:hostile:<__key>:<__client>:<key>",
     crate = ::locks,
@@ -69,7 +69,7 @@ pub fn names(
     CoreResult::Ok(__value + <U64 as ::core::convert::From<_>>::from(__held.is_some()))
 }
 
-/// Everything else of the options.
+/// The remaining options.
 #[distributed_lock(
     keys = ["strict:hostile:<a>", lock_key!("strict:hostile:<b>")],
     crate = ::locks,

@@ -1,4 +1,4 @@
-//! Shapes that lints like to talk about.
+//! Function shapes that often trigger lints.
 
 use std::fmt::Display;
 use std::sync::{Arc, Mutex};
@@ -21,7 +21,7 @@ pub struct Order {
 ///
 /// # Errors
 ///
-/// Those of the lock.
+/// Fails if locking fails.
 #[distributed_lock(key = "strict:params:<id>:<_unused>", crate = locks)]
 pub fn params(
     Order { id, .. }: Order,
@@ -37,7 +37,7 @@ pub fn params(
 ///
 /// # Errors
 ///
-/// Those of the lock.
+/// Fails if locking fails.
 #[distributed_lock(key = STOCK.key(&order.id, &order.name), crate = locks, guard = held)]
 pub fn exits(id: Option<u64>, order: &Order) -> Result<Option<HeldLock>, LockError> {
     let Some(id) = id else { return Ok(None) };
@@ -62,7 +62,7 @@ pub fn expressions(client: Arc<LockClient>, a: u64, b: u64) -> String {
     client.instance().len().to_string() + &(a + b).to_string()
 }
 
-/// A value and nothing to report.
+/// Returns `()` instead of a `Result`.
 #[distributed_lock(key = "strict:unit", crate = locks, fallback = ())]
 pub fn unit(log: &mut Vec<u8>) {
     log.push(1);
@@ -72,7 +72,7 @@ pub fn unit(log: &mut Vec<u8>) {
 ///
 /// # Errors
 ///
-/// Those of the lock.
+/// Fails if locking fails.
 #[distributed_lock(key = "strict:temporary:<name>", crate = locks, guard = held)]
 pub fn temporary(
     (list, _): (Mutex<Vec<u8>>, u8),
@@ -98,17 +98,17 @@ impl<T: Display> Shop<T> {
     ///
     /// # Errors
     ///
-    /// Those of the lock.
+    /// Fails if locking fails.
     #[distributed_lock(key = "strict:<Self::KIND>:<self.id>:<sku.as_ref()>", crate = locks)]
     pub fn sell<S: AsRef<str>>(&self, sku: S) -> Result<S, LockError> {
         Ok(sku)
     }
 
-    /// A method that takes itself.
+    /// A method that takes `self` by value.
     ///
     /// # Errors
     ///
-    /// Those of the lock.
+    /// Fails if locking fails.
     #[distributed_lock(key = "strict:into:<self.id>", crate = locks)]
     pub fn into_id(self) -> Result<T, LockError> {
         Ok(self.id)
@@ -118,7 +118,7 @@ impl<T: Display> Shop<T> {
     ///
     /// # Errors
     ///
-    /// Those of the lock.
+    /// Fails if locking fails.
     #[distributed_lock(key = "strict:borrow", crate = locks)]
     pub fn borrow<'a>(self: Arc<Self>, order: &'a Order) -> Result<Option<&'a str>, LockError> {
         Ok(Some(&order.name))
@@ -129,7 +129,7 @@ impl<T: Display> Shop<T> {
 ///
 /// # Errors
 ///
-/// Those of the lock.
+/// Fails if locking fails.
 #[distributed_lock(key = "strict:outer:<id>", crate = locks)]
 #[distributed_lock(key = "strict:inner:<id>", crate = locks)]
 pub fn stacked(id: u64) -> Result<u64, LockError> {
