@@ -157,7 +157,6 @@ async fn locks_and_places_outlast_a_restart_of_the_server() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hold_and_wait_outlast_a_leader_that_falls_silent_and_one_that_dies() {
     let (etcd, key) = (Etcd::cluster().await, unique_key("leader"));
-    // Renewed every two seconds: some renewal is under way while there is no leader.
     let lease = ms(12_000);
     let (holder, other) = (client(etcd.url()), client(etcd.url()));
     let guard = holder.on(&key).lease(lease).acquire().await.unwrap();
@@ -168,7 +167,9 @@ async fn hold_and_wait_outlast_a_leader_that_falls_silent_and_one_that_dies() {
     etcd.pause(first);
     sleep(lease + ms(2_000)).await;
     assert!(!guard.is_lost() && !waiting.is_finished());
-    etcd.resume(first);
+    // Not resumed: before 3.4.31, a former leader that wakes up may revoke leases that are valid
+    // (etcd-io/etcd#15247).
+    etcd.restart(first).await;
 
     let second = etcd.leader().await;
     etcd.kill(second);
