@@ -1,4 +1,4 @@
-//! What goes wrong with etcd and its clients: processes, members, leaders, logins and replies that go away.
+//! Faults of etcd and its clients: lost processes, members, leaders, logins and replies.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep};
 
 use crate::common::{LONG, LockText, RENEWED, SOON, WOKEN, ms};
-use crate::support::{Etcd, Orders, Process, coded, eventually, unique_key};
+use crate::support::{Etcd, Orders, Process, coded, eventually, free_port, unique_key};
 
 /// Longer than any member takes to notice that the leader is gone, on a busy machine.
 const FAILOVER: Duration = Duration::from_secs(30);
@@ -22,7 +22,7 @@ fn client(url: impl Into<String>) -> LockClient {
     LockClient::builder().url(url).build().unwrap()
 }
 
-/// Not a test, but the life of another process.
+/// The body of a child process, not a test.
 #[test]
 fn child() {
     let Some(orders) = Orders::given() else { return };
@@ -61,7 +61,7 @@ async fn holder_hears_at_once_that_its_key_is_gone() {
     // The first renewal comes after 20 seconds.
     let guard = client.on(&key).lease(LONG).acquire().await.unwrap();
     let token = guard.fencing_token().await.unwrap();
-    // From now on it is watched: until then a loss is told as soon as that begins.
+    // Wait until the holder watches its key.
     sleep(ms(500)).await;
 
     let entry = etcd.entries(&key).await.remove(0);
@@ -92,7 +92,7 @@ async fn lock_that_is_older_than_the_history_is_handed_over_at_once() {
     next.release().await.unwrap();
 }
 
-/// Passes on what goes between a client and a server, until the answer to a write is on its way for the first time.
+/// Starts a proxy that withholds the first reply after `key` was written.
 async fn lose_first_answer(etcd: Arc<Etcd>, key: String) -> (SocketAddr, Arc<AtomicBool>) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let (address, lost) = (listener.local_addr().unwrap(), Arc::new(AtomicBool::new(false)));
@@ -183,7 +183,7 @@ async fn hold_and_wait_outlast_a_leader_that_falls_silent_and_one_that_dies() {
 
 /// A server with the user `app`, who may use locks, and `guest`, who may not.
 async fn with_users(arguments: &[&str]) -> Etcd {
-    // A password costs little time.
+    // Make password hashing fast.
     let etcd = Etcd::start(&[&["--bcrypt-cost", "4"], arguments].concat()).await;
     let range = format!(r#""key":"{}","range_end":"{}""#, coded("distlock/"), coded("distlock0"));
     for (path, body) in [
@@ -210,7 +210,7 @@ async fn client_whose_login_has_lapsed_releases_and_waits_on() {
     let guard = holder.on(&key).lease(LONG).acquire().await.unwrap();
     let waiting = tokio::spawn(other.on(&key).lease(LONG).wait(LONG).acquire());
 
-    // Nothing is sent meanwhile, which would make the login last.
+    // No request extends the login meanwhile, so it expires.
     sleep(ms(4_000)).await;
     let released = Instant::now();
     guard.release().await.unwrap();
@@ -241,8 +241,8 @@ async fn login_that_is_not_enough_is_refused_at_once_with_the_remedy() {
 
 #[tokio::test]
 async fn what_etcd_cannot_do_is_refused_by_the_request() {
-    // Nobody listens there: nothing is asked.
-    let locks = client("etcd://127.0.0.1:1");
+    // No server is needed: these requests are never sent.
+    let locks = client(format!("etcd://127.0.0.1:{}", free_port()));
     for (options, reason) in [
         (LockOptions::new().lease(ms(1_999)), "2s or more"),
         (LockOptions::new().shared(), "one holder"),

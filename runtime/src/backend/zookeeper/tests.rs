@@ -242,8 +242,9 @@ async fn what_zookeeper_cannot_do_is_refused_by_the_request() {
 
 #[tokio::test]
 async fn a_server_that_is_not_there_is_named() {
-    let config = ZookeeperConfig::from_url("zookeeper://127.0.0.1:1/locks").unwrap();
+    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let config = ZookeeperConfig::from_url(&format!("zookeeper://{closed}/locks")).unwrap();
     let error = ZookeeperBackend::new(config).open().await.unwrap_err();
     assert_eq!(error.kind, StoreErrorKind::Unavailable);
-    assert!(error.message.contains("127.0.0.1:1"), "{error}");
+    assert!(error.message.contains(&closed.to_string()), "{error}");
 }
