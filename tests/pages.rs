@@ -57,6 +57,19 @@ fn links_of_the_manual_work_in_rustdoc() {
     }
 }
 
+/// rustdoc finds a label in `links.md`, but a git host needs it on the page itself.
+#[test]
+fn pages_define_the_labels_that_they_use() {
+    for page in manual() {
+        let text = read(&page);
+        let defined = definitions(&text);
+        let prose = text.split('`').step_by(2).collect::<String>();
+        for (label, _) in prose.split("][").skip(1).filter_map(|rest| rest.split_once(']')) {
+            assert!(defined.contains_key(label), "{}: define [{label}]", page.display());
+        }
+    }
+}
+
 #[test]
 fn contributing_names_files_that_exist() {
     let mut files = Vec::new();

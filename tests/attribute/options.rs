@@ -270,15 +270,16 @@ async fn declared(client: &LockClient, shop: &str, sku_id: u64) -> Result<bool, 
     Ok(held(client, &format!("attr:stock:{shop}:{sku_id}:{shop}")).await)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_declared_lock_brings_its_key_and_settings() {
     let client = LockClient::in_memory();
     let call = || declared(&client, "north", 7);
 
     assert!(call().await.unwrap());
     // The template sets `wait` to zero, so this call is refused at once.
-    let refused = contended(&client, "attr:stock:north:7:north", call()).await;
-    assert_eq!(refused.unwrap_err().kind(), LockErrorKind::Timeout);
+    let refused = contended(&client, "attr:stock:north:7:north", call()).await.unwrap_err();
+    assert_eq!(refused.kind(), LockErrorKind::Timeout);
+    assert_eq!(refused.waited(), Some(Duration::ZERO));
 }
 
 #[test]

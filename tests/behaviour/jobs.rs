@@ -8,7 +8,9 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use crate::common::{LONG, LockText, bound, freed_within, ms, queued, slack};
-use crate::support::{Data, Proxy, RedisServer, Store, on_every_store, unique_key};
+use crate::support::{
+    Data, Proxy, RedisServer, Store, acquire_command, on_every_store, unique_key,
+};
 
 on_every_store! {
     key_stays_for_its_minimum_however_the_body_ends: min_hold,
@@ -168,7 +170,7 @@ async fn job_runs_though_the_answer_to_its_first_try_is_lost() {
     let proxy = Proxy::start(server.address());
     let client = distlock::LockClient::connect(&proxy.url()).await.unwrap();
     let key = unique_key("lost-answer");
-    proxy.cut_at_next_reply("SET");
+    proxy.cut_at_next_reply(acquire_command());
     let options = once_a_tick().retry_errors(LONG);
     client.on(&key).options(options).run(|_| async {}).await.unwrap();
 }

@@ -7,7 +7,9 @@ use redis::AsyncCommands;
 use tokio::time::{Instant, timeout};
 
 use crate::common::{ANSWERED, LONG, LockText, SOON, WOKEN, bound, ms, queued, waits_for_its_own};
-use crate::support::{Proxy, RedisServer, Store, eventually, on_every_store, unique_key};
+use crate::support::{
+    Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, unique_key,
+};
 
 on_every_store! {
     deleted_lock_is_had_within_the_default_wait,
@@ -138,7 +140,7 @@ async fn answer_later_than_the_lease_is_tried_again_within_wait() {
     let (client, key) = (behind(&proxy), unique_key("late-answer"));
     client.on(&unique_key("connects")).acquire().await.unwrap().release().await.unwrap();
     let lease = ms(500);
-    let gate = proxy.hold_next_reply("SET");
+    let gate = proxy.hold_next_reply(acquire_command());
 
     let call = tokio::spawn(client.on(&key).lease(lease).wait(LONG).acquire());
     gate.reached().await;

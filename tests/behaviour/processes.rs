@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use distlock::{LockClient, LockErrorKind};
+use distlock::LockClient;
 
 use crate::common::{LONG, LOOKS_AGAIN, LockText, SOON, ms, queued_at};
 use crate::support::{
@@ -447,21 +447,19 @@ async fn processes_recover_by_themselves_from_a_restart_of_the_server() {
     let play = Play { rounds: 0, lasts: ms(10), ..Play::new(&key) };
     let players = [play.start(&server, &witness), play.start(&server, &witness)];
     tokio::task::block_in_place(|| {
-        for round in 1..=3 {
+        for _ in 0..3 {
             for player in &players {
-                witness.wait_for_body(player.id(), 10 * round);
+                witness.wait_for_more_bodies(player.id(), 10);
             }
             server.restart(Data::Kept);
         }
         for player in &players {
-            witness.wait_for_body(player.id(), 60);
+            witness.wait_for_more_bodies(player.id(), 10);
         }
     });
     drop(players);
 
     assert_no_overlap(&witness.testimony());
-    let kind = LockErrorKind::Lost { completed: false };
-    println!("{} losses of kind {kind:?}", witness.count_of(&format!("{kind:?}")));
 }
 
 /// Processes on a quorum whose nodes freeze, and end and come back with their data, one at a time. The
@@ -488,8 +486,7 @@ async fn processes_on_a_quorum_never_meet_while_nodes_come_and_go() {
         std::thread::sleep(ms(200));
     }
 
-    // Wait until each child has run three bodies.
-    children.iter().for_each(|child| witness.wait_for_body(child.id(), 3));
+    children.iter().for_each(|child| witness.wait_for_more_bodies(child.id(), 3));
     children.iter_mut().for_each(|child| child.tell("shut down"));
     let all_down = async || witness.count_of("is down") == children.len();
     eventually("all are down", SOON, all_down).await;

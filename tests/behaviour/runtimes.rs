@@ -16,7 +16,9 @@ use tokio::runtime::{Builder, Runtime};
 use crate::common::{
     Inside, LONG, LOOKS_AGAIN, LockText, PAST_ONE_LEASE, RENEWED, SOON, StandsNow, literal, ms,
 };
-use crate::support::{Store, on_every_store_without_a_runtime, unique_key};
+use crate::support::{
+    Orders, Process, RedisServer, Store, on_every_store_without_a_runtime, unique_key,
+};
 
 on_every_store_without_a_runtime! {
     client_is_used_from_one_runtime_after_the_other,
@@ -331,29 +333,29 @@ fn client_is_dropped_while_its_guards_live_on() {
 }
 
 #[test]
-fn thousand_clients_leave_no_thread_behind() {
-    let store = Store::redis();
-    let runtime = current_thread();
-    let threads = || std::fs::read_dir("/proc/self/task").map(Iterator::count).unwrap_or(0);
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
+fn dropped_clients_leave_no_thread_behind() {
+    // Counts in a process of its own, since other tests have driver threads, too.
+    let Some(orders) = Orders::given() else {
+        let server = RedisServer::shared();
+        let this_test = "runtimes::dropped_clients_leave_no_thread_behind";
+        assert!(Process::start(this_test, &[("url", server.url())]).wait(2 * LONG));
+        return;
+    };
     let drivers = || {
         std::fs::read_dir("/proc/self/task")
-            .into_iter()
-            .flatten()
+            .unwrap()
             .filter_map(|task| std::fs::read_to_string(task.ok()?.path().join("comm")).ok())
             .filter(|name| name.starts_with("distlock-drive"))
             .count()
     };
-    let key = unique_key("clients");
-    let before = threads();
+    let (runtime, key) = (current_thread(), unique_key("clients"));
     for _ in 0..20 {
-        let client: LockClient = store.client();
-        runtime.block_on(client.on(&key).run(|_| async {})).unwrap();
-        drop(runtime.block_on(client.on(&key).acquire()).unwrap());
+        let client = LockClient::builder().url(orders.text("url")).build().unwrap();
+        let _guard = runtime.block_on(client.on(&key).wait(LONG).acquire()).unwrap();
+        eventually("a driver renews the lock", || drivers() > 0);
     }
-    // Other tests have clients of their own meanwhile.
-    eventually("the driver threads ended with their clients", || {
-        threads() <= before + 16 || drivers() < 20
-    });
+    eventually("the driver threads end with their clients", || drivers() == 0);
 }
 
 /// A waker of the user's runs on the driver's thread. If it panics, other holds are renewed all the same.

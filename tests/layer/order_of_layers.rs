@@ -306,7 +306,7 @@ async fn what_stands_before_the_lock_turns_requests_away_without_a_command() {
 }
 
 #[tokio::test]
-async fn lock_around_a_limit_holds_a_place_only_of_its_own_key() {
+async fn limit_around_the_lock_counts_waiters_too() {
     // With a limit inside the lock, a waiter keeps the permit that it got in `poll_ready`. So the
     // limit belongs outside, where it bounds the waiters as well.
     let client = LockClient::in_memory();

@@ -323,7 +323,7 @@ distlock::lock_template! {
     STOCK = "layer:declared:<sku_id as u64>", wait = "0s"
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn declared_lock_brings_its_settings() {
     let client = LockClient::in_memory();
     let app = Router::new().route("/skus/{sku_id}", locked(LockLayer::new(&client, STOCK)));
@@ -331,7 +331,9 @@ async fn declared_lock_brings_its_settings() {
     assert_eq!(ask(&app, post("/skus/07")).await.text(), STOCK.key(&7).as_str());
     let _held = client.lock(STOCK.key(&7)).acquire().await.unwrap();
     // The template sets `wait` to zero, so this request is refused at once.
+    let asked_at = tokio::time::Instant::now();
     assert_eq!(ask(&app, post("/skus/7")).await.status, StatusCode::LOCKED);
+    assert_eq!(asked_at.elapsed(), Duration::ZERO);
 }
 
 #[tokio::test]

@@ -375,7 +375,7 @@ async fn names_come_from_attributes_templates_and_routes() {
     assert_eq!(book.counts(), names.map(acquired));
 }
 
-#[distributed_lock(key = "a10:<sku_id>", client = client, on_unavailable = "run_unlocked")]
+#[distributed_lock(key = "optional:<sku_id>", client = client, on_unavailable = "run_unlocked")]
 async fn with_or_without_lock(client: &LockClient, sku_id: u64) -> Result<(), LockError> {
     Ok(())
 }
@@ -394,7 +394,7 @@ async fn store_that_is_down_counts_and_so_does_running_unlocked() {
     assert_eq!(
         book.counts(),
         [
-            "distlock_acquires_total lock=a10:<sku_id> outcome=unlocked 1",
+            "distlock_acquires_total lock=optional:<sku_id> outcome=unlocked 1",
             "distlock_acquires_total lock=stock:<sku_id> outcome=backend 1",
         ]
     );

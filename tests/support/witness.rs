@@ -132,9 +132,14 @@ impl Witness {
     /// Waits until a body of `process` has ticked after its `count`-th enter.
     pub(crate) fn wait_for_body(&self, process: u32, count: usize) {
         self.wait(&format!("body {count} of process {process}"), |state| {
-            let bodies = state.bodies.values().filter(|body| body.process == process);
-            bodies.filter(|body| !body.ticks.is_empty()).count() >= count
+            state.bodies_of(process) >= count
         });
+    }
+
+    /// Waits until `process` has run `count` more bodies than it has so far.
+    pub(crate) fn wait_for_more_bodies(&self, process: u32, count: usize) {
+        let so_far = self.seen.state().bodies_of(process);
+        self.wait_for_body(process, so_far + count);
     }
 
     fn wait(&self, what: &str, is_there: impl Fn(&State) -> bool) {
@@ -167,6 +172,14 @@ impl Seen {
 }
 
 impl State {
+    /// The number of bodies of `process` that have ticked.
+    fn bodies_of(&self, process: u32) -> usize {
+        self.bodies
+            .values()
+            .filter(|body| body.process == process && !body.ticks.is_empty())
+            .count()
+    }
+
     fn note(&mut self, line: &str) {
         let (kind, rest) = line.split_once(' ').expect("a report");
         if kind == "say" {
