@@ -14,7 +14,6 @@ use super::request::head::RequestHead;
 use super::request::route::{self, Route};
 use super::settings::{LayerSettings, Switch, UnmatchedRequests};
 use crate::call::acquire::Acquire;
-use crate::client::LockRequest;
 use crate::error::{LockError, LockErrorKind};
 
 pub(crate) enum Decision {
@@ -61,10 +60,11 @@ impl Decision {
             }
         };
         let protocol = Protocol::of(&parts.headers);
-        let (outcome, wait_limit) = match acquire(settings, route, parts, &protocol) {
+        let mut wait_limit = WaitLimit::Setting;
+        let outcome = match acquire(settings, route, parts, &protocol, &mut wait_limit) {
             Ok(None) => return Self::RunUnlocked,
-            Ok(Some((acquire, wait_limit))) => (Ok(acquire), wait_limit),
-            Err((error, wait_limit)) => (Err(error), wait_limit),
+            Ok(Some(acquire)) => Ok(acquire),
+            Err(error) => Err(error),
         };
         let responder = Responder::new(settings, parts, protocol, mount_point, wait_limit);
         match outcome {
@@ -75,34 +75,34 @@ impl Decision {
 }
 
 /// Prepares to acquire the lock of a request; `None` if [`LockLayer::when`](super::LockLayer::when)
-/// leaves the request out.
+/// leaves the request out. Sets `wait_limit` if the deadline of the request shortens the wait.
 fn acquire(
     settings: &LayerSettings,
     route: Result<Route, LockError>,
     parts: &Parts,
     protocol: &Protocol,
-) -> Result<Option<(Acquire, WaitLimit)>, (LockError, WaitLimit)> {
-    let by_setting = |error| (error, WaitLimit::Setting);
-    let route = route.map_err(by_setting)?;
+    wait_limit: &mut WaitLimit,
+) -> Result<Option<Acquire>, LockError> {
+    let route = route?;
     let head = RequestHead::new(parts, &route);
     if settings.filter.as_ref().is_some_and(|filter| !filter(&head)) {
         return Ok(None);
     }
-    let key = settings.key.key(&head).map_err(by_setting)?;
-    let request = settings.client.lock(key).options(settings.options.clone());
-    let start = |request: LockRequest| request.start().on_unavailable(settings.on_unavailable);
-    let Some(left) = time_left(parts, protocol) else {
-        return Ok(Some((start(request), WaitLimit::Setting)));
-    };
-    if left.is_zero() {
-        let text = "the request's own deadline has passed";
-        let error = LockError::new(LockErrorKind::Timeout, text);
-        return Err((error, WaitLimit::RequestDeadline));
+    let key = settings.key.key(&head)?;
+    let mut request = settings.client.lock(key).options(settings.options.clone());
+    match time_left(parts, protocol) {
+        Some(left) if left.is_zero() => {
+            *wait_limit = WaitLimit::RequestDeadline;
+            let text = "the request's own deadline has passed";
+            return Err(LockError::new(LockErrorKind::Timeout, text));
+        }
+        Some(left) if left < request.settings()?.wait() => {
+            *wait_limit = WaitLimit::RequestDeadline;
+            request = request.wait(left);
+        }
+        _ => {}
     }
-    if left >= request.settings().map_err(by_setting)?.wait() {
-        return Ok(Some((start(request), WaitLimit::Setting)));
-    }
-    Ok(Some((start(request.wait(left)), WaitLimit::RequestDeadline)))
+    Ok(Some(request.start().on_unavailable(settings.on_unavailable)))
 }
 
 impl Responder {

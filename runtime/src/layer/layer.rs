@@ -173,24 +173,27 @@ impl LockLayer {
     }
 
     /// Sets everything that is set in `options`.
-    pub fn options(self, options: LockOptions) -> Self {
-        self.with(|settings| settings.options = options.or(&settings.options))
+    pub fn options(mut self, options: LockOptions) -> Self {
+        self.settings_mut().options = options.or(&self.settings.options);
+        self
     }
 
     /// Sets until when the lock is held.
     ///
     /// Defaults to [`Hold::UntilResponse`].
-    pub fn hold(self, hold: Hold) -> Self {
-        self.with(|settings| settings.hold = hold)
+    pub fn hold(mut self, hold: Hold) -> Self {
+        self.settings_mut().hold = hold;
+        self
     }
 
     /// Locks only requests with one of these methods. Needed where the layer stands around a whole
     /// router: there it also sees methods that a route does not have.
     ///
     /// Defaults to all methods.
-    pub fn methods(self, methods: impl IntoIterator<Item = Method>) -> Self {
+    pub fn methods(mut self, methods: impl IntoIterator<Item = Method>) -> Self {
         let methods = methods.into_iter().collect();
-        self.with(|settings| settings.methods = Some(methods))
+        self.settings_mut().methods = Some(methods);
+        self
     }
 
     /// Locks only requests for which `condition` holds. The others are passed on without a lock, and
@@ -208,18 +211,20 @@ impl LockLayer {
     ///     .when(|request| request.method() != Method::GET);
     /// ```
     pub fn when(
-        self,
+        mut self,
         condition: impl Fn(&RequestHead<'_>) -> bool + Send + Sync + 'static,
     ) -> Self {
-        self.with(|settings| settings.filter = Some(Arc::new(condition)))
+        self.settings_mut().filter = Some(Arc::new(condition));
+        self
     }
 
     /// Switches the layer on or off: off, it passes every request on.
     ///
     /// Defaults to on.
-    pub fn enabled(self, enabled: bool) -> Self {
+    pub fn enabled(mut self, enabled: bool) -> Self {
         let switch = if enabled { Switch::On } else { Switch::Off };
-        self.with(|settings| settings.switch = switch)
+        self.settings_mut().switch = switch;
+        self
     }
 
     /// Locks requests that match no route of the router, too: for a lock on a fallback that does the work
@@ -227,37 +232,40 @@ impl LockLayer {
     ///
     /// Defaults to off: they are passed on, and the store is not asked. The first one that is answered with
     /// anything but 404 or 405 is traced as a warning.
-    pub fn lock_unmatched(self) -> Self {
-        self.with(|settings| settings.unmatched = UnmatchedRequests::Locked)
+    pub fn lock_unmatched(mut self) -> Self {
+        self.settings_mut().unmatched = UnmatchedRequests::Locked;
+        self
     }
 
     /// Lets requests run **without the lock** while the store is unavailable. Two of them may then
     /// work at once; each is traced as a warning.
     ///
     /// Defaults to off: they are answered with 503.
-    pub fn run_unlocked_if_unavailable(self) -> Self {
-        self.with(|settings| settings.on_unavailable = OnUnavailable::RunUnlocked)
+    pub fn run_unlocked_if_unavailable(mut self) -> Self {
+        self.settings_mut().on_unavailable = OnUnavailable::RunUnlocked;
+        self
     }
 
     /// Answers what is not let through by `answer`, in place of the layer's own answers. Start from
     /// [`Rejection::response`] to change only a part of them.
     ///
     /// Defaults to [the layer's own answers](super#answers).
-    pub fn on_rejected<F, B>(self, answer: F) -> Self
+    pub fn on_rejected<F, B>(mut self, answer: F) -> Self
     where
         F: Fn(&Rejection) -> Response<B> + Send + Sync + 'static,
         B: Into<Bytes>,
     {
-        self.with(|settings| {
-            settings.answer = Some(Arc::new(move |rejection| answer(rejection).map(Into::into)));
-        })
+        self.settings_mut().answer =
+            Some(Arc::new(move |rejection| answer(rejection).map(Into::into)));
+        self
     }
 
     /// Names the lock's key and its holder in answers, for services whose clients may know them.
     ///
     /// Defaults to off.
-    pub fn disclose_key_and_owner(self) -> Self {
-        self.with(|settings| settings.disclosure = Disclosure::KeyAndOwner)
+    pub fn disclose_key_and_owner(mut self) -> Self {
+        self.settings_mut().disclosure = Disclosure::KeyAndOwner;
+        self
     }
 
     /// Tells at start whether the settings can work, those of the client included.
@@ -309,9 +317,8 @@ impl LockLayer {
         Self { settings: Arc::new(LayerSettings::new(client, key)) }
     }
 
-    fn with(mut self, change: impl FnOnce(&mut LayerSettings)) -> Self {
-        change(Arc::make_mut(&mut self.settings));
-        self
+    fn settings_mut(&mut self) -> &mut LayerSettings {
+        Arc::make_mut(&mut self.settings)
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) fn response(
         headers.insert(GRPC_MESSAGE, message);
     }
     if let Some(pushback) = pushback(rejection) {
-        headers.insert(RETRY_PUSHBACK, pushback);
+        headers.insert(HeaderName::from_static(RETRY_PUSHBACK), pushback);
     }
     if let Some(delay) = rejection.retry_after() {
         let details = base64(&status_with_retry_info(description.grpc_code, &message, delay));

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use http::HeaderName;
 use http::request::Parts;
 use tokio::time::Instant;
 
@@ -47,7 +48,7 @@ pub(crate) fn time_left(parts: &Parts, protocol: &Protocol) -> Option<Duration> 
         .get::<Deadline>()
         .map(|deadline| deadline.0.saturating_duration_since(Instant::now()));
     let by_header = match protocol {
-        Protocol::Grpc { .. } => parts.headers.get("grpc-timeout"),
+        Protocol::Grpc { .. } => parts.headers.get(GRPC_TIMEOUT),
         Protocol::Http => None,
     };
     let by_header = by_header.and_then(|value| grpc_timeout(value.to_str().ok()?));
@@ -77,6 +78,7 @@ fn grpc_timeout(text: &str) -> Option<Duration> {
     })
 }
 
+const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const FAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 const TIME_TO_ANSWER: Duration = Duration::from_millis(20);
 

@@ -120,9 +120,7 @@ impl KeySource {
             Self::Template(template) => template.key(request),
         }
     }
-}
 
-impl KeySource {
     /// The options that were declared together with the template.
     pub(crate) fn options(&self) -> LockOptions {
         match self {
@@ -222,8 +220,8 @@ impl RouteKey {
     /// Refuses text such as `{sku_id}` or `$sku_id` where `sku_id` is a parameter: all requests would share
     /// one lock.
     fn check_literals(&self, parameters: &[&str]) -> Result<(), LockError> {
-        let template = Template::parse(&self.template).map_err(unusable)?;
-        template.check_literals(parameters.iter().copied()).map_err(unusable)
+        parse(&self.template, parameters).map_err(unusable)?;
+        Ok(())
     }
 }
 
@@ -307,9 +305,15 @@ impl Source {
     }
 }
 
+/// Parses `text`, and rejects literal text that looks like a placeholder for one of `parameters`.
+fn parse<'a>(text: &'a str, parameters: &[&str]) -> Result<Template<'a>, TemplateError> {
+    let template = Template::parse(text)?;
+    template.check_literals(parameters.iter().copied())?;
+    Ok(template)
+}
+
 fn pieces(template: &str, parameters: PathParameters) -> Result<Vec<Piece>, TemplateError> {
-    let parsed = Template::parse(template)?;
-    parsed.check_literals([])?;
+    let parsed = parse(template, &[])?;
     let mut pieces = Vec::new();
     for segment in parsed.segments() {
         pieces.push(Piece::read(template, segment, parameters)?);

@@ -46,7 +46,13 @@ impl Route {
 
     /// The names of the path parameters that are known here.
     pub(crate) fn parameter_names(&self) -> Vec<&str> {
-        self.parameters().map_or_else(Vec::new, |parameters| parameters.names().collect())
+        let mut names = Vec::new();
+        if let Some(parameters) = self.parameters() {
+            for name in parameters.names() {
+                names.push(name);
+            }
+        }
+        names
     }
 
     pub(crate) fn has_parameter(&self, name: &str) -> bool {
@@ -88,10 +94,10 @@ pub(crate) fn unknown_parameter(name: &str, reason: &str, known: &[&str]) -> Loc
         }
         format!("the parameters here are {}", quoted.join(", "))
     };
-    let remedy = nearest(name, known.iter().copied()).map_or_else(
-        || "mount the layer on routes that have it, by MethodRouter::route_layer".to_owned(),
-        |meant| format!("did you mean `<{meant}>`?"),
-    );
+    let remedy = match nearest(name, known.iter().copied()) {
+        Some(meant) => &format!("did you mean `<{meant}>`?"),
+        None => "mount the layer on routes that have it, by MethodRouter::route_layer",
+    };
     let message = format!(
         "the lock's key is made of the path parameter `{name}`, but {reason}; {names}: {remedy}"
     );

@@ -70,11 +70,9 @@ fn is_nested_service(extensions: &Extensions) -> bool {
         LazyLock::new(|| Router::new().route_service("/", EchoExtensions));
     let mut request = Request::new(Body::empty());
     *request.extensions_mut() = extensions.clone();
-    let response = poll_once(INNER.clone().call(request));
-    let path =
-        response.and_then(|Ok(response)| response.extensions().get::<MatchedPath>().cloned());
-    // Without an answer it counts as nested: the request is locked, or refused.
-    path.is_none_or(|path| path.as_str() != "/")
+    // When in doubt it counts as nested, so that the request is locked or rejected.
+    let Some(Ok(response)) = poll_once(INNER.clone().call(request)) else { return true };
+    response.extensions().get::<MatchedPath>().is_none_or(|path| path.as_str() != "/")
 }
 
 /// Answers with the extensions of the request. A handler would be shorter, and take far longer to compile.
