@@ -214,47 +214,47 @@ impl LockClientBuilder {
 
     /// See [`LockOptions::wait`]. Defaults to 3 seconds.
     pub fn wait(self, wait: Duration) -> Self {
-        self.with(|defaults| defaults.wait(wait))
+        Self { defaults: self.defaults.wait(wait), ..self }
     }
 
     /// See [`LockOptions::lease`]. Defaults to 10 seconds.
     pub fn lease(self, lease: Duration) -> Self {
-        self.with(|defaults| defaults.lease(lease))
+        Self { defaults: self.defaults.lease(lease), ..self }
     }
 
     /// See [`LockOptions::max_hold`]. Defaults to no cap.
     pub fn max_hold(self, max_hold: Duration) -> Self {
-        self.with(|defaults| defaults.max_hold(max_hold))
+        Self { defaults: self.defaults.max_hold(max_hold), ..self }
     }
 
     /// See [`LockOptions::on_lost`]. Defaults to [`OnLost::Cancel`].
     pub fn on_lost(self, on_lost: OnLost) -> Self {
-        self.with(|defaults| defaults.on_lost(on_lost))
+        Self { defaults: self.defaults.on_lost(on_lost), ..self }
     }
 
     /// See [`LockOptions::release`]. Defaults to [`Release::Await`].
     pub fn release(self, release: Release) -> Self {
-        self.with(|defaults| defaults.release(release))
+        Self { defaults: self.defaults.release(release), ..self }
     }
 
     /// See [`LockOptions::not_reentrant`]. Defaults to off.
     pub fn not_reentrant(self) -> Self {
-        self.with(LockOptions::not_reentrant)
+        Self { defaults: self.defaults.not_reentrant(), ..self }
     }
 
     /// See [`LockOptions::strict`]. Defaults to off.
     pub fn strict(self) -> Self {
-        self.with(LockOptions::strict)
+        Self { defaults: self.defaults.strict(), ..self }
     }
 
     /// See [`LockOptions::fencing`]. Defaults to off.
     pub fn fencing(self) -> Self {
-        self.with(LockOptions::fencing)
+        Self { defaults: self.defaults.fencing(), ..self }
     }
 
     /// See [`LockOptions::max_waiters`]. Defaults to no limit.
     pub fn max_waiters(self, max_waiters: usize) -> Self {
-        self.with(|defaults| defaults.max_waiters(max_waiters))
+        Self { defaults: self.defaults.max_waiters(max_waiters), ..self }
     }
 
     /// Sets how long a lock that a release granted to a waiting process stays its own before it is
@@ -372,12 +372,12 @@ impl LockClientBuilder {
     /// `Config`: a setting cannot work; the text names it.
     pub fn build(self) -> Result<LockClient, LockError> {
         let defaults = self.check()?;
-        let store = self.store.as_ref().ok_or_else(|| {
-            LockError::config(
+        let Some(store) = &self.store else {
+            return Err(LockError::config(
                 "no store: call url(..), memory_store(..), redis_client(..) or quorum(..) on the \
                  builder",
-            )
-        })?;
+            ));
+        };
         let backend = self.store_settings.backend(store)?;
         #[cfg(feature = "redis")]
         let backend = super::backend::leaving_free(backend, store, self.tuning.leave_free)?;
@@ -414,7 +414,7 @@ impl LockClientBuilder {
         let defaults = self.defaults.resolve()?;
         let (least, most) = (Duration::from_millis(50), Duration::from_secs(10));
         let given = self.tuning.claim;
-        if !(least..=most).contains(&given) {
+        if given < least || given > most {
             return Err(LockError::config(format!(
                 "claim_lease is {given:?}: use {least:?} to {most:?}"
             )));
@@ -436,23 +436,22 @@ impl LockClientBuilder {
                 )));
             }
         }
-        if let Some(given) = self.instance.as_deref().filter(|name| !is_name(name)) {
+        if let Some(given) = &self.instance
+            && !is_name(given)
+        {
             return Err(LockError::config(format!(
                 "instance is {given:?}, which stands in Redis for several owners: use another name"
             )));
         }
         // Owner strings stand in lines of messages between clients.
-        if self.instance.as_ref().is_some_and(|name| name.contains(char::is_control)) {
-            let given = self.instance.as_deref().unwrap_or_default();
+        if let Some(given) = &self.instance
+            && given.chars().any(char::is_control)
+        {
             return Err(LockError::config(format!(
                 "instance is {given:?}: use a name without control characters, such as line breaks"
             )));
         }
         Ok(defaults)
-    }
-
-    fn with(self, change: impl FnOnce(LockOptions) -> LockOptions) -> Self {
-        Self { defaults: change(self.defaults), ..self }
     }
 }
 

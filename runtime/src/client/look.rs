@@ -63,7 +63,7 @@ impl LockClient {
         let Some(admin) = Arc::clone(&channel).into_admin() else {
             return Ok(status(channel.inspect(key).await?.into_iter().collect()));
         };
-        let mut seen = admin.look(key, NAMED).await?;
+        let mut seen = admin.look(key, MAX_LISTED).await?;
         let status = status(std::mem::take(&mut seen.holders));
         // Without a queue the store knows of nobody who waits.
         Ok(if self.0.core.has_queue() { status.with_waiting(seen) } else { status })
@@ -123,13 +123,15 @@ impl LockClient {
     pub fn held(&self) -> LocalLocks {
         let core = &self.0.core;
         let mut leases = core.leases();
-        leases.retain(|lease| lease.over().is_none());
         // Not by age, which changes from one comparison to the next.
         sort_by(&mut leases, |one, other| {
             (one.begun_at(), one.key()).cmp(&(other.begun_at(), other.key()))
         });
         let mut local = LocalLocks { holders: Vec::new(), waiting: Vec::new() };
         for lease in &leases {
+            if lease.over().is_some() {
+                continue;
+            }
             let holder =
                 Holder { owner: Arc::clone(&lease.lock().owner), remaining: lease.remaining() };
             local.holders.push(LockHolder::new(lease.key(), holder, Some(lease.age())));
@@ -245,4 +247,4 @@ impl fmt::Debug for LockPages {
 }
 
 /// So many holders and waiting processes of one lock are named.
-const NAMED: usize = 1000;
+const MAX_LISTED: usize = 1000;

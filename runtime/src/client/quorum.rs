@@ -123,8 +123,14 @@ pub(super) fn node_urls(url: &str) -> Option<Vec<String>> {
     // The last `@`, since a password may contain one.
     let (user, rest) = rest.split_at(rest.rfind('@').map_or(0, |at| at + 1));
     let (hosts, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    let url = |host: &str| format!("redis://{user}{}{path}{query}", host.trim());
-    (!hosts.is_empty()).then(|| hosts.split(',').map(url).collect())
+    if hosts.is_empty() {
+        return None;
+    }
+    let mut urls = Vec::new();
+    for host in hosts.split(',') {
+        urls.push(format!("redis://{user}{}{path}{query}", host.trim()));
+    }
+    Some(urls)
 }
 
 const LEAST: usize = 3;
