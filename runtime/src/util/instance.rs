@@ -99,12 +99,17 @@ pub(crate) fn is_owner(text: &str) -> bool {
 /// Whether an instance may have this name. `shared+<limit>/<id>` stands in Redis for several owners.
 pub(crate) fn is_name(name: &str) -> bool {
     let limit = name.strip_prefix("shared+");
-    !name.is_empty() && !limit.is_some_and(|limit| limit.bytes().all(|byte| byte.is_ascii_digit()))
+    !name.is_empty() && !limit.is_some_and(has_only_digits)
+}
+
+fn has_only_digits(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// The name of the instance that made an owner string.
 pub(crate) fn instance_of(owner: &str) -> Option<&str> {
-    is_owner(owner).then(|| without_limit(owner).rsplit_once('/'))?.map(|(name, _)| name)
+    let (name, _) = without_limit(owner).rsplit_once('/')?;
+    is_owner(owner).then_some(name)
 }
 
 /// How many may hold the lock beside this owner, itself included; zero for any number. `None` if nobody may.
@@ -124,7 +129,7 @@ fn without_limit(owner: &str) -> &str {
 /// The parts of `<instance>/<id>+<limit>`.
 fn split_limit(owner: &str) -> Option<(&str, u32)> {
     let (owner, limit) = owner.rsplit_once('+')?;
-    let is_limit = !limit.is_empty() && limit.bytes().all(|byte| byte.is_ascii_digit());
+    let is_limit = !limit.is_empty() && has_only_digits(limit);
     let id_begins = owner.len().checked_sub(Simple::LENGTH + 1)?;
     if !is_limit || owner.as_bytes()[id_begins] != b'/' {
         return None;

@@ -38,8 +38,10 @@ pub(crate) fn all<F: Future + ?Sized>(
 
 /// Waits for the next one that is ready, and takes it out. `None` if none is left.
 #[cfg_attr(not(any(feature = "etcd", feature = "postgres", feature = "redis")), expect(dead_code))]
-pub(crate) async fn next<F: Future + ?Sized>(futures: &mut Vec<Pin<Box<F>>>) -> Option<F::Output> {
-    poll_fn(|context| {
+pub(crate) fn next<F: Future + ?Sized>(
+    futures: &mut Vec<Pin<Box<F>>>,
+) -> impl Future<Output = Option<F::Output>> {
+    poll_fn(move |context| {
         for index in 0..futures.len() {
             if let Poll::Ready(output) = futures[index].as_mut().poll(context) {
                 drop(futures.swap_remove(index));
@@ -48,5 +50,4 @@ pub(crate) async fn next<F: Future + ?Sized>(futures: &mut Vec<Pin<Box<F>>>) -> 
         }
         if futures.is_empty() { Poll::Ready(None) } else { Poll::Pending }
     })
-    .await
 }

@@ -41,7 +41,8 @@ fn decode(
             Some(_) => {
                 // Upper case, so that %2f and %2F give one key.
                 decoded.push(b'%');
-                decoded.extend(after[..2].to_ascii_uppercase());
+                decoded.push(after[0].to_ascii_uppercase());
+                decoded.push(after[1].to_ascii_uppercase());
                 rest = &after[2..];
             }
             None => decoded.push(plain(byte)),

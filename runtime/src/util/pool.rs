@@ -53,9 +53,9 @@ where
         open: impl FnOnce() -> Opening<C, E>,
     ) -> Option<Result<C, E>> {
         let (attempt, work) = match self.join(key, open) {
-            Joined::Open(connection) => return Some(Ok(connection)),
-            Joined::Opening(attempt) => (attempt, None),
-            Joined::First(attempt, work) => (attempt, Some(work)),
+            Lookup::Open(connection) => return Some(Ok(connection)),
+            Lookup::Opening(attempt) => (attempt, None),
+            Lookup::First(attempt, work) => (attempt, Some(work)),
         };
         if let Some(mut work) = work {
             // A store in this process is open at once, and needs no task.
@@ -66,14 +66,14 @@ where
         attempt.outcome().await
     }
 
-    /// Takes out the connection that `is_it` recognizes, and no later one with the same key.
+    /// Takes out the connection that `is_target` recognizes, and no later one with the same key.
     ///
     /// The caller drops it: its end may come back to this pool.
     #[must_use]
-    pub(crate) fn remove(&self, key: &K, is_it: impl FnOnce(&C) -> bool) -> Option<C> {
+    pub(crate) fn remove(&self, key: &K, is_target: impl FnOnce(&C) -> bool) -> Option<C> {
         let mut slots = self.slots();
         match find(&slots, key)? {
-            Slot::Open(connection) if is_it(connection) => {}
+            Slot::Open(connection) if is_target(connection) => {}
             _ => return None,
         }
         match take(&mut slots, key)? {
@@ -99,27 +99,27 @@ where
         self.slots().len()
     }
 
-    fn join(self: &Arc<Self>, key: K, open: impl FnOnce() -> Opening<C, E>) -> Joined<C, E> {
+    fn join(self: &Arc<Self>, key: K, open: impl FnOnce() -> Opening<C, E>) -> Lookup<C, E> {
         let mut slots = self.slots();
         match find(&slots, &key) {
             Some(Slot::Open(connection)) if connection.is_open() => {
-                return Joined::Open(connection.clone());
+                return Lookup::Open(connection.clone());
             }
-            Some(Slot::Opening(attempt)) => return Joined::Opening(attempt.clone()),
+            Some(Slot::Opening(attempt)) => return Lookup::Opening(attempt.clone()),
             _ => {}
         }
         let (report, attempt) = Attempt::new();
         let closed = take(&mut slots, &key);
         slots.push((key.clone(), Slot::Opening(attempt.clone())));
         drop(slots);
-        let place = Place { pool: Arc::downgrade(self), key, attempt: attempt.clone() };
+        let reservation = Reservation { pool: Arc::downgrade(self), key, attempt: attempt.clone() };
         let opening = open();
         let work = Box::pin(async move {
-            place.fill(opening.await, report);
+            reservation.fill(opening.await, report);
             // Not before: the next connection may use what the closed one had.
             drop(closed);
         });
-        Joined::First(attempt, work)
+        Lookup::First(attempt, work)
     }
 
     fn slots(&self) -> MutexGuard<'_, Slots<K, C, E>> {
@@ -129,15 +129,19 @@ where
 }
 
 fn find<'a, K: Eq, C, E>(slots: &'a Slots<K, C, E>, key: &K) -> Option<&'a Slot<C, E>> {
-    slots.iter().find(|(known, _)| known == key).map(|(_, slot)| slot)
+    Some(&slots[position(slots, key)?].1)
 }
 
 fn take<K: Eq, C, E>(slots: &mut Slots<K, C, E>, key: &K) -> Option<Slot<C, E>> {
-    let at = slots.iter().position(|(known, _)| known == key)?;
+    let at = position(slots, key)?;
     Some(slots.swap_remove(at).1)
 }
 
-enum Joined<C, E> {
+fn position<K: Eq, C, E>(slots: &Slots<K, C, E>, key: &K) -> Option<usize> {
+    slots.iter().position(|(known, _)| known == key)
+}
+
+enum Lookup<C, E> {
     Open(C),
     Opening(Attempt<Result<C, E>>),
     /// This caller has to do the work.
@@ -145,7 +149,7 @@ enum Joined<C, E> {
 }
 
 /// The slot of an attempt. If it is dropped unfilled, with the runtime of the attempt, the slot is freed.
-struct Place<K, C, E>
+struct Reservation<K, C, E>
 where
     K: Clone + Eq + Send + 'static,
     C: Pooled,
@@ -156,7 +160,7 @@ where
     attempt: Attempt<Result<C, E>>,
 }
 
-impl<K, C, E> Place<K, C, E>
+impl<K, C, E> Reservation<K, C, E>
 where
     K: Clone + Eq + Send + 'static,
     C: Pooled,
@@ -178,7 +182,7 @@ where
     }
 }
 
-impl<K, C, E> Drop for Place<K, C, E>
+impl<K, C, E> Drop for Reservation<K, C, E>
 where
     K: Clone + Eq + Send + 'static,
     C: Pooled,
@@ -186,8 +190,12 @@ where
 {
     fn drop(&mut self) {
         let Some(pool) = self.pool.upgrade() else { return };
-        pool.slots()
-            .retain(|(_, slot)| !matches!(slot, Slot::Opening(it) if it.is_same_as(&self.attempt)));
+        let mut slots = pool.slots();
+        if let Some(Slot::Opening(attempt)) = find(&slots, &self.key)
+            && attempt.is_same_as(&self.attempt)
+        {
+            take(&mut slots, &self.key);
+        }
     }
 }
 
