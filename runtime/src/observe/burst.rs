@@ -1,4 +1,4 @@
-//! Messages that a failing store causes by the hundred: the first few are told, the others counted.
+//! Messages that a failing store causes by the hundred: the first few are logged, the others counted.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -15,14 +15,14 @@ pub(super) struct Burst(Mutex<Window>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Window {
     began_at: Timestamp,
-    told: usize,
-    untold: usize,
+    logged: usize,
+    suppressed: usize,
 }
 
 /// What to do with a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
-    Tell,
+    Log,
     /// It is counted, and is the first of its window that is.
     CountFirst,
     Count,
@@ -33,23 +33,24 @@ impl Burst {
         Self(Mutex::new(Window::NONE))
     }
 
-    /// Whether to tell a message. One that is not told is counted, and when the window is over `sum_up` is
+    /// Whether to tell a message. One that is not logged is counted, and when the window is over `sum_up` is
     /// called with their number.
     pub(super) fn lets_through(&'static self, sum_up: fn(usize)) -> bool {
         let verdict = self.window().message(Clock::Boot.now());
         if verdict == Verdict::CountFirst {
             // The store is silent, and so may everybody be from now on: a thread of its own tells the rest.
-            // Without one the number is lost, and the messages that were told are there.
+            // Without one the number is lost, and the messages that were logged are there.
             drop(task::spawn_thread(
                 "distlock-summary",
                 Box::new(move || {
                     thread::sleep(PERIOD);
-                    let untold = std::mem::replace(&mut *self.window(), Window::NONE).untold;
-                    sum_up(untold);
+                    let suppressed =
+                        std::mem::replace(&mut *self.window(), Window::NONE).suppressed;
+                    sum_up(suppressed);
                 }),
             ));
         }
-        verdict == Verdict::Tell
+        verdict == Verdict::Log
     }
 
     fn window(&self) -> MutexGuard<'_, Window> {
@@ -59,27 +60,27 @@ impl Burst {
 }
 
 impl Window {
-    const NONE: Self = Self { began_at: Timestamp::ZERO, told: 0, untold: 0 };
+    const NONE: Self = Self { began_at: Timestamp::ZERO, logged: 0, suppressed: 0 };
 
     fn message(&mut self, now: Timestamp) -> Verdict {
-        // What is counted is told before a new window begins.
-        if self.told == 0 || self.untold == 0 && now.since(self.began_at) >= PERIOD {
-            *self = Self { began_at: now, told: 1, untold: 0 };
-            return Verdict::Tell;
+        // What is counted is logged before a new window begins.
+        if self.logged == 0 || self.suppressed == 0 && now.since(self.began_at) >= PERIOD {
+            *self = Self { began_at: now, logged: 1, suppressed: 0 };
+            return Verdict::Log;
         }
-        if self.told < TOLD {
-            self.told += 1;
-            return Verdict::Tell;
+        if self.logged < MAX_LOGGED {
+            self.logged += 1;
+            return Verdict::Log;
         }
-        self.untold += 1;
-        if self.untold == 1 { Verdict::CountFirst } else { Verdict::Count }
+        self.suppressed += 1;
+        if self.suppressed == 1 { Verdict::CountFirst } else { Verdict::Count }
     }
 }
 
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// How many messages of a window are told.
-const TOLD: usize = 10;
+/// How many messages of a window are logged.
+const MAX_LOGGED: usize = 10;
 
 #[cfg(test)]
 mod tests {
@@ -92,10 +93,10 @@ mod tests {
 
         let verdicts: Vec<_> = (0..300).map(|_| window.message(start)).collect();
 
-        assert_eq!(verdicts[..TOLD], [Verdict::Tell; TOLD]);
-        assert_eq!(verdicts[TOLD], Verdict::CountFirst);
-        assert_eq!(verdicts[TOLD + 1..], [Verdict::Count; 289]);
-        assert_eq!(window.untold, 290);
+        assert_eq!(verdicts[..MAX_LOGGED], [Verdict::Log; MAX_LOGGED]);
+        assert_eq!(verdicts[MAX_LOGGED], Verdict::CountFirst);
+        assert_eq!(verdicts[MAX_LOGGED + 1..], [Verdict::Count; 289]);
+        assert_eq!(window.suppressed, 290);
     }
 
     #[test]
@@ -104,7 +105,7 @@ mod tests {
 
         for number in 1..100_u32 {
             let at = Timestamp::ZERO + PERIOD / 4 * number;
-            assert_eq!(window.message(at), Verdict::Tell);
+            assert_eq!(window.message(at), Verdict::Log);
         }
     }
 }

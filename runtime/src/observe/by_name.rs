@@ -58,7 +58,7 @@ pub(crate) struct Snapshot {
 struct UsualHold {
     /// In nanoseconds.
     mean: u64,
-    /// How many holds it is made of, up to [`ENOUGH`].
+    /// How many holds it is made of, up to [`MIN_SAMPLES`].
     holds: u8,
 }
 
@@ -70,7 +70,7 @@ impl LocksByName {
         this
     }
 
-    /// The id of `name`. Beyond [`MOST_NAMES`] it is that of the locks without a name: a program may make a name for
+    /// The id of `name`. Beyond [`MAX_NAMES`] it is that of the locks without a name: a program may make a name for
     /// each key.
     #[inline]
     pub(crate) fn id(&mut self, name: &Name) -> NameId {
@@ -84,7 +84,7 @@ impl LocksByName {
     fn find(&mut self, name: &Name) -> NameId {
         match self.ids.get(&**name) {
             Some(id) => NameId(*id as u32),
-            None if self.counts.len() < MOST_NAMES => self.add(name.clone()),
+            None if self.counts.len() < MAX_NAMES => self.add(name.clone()),
             None => NameId::UNNAMED,
         }
     }
@@ -156,12 +156,12 @@ impl Counts {
 
     /// How long the lock is held as a rule. `None` before there were enough holds to say so.
     pub(crate) fn usual_hold(&self) -> Option<Duration> {
-        (self.usual.holds == ENOUGH).then(|| Duration::from_nanos(self.usual.mean))
+        (self.usual.holds == MIN_SAMPLES).then(|| Duration::from_nanos(self.usual.mean))
     }
 
     /// After what time a hold lasts far longer than is usual, if that is known.
     pub(crate) fn overlong_after(&self) -> Option<Duration> {
-        self.usual_hold().map(|usual| (usual * MANY_TIMES).max(SHORTEST_OVERLONG))
+        self.usual_hold().map(|usual| (usual * OVERLONG_FACTOR).max(SHORTEST_OVERLONG))
     }
 }
 
@@ -186,18 +186,18 @@ impl UsualHold {
             let counted = held.min(self.mean.saturating_mul(2).saturating_add(SMALLEST_STEP));
             self.mean = self.mean - self.mean / 8 + counted / 8;
         }
-        self.holds = ENOUGH.min(self.holds + 1);
+        self.holds = MIN_SAMPLES.min(self.holds + 1);
     }
 }
 
 /// So many names are told apart.
-const MOST_NAMES: usize = 1000;
+const MAX_NAMES: usize = 1000;
 
 /// So many holds say what is usual.
-const ENOUGH: u8 = 10;
+const MIN_SAMPLES: u8 = 10;
 
 /// A hold is overlong after so many times the usual time,
-const MANY_TIMES: u32 = 10;
+const OVERLONG_FACTOR: u32 = 10;
 
 /// and not before this: later than the first renewal of the default lease, so that nobody has to look earlier.
 const SHORTEST_OVERLONG: Duration = Duration::from_secs(5);
@@ -250,14 +250,14 @@ mod tests {
     fn names_made_without_end_share_one() {
         let mut locks = LocksByName::new();
 
-        for number in 0..2 * MOST_NAMES {
+        for number in 0..2 * MAX_NAMES {
             let name = Name::from(std::borrow::Cow::Owned(format!("stock {number}")));
             let id = locks.id(&name);
             locks.get_mut(id).acquired += 1;
             assert_eq!(locks.id(&name), id);
         }
 
-        assert_eq!(locks.all().len(), MOST_NAMES);
-        assert_eq!(locks.all()[NameId::UNNAMED.index()].acquired, MOST_NAMES as u64 + 1);
+        assert_eq!(locks.all().len(), MAX_NAMES);
+        assert_eq!(locks.all()[NameId::UNNAMED.index()].acquired, MAX_NAMES as u64 + 1);
     }
 }

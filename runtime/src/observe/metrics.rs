@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::name::Name;
 use super::recorders::{
-    count, describe_count, describe_number, describe_present_time, describe_time, set, time,
+    count, describe_count, describe_gauge, describe_time, describe_time_gauge, set, time,
 };
 
 /// The present state of all locks of one name.
@@ -90,10 +90,10 @@ pub(crate) fn describe() {
     describe_count(LOST, "Locks that ended before the work under them, by cause");
     describe_count(FAILED_RELEASES, "Releases without an answer, or of a lock that was gone");
     describe_count(RENEWALS, "Renewals of held locks, by whether the store confirmed them");
-    describe_number(HELD, "Locks that are held now");
-    describe_number(WAITING, "Calls that stand in a queue now");
-    describe_present_time(OLDEST_HOLD, "For how long the oldest hold has lasted by now");
-    describe_present_time(USUAL_HOLD, "How long a hold lasts as a rule");
+    describe_gauge(HELD, "Locks that are held now");
+    describe_gauge(WAITING, "Calls that stand in a queue now");
+    describe_time_gauge(OLDEST_HOLD, "For how long the oldest hold has lasted by now");
+    describe_time_gauge(USUAL_HOLD, "How long a hold lasts as a rule");
 }
 
 fn labels(name: &Name, label: &'static str, word: &'static str) -> [(&'static str, Name); 2] {

@@ -36,7 +36,8 @@ impl StoreHealth {
     pub(crate) fn served(&self, clock: Clock) {
         let mut outage = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // Where some calls fail and others do not, it is not back yet.
-        let Some(over) = outage.take_if(|outage| clock.now().since(outage.last_failure_at) >= CALM)
+        let Some(over) =
+            outage.take_if(|outage| clock.now().since(outage.last_failure_at) >= RECOVERY_TIME)
         else {
             return;
         };
@@ -46,4 +47,4 @@ impl StoreHealth {
 }
 
 /// How long no call must have failed before the store counts as back.
-const CALM: Duration = Duration::from_secs(1);
+const RECOVERY_TIME: Duration = Duration::from_secs(1);

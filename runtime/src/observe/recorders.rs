@@ -43,11 +43,11 @@ macro_rules! version {
                 describe_histogram!(metric, Unit::Seconds, text);
             }
 
-            pub(super) fn describe_number(metric: &'static str, text: &'static str) {
+            pub(super) fn describe_gauge(metric: &'static str, text: &'static str) {
                 describe_gauge!(metric, text);
             }
 
-            pub(super) fn describe_present_time(metric: &'static str, text: &'static str) {
+            pub(super) fn describe_time_gauge(metric: &'static str, text: &'static str) {
                 describe_gauge!(metric, Unit::Seconds, text);
             }
 
@@ -96,15 +96,15 @@ pub(super) fn describe_time(metric: &'static str, text: &'static str) {
 }
 
 /// Says what a number means that rises and falls.
-pub(super) fn describe_number(metric: &'static str, text: &'static str) {
-    guarded(|| v0_24::describe_number(metric, text));
-    guarded(|| v0_25::describe_number(metric, text));
+pub(super) fn describe_gauge(metric: &'static str, text: &'static str) {
+    guarded(|| v0_24::describe_gauge(metric, text));
+    guarded(|| v0_25::describe_gauge(metric, text));
 }
 
 /// Says what a time means that is so now.
-pub(super) fn describe_present_time(metric: &'static str, text: &'static str) {
-    guarded(|| v0_24::describe_present_time(metric, text));
-    guarded(|| v0_25::describe_present_time(metric, text));
+pub(super) fn describe_time_gauge(metric: &'static str, text: &'static str) {
+    guarded(|| v0_24::describe_time_gauge(metric, text));
+    guarded(|| v0_25::describe_time_gauge(metric, text));
 }
 
 fn guarded(record: impl FnOnce()) {

@@ -21,8 +21,8 @@ pub(crate) trait Reported: Send + Sync {
 }
 
 /// What clients leave for the thread.
-struct Desk {
-    newcomers: Vec<Weak<dyn Reported>>,
+struct Registry {
+    new_clients: Vec<Weak<dyn Reported>>,
     /// The process that has the thread; 0 if there is none. One that was forked has none, and none of the clients.
     process: u32,
 }
@@ -35,31 +35,31 @@ struct Client {
 
 /// Reports on a client from now on, as long as it lives.
 pub(crate) fn add(client: Weak<dyn Reported>) {
-    let mut desk = desk();
+    let mut registry = registry();
     let here = process::id();
-    if desk.process != here {
-        desk.newcomers.clear();
+    if registry.process != here {
+        registry.new_clients.clear();
         // Without a thread there are no gauges, and the next client tries again.
         let thread = thread::Builder::new().name("distlock-metrics".to_owned());
-        desk.process = if thread.spawn(run).is_ok() { here } else { 0 };
+        registry.process = if thread.spawn(run).is_ok() { here } else { 0 };
     }
-    desk.newcomers.push(client);
+    registry.new_clients.push(client);
 }
 
 fn run() {
     let mut clients = Vec::new();
     let mut names = HashMap::new();
     loop {
-        thread::sleep(BEAT);
-        let mut desk = desk();
-        let newcomers = mem::take(&mut desk.newcomers).into_iter();
-        clients.extend(newcomers.map(|source| Client { source, renewals: Vec::new() }));
+        thread::sleep(INTERVAL);
+        let mut registry = registry();
+        let new_clients = mem::take(&mut registry.new_clients).into_iter();
+        clients.extend(new_clients.map(|source| Client { source, renewals: Vec::new() }));
         clients.retain(|client| client.source.strong_count() > 0);
         let is_last = clients.is_empty();
         if is_last {
-            desk.process = 0;
+            registry.process = 0;
         }
-        drop(desk);
+        drop(registry);
         report(&mut clients, &mut names);
         if is_last {
             return;
@@ -105,11 +105,11 @@ impl Gauges {
     }
 }
 
-fn desk() -> MutexGuard<'static, Desk> {
-    static DESK: Mutex<Desk> = Mutex::new(Desk { newcomers: Vec::new(), process: 0 });
+fn registry() -> MutexGuard<'static, Registry> {
+    static REGISTRY: Mutex<Registry> = Mutex::new(Registry { new_clients: Vec::new(), process: 0 });
     // Nothing panics under this mutex.
-    DESK.lock().unwrap_or_else(PoisonError::into_inner)
+    REGISTRY.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Shorter than any idle time-out, and than the time between two scrapes.
-const BEAT: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(1);
