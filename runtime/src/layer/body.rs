@@ -1,4 +1,4 @@
-//! The response body: that of the service as it is, or with the lock held until it ends.
+//! The response body, which can hold the lock until it ends.
 
 use std::error::Error;
 use std::fmt;
@@ -18,13 +18,13 @@ use crate::scope::body::Watch;
 pub type BoxError = Box<dyn Error + Send + Sync>;
 
 pin_project! {
-    /// The body of a response of [`LockService`](super::LockService): that of the inner service, or an
-    /// answer of the layer.
+    /// The body of a response of [`LockService`](super::LockService): either the inner service's
+    /// body, or the layer's own.
     ///
-    /// With [`Hold::UntilBodyEnd`](super::Hold::UntilBodyEnd) it holds the lock. If the lock is lost
-    /// then, the body ends with a [`LockError`], so that no client takes it for whole: over HTTP/1
-    /// the transfer is cut off, over HTTP/2 and in gRPC the stream is reset. Dropping it drops the
-    /// inner body, then releases in the background.
+    /// With [`Hold::UntilBodyEnd`](super::Hold::UntilBodyEnd) the body holds the lock. If the lock
+    /// is lost, the body ends with a [`LockError`], so that no client mistakes it for complete:
+    /// over HTTP/1 the transfer is cut off, over HTTP/2 and in gRPC the stream is reset. Dropping
+    /// it drops the inner body, then releases in the background.
     pub struct LockBody<B> {
         #[pin]
         state: State<B>,
@@ -81,7 +81,7 @@ where
                 }
                 StateProj::Done => return Poll::Ready(None),
                 StateProj::Locked { mut body, watch, entries } => {
-                    // It is taken only together with the body.
+                    // `entries` is taken only together with the body.
                     let Some(locked) = entries else { return Poll::Ready(None) };
                     let polled = locked.enter().map(|_inside| body.as_mut().poll_frame(cx));
                     let last = match polled {

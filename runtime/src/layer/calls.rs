@@ -18,8 +18,8 @@ use crate::client::LockClient;
 use crate::error::LockError;
 use crate::options::LockOptions;
 
-/// Puts a lock around any service: a function finds the key of a request, another one makes the
-/// outcome of a request that did not get its lock or lost it.
+/// Puts a lock around any service. One function extracts the key from a request; another produces
+/// the result for a request that did not get its lock, or lost it.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() {
@@ -64,7 +64,7 @@ impl<K, F> LockCallsLayer<K, F> {
         Self { client: client.clone(), key, fallback, options: LockOptions::new() }
     }
 
-    /// Sets everything that is set in `options`.
+    /// Applies every option that is set in `options`.
     pub fn options(self, options: LockOptions) -> Self {
         Self { options: options.or(&self.options), ..self }
     }
@@ -134,7 +134,7 @@ pin_project! {
     /// # Cancel safety
     ///
     /// Dropping it drops the call of the inner service first. Then the lock is released in the
-    /// background, or the place in the queue given up.
+    /// background, or the request leaves the wait queue.
     #[must_use = "futures do nothing unless polled"]
     pub struct LockCallsFuture<S, R, F>
     where
@@ -170,7 +170,7 @@ where
         if let StateProj::Acquiring { acquire, call } = this.state.as_mut().project() {
             match ready!(Pin::new(acquire).poll(cx)) {
                 Ok(entries) => {
-                    // It is taken only once, here.
+                    // `call` is taken only once, here.
                     let Some((service, request)) = call.take() else { return Poll::Pending };
                     let call = entries.run(ReadyCall::new(service, request));
                     this.state.set(State::Running { call });

@@ -27,7 +27,7 @@ pub(crate) enum Decision {
     RunUnmatched(Arc<LayerSettings>),
 }
 
-/// Answers a request that did not get its lock, or lost it.
+/// Builds the response for a request that did not get its lock, or lost it.
 #[derive(Clone, Debug)]
 pub(crate) struct Responder {
     settings: Arc<LayerSettings>,
@@ -39,8 +39,8 @@ pub(crate) struct Responder {
 }
 
 impl Decision {
-    /// Decides about the request with the head `parts`. Nothing is sent to the store before the
-    /// returned [`Acquire`] is polled.
+    /// Decides how to handle the request with the head `parts`. Nothing is sent to the store before
+    /// the returned [`Acquire`] is polled.
     pub(crate) fn new(settings: &Arc<LayerSettings>, parts: &mut Parts) -> Self {
         let methods = settings.methods.as_ref();
         let is_listed = methods.is_none_or(|methods| methods.contains(&parts.method));
@@ -127,7 +127,7 @@ impl Responder {
         &self.settings
     }
 
-    /// Traces `error` and makes the answer for the client.
+    /// Logs `error` and builds the response.
     pub(crate) fn answer(self, error: LockError, handler: Handler) -> Response<Bytes> {
         let Self { settings, protocol, head, mount_point, wait_limit } = self;
         let circumstances = Circumstances { handler, mount_point, wait_limit };

@@ -1,4 +1,4 @@
-//! The held lock as an argument of axum's handlers, and errors of locks as their answers.
+//! axum integration: `HeldLock` as an extractor, and lock errors as responses.
 
 use std::convert::Infallible;
 
@@ -15,8 +15,8 @@ use crate::error::{LockError, LockErrorKind};
 use crate::observe::telemetry;
 use crate::scope::held::HeldLock;
 
-/// As an argument of a handler: the lock that it runs under. A handler that is mounted without one
-/// does not run: 500. `Option<HeldLock>` is `None` then.
+/// Extracts the lock that the handler runs under. Without a lock, the request is rejected with 500
+/// and the handler does not run; `Option<HeldLock>` extracts `None` instead.
 impl<S: Send + Sync> FromRequestParts<S> for HeldLock {
     type Rejection = LockMissing;
 
@@ -38,7 +38,7 @@ impl<S: Send + Sync> OptionalFromRequestParts<S> for HeldLock {
 pub struct LockMissing(LockError);
 
 impl LockMissing {
-    /// What to do about it.
+    /// A message that explains the rejection.
     #[must_use]
     pub fn body_text(&self) -> &'static str {
         if self.0.kind() == LockErrorKind::Config { NOT_LOCKED } else { OVER }
@@ -53,8 +53,8 @@ impl std::fmt::Display for LockMissing {
 
 impl std::error::Error for LockMissing {}
 
-/// 500, with a text that says how to mount the layer and names neither keys nor owners. If there was a lock,
-/// and it is over, the answer is that of a lost lock.
+/// Responds with 500 and a message that explains how to mount the layer, without naming keys or
+/// owners. If the request had a lock that has ended, responds as for a lost lock.
 impl IntoResponse for LockMissing {
     fn into_response(self) -> Response {
         if self.0.kind() != LockErrorKind::Config {
@@ -65,8 +65,8 @@ impl IntoResponse for LockMissing {
     }
 }
 
-/// For handlers that return the errors of locks that they take themselves. The answer is that of
-/// [`LockLayer`](crate::layer::LockLayer), but does not claim that nothing was done.
+/// Lets handlers return errors from locks that they acquire themselves. The response matches that
+/// of [`LockLayer`](crate::layer::LockLayer), but does not claim that nothing was done.
 impl IntoResponse for LockError {
     fn into_response(self) -> Response {
         let rejection =

@@ -1,4 +1,4 @@
-//! Lets handlers run to their end after their client has left.
+//! Lets handlers run to completion after their client disconnects.
 
 use std::fmt;
 use std::future::Future;
@@ -23,13 +23,14 @@ use crate::error::LockError;
 use crate::options::OnLost;
 use crate::scope::spawned::LockScope;
 
-/// Lets a call that has begun under a [`LockLayer`](super::LockLayer) run to its end when its client
-/// leaves: for handlers that must not stop half-way. Mount it **inside** the lock.
+/// Lets a call that has begun under a [`LockLayer`](super::LockLayer) run to completion when its
+/// client disconnects. Use it for handlers that must not stop half-way. Mount it **inside** the
+/// lock.
 ///
-/// The call runs in a task of its own, under the same hold, which lasts until the call ends. A client
-/// that leaves while the lock is still waited for ends the wait. If the lock is lost, the call is
-/// dropped as ever (unless [`OnLost::Signal`] is set). A request without a lock is passed on as it
-/// is.
+/// The call runs in its own task, and the lock stays held until the call ends. A client that
+/// disconnects while waiting for the lock still cancels the wait. If the lock is lost, the call is
+/// dropped as usual (unless [`OnLost::Signal`] is set). Requests without a lock pass through
+/// unchanged.
 ///
 /// ```
 /// use distlock::LockClient;
@@ -60,24 +61,24 @@ impl<S> Layer<S> for FinishLayer {
     }
 }
 
-/// A service whose locked calls run to their end. See [`FinishLayer`].
+/// A service whose locked calls run to completion. See [`FinishLayer`].
 #[derive(Clone, Debug)]
 pub struct FinishService<S> {
     inner: S,
 }
 
 impl<S> FinishService<S> {
-    /// The service inside.
+    /// Returns the inner service.
     pub fn get_ref(&self) -> &S {
         &self.inner
     }
 
-    /// The service inside.
+    /// Returns the inner service.
     pub fn get_mut(&mut self) -> &mut S {
         &mut self.inner
     }
 
-    /// Takes the layer off.
+    /// Consumes `self`, returning the inner service.
     #[must_use]
     pub fn into_inner(self) -> S {
         self.inner
@@ -131,7 +132,7 @@ pin_project! {
     ///
     /// # Cancel safety
     ///
-    /// Dropping it leaves a locked call that has begun to its task, which runs it to its end.
+    /// Dropping the future does not cancel a locked call that has started: its task completes it.
     #[must_use = "futures do nothing unless polled"]
     pub struct FinishFuture<S, B, R>
     where

@@ -32,7 +32,7 @@ pin_project! {
     /// # Cancel safety
     ///
     /// Dropping it drops the call of the inner service first. Then the lock is released in the
-    /// background, or the place in the queue given up.
+    /// background, or the request leaves the wait queue.
     #[must_use = "futures do nothing unless polled"]
     pub struct LockFuture<S, B, R>
     where
@@ -52,7 +52,7 @@ pin_project! {
         S: Service<Request<B>>,
     {
         Done,
-        // With the settings if the request matches no route, to warn of a handler that runs there.
+        // `unmatched` is set if the request matches no route, to warn if a fallback handles it.
         Unlocked { #[pin] call: ReadyCall<S, Request<B>>, unmatched: Option<Arc<LayerSettings>> },
         Rejected { response: Option<Response<Bytes>> },
         Releasing { response: Option<Response<R>>, release: BoxFuture<Result<(), LockError>> },
@@ -181,8 +181,8 @@ where
 }
 
 impl<S: Service<Request<B>>, B, R> State<S, B, R> {
-    /// Begins the call. There is no lock if the store is unavailable and the layer runs requests
-    /// unlocked then.
+    /// Starts the call. `entries` holds no lock if the store is unavailable and
+    /// `run_unlocked_if_unavailable` is set.
     fn begin(
         entries: Entries,
         (service, mut request): (S, Request<B>),
@@ -193,7 +193,7 @@ impl<S: Service<Request<B>>, B, R> State<S, B, R> {
             extensions.insert(held);
             extensions.insert(LockedRequest::new(responder.clone(), entries.on_lost()));
         } else {
-            // The lock of an outer layer, which the handler would take for this one.
+            // Hide the lock of an outer layer: the handler would mistake it for this layer's.
             extensions.remove::<HeldLock>();
         }
         let call = ReadyCall::new(service, request);

@@ -6,16 +6,15 @@ use crate::error::{LockError, LockErrorKind};
 use crate::scope::held::HeldLock;
 
 impl HeldLock {
-    /// The lock that the request with these extensions runs under, by a
-    /// [`LockLayer`](crate::layer::LockLayer): for handlers that must not run without it. Of several
-    /// layers it is the innermost one's.
+    /// Returns the lock that a [`LockLayer`](crate::layer::LockLayer) holds for the request with
+    /// these extensions, for handlers that must not run without it. With several layers, this is
+    /// the innermost lock.
     ///
     /// # Errors
     ///
-    /// - `Config`: the request runs under no lock; the text says how to mount the layer. A handler that
-    ///   returns it answers with 500.
-    /// - `Lost`: the lock is over, since it was lost, or since the request is used after its handler has
-    ///   returned.
+    /// - `Config`: the request runs under no lock; the message says how to mount the layer. A
+    ///   handler that returns this error responds with 500.
+    /// - `Lost`: the lock was lost, or the request is used after its handler has returned.
     pub fn of_request(extensions: &Extensions) -> Result<Self, LockError> {
         let held = extensions
             .get::<Self>()

@@ -20,8 +20,8 @@ use crate::options::{LockOptions, OnLost, Release};
 
 /// Puts a lock around a route or a service. See the [module docs](super).
 ///
-/// Setters never fail; what cannot work together is told by [`check`](Self::check), or answers every
-/// request with 500.
+/// Setters never fail. Call [`check`](Self::check) to detect invalid settings; otherwise they make
+/// every locked request fail with 500.
 #[derive(Clone, Debug)]
 #[must_use = "a layer does nothing until it is mounted"]
 pub struct LockLayer {
@@ -29,15 +29,14 @@ pub struct LockLayer {
 }
 
 impl LockLayer {
-    /// Creates a layer whose keys come from `template`: a text such as
+    /// Creates a layer whose keys come from `template`: a string such as
     /// `"stock:lock:<sku_id as u64>"`, or a lock declared by
-    /// [`lock_template!`](crate::lock_template). See [the module docs](super#keys) for what may stand
-    /// in it.
+    /// [`lock_template!`](crate::lock_template). See [the module docs](super#keys) for the syntax.
     ///
     /// # Panics
     ///
-    /// The template cannot be used; the text says what to write. [`try_new`](Self::try_new) returns
-    /// that as an error.
+    /// Panics if the template is invalid, with a message that suggests a fix.
+    /// [`try_new`](Self::try_new) returns an error instead.
     ///
     /// ```
     /// use distlock::LockClient;
@@ -58,7 +57,7 @@ impl LockLayer {
     ///
     /// # Errors
     ///
-    /// `Config`: the template cannot be used; the text says what to write.
+    /// `Config`: the template is invalid; the message suggests a fix.
     ///
     /// ```
     /// use distlock::LockClient;
@@ -73,7 +72,7 @@ impl LockLayer {
         Ok(Self::from_source(client, KeySource::Template(Arc::new(key))))
     }
 
-    /// Creates a layer whose keys `extract_key` makes: a function, as a rule.
+    /// Creates a layer that gets its keys from `extract_key`, usually a function.
     ///
     /// ```
     /// use distlock::layer::{LockLayer, RequestHead};
@@ -172,13 +171,13 @@ impl LockLayer {
         self.options(LockOptions::new().name(name))
     }
 
-    /// Sets everything that is set in `options`.
+    /// Applies every option that is set in `options`.
     pub fn options(mut self, options: LockOptions) -> Self {
         self.settings_mut().options = options.or(&self.settings.options);
         self
     }
 
-    /// Sets until when the lock is held.
+    /// Sets how long the lock is held.
     ///
     /// Defaults to [`Hold::UntilResponse`].
     pub fn hold(mut self, hold: Hold) -> Self {
@@ -186,8 +185,8 @@ impl LockLayer {
         self
     }
 
-    /// Locks only requests with one of these methods. Needed where the layer stands around a whole
-    /// router: there it also sees methods that a route does not have.
+    /// Locks only requests with one of these methods. Needed when the layer wraps a whole router,
+    /// where it also sees methods that a route does not have.
     ///
     /// Defaults to all methods.
     pub fn methods(mut self, methods: impl IntoIterator<Item = Method>) -> Self {
@@ -218,7 +217,7 @@ impl LockLayer {
         self
     }
 
-    /// Switches the layer on or off: off, it passes every request on.
+    /// Enables or disables the layer. A disabled layer passes every request through.
     ///
     /// Defaults to on.
     pub fn enabled(mut self, enabled: bool) -> Self {
@@ -227,18 +226,17 @@ impl LockLayer {
         self
     }
 
-    /// Locks requests that match no route of the router, too: for a lock on a fallback that does the work
-    /// of the service.
+    /// Also locks requests that match no route. Use this when the router's fallback does real work.
     ///
-    /// Defaults to off: they are passed on, and the store is not asked. The first one that is answered with
-    /// anything but 404 or 405 is traced as a warning.
+    /// Defaults to off: such requests pass through without contacting the store. The first one that
+    /// gets a response other than 404 or 405 is logged as a warning.
     pub fn lock_unmatched(mut self) -> Self {
         self.settings_mut().unmatched = UnmatchedRequests::Locked;
         self
     }
 
     /// Lets requests run **without the lock** while the store is unavailable. Two of them may then
-    /// work at once; each is traced as a warning.
+    /// run concurrently; a warning is logged.
     ///
     /// Defaults to off: they are answered with 503.
     pub fn run_unlocked_if_unavailable(mut self) -> Self {
@@ -246,8 +244,8 @@ impl LockLayer {
         self
     }
 
-    /// Answers what is not let through by `answer`, in place of the layer's own answers. Start from
-    /// [`Rejection::response`] to change only a part of them.
+    /// Builds the responses to rejected requests with `answer`. Start from [`Rejection::response`]
+    /// to change only a part of the default response.
     ///
     /// Defaults to [the layer's own answers](super#answers).
     pub fn on_rejected<F, B>(mut self, answer: F) -> Self
@@ -260,7 +258,8 @@ impl LockLayer {
         self
     }
 
-    /// Names the lock's key and its holder in answers, for services whose clients may know them.
+    /// Includes the lock's key and its holder in rejection responses, for services whose clients
+    /// may know them.
     ///
     /// Defaults to off.
     pub fn disclose_key_and_owner(mut self) -> Self {
@@ -268,11 +267,11 @@ impl LockLayer {
         self
     }
 
-    /// Tells at start whether the settings can work, those of the client included.
+    /// Validates the settings, including the client's defaults. Call it at startup.
     ///
     /// # Errors
     ///
-    /// `Config`: a setting cannot work; the text names it.
+    /// `Config`: a setting is invalid; the message names it.
     ///
     /// ```
     /// use std::time::Duration;
@@ -288,12 +287,12 @@ impl LockLayer {
         self.settings.check()
     }
 
-    /// Tells at start whether the key can be made on the route with this `path`, as it is given to axum's
-    /// `Router::route`. Otherwise the first request there tells it, by 500.
+    /// Checks that the key can be built on the route `path`, as passed to axum's `Router::route`.
+    /// Call it at startup; otherwise a mistake first shows as a 500 response.
     ///
     /// # Errors
     ///
-    /// `Config`: the path lacks a parameter of the key; the text names those that it has.
+    /// `Config`: the path lacks a parameter of the key; the message lists the available ones.
     ///
     /// ```
     /// # #[cfg(feature = "axum")] {

@@ -26,17 +26,17 @@ impl<S> LockService<S> {
         Self { inner, settings }
     }
 
-    /// The service behind the lock.
+    /// Returns the inner service.
     pub fn get_ref(&self) -> &S {
         &self.inner
     }
 
-    /// The service behind the lock.
+    /// Returns the inner service.
     pub fn get_mut(&mut self) -> &mut S {
         &mut self.inner
     }
 
-    /// Takes the lock off.
+    /// Consumes `self`, returning the inner service.
     #[must_use]
     pub fn into_inner(self) -> S {
         self.inner

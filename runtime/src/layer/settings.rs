@@ -16,15 +16,15 @@ use crate::key::KeyBuilder;
 use crate::observe::telemetry;
 use crate::options::LockOptions;
 
-/// Until when the lock of a request is held.
+/// How long the lock of a request is held.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Hold {
-    /// Until the last frame of the response's body, or its trailers, have been handed on; at once if
-    /// the body has ended already. For handlers that read shared state while they stream it. A slow
-    /// client holds the lock as long as it likes: bound it by `max_hold`.
+    /// Until the response body has yielded its last frame or its trailers. If the body has already
+    /// ended, the lock is released immediately. Use this for handlers that read shared state while
+    /// they stream it. A slow client can hold the lock indefinitely, so set `max_hold`.
     UntilBodyEnd,
-    /// Until the handler has returned its response. What its body streams later is not locked.
+    /// Until the handler has returned its response. The body is streamed without the lock.
     #[default]
     UntilResponse,
 }
@@ -60,7 +60,7 @@ pub(crate) enum Switch {
     On,
 }
 
-/// Whether requests are locked for which the router has no route.
+/// Whether requests that match no route are locked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum UnmatchedRequests {
     Locked,
@@ -93,12 +93,11 @@ impl LayerSettings {
 
     /// Warns, once for each layer, that a request without a route was handled without its lock.
     ///
-    /// The router tells neither its own 404 nor a user's page for unknown paths from a fallback that does
-    /// the work of the service. Their answers do.
+    /// Only the response distinguishes a "not found" fallback from a fallback that does real work.
     pub(crate) fn warn_if_handled<B>(&self, response: &Response<B>) {
         let is_unknown = match response.status() {
             StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => true,
-            // What servers of gRPC answer for unknown methods.
+            // gRPC servers report an unknown method in a 200 response.
             StatusCode::OK => {
                 response.headers().get("grpc-status").is_some_and(|code| code == UNIMPLEMENTED)
             }

@@ -1,4 +1,4 @@
-//! The layer around services of tonic, and errors of locks as a `Status`.
+//! tonic integration: `NamedService` for the wrapped services, and lock errors as a `Status`.
 
 use ::tonic::metadata::{MetadataMap, MetadataValue};
 use ::tonic::server::NamedService;
@@ -19,9 +19,9 @@ impl<S: NamedService> NamedService for FinishService<S> {
     const NAME: &'static str = S::NAME;
 }
 
-/// For methods that return the errors of locks that they take themselves, such as those of
-/// `#[distributed_lock]`. The status is that of [`LockLayer`](crate::layer::LockLayer), but does not claim
-/// that nothing was done.
+/// Lets methods return errors from locks that they acquire themselves, for example with
+/// `#[distributed_lock]`. The status matches that of [`LockLayer`](crate::layer::LockLayer), but
+/// does not claim that nothing was done.
 impl From<LockError> for Status {
     fn from(error: LockError) -> Self {
         let description = Description::new(error.kind(), Circumstances::IN_HANDLER);
@@ -31,7 +31,7 @@ impl From<LockError> for Status {
             Bytes::from(status_with_retry_info(description.grpc_code, &message, delay))
         });
         let mut metadata = MetadataMap::new();
-        // Of other errors the method may know that nothing was done: there the client's own retry policy
+        // After other errors the method may not have done anything, so the client's retry policy
         // decides.
         if let LockErrorKind::HoldLimit | LockErrorKind::Lost { .. } = error.kind() {
             metadata.insert(RETRY_PUSHBACK, MetadataValue::from_static(DO_NOT_RETRY));

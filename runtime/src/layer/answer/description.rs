@@ -19,11 +19,11 @@ pub(crate) struct Description {
     cause: Cause,
 }
 
-/// What happened, and what follows for a new try. Clients see both as one text.
+/// The reason for a rejection, and advice on retrying. Clients see both as one message.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Detail(&'static str, &'static str);
 
-/// What is known of the request whose lock failed.
+/// Facts about a rejected request that affect the response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Circumstances {
     pub(crate) handler: Handler,
@@ -38,16 +38,16 @@ pub(crate) enum Handler {
     NotBegun,
 }
 
-/// Where the layer stands.
+/// Where the layer is mounted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MountPoint {
-    /// At a route, or nobody asked: the error has nothing to do with the place.
+    /// On a route. Also used when the mount point is irrelevant to the error.
     Route,
     /// Where the router names no route, so that parameters of the path may be missing.
     Unrouted,
 }
 
-/// What bounded the wait for the lock.
+/// The limit that applied to the wait for the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitLimit {
     /// The [`Deadline`](crate::layer::Deadline) of the request, which came before the end of `wait`.
@@ -56,7 +56,7 @@ pub(crate) enum WaitLimit {
     Setting,
 }
 
-/// Decides at which level the answer is traced.
+/// Determines the log level of a rejection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cause {
     /// Contention, an outage, bad input: no fault of the program.
@@ -66,7 +66,7 @@ enum Cause {
 }
 
 impl Circumstances {
-    /// Those of an error that a handler returns, from a lock that it took itself.
+    /// The circumstances of an error that a handler returns, from a lock that it took itself.
     pub(crate) const IN_HANDLER: Self = Self {
         handler: Handler::Begun,
         mount_point: MountPoint::Route,
@@ -207,7 +207,7 @@ impl Description {
         }
     }
 
-    /// Traces that a request was answered because of `error`.
+    /// Logs that a request was rejected because of `error`.
     pub(crate) fn report(&self, error: &LockError) {
         match self.cause {
             Cause::Expected => telemetry::request_rejected(error),
@@ -217,7 +217,7 @@ impl Description {
 }
 
 impl Handler {
-    /// Only before the handler has begun it is certain that nothing was done.
+    /// Picks the message. It promises that nothing was done only if the handler has not started.
     fn detail(self, not_begun: &'static str, begun: &'static str) -> Detail {
         match self {
             Self::Begun => Detail(begun, OUTCOME_UNKNOWN),

@@ -43,8 +43,9 @@ pub(crate) fn response(
     response
 }
 
-/// Tells clients that retry by themselves when to do so, or not to (a negative number), if it is unknown
-/// what has been done. See <https://github.com/grpc/proposal/blob/master/A6-client-retries.md#pushback>.
+/// Tells clients with automatic retries when to retry. A negative number forbids the retry, because
+/// the handler may have done a part of its work. See
+/// <https://github.com/grpc/proposal/blob/master/A6-client-retries.md#pushback>.
 fn pushback(rejection: &Rejection) -> Option<HeaderValue> {
     if rejection.has_begun() {
         return Some(HeaderValue::from_static(DO_NOT_RETRY));

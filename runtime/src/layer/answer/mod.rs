@@ -1,4 +1,4 @@
-//! What a client is answered whose request did not get its lock, or lost it.
+//! Responses to requests that did not get their lock, or lost it.
 
 pub(crate) mod description;
 pub(crate) mod grpc;
@@ -13,8 +13,7 @@ use protocol::Protocol;
 use rejection::Rejection;
 
 impl Rejection {
-    /// The answer that the layer gives by itself: `application/problem+json` for HTTP, a status for
-    /// gRPC.
+    /// The layer's default response: `application/problem+json` for HTTP, a status for gRPC.
     #[must_use]
     pub fn response(&self) -> Response<Bytes> {
         let description = self.describe();

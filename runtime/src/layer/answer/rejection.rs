@@ -63,7 +63,7 @@ impl Rejection {
         Self { disclosure, ..self }
     }
 
-    /// The error of the lock. Its text names key and owner: do not send it to clients that must not
+    /// The lock error. Its message names the key and owner: do not send it to clients that must not
     /// know them.
     #[must_use]
     pub fn error(&self) -> &LockError {
@@ -76,7 +76,7 @@ impl Rejection {
         self.describe().status
     }
 
-    /// When a new try is worth while, as far as it is known.
+    /// How long to wait before retrying, if known.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         if self.is_past_deadline() { None } else { self.error.retry_after() }
@@ -89,15 +89,15 @@ impl Rejection {
             && self.circumstances.wait_limit == WaitLimit::RequestDeadline
     }
 
-    /// Whether the handler had begun when its lock was lost. A part of the request may have been carried
-    /// out then; otherwise nothing was done, and trying again is safe.
+    /// Whether the handler had begun when its lock was lost. If so, the request may have been
+    /// partly carried out; otherwise nothing was done, and trying again is safe.
     #[must_use]
     pub fn has_begun(&self) -> bool {
         self.circumstances.handler == Handler::Begun
     }
 
-    /// Whether the request is a gRPC call, by its content type. Such a client wants a status in the
-    /// headers of a response without a body, as [`response`](Self::response) makes it.
+    /// Whether the request is a gRPC call, by its content type. A gRPC client expects a status in
+    /// the headers of a response without a body, as [`response`](Self::response) makes it.
     #[must_use]
     pub fn is_grpc(&self) -> bool {
         matches!(self.protocol, Protocol::Grpc { .. })
@@ -134,7 +134,7 @@ impl Rejection {
         Description::new(self.error.kind(), self.circumstances)
     }
 
-    /// The lock's key and owner, as far as [`Disclosure`] allows to tell them.
+    /// The lock's key and owner, if [`Disclosure`] allows revealing them.
     pub(crate) fn details(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let disclosed = match self.disclosure {
             Disclosure::KeyAndOwner => [("key", self.error.key()), ("owner", self.error.owner())],

@@ -8,11 +8,11 @@ use tokio::time::Instant;
 
 use crate::layer::answer::protocol::Protocol;
 
-/// The moment after which nobody waits for the answer any more.
+/// The time after which the client no longer waits for the response.
 ///
-/// As an extension of a request it bounds the wait of [`LockLayer`](crate::layer::LockLayer): put it there in
-/// a middleware of your own that knows the deadline, further out. Of gRPC requests the layer reads the
-/// header `grpc-timeout` by itself.
+/// As a request extension, it limits how long [`LockLayer`](crate::layer::LockLayer) waits for the
+/// lock. Insert it in an outer middleware that knows the deadline. For gRPC requests, the layer
+/// also reads the `grpc-timeout` header.
 ///
 /// ```
 /// use std::time::Duration;
@@ -26,22 +26,22 @@ use crate::layer::answer::protocol::Protocol;
 pub struct Deadline(Instant);
 
 impl Deadline {
-    /// Lies `duration` from now.
+    /// Creates a deadline `duration` from now.
     #[must_use]
     pub fn after(duration: Duration) -> Self {
         let now = Instant::now();
         Self(now.checked_add(duration).unwrap_or(now + FAR))
     }
 
-    /// Lies at `instant`.
+    /// Creates a deadline at `instant`.
     #[must_use]
     pub fn at(instant: std::time::Instant) -> Self {
         Self(instant.into())
     }
 }
 
-/// How much time the request has left to wait for its lock, if it has a deadline. A part is taken off,
-/// so that the answer arrives before the deadline.
+/// How much time the request has left to wait for its lock, if it has a deadline. A margin is
+/// subtracted, so that the response arrives before the deadline.
 pub(crate) fn time_left(parts: &Parts, protocol: &Protocol) -> Option<Duration> {
     let by_extension = parts
         .extensions

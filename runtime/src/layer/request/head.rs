@@ -1,4 +1,4 @@
-//! The head of a request, of which keys are made.
+//! The request head, from which keys are built.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -11,10 +11,10 @@ use super::route::{self, Route};
 use crate::error::{LockError, LockErrorKind};
 use crate::util::percent;
 
-/// The head of a request, for functions that make a key of it.
+/// The head of a request, as passed to key functions.
 ///
-/// What is missing, given twice or malformed is an error of kind `InvalidKey`: the request is
-/// answered with 400 and the store is not asked.
+/// A missing, repeated or malformed value is an `InvalidKey` error: the layer responds with 400 and
+/// does not contact the store.
 #[derive(Clone, Copy)]
 pub struct RequestHead<'a> {
     parts: &'a Parts,
@@ -32,7 +32,7 @@ impl<'a> RequestHead<'a> {
         &self.parts.method
     }
 
-    /// The URI as the layer sees it; inside a nested router without the router's prefix.
+    /// The URI as the layer sees it. Inside a nested router, it lacks the router's prefix.
     #[must_use]
     pub fn uri(&self) -> &'a Uri {
         &self.parts.uri
@@ -44,17 +44,17 @@ impl<'a> RequestHead<'a> {
         &self.parts.headers
     }
 
-    /// What middleware further out has left with the request, such as who asks.
+    /// The extensions added by outer middleware, such as the authenticated user.
     #[must_use]
     pub fn extensions(&self) -> &'a Extensions {
         &self.parts.extensions
     }
 
-    /// The one value of a header; in gRPC, of the metadata.
+    /// Returns the single value of a header, or of a gRPC metadata entry.
     ///
     /// # Errors
     ///
-    /// `InvalidKey`: it is missing, there twice, or no visible ASCII text.
+    /// `InvalidKey`: the header is missing, repeated, or not visible ASCII.
     pub fn header(&self, name: &str) -> Result<&'a str, LockError> {
         let mut values = self.parts.headers.get_all(name).iter();
         let (first, second) = (values.next(), values.next());
@@ -62,11 +62,11 @@ impl<'a> RequestHead<'a> {
         value.to_str().map_err(|_| invalid(format!("the header `{name}` is no ASCII text")))
     }
 
-    /// The one value of a field of the query, decoded.
+    /// Returns the single value of a query field, decoded.
     ///
     /// # Errors
     ///
-    /// `InvalidKey`: it is missing, there twice, or not UTF-8.
+    /// `InvalidKey`: the field is missing, repeated, or not UTF-8.
     pub fn query(&self, name: &str) -> Result<Cow<'a, str>, LockError> {
         let fields = self.parts.uri.query().unwrap_or_default().split('&');
         let mut values = fields.filter_map(|field| {
@@ -82,7 +82,7 @@ impl<'a> RequestHead<'a> {
     ///
     /// # Errors
     ///
-    /// `Config`: the route has no such parameter, or the layer stands where no route is known.
+    /// `Config`: the route has no such parameter, or the layer is mounted where no route is known.
     #[cfg(feature = "axum")]
     pub fn parameter(&self, name: &str) -> Result<&'a str, LockError> {
         self.route.parameter(name)
@@ -97,7 +97,7 @@ impl<'a> RequestHead<'a> {
         self.route
     }
 
-    /// The whole path, in one spelling: decoded but for `/` and `%` inside a segment.
+    /// The full path, normalised: percent-decoded except for `/` and `%` inside a segment.
     pub(crate) fn path(&self) -> Result<Cow<'a, str>, LockError> {
         percent::path(route::whole_uri(self.parts).path())
             .map_err(|_| invalid("the path is not UTF-8".to_owned()))
@@ -130,7 +130,7 @@ pub(crate) fn invalid(message: String) -> LockError {
     LockError::new(LockErrorKind::InvalidKey, message)
 }
 
-/// The only value. With two of them, the handler might use another one than the key does.
+/// Requires exactly one value. With two, the handler and the key might use different ones.
 fn only<T>(first: Option<T>, second: Option<T>, what: fmt::Arguments<'_>) -> Result<T, LockError> {
     match (first, second) {
         (Some(value), None) => Ok(value),

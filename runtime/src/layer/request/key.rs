@@ -13,9 +13,10 @@ use crate::error::{LockError, LockErrorKind};
 use crate::key::{self, KeyBuilder, LockKey};
 use crate::options::LockOptions;
 
-/// Finds the key of a request's lock.
+/// Extracts the lock key from a request.
 ///
-/// Functions do, from `&RequestHead<'_>` to a [`LockKey`] or a `Result<LockKey, LockError>`:
+/// Implemented for functions from `&RequestHead<'_>` to a [`LockKey`] or a
+/// `Result<LockKey, LockError>`:
 ///
 /// ```
 /// use distlock::layer::{LockLayer, RequestHead};
@@ -35,7 +36,7 @@ pub trait ExtractKey: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// `InvalidKey`: the request lacks what the key is made of. It is answered with 400.
+    /// `InvalidKey`: the request lacks a part of the key. The layer responds with 400.
     fn extract_key(&self, request: &RequestHead<'_>) -> Result<LockKey, LockError>;
 }
 
@@ -49,17 +50,17 @@ where
     }
 }
 
-/// What a function that makes keys may return.
+/// A type that a key function may return.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is no lock key",
     note = "return a `LockKey`, or a `Result<LockKey, LockError>`"
 )]
 pub trait IntoKey {
-    /// The key, or why there is none.
+    /// Converts this value into a key.
     ///
     /// # Errors
     ///
-    /// Those of the function.
+    /// The error that the key function returned.
     fn into_key(self) -> Result<LockKey, LockError>;
 }
 
@@ -75,15 +76,15 @@ impl IntoKey for Result<LockKey, LockError> {
     }
 }
 
-/// What [`LockLayer::new`](crate::layer::LockLayer::new) takes: a template as text, or a lock declared by
-/// [`lock_template!`](crate::lock_template).
+/// The template argument of [`LockLayer::new`](crate::layer::LockLayer::new): a string, or a lock
+/// declared by [`lock_template!`](crate::lock_template).
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is no template of a lock key",
     note = "write the template as a text (`\"stock:lock:<sku_id as u64>\"`), name a lock declared by \
             `lock_template!`, or give a function to `LockLayer::with_key`"
 )]
 pub trait RouteTemplate {
-    /// The text of the template, and what is declared with it.
+    /// The text of the template, and the options declared with it.
     #[doc(hidden)]
     fn into_parts(self) -> (Cow<'static, str>, LockOptions);
 }
@@ -106,7 +107,7 @@ impl<T: key::Template> RouteTemplate for T {
     }
 }
 
-/// What makes the keys of a layer.
+/// The source of a layer's keys.
 #[derive(Clone)]
 pub(crate) enum KeySource {
     Function(Arc<dyn ExtractKey>),
@@ -130,7 +131,7 @@ impl KeySource {
     }
 }
 
-/// What the lock is called in logs.
+/// The name of the lock in logs.
 impl fmt::Display for KeySource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -155,7 +156,8 @@ pub(crate) struct RouteKey {
     template: Cow<'static, str>,
     options: LockOptions,
     pieces: Vec<Piece>,
-    /// Words of the literal text that are mistaken for placeholders if a parameter has such a name.
+    /// Words in the literal text that may be miswritten placeholders, as in `{sku_id}`. The
+    /// template is checked again if the route has a parameter with such a name.
     suspects: Vec<String>,
 }
 

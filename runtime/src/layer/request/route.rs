@@ -22,7 +22,7 @@ pub(crate) enum PathParameters {
     Unknown,
 }
 
-/// What the router has found for one request.
+/// The result of routing a request.
 #[derive(Debug)]
 #[cfg_attr(not(feature = "axum"), expect(dead_code, reason = "no router is known"))]
 pub(crate) enum Route {
@@ -83,7 +83,7 @@ impl Route {
     }
 }
 
-/// The error for a path parameter `name` that is not among the `known` ones, since `reason`.
+/// The error for a path parameter `name` that is not among the `known` ones, explained by `reason`.
 pub(crate) fn unknown_parameter(name: &str, reason: &str, known: &[&str]) -> LockError {
     let names = if known.is_empty() {
         "no parameter is known here".to_owned()

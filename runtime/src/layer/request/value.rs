@@ -1,4 +1,4 @@
-//! Values of a key. They are parsed as their type and written again, so that each has one spelling.
+//! Placeholder values. Each is parsed and formatted again, so that `7` and `007` give the same key.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::fmt;
 use distlock_template::ValueType;
 use uuid::Uuid;
 
-/// A value as it stands in the key.
+/// A value as it appears in the key.
 #[derive(Debug)]
 pub(crate) enum Value<'a> {
     Signed(i128),
@@ -21,7 +21,7 @@ impl<'a> Value<'a> {
         Some(match value_type {
             ValueType::Signed { bits } => {
                 let value: i128 = text.parse().ok()?;
-                // The shift keeps the sign: of a value that fits, only 0 or -1 is left.
+                // The shift keeps the sign: a value that fits leaves only 0 or -1.
                 let sign = value >> (bits - 1);
                 Self::Signed((sign == 0 || sign == -1).then_some(value)?)
             }

@@ -20,7 +20,7 @@ use crate::layer::request::head::invalid;
 
 pub(crate) const PATH_PARAMETERS: PathParameters = PathParameters::Known;
 
-/// The path parameters, decoded by the router. Those of outer routers come first.
+/// The path parameters, decoded by the router. Parameters of outer routers come first.
 #[derive(Debug)]
 pub(crate) struct Parameters(RawPathParams);
 
@@ -62,9 +62,9 @@ pub(crate) fn whole_uri(parts: &Parts) -> &Uri {
 /// Whether a request without a [`MatchedPath`] goes to a service that was mounted by
 /// [`Router::nest_service`], and not to a fallback.
 ///
-/// axum stores the path of such a service where only axum can read it. But a router inside of the service
-/// puts that path in front of its own ones. So a router with the path `/` is asked, with a copy of the
-/// extensions.
+/// axum stores the path of a nested service in a private extension, but an inner router prepends
+/// that path to its own `MatchedPath`. So this sends a copy of the extensions through a router
+/// whose only route is `/`, and checks for a prefix.
 fn is_nested_service(extensions: &Extensions) -> bool {
     static INNER: LazyLock<Router> =
         LazyLock::new(|| Router::new().route_service("/", EchoExtensions));
@@ -95,7 +95,7 @@ impl Service<Request<Body>> for EchoExtensions {
     }
 }
 
-/// The output of a future of axum that is async by its signature only, and never waits.
+/// Polls `future` once, for axum futures that are always ready.
 fn poll_once<F: Future>(future: F) -> Option<F::Output> {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(output) => Some(output),

@@ -8,7 +8,7 @@ use crate::error::LockError;
 
 pub(crate) const PATH_PARAMETERS: PathParameters = PathParameters::Unknown;
 
-/// Never made.
+/// Uninhabited: there are no path parameters without a router.
 #[derive(Debug)]
 pub(crate) enum Parameters {}
 
