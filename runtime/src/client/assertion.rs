@@ -9,11 +9,13 @@ use crate::scope::{self, Frame};
 use crate::util::instance::limit_of;
 
 impl LockClient {
-    /// Whether the running code is inside the lock of `key`, alone, and the lock is still ours.
+    /// Whether the calling code runs under an exclusive lock on `key` that is still valid.
     ///
-    /// Only the call chain counts: the body of a locked function, of [`run`](crate::LockRequest::run), or what runs
-    /// by [`LockGuard::scope`](crate::LockGuard::scope) or [`LockScope`](crate::LockScope). A lock that another task
-    /// holds does not count, nor does a guard that is merely there. It asks no store.
+    /// Only the call chain counts: the body of a locked function, of
+    /// [`run`](crate::LockRequest::run), or code run through
+    /// [`LockGuard::scope`](crate::LockGuard::scope) or [`LockScope`](crate::LockScope). A lock
+    /// that another task holds does not count, nor does merely owning a guard. The store is not
+    /// contacted.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -32,8 +34,8 @@ impl LockClient {
         frame.is_some_and(|frame| limit_of(&frame.lease().lock().owner).is_none())
     }
 
-    /// As [`holds`](Self::holds), also where others may hold the lock at the same time: enough for code that only
-    /// reads.
+    /// Like [`holds`](Self::holds), but also true for a lock that allows several holders. This is
+    /// enough for code that only reads.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -51,12 +53,13 @@ impl LockClient {
         self.frame_of(key).is_some()
     }
 
-    /// Asserts that the running code [holds](Self::holds) the lock of `key`: for functions that must only be called
-    /// under it. Where that is too much in production, write `debug_assert!(locks.holds(&key))`.
+    /// Asserts that the running code [holds](Self::holds) the lock of `key`: for functions that
+    /// must only be called under it. To skip the check in release builds, write
+    /// `debug_assert!(locks.holds(&key))`.
     ///
     /// # Panics
     ///
-    /// If it does not. The text names the caller and the key.
+    /// Panics if the lock is not held. The message names the caller and the key.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -84,7 +87,7 @@ impl LockClient {
         );
     }
 
-    /// The entry of the running code into a live hold of `key`.
+    /// The `Frame` through which the calling code holds `key`, if the lock is still valid.
     fn frame_of(&self, key: &LockKey) -> Option<Arc<Frame>> {
         let scope = scope::current()?;
         let key = self.stored_text(key.clone()).ok()?;

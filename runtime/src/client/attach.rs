@@ -1,4 +1,4 @@
-//! Taking a lock that another process has left.
+//! Attaching to a lock that another process has detached.
 
 use std::future::Future;
 
@@ -10,10 +10,11 @@ use crate::error::LockError;
 use crate::options::Capacity;
 
 impl LockClient {
-    /// Takes the lock that a guard was [detached](LockGuard::detach) to, with this client's settings. Of several who
-    /// try, one gets it. A [fencing token](crate::FencingToken) of it is higher than those of all holders before.
+    /// Takes over a [detached](LockGuard::detach) lock, with this client's settings. If several
+    /// callers try, only one succeeds. Its [fencing token](crate::FencingToken) is higher than
+    /// those of all earlier holders.
     ///
-    /// The key counts as it stood in the store: no namespace is put before it.
+    /// The key is used as it was stored: this client's namespace is not added.
     ///
     /// # Cancel safety
     ///
@@ -21,7 +22,7 @@ impl LockClient {
     ///
     /// # Errors
     ///
-    /// - `Lost`: the time for it is over, or somebody else has attached to it.
+    /// - `Lost`: the detached lock has expired, or another caller has attached to it.
     /// - `Config`: this store binds a lock to its process (`file:`), or is a quorum.
     /// - `Backend`: the store did not answer within `wait`, or refused.
     /// - `ShutDown`.

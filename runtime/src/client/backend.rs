@@ -1,4 +1,4 @@
-//! From a store and its settings to the backend that sends requests to it.
+//! Creates the backend for a store and its settings.
 
 use std::sync::Arc;
 #[cfg(feature = "redis")]
@@ -230,7 +230,7 @@ impl StoreSettings {
         if nodes.iter().any(|node| matches!(node, Store::Url(url) if url.starts_with(REDISSON))) {
             return Err(LockError::config(format!("{REDISSON} {FOR_ONE_REDIS}")));
         }
-        // So that a round with silent nodes still ends within one response time-out.
+        // So that a round with silent nodes still ends within one response timeout.
         let node = Self { response_timeout: self.response_timeout / 4, ..self.clone() };
         let mut backends = Vec::new();
         for store in nodes {
@@ -287,7 +287,7 @@ impl StoreSettings {
     }
 }
 
-/// The `backend` of `store`, whose locks stay free for `moment` after each release.
+/// Wraps `backend` so that its locks stay free for `moment` after each release.
 #[cfg(feature = "redis")]
 pub(super) fn leaving_free(
     backend: Arc<dyn Backend>,
@@ -309,7 +309,7 @@ pub(super) fn leaving_free(
     Err(LockError::config(format!("leave_free {refusal}")))
 }
 
-/// Stands before the URL of a server whose locks are those of Redisson.
+/// The URL prefix that selects Redisson's lock format.
 #[cfg(feature = "redis")]
 const REDISSON: &str = "redisson+";
 

@@ -1,14 +1,14 @@
 //! Locks for code that is not async: the same locks, with calls that block the calling thread.
 //!
-//! The waiting, the renewing and the releasing are done on the client's driver thread, so a call
-//! needs no runtime of the caller's, and does no harm to one that it is made on besides blocking it.
-//! Reentrancy follows the call chain here, too.
+//! The client's driver thread waits, renews and releases, so the caller needs no runtime. A call
+//! made on a runtime blocks that thread, but does no other harm. Reentrancy follows the call chain
+//! here, too.
 //!
-//! A body that blocks cannot be stopped: when its lock is lost it runs on, and
-//! [`HeldLock::is_lost`] tells it. With `strict` the call then returns `Lost { completed: true }`. At
-//! `max_hold` renewal stops, and the lease runs out.
+//! A body that blocks cannot be stopped: when its lock is lost it keeps running, and
+//! [`HeldLock::is_lost`] returns true. With `strict` the call then returns
+//! `Lost { completed: true }`. At `max_hold` renewal stops, and the lease runs out.
 //!
-//! On the memory store these calls live by real time, also where tokio's clock is paused.
+//! On the memory store these calls use real time, even if tokio's clock is paused.
 
 use std::fmt;
 use std::ops::Deref;
@@ -55,8 +55,8 @@ impl BlockingClient {
         BlockingRequest { request: self.client.lock_all(keys) }
     }
 
-    /// Makes this the default client while `body` runs, on this thread: what
-    /// [`LockClient::scope_default`] does for a future. So each test has its own.
+    /// Makes this the default client while `body` runs, on this thread, as
+    /// [`LockClient::scope_default`] does for a future. This lets each test have its own client.
     ///
     /// ```
     /// use distlock::{LockClient, LockError, distributed_lock};
@@ -75,7 +75,7 @@ impl BlockingClient {
     }
 }
 
-/// A request for a lock by a call that blocks.
+/// A blocking request for a lock.
 #[derive(Clone, Debug)]
 #[must_use = "a request does nothing until it is acquired or run"]
 pub struct BlockingRequest {
@@ -83,7 +83,7 @@ pub struct BlockingRequest {
 }
 
 impl BlockingRequest {
-    /// Sets everything that is set in `options`.
+    /// Applies every option that is set in `options`.
     ///
     /// ```
     /// # fn main() -> Result<(), distlock::LockError> {
@@ -106,7 +106,7 @@ impl BlockingRequest {
     ///
     /// # Errors
     ///
-    /// As [`LockRequest::acquire`].
+    /// The errors of [`LockRequest::acquire`].
     pub fn acquire(self) -> Result<BlockingGuard, LockError> {
         let entries = self.request.start().enter_blocking()?;
         Ok(BlockingGuard { held: entries.held(), entries })
@@ -114,12 +114,12 @@ impl BlockingRequest {
 
     /// Tries once: `None` if another owner has the lock.
     ///
-    /// As soon as that one is done, the next try succeeds: so this alone does not run a job once. See [the
-    /// guide](crate::guide::jobs).
+    /// The next try succeeds as soon as that owner is done, so this alone does not ensure that a
+    /// job runs only once. See [the guide](crate::guide::jobs).
     ///
     /// # Errors
     ///
-    /// As [`LockRequest::try_acquire`].
+    /// The errors of [`LockRequest::try_acquire`].
     pub fn try_acquire(self) -> Result<Option<BlockingGuard>, LockError> {
         match self.options(LockOptions::new().wait(std::time::Duration::ZERO)).acquire() {
             Ok(guard) => Ok(Some(guard)),
@@ -132,8 +132,8 @@ impl BlockingRequest {
     ///
     /// # Errors
     ///
-    /// As [`acquire`](Self::acquire). With `strict` also `Lost { completed: true }`, in place of the
-    /// body's value.
+    /// The errors of [`acquire`](Self::acquire). With `strict` also `Lost { completed: true }`, in
+    /// place of the body's value.
     pub fn run<T>(self, body: impl FnOnce(HeldLock) -> T) -> Result<T, LockError> {
         let guard = self.acquire()?;
         let held = guard.held.clone();
@@ -150,18 +150,18 @@ pub struct BlockingGuard {
 }
 
 impl BlockingGuard {
-    /// Releases the lock and waits for the store's answer. If there is none, the release is repeated
-    /// in the background. With [`Release::Background`](crate::Release::Background) it is not waited
-    /// for.
+    /// Releases the lock and waits for the store's reply. Without a reply, the release is retried
+    /// in the background. With [`Release::Background`](crate::Release::Background), returns without
+    /// waiting.
     ///
     /// # Errors
     ///
-    /// `Lost { completed: true }`, only with `strict`: the lock had ended before.
+    /// `Lost { completed: true }`, only with `strict`: the lock was lost before the release.
     pub fn release(self) -> Result<(), LockError> {
         release(self.entries)
     }
 
-    /// Runs `body` inside this lock: nested calls on the key enter.
+    /// Runs `body` under this lock, so that nested calls on the same key re-enter it.
     pub fn scope<T>(&self, body: impl FnOnce() -> T) -> T {
         let mut scope = self.entries.scope();
         let _inside = scope::enter(&mut scope);
@@ -184,8 +184,8 @@ impl fmt::Debug for BlockingGuard {
 }
 
 impl Acquire {
-    /// Runs `body` as soon as the lock is there, then releases: what [`run`](Self::run) does, on the
-    /// calling thread. The body runs to its end, whatever becomes of the lock.
+    /// The blocking version of [`run`](Self::run): acquires, runs `body` on the calling thread, and
+    /// releases. The body runs to completion even if the lock is lost.
     ///
     /// # Errors
     ///
@@ -194,7 +194,7 @@ impl Acquire {
         let entries = self.enter_blocking().map_err(Failure::Refused)?;
         let mut scope = entries.scope();
         let inside = scope::enter(&mut scope);
-        // What the body owns is dropped when it ends, and so before the release.
+        // The body's captures are dropped when it returns, before the release.
         let value = body();
         drop(inside);
         release(entries).map(|()| value).map_err(Failure::Lost)
@@ -208,6 +208,6 @@ fn release(entries: Entries) -> Result<(), LockError> {
         Err(leaving) => leaving,
     };
     let Some(core) = leaving.core().cloned() else { return Ok(()) };
-    // Without a thread what is left has gone to the background.
+    // If the driver thread is unavailable, the remaining locks are released in the background.
     core.block_on(leaving.release()).unwrap_or(Ok(()))
 }

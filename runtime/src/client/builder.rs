@@ -24,8 +24,8 @@ use crate::options::{LockOptions, OnLost, Release, Settings};
 use crate::protocol::offer::HandOff;
 use crate::util::instance::{Instance, is_name};
 
-/// Makes a [`LockClient`]. Setters only note what they are told; [`build`](Self::build) and
-/// [`connect`](Self::connect) check it.
+/// Builds a [`LockClient`]. Setters never fail; [`build`](Self::build) and
+/// [`connect`](Self::connect) validate the settings.
 ///
 /// ```
 /// # fn main() -> Result<(), distlock::LockError> {
@@ -83,19 +83,20 @@ impl LockClientBuilder {
         Self { store: Some(Store::Memory(store)), ..self }
     }
 
-    /// Sets a Redis server by a client of the user's own: address, user, password, database and TLS are
-    /// taken from it, protocol and socket settings are the library's (RESP3, no delay).
+    /// Uses the Redis server of an existing client, with its address, user, password, database and
+    /// TLS settings. distlock chooses the protocol and socket settings (RESP3, `TCP_NODELAY`).
     ///
-    /// This ties the program to the version of the crate `redis` that distlock uses. [`url`](Self::url)
-    /// does not: it says the same, with what is special in a password percent-encoded, and certificates
-    /// have setters of their own.
+    /// This ties the program to the version of the crate `redis` that distlock uses.
+    /// [`url`](Self::url) avoids that and can express the same settings: percent-encode special
+    /// characters in the password, and use the TLS setters for certificates.
     #[cfg(feature = "redis")]
     pub fn redis_client(self, client: redis::Client) -> Self {
         Self { store: Some(Store::Redis(Box::new(client))), ..self }
     }
 
-    /// Asks for user and password whenever a connection to Redis is opened, in place of those of the URL: for
-    /// passwords that expire, such as the tokens of a cloud provider. Sentinels keep those of the URL.
+    /// Calls `ask` for the user and password whenever a Redis connection is opened. Use this for
+    /// passwords that expire, such as a cloud provider's tokens. Connections to sentinels still use
+    /// the credentials in the URL.
     ///
     /// Defaults to user and password of the URL.
     ///
@@ -121,8 +122,8 @@ impl LockClientBuilder {
         self
     }
 
-    /// Trusts the servers whose certificates these authorities issued, and no others: one or several
-    /// certificates in PEM. For all stores that are reached over TLS, sentinels included.
+    /// Trusts only these certificate authorities, given as one or more PEM certificates. Applies to
+    /// all stores that are reached over TLS, sentinels included.
     ///
     /// Defaults to the authorities that the machine trusts.
     ///
@@ -142,8 +143,8 @@ impl LockClientBuilder {
         self
     }
 
-    /// Proves to the servers who we are, where they ask for it: a certificate with its chain, and its
-    /// private key, in PEM. For all stores that are reached over TLS, sentinels included.
+    /// Sets the client certificate for mutual TLS: the certificate chain and its private key, in
+    /// PEM. Applies to all stores that are reached over TLS, sentinels included.
     ///
     /// Defaults to none. See [`tls_root_cert`](Self::tls_root_cert) for an example.
     #[cfg(feature = "tls")]
@@ -153,9 +154,9 @@ impl LockClientBuilder {
         self
     }
 
-    /// As [`tls_client_cert`](Self::tls_client_cert), but asks for the certificate whenever a connection is
-    /// opened: for certificates that are replaced while the program runs. `ask` gives the certificate with its
-    /// chain, and the private key.
+    /// Like [`tls_client_cert`](Self::tls_client_cert), but asks for the certificate whenever a
+    /// connection is opened: for certificates that are replaced while the program runs. `ask` gives
+    /// the certificate with its chain, and the private key.
     ///
     /// Defaults to none.
     ///
@@ -182,13 +183,12 @@ impl LockClientBuilder {
         self
     }
 
-    /// Sets a quorum: 3 to 15 stores that know nothing of each other, better an odd number of them, of
-    /// which more than half must agree. With Redis servers alone, the URL `redlock://h1,h2,h3` says
-    /// the same.
+    /// Uses a quorum of 3 to 15 independent stores, preferably an odd number, of which a majority
+    /// must agree. If all are Redis servers, the URL `redlock://h1,h2,h3` is equivalent.
     ///
-    /// The lock goes on while fewer than half of the nodes are down. What it guarantees, and what it
-    /// does not, is in [`topologies`](crate::topologies); most notably that the order among waiting
-    /// processes is not kept.
+    /// Locks keep working while fewer than half of the nodes are down. See
+    /// [`topologies`](crate::topologies) for the guarantees; notably, waiting processes are not
+    /// served in order.
     pub fn quorum<N>(self, nodes: impl IntoIterator<Item = N>) -> Self
     where
         N: Into<QuorumNode>,
@@ -257,8 +257,8 @@ impl LockClientBuilder {
         Self { defaults: self.defaults.max_waiters(max_waiters), ..self }
     }
 
-    /// Sets how long a lock that a release granted to a waiting process stays its own before it is
-    /// confirmed: what a dead waiter costs the others. 50 milliseconds to 10 seconds.
+    /// Sets how long a waiting process has to confirm a lock that a release granted to it. A dead
+    /// waiter delays the others by this time. Must be 50 milliseconds to 10 seconds.
     ///
     /// Defaults to 500 milliseconds.
     pub fn claim_lease(mut self, claim_lease: Duration) -> Self {
@@ -267,12 +267,12 @@ impl LockClientBuilder {
         self
     }
 
-    /// Sets how long this process may keep a lock that passes from one of its waiters to the next
-    /// without a command: so many times, and so long. Then the store decides who is next, and other
-    /// processes get their turn. Zero passes: the store decides every time, and releases in the
-    /// background are sent at once.
+    /// Limits how often (`passes`) and for how long (`within`) a lock may pass between waiters of
+    /// this process without a command to the store. After that the store picks the next holder, so
+    /// other processes get their turn. With zero passes the store decides every time, and
+    /// background releases are sent immediately.
     ///
-    /// Longer turns spare commands, shorter ones let other processes in sooner:
+    /// Longer turns save commands, shorter ones let other processes in sooner:
     /// [measured](crate::costs#turns-of-a-process).
     ///
     /// Defaults to 1024 passes within 20 milliseconds.
@@ -311,8 +311,8 @@ impl LockClientBuilder {
         self
     }
 
-    /// Sets how long the store may take for one answer. Bounds a release, too, which is repeated in
-    /// the background then. Of a quorum, each node has a quarter of it.
+    /// Sets how long the store may take to reply. A release that times out is retried in the
+    /// background. Each node of a quorum gets a quarter of this time.
     ///
     /// Defaults to 1 second.
     pub fn response_timeout(mut self, response_timeout: Duration) -> Self {
@@ -320,16 +320,16 @@ impl LockClientBuilder {
         self
     }
 
-    /// Sets in which form locks stand in Redis, for a key that programs with another library lock, too. The URL can say
-    /// it as well: `redisson+redis://host/`.
+    /// Sets how locks are stored in Redis, to share keys with programs that use another lock
+    /// library. The URL can also select the format: `redisson+redis://host/`.
     #[cfg(feature = "redis")]
     pub fn format(mut self, format: LockFormat) -> Self {
         self.store_settings.format = format;
         self
     }
 
-    /// Has waiters in a Redis Cluster woken on ordinary channels, which reach every node. Needed
-    /// [beside Redisson](crate::guide::redisson) if its `shardedSubscriptionMode` is `OFF`.
+    /// Wakes waiters in a Redis Cluster through ordinary pub/sub channels, which reach every node.
+    /// Needed [beside Redisson](crate::guide::redisson) if its `shardedSubscriptionMode` is `OFF`.
     ///
     /// Defaults to sharded channels where the servers have them.
     ///
@@ -346,11 +346,12 @@ impl LockClientBuilder {
         self
     }
 
-    /// Sets how many replicas of the Redis server, in a cluster of the lock's node, must have a lock, and
-    /// each renewal, before it counts: with all that may be promoted, a failover forgets no lock.
-    /// [`topologies`](crate::topologies) says what is left with fewer. Costs a connection more for each
-    /// runtime, in a cluster to each node, and the time that the replicas take, at each acquire and
-    /// renewal. If they do not have it in time, the lock is not obtained, or is lost at its deadline.
+    /// Sets how many replicas of the Redis server (in a cluster, of the key's node) must
+    /// acknowledge each acquire and renewal. If this covers every replica that can be promoted, a
+    /// failover loses no lock; see [`topologies`](crate::topologies) for the guarantees with fewer.
+    /// It costs one more connection per runtime (in a cluster, to each node), and adds the
+    /// replication delay to each acquire and renewal. If the replicas do not acknowledge in time,
+    /// the acquire fails, or the lock is lost at its deadline.
     ///
     /// Defaults to 0: replicas are not asked.
     pub fn min_replicas(mut self, min_replicas: u32) -> Self {
@@ -369,7 +370,7 @@ impl LockClientBuilder {
     ///
     /// # Errors
     ///
-    /// `Config`: a setting cannot work; the text names it.
+    /// `Config`: a setting is invalid; the message names it.
     pub fn build(self) -> Result<LockClient, LockError> {
         let defaults = self.check()?;
         let Some(store) = &self.store else {
@@ -390,9 +391,9 @@ impl LockClientBuilder {
         })))
     }
 
-    /// Creates the client and connects it: tries until its `wait` is over, since the way to the store may open a
-    /// moment later than the program starts. With a `wait` of zero it tries once. What cannot pass, such as a
-    /// wrong password, is an error at once.
+    /// Creates the client and connects it. Retries until `wait` has elapsed, because the store may
+    /// become reachable shortly after the program starts. With a `wait` of zero it tries once.
+    /// Permanent errors, such as a wrong password, are not retried.
     ///
     /// # Cancel safety
     ///
@@ -400,7 +401,7 @@ impl LockClientBuilder {
     ///
     /// # Errors
     ///
-    /// - `Config`: a setting cannot work; the text names it.
+    /// - `Config`: a setting is invalid; the message names it.
     /// - `Backend`: the store did not answer in time, or refused.
     pub async fn connect(self) -> Result<LockClient, LockError> {
         let wait = self.defaults.resolve()?.wait();
@@ -443,7 +444,7 @@ impl LockClientBuilder {
                 "instance is {given:?}, which stands in Redis for several owners: use another name"
             )));
         }
-        // Owner strings stand in lines of messages between clients.
+        // Clients exchange owner strings in line-based messages.
         if let Some(given) = &self.instance
             && given.chars().any(char::is_control)
         {
@@ -482,5 +483,5 @@ impl fmt::Debug for LockClientBuilder {
     }
 }
 
-/// So that the attempt's own error comes first: it says more.
+/// Added to the outer timeout, so that the attempt's own, more detailed error comes first.
 const OWN_TIMEOUT_FIRST: Duration = Duration::from_millis(100);

@@ -10,8 +10,8 @@ use crate::error::{LockError, LockErrorKind};
 use crate::hold::refusal;
 use crate::util::backoff::{Chance, pause};
 
-/// Tries to reach the store until `wait` is over, or once, within `attempt`, if there is no `wait`. What cannot
-/// pass, such as a wrong password, is an error at once.
+/// Connects to the store, retrying until `wait` has elapsed. If `wait` is zero, tries once with the
+/// timeout `attempt`. Permanent errors, such as a wrong password, are not retried.
 pub(super) async fn connect(
     core: &Core,
     wait: Duration,

@@ -15,19 +15,19 @@ use crate::hold::takeover::{NotReplaced, Takeover};
 use crate::key::LockKey;
 use crate::options::Capacity;
 
-/// What [`LockClient::force_unlock`] frees: a key, or one holder of it.
+/// The target of [`LockClient::force_unlock`]: a key, or one holder of it.
 #[derive(Clone, Debug)]
 pub struct UnlockTarget(Target);
 
 #[derive(Clone, Debug)]
 enum Target {
-    /// In the namespace of the client.
+    /// A key to which the client adds its namespace.
     Key(LockKey),
-    /// A key as it stands in the store, and the only owner that is to lose it.
+    /// A full key, namespace included, and optionally the only owner to remove.
     Stored(Arc<str>, Option<Arc<str>>),
 }
 
-/// What became of a lock that was to be taken from its holder.
+/// The result of a forced unlock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ForcedUnlock {
     was_held: bool,
@@ -35,23 +35,24 @@ pub struct ForcedUnlock {
 }
 
 impl ForcedUnlock {
-    /// Whether somebody lost the lock. False if nobody held it, or the named holder was gone already: then nothing
-    /// was changed.
+    /// Whether a holder lost the lock. False if nobody held it, or the named holder was gone
+    /// already: then nothing was changed.
     #[must_use]
     pub fn was_held(&self) -> bool {
         self.was_held
     }
 
-    /// Whether the work of the former holder may still be running, beside that of the next one.
+    /// Whether the work of the former holder may still be running while the next holder has the
+    /// lock.
     #[must_use]
     pub fn may_still_run(&self) -> bool {
         !self.may_run_for.is_zero()
     }
 
-    /// When the former holder knows at the latest that it has lost the lock, from the end of the call on: then its
-    /// lease is over. If its client has renewed a lock before, it was told before the call returned, and its body was
-    /// dropped. Code that cannot be stopped (under a guard, not async, with
-    /// [`OnLost::Signal`](crate::OnLost::Signal)) goes on all the same.
+    /// The rest of the former holder's lease when the call returned: the longest that it can take
+    /// to notice the loss. If its client has renewed a lock before, it was notified before the call
+    /// returned, and its body was dropped. Code that cannot be cancelled (under a guard, not async,
+    /// or with [`OnLost::Signal`](crate::OnLost::Signal)) keeps running regardless.
     #[must_use]
     pub fn may_run_for(&self) -> Duration {
         self.may_run_for
@@ -59,22 +60,25 @@ impl ForcedUnlock {
 }
 
 impl LockClient {
-    /// Takes a lock from its holder, for an operator who knows that it must go: the next one in the queue gets it, or
-    /// it is free. With a key, everybody loses it who holds it; with a holder from
-    /// [`inspect`](Self::inspect), that one and nobody else.
+    /// Takes a lock away from its holder, for use by operators. The next waiter gets the lock, or
+    /// it becomes free. Pass a key to remove all holders, or a holder from
+    /// [`inspect`](Self::inspect) to remove only that holder.
     ///
-    /// **Work under the lock may go on beside that of the next holder**, which the result says. So the former holder
-    /// is told first, and has the [`claim_lease`](crate::LockClientBuilder::claim_lease) of this client (half a
-    /// second) to stop.
+    /// **The former holder's work may overlap with the next holder's**; the result says for how
+    /// long. To limit that risk, the former holder is notified first, and has the
+    /// [`claim_lease`](crate::LockClientBuilder::claim_lease) of this client (half a second by
+    /// default) to stop.
     ///
     /// # Cancel safety
     ///
-    /// After a dropped call the lock is taken from its holder or not. If it is, it is released in the background.
+    /// If the call is dropped, the holder may or may not have lost the lock. If it has, the lock is
+    /// released in the background.
     ///
     /// # Errors
     ///
-    /// - `InvalidKey`, or `ForeignValue` for a value that is no lock, which is left untouched.
-    /// - `Config`: the store cannot do this: a quorum, or locks in files.
+    /// - `InvalidKey`, or `ForeignValue` for a value that is not a lock, which is left untouched.
+    /// - `Config`: the store does not support this (a quorum, locks in files, or the Redisson
+    ///   format).
     /// - `Backend`: the store did not answer within the default `wait`, or refused.
     ///
     /// ```
@@ -101,14 +105,14 @@ impl LockClient {
             Target::Stored(key, former) => (key, former),
         };
         let core = &self.0.core;
-        // Beside others it gets a place like theirs.
+        // The new owner has the same holder limit as the owner that it replaces.
         let owner = new_owner(&core.instance, former.as_deref().unwrap_or_default());
         let lock = Lock { key: Arc::clone(&key), owner };
         let claim = core.tuning().claim;
         let mut settings = self.0.defaults;
         settings.resolve(Capacity::ONE)?;
         let until = core.now() + settings.wait();
-        // Twice the time for which it is needed: if this process dies, the lock is free soon all the same.
+        // Lease twice the time needed, and no more: the lock expires soon if this process dies.
         let begun = Takeover::begin(core, former.as_ref(), lock, 2 * claim, until).await;
         let takeover = match begun {
             Ok(takeover) => takeover,
@@ -128,7 +132,7 @@ impl LockClient {
 
 #[cfg(feature = "page")]
 impl UnlockTarget {
-    /// That owner alone of a key, both as they stand in the store.
+    /// Targets only `owner` of `key`, which includes the namespace.
     pub(super) fn owner_of(key: &str, owner: &str) -> Self {
         Self(Target::Stored(key.into(), Some(owner.into())))
     }
@@ -146,7 +150,7 @@ impl From<&LockKey> for UnlockTarget {
     }
 }
 
-/// This holder alone.
+/// Targets only this holder.
 impl From<&LockHolder> for UnlockTarget {
     fn from(holder: &LockHolder) -> Self {
         let owner = Arc::clone(holder.shared_owner());
@@ -154,7 +158,7 @@ impl From<&LockHolder> for UnlockTarget {
     }
 }
 
-/// Whoever holds that key by now.
+/// Targets all holders that the key has at the time of the unlock.
 impl From<&LockStatus> for UnlockTarget {
     fn from(status: &LockStatus) -> Self {
         Self(Target::Stored(status.key().into(), None))

@@ -1,4 +1,4 @@
-//! Looking at locks without taking them.
+//! Inspecting locks without acquiring them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,15 +18,15 @@ use crate::util::ids::NumbersByText;
 use crate::util::sort::sort_by;
 
 impl LockClient {
-    /// Says who holds a lock, and who waits for it, asked from the store itself.
+    /// Asks the store for the holders and waiters of a lock.
     ///
     /// # Cancel safety
     ///
-    /// Cancel safe: it only looks.
+    /// Cancel safe: it only reads.
     ///
     /// # Errors
     ///
-    /// `InvalidKey`, `Backend`, or `ForeignValue` for a value that is no lock.
+    /// `InvalidKey`, `Backend`, or `ForeignValue` for a value that is not a lock.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -52,7 +52,7 @@ impl LockClient {
         self.look(&key).await.map_err(|error| refusal::store(error).with_key(&key))
     }
 
-    /// As [`inspect`](Self::inspect), for a key as it stands in the store.
+    /// Like [`inspect`](Self::inspect), for a key that includes the namespace.
     pub(super) async fn look(&self, key: &Arc<str>) -> StoreResult<LockStatus> {
         let channel = self.0.core.channel().await?;
         let ages = self.ages();
@@ -65,15 +65,15 @@ impl LockClient {
         };
         let mut seen = admin.look(key, MAX_LISTED).await?;
         let status = status(std::mem::take(&mut seen.holders));
-        // Without a queue the store knows of nobody who waits.
+        // A store without a queue does not know its waiters.
         Ok(if self.0.core.has_queue() { status.with_waiting(seen) } else { status })
     }
 
-    /// Lists the held locks whose keys begin with `prefix`, behind the client's namespace if it has one. An empty
-    /// prefix lists all of them.
+    /// Lists the held locks whose keys begin with `prefix`, within the client's namespace if it has
+    /// one. An empty prefix lists all of them.
     ///
-    /// On Redis this needs the right `+scan`, and looks at all keys of the server, 1500 for each page. So a
-    /// page may be empty, and somebody who lists again and again should have them [`paced`](LockPages::paced).
+    /// On Redis this needs the `+scan` permission and scans all keys of the server, 1500 per page,
+    /// so a page may be empty. Use [`paced`](LockPages::paced) if you list repeatedly.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -101,8 +101,8 @@ impl LockClient {
         LockPages { client: self.clone(), prefix, next: Some(ListPosition::default()), pace: None }
     }
 
-    /// Says what this client holds and what its callers wait for. It asks no store: a lock that was lost a moment
-    /// ago may still be there.
+    /// Returns the locks that this client holds and waits for. Does not contact the store, so a
+    /// lock that was just lost may still be listed.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -143,7 +143,7 @@ impl LockClient {
         local
     }
 
-    /// For how long each owner of this client has had its lock, in nanoseconds.
+    /// How long each owner of this client has had its lock, in nanoseconds.
     fn ages(&self) -> NumbersByText {
         let mut ages = NumbersByText::default();
         for lease in &self.0.core.leases() {
@@ -152,7 +152,7 @@ impl LockClient {
         ages
     }
 
-    /// The channel to a store that lets people look at locks and change their owners.
+    /// The channel for listing locks and changing their owners, if the store supports that.
     pub(super) async fn admin(&self) -> Result<Arc<dyn AdminChannel>, LockError> {
         let core = &self.0.core;
         if let Some(reason) = core.lacks_admin() {
@@ -175,11 +175,12 @@ pub struct LockPages {
 }
 
 impl LockPages {
-    /// Keeps the list out of the way of those who use the store, for a view that lists again and again.
+    /// Throttles the listing so that it does not slow down the store. Use this for views that
+    /// refresh continuously.
     ///
-    /// [`next`](Self::next) then pauses between pages, for longer where Redis is busy. While such a search goes on,
-    /// clients are asked for their oldest locks, which come on pages in between, again and again:
-    /// see [operating](crate::guide::operating).
+    /// [`next`](Self::next) then pauses between pages, for longer where Redis is busy. During the
+    /// scan, clients are repeatedly asked for their oldest locks, which are returned as extra
+    /// pages: see [operating](crate::guide::operating).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -195,18 +196,19 @@ impl LockPages {
         Self { pace: Some(Pace::default()), ..self }
     }
 
-    /// The next page: each holder of each lock, at most 100 of one lock. `None` after the last page.
+    /// Returns the next page of holders, at most 100 per lock. `None` after the last page.
     ///
-    /// A lock that is held from the first page to the last is on one of them, and may be on two. In a cluster one is
-    /// missed if its slot moves to another node meanwhile.
+    /// A lock that is held throughout the listing appears at least once, and may be repeated. In a
+    /// cluster, a lock is missed if its slot moves to another node meanwhile.
     ///
     /// # Cancel safety
     ///
-    /// After a dropped call the next one begins with the same page.
+    /// If the call is dropped, the next call fetches the same page.
     ///
     /// # Errors
     ///
-    /// - `Config`: the store has no list of its locks, as a quorum or locks in files.
+    /// - `Config`: the store cannot list its locks (a quorum, locks in files, or the Redisson
+    ///   format).
     /// - `Backend`: the store did not answer, or refused. A further call asks for the same page.
     pub async fn next(&mut self) -> Result<Option<Vec<LockHolder>>, LockError> {
         consume_budget().await;
@@ -234,7 +236,7 @@ impl LockPages {
     }
 }
 
-/// `ages` are those of the owners of this client, in nanoseconds.
+/// `ages` maps this client's owners to the ages of their locks, in nanoseconds.
 fn with_age(key: &Arc<str>, holder: Holder, ages: &NumbersByText) -> LockHolder {
     let age = ages.get(&*holder.owner).copied().map(Duration::from_nanos);
     LockHolder::new(key, holder, age)
@@ -246,5 +248,5 @@ impl fmt::Debug for LockPages {
     }
 }
 
-/// So many holders and waiting processes of one lock are named.
+/// The maximum number of holders, and of waiters, that `inspect` returns.
 const MAX_LISTED: usize = 1000;

@@ -1,4 +1,4 @@
-//! The client: what a service makes once, and asks for locks.
+//! The client, which a service creates once and uses for all its locks.
 
 use std::fmt;
 use std::future::Future;
@@ -78,6 +78,7 @@ impl LockClient {
     /// | `redis-cluster://[user:password@]host[:port],host[:port]...` | a Redis Cluster, of which some nodes are named (feature `cluster`) |
     /// | `postgres://[user[:password]@]host[:port][/database]` | a PostgreSQL database, in which [`migrate`](Self::migrate) has made the tables (feature `postgres`) |
     /// | `mysql://[user[:password]@]host[:port]/database` or `mariadb://...` | a MariaDB or MySQL database, in which [`migrate`](Self::migrate) has made the tables (feature `mysql`) |
+    /// | `etcd://[user:password@]host[:port],host[:port].../path` | an etcd cluster (feature `etcd`) |
     /// | `zookeeper://[user:password@]host[:port],host[:port].../path` | a ZooKeeper (feature `zookeeper`) |
     /// | `file:///folder/for/locks` | the processes of one Linux machine, without a server (feature `file`) |
     /// | `memory:` | this process |
@@ -88,7 +89,7 @@ impl LockClient {
     ///
     /// # Errors
     ///
-    /// - `Config`: the URL cannot be used; the text says why.
+    /// - `Config`: the URL cannot be used; the message says why.
     /// - `Backend`: the server did not answer within the default `wait` (3 seconds), or refused.
     ///
     /// ```
@@ -101,20 +102,20 @@ impl LockClient {
         Self::builder().url(url).connect().await
     }
 
-    /// Starts a client with settings of one's own.
+    /// Returns a builder for a client with custom settings.
     pub fn builder() -> LockClientBuilder {
         LockClientBuilder::new()
     }
 
-    /// Creates a client on a store of its own in this process, for tests and examples.
+    /// Creates a client with its own in-memory store, for tests and examples.
     ///
-    /// Under tokio's paused clock its time is the test's.
+    /// The store follows tokio's clock, so tests can pause and advance its time.
     #[must_use]
     pub fn in_memory() -> Self {
         builder::on(Arc::new(MemoryBackend::new(&MemoryStore::new())))
     }
 
-    /// A client on a store of a test's own.
+    /// A client on a backend that a test supplies.
     #[cfg(test)]
     pub(crate) fn on(backend: Arc<dyn crate::backend::Backend>) -> Self {
         builder::on(backend)
@@ -126,8 +127,8 @@ impl LockClient {
         LockRequest::one(self, key.into_lock_key())
     }
 
-    /// Starts a request for the locks of all `keys` at once: all or nothing, in an order that cannot
-    /// dead-lock with other calls of this kind, each key once.
+    /// Starts a request for the locks of all `keys`. It acquires all or none, in an order that
+    /// cannot deadlock with other `lock_all` calls. Duplicate keys are locked once.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -161,11 +162,12 @@ impl LockClient {
     }
 
     /// The client that the attribute uses without `client = ...`: that of the nearest
-    /// [`scope_default`](Self::scope_default) around the code that runs now, else the installed one.
+    /// [`scope_default`](Self::scope_default) around the calling code, or else the installed
+    /// client.
     ///
     /// # Errors
     ///
-    /// `NotInstalled`: there is none.
+    /// `NotInstalled`: there is no default client.
     ///
     /// ```
     /// # fn main() -> Result<(), distlock::LockError> {
@@ -186,7 +188,7 @@ impl LockClient {
     ///
     /// # Cancel safety
     ///
-    /// As `future`'s own.
+    /// Cancel safe if `future` is.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -210,17 +212,17 @@ impl LockClient {
         default::scope_blocking(self.clone(), body)
     }
 
-    /// Says who holds `key`, asked from the store itself: the owner string, and how long it lasts if
-    /// nobody renews it. `None` if it is free. Where a lock lasts as long as its process, the time is
-    /// [`Duration::MAX`].
+    /// Asks the store who holds `key`. Returns the owner string and the remaining lease, or `None`
+    /// if the lock is free. On stores where a lock lasts as long as its process, the remaining
+    /// lease is [`Duration::MAX`].
     ///
     /// # Cancel safety
     ///
-    /// Cancel safe: it only looks.
+    /// Cancel safe: it only reads.
     ///
     /// # Errors
     ///
-    /// `InvalidKey`, `Backend`, or `ForeignValue` for a value that is no lock.
+    /// `InvalidKey`, `Backend`, or `ForeignValue` for a value that is not a lock.
     pub async fn holder(&self, key: LockKey) -> Result<Option<(String, Duration)>, LockError> {
         // The memory store answers at once. A caller that asks in a loop must let the holder's task run.
         consume_budget().await;
@@ -233,17 +235,16 @@ impl LockClient {
         Ok(holder.map(|holder| (holder.owner.as_ref().to_owned(), holder.remaining)))
     }
 
-    /// Makes what the store needs before it can have locks: in a database the tables of distlock. Once there, it changes
-    /// nothing, so a service may call it at each start; after an update of distlock it is to be called again. On other
-    /// stores there is nothing to do.
+    /// Creates distlock's tables in a database; does nothing on other stores. It is idempotent, so
+    /// a service may call it at every start. Call it again after upgrading distlock.
     ///
     /// # Cancel safety
     ///
-    /// After a dropped call some of it may be missing: call it again.
+    /// A dropped call may leave the migration incomplete: call it again.
     ///
     /// # Errors
     ///
-    /// `Backend`: the store did not answer, or its user may not make them.
+    /// `Backend`: the store did not answer, or the user may not create the tables.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -256,9 +257,10 @@ impl LockClient {
         self.0.core.migrate().await.map_err(refusal::store)
     }
 
-    /// Has this client hear at once, from now on, that a lock was [taken from it](Self::force_unlock). Otherwise that
-    /// begins with its first renewal, a third of a lease after its first lock. For a program that takes few locks and
-    /// holds them long. The connection that it needs is opened in the background.
+    /// Starts listening for [forced unlocks](Self::force_unlock), so that this client notices them
+    /// immediately. Otherwise it starts listening at its first renewal, a third of a lease after
+    /// its first lock. Useful for programs that hold few locks for a long time. The connection is
+    /// opened in the background.
     ///
     /// ```no_run
     /// # async fn demo() -> Result<(), distlock::LockError> {
@@ -272,22 +274,22 @@ impl LockClient {
         core.change(|state| state.want_connection(core.now()));
     }
 
-    /// Ends the client in order: no lock is granted from now on, waiters get `ShutDown`, and what is
-    /// held has until `deadline` from now to end by itself. What is left then is marked lost: bodies
-    /// are dropped, their calls return `ShutDown`, and the locks are released. Guards held by hand
-    /// are only no longer renewed, since their code cannot be stopped.
+    /// Shuts the client down gracefully. No more locks are granted, waiters get `ShutDown`, and
+    /// holders have `deadline` to finish. Locks still held after that are marked lost: their bodies
+    /// are dropped, their calls return `ShutDown`, and the locks are released. Locks held through
+    /// guards only stop being renewed, because their code cannot be cancelled.
     ///
-    /// Returns when the store says that all is released, or a second after the deadline at the latest. A
-    /// second call does no harm. Where a request was given up that may still reach the store, what it takes
-    /// is released for a lease on, as long as the process lives.
+    /// Returns when the store has confirmed all releases, or at most one second after the deadline.
+    /// Calling it again is harmless. If an abandoned acquire may still reach the store, the client
+    /// keeps releasing that lock for one lease, as long as the process lives.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the call leaves the client shut down for new callers; what is held goes on.
+    /// Dropping the call leaves the client shut down for new callers; held locks stay held.
     ///
     /// # Errors
     ///
-    /// `ShutDown`: some locks could not be released; they run out with their leases.
+    /// `ShutDown`: some locks could not be released; they expire with their leases.
     pub async fn shutdown(&self, deadline: Duration) -> Result<(), LockError> {
         let core = &self.0.core;
         core.refuse_callers();
@@ -302,13 +304,13 @@ impl LockClient {
         })
     }
 
-    /// The name of this client at the beginning of its owner strings: `host:pid`, or the builder's.
+    /// The name that this client's owner strings start with: `host:pid`, unless set in the builder.
     #[must_use]
     pub fn instance(&self) -> &str {
         self.0.core.instance.name()
     }
 
-    /// The text of `key` as it stands in the store, if it can be used here.
+    /// Validates `key` and returns its full text, namespace included.
     fn stored_text(&self, key: LockKey) -> Result<Arc<str>, LockError> {
         let stored = key.into_stored(self.0.namespace.as_deref(), self.0.max_key_bytes);
         stored.map(|(text, _)| text.into()).map_err(|unusable| unusable.error)

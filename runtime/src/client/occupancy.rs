@@ -1,4 +1,4 @@
-//! Who holds a lock and who waits for it, as people see it.
+//! Public types that describe the holders and waiters of a lock.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,28 +7,31 @@ use std::time::Duration;
 use crate::backend::{Holder, Occupancy};
 use crate::util::instance::{instance_of, limit_of};
 
-/// How many may hold a lock at once, by what one of its owners asked for.
+/// How many callers may hold a lock at once, as requested by one of its owners.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LockKind {
-    /// One, which excludes all others.
+    /// A single holder.
     Exclusive,
-    /// At most so many: see [`max_holders`](crate::LockOptions::max_holders).
+    /// At most this many holders: see [`max_holders`](crate::LockOptions::max_holders).
     Limited(u32),
-    /// All that share it: see [`shared`](crate::LockOptions::shared).
+    /// Any number of holders: see [`shared`](crate::LockOptions::shared).
     Shared,
 }
 
 /// The owner of a lock, or of a place in its queue: one call of one process.
 ///
 /// Its text is `<instance>/<id>`, where the instance is `<host>:<process id>` unless the client
-/// [has another name](crate::LockClientBuilder::instance). A lock of another program has whatever that wrote.
+/// [has another name](crate::LockClientBuilder::instance). For another program's lock, it is the
+/// value that the program stored.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct LockOwner(Arc<str>);
 
-/// One holder of a lock, as [`LockClient::inspect`](crate::LockClient::inspect) and its like show it.
+/// One holder of a lock, as returned by [`LockClient::inspect`](crate::LockClient::inspect) and
+/// similar methods.
 ///
-/// [`LockClient::force_unlock`](crate::LockClient::force_unlock) takes it to free the place of this holder and no other.
+/// Pass it to [`LockClient::force_unlock`](crate::LockClient::force_unlock) to remove only this
+/// holder.
 #[derive(Clone, Debug)]
 pub struct LockHolder {
     key: Arc<str>,
@@ -37,7 +40,8 @@ pub struct LockHolder {
     age: Option<Duration>,
 }
 
-/// Who holds a lock and who waits for it: the answer of [`LockClient::inspect`](crate::LockClient::inspect).
+/// The holders and waiters of a lock, returned by
+/// [`LockClient::inspect`](crate::LockClient::inspect).
 #[derive(Clone, Debug)]
 pub struct LockStatus {
     key: Arc<str>,
@@ -46,7 +50,8 @@ pub struct LockStatus {
     waiting_total: Option<usize>,
 }
 
-/// What a client holds and waits for: the answer of [`LockClient::held`](crate::LockClient::held).
+/// The locks that a client holds and waits for, returned by
+/// [`LockClient::held`](crate::LockClient::held).
 #[derive(Clone, Debug)]
 pub struct LocalLocks {
     pub(super) holders: Vec<LockHolder>,
@@ -62,7 +67,7 @@ pub struct LocalWait {
 }
 
 impl LockOwner {
-    /// The text that stands in the store.
+    /// The owner string as stored.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -74,19 +79,19 @@ impl LockOwner {
         instance_of(&self.0)
     }
 
-    /// The host, if the client has the name that it gets by default.
+    /// The host, if the client has its default name.
     #[must_use]
     pub fn host(&self) -> Option<&str> {
         self.host_and_process().map(|(host, _)| host)
     }
 
-    /// The process id, if the client has the name that it gets by default.
+    /// The process id, if the client has its default name.
     #[must_use]
     pub fn process(&self) -> Option<u32> {
         self.host_and_process().map(|(_, process)| process)
     }
 
-    /// What kind of lock it asked for.
+    /// The kind of lock that this owner requested.
     #[must_use]
     pub fn kind(&self) -> LockKind {
         match limit_of(&self.0) {
@@ -103,31 +108,31 @@ impl LockOwner {
 }
 
 impl LockHolder {
-    /// `age` is known of the locks of this client.
+    /// `age` is only known for this client's own locks.
     pub(super) fn new(key: &Arc<str>, holder: Holder, age: Option<Duration>) -> Self {
         let Holder { owner, remaining } = holder;
         Self { key: Arc::clone(key), owner: LockOwner(owner), remaining, age }
     }
 
-    /// The key, as it stands in the store.
+    /// The full key, namespace included.
     #[must_use]
     pub fn key(&self) -> &str {
         &self.key
     }
 
-    /// Who holds it.
+    /// The owner that holds the lock.
     #[must_use]
     pub fn owner(&self) -> &LockOwner {
         &self.owner
     }
 
-    /// How long the lock lasts if nobody renews it. [`Duration::MAX`] if it does not end by itself.
+    /// How long the lock lasts if nobody renews it. [`Duration::MAX`] if it never expires.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.remaining
     }
 
-    /// For how long it has been held. Only known of the locks of the client that was asked.
+    /// How long the lock has been held. Only known for the inspecting client's own locks.
     #[must_use]
     pub fn age(&self) -> Option<Duration> {
         self.age
@@ -147,7 +152,7 @@ impl LockStatus {
         Self { key, holders, waiting: Vec::new(), waiting_total: None }
     }
 
-    /// Adds who waits, where the store says so.
+    /// Adds the waiters that the store reported.
     pub(super) fn with_waiting(mut self, seen: Occupancy) -> Self {
         for owner in seen.waiting {
             self.waiting.push(LockOwner(owner));
@@ -155,27 +160,27 @@ impl LockStatus {
         Self { waiting_total: Some(seen.waiting_total), ..self }
     }
 
-    /// The key, as it stands in the store.
+    /// The full key, namespace included.
     #[must_use]
     pub fn key(&self) -> &str {
         &self.key
     }
 
-    /// Who holds it, at most 1000. The one whose place ends last comes first. Empty if the lock is free.
+    /// The holders (at most 1000), latest expiry first. Empty if the lock is free.
     #[must_use]
     pub fn holders(&self) -> &[LockHolder] {
         &self.holders
     }
 
-    /// Who waits for it, at most 1000, the next one first. A process has one place for all of its callers that want
-    /// the lock for themselves alone, and one for each other caller.
+    /// The waiters (at most 1000), in queue order. A process has one entry for all its callers that
+    /// want the lock exclusively, and one for each other caller.
     #[must_use]
     pub fn waiting(&self) -> &[LockOwner] {
         &self.waiting
     }
 
-    /// How many places there are in the queue, perhaps with some whose processes have died. `None` where the store
-    /// does not say: on a quorum, for locks in files, and in MariaDB and MySQL.
+    /// The length of the queue, which may include dead processes. `None` if the store does not
+    /// report it: on a quorum, for locks in files, and in MariaDB and MySQL.
     #[must_use]
     pub fn waiting_total(&self) -> Option<usize> {
         self.waiting_total
@@ -183,13 +188,13 @@ impl LockStatus {
 }
 
 impl LocalLocks {
-    /// What the client holds, the oldest first.
+    /// The locks that the client holds, oldest first.
     #[must_use]
     pub fn holders(&self) -> &[LockHolder] {
         &self.holders
     }
 
-    /// What its callers wait for, in the order of the keys.
+    /// The locks that its callers wait for, sorted by key.
     #[must_use]
     pub fn waiting(&self) -> &[LocalWait] {
         &self.waiting
@@ -197,7 +202,7 @@ impl LocalLocks {
 }
 
 impl LocalWait {
-    /// The key, as it stands in the store.
+    /// The full key, namespace included.
     #[must_use]
     pub fn key(&self) -> &str {
         &self.key
@@ -209,7 +214,7 @@ impl LocalWait {
         self.callers
     }
 
-    /// For how long the first of them has waited.
+    /// How long the earliest caller has waited.
     #[must_use]
     pub fn longest(&self) -> Duration {
         self.longest

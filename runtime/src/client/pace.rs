@@ -1,7 +1,8 @@
-//! The pace of a list that is shown again and again, and must be in nobody's way.
+//! Throttles a repeated listing of locks, so that it does not slow down the store.
 //!
-//! Redis has no list of locks: a search reads all of its keys, some seconds of the server's time for a million. So
-//! a search goes slowly where the server has other work, and meanwhile asks the clients which locks they know of.
+//! Redis has no index of locks, so a listing scans all keys: a few seconds of server time per
+//! million. The scan therefore slows down on a busy server. Meanwhile a "roll call" asks the
+//! clients which locks they know of.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,9 +19,9 @@ use crate::util::join::all;
 pub(super) struct Pace {
     /// When the next page is due.
     page_at: Timestamp,
-    /// When to look at the traffic next, and to go on with the roll call. `None` before the first page.
+    /// When to next sample the traffic and advance the roll call. `None` before the first page.
     tick_at: Option<Timestamp>,
-    /// The last count of requests: of which part of the store, and when.
+    /// The last traffic sample: the part of the store, its request count, and the time.
     traffic: Option<(Arc<str>, u64, Timestamp)>,
     is_busy: bool,
     /// The roll call whose answers are coming in.
@@ -30,8 +31,8 @@ pub(super) struct Pace {
 type Locks = Vec<(Arc<str>, Vec<Holder>)>;
 
 impl Pace {
-    /// Waits until the next page is due. Returns the locks that clients have named, which come first. `part` is where
-    /// the list stands.
+    /// Waits until the next page is due. Returns any locks from the roll call, to be listed before
+    /// that page. `part` is the part of the store being scanned.
     pub(super) async fn wait(
         &mut self,
         core: &Core,
@@ -44,13 +45,13 @@ impl Pace {
             return Vec::new();
         }
         self.note_traffic(part, admin.traffic(part).await.ok(), core.now());
-        // A roll call only finds sooner what the search finds, which also tells of a store in trouble.
+        // Errors are ignored: the scan finds the same locks later, and reports store failures.
         let named = self.go_on_with_roll(admin, prefix).await.unwrap_or_default();
         self.tick_at = Some(core.now() + TICK);
         named
     }
 
-    /// A page came at `now`.
+    /// Schedules the next page, after a page arrived at `now`.
     pub(super) fn note_page(&mut self, took: Duration, now: Timestamp) {
         let pause =
             if self.is_busy { (took * BUSY_SHARE).min(LONGEST_PAUSE) } else { Duration::ZERO };
@@ -58,7 +59,7 @@ impl Pace {
         self.tick_at.get_or_insert(now + TICK / 4);
     }
 
-    /// A server that does not tell its `count` is taken for busy.
+    /// Updates `is_busy`. A server that reports no request `count` is assumed to be busy.
     fn note_traffic(&mut self, part: &Arc<str>, count: Option<u64>, now: Timestamp) {
         let Some(count) = count else {
             self.is_busy = true;
@@ -72,7 +73,7 @@ impl Pace {
         }
     }
 
-    /// Calls the roll, or reads the answers to the last call and asks the store about each.
+    /// Starts a roll call, or reads the replies to the last one and inspects each key in them.
     async fn go_on_with_roll(
         &mut self,
         admin: &dyn AdminChannel,
@@ -91,7 +92,7 @@ impl Pace {
             looks.push(admin.look(key, ROLL_LENGTH));
         }
         for (key, seen) in keys.iter().zip(all(looks).await) {
-            // As in a search, a key is left out that this user may not read.
+            // Like the scan, skip keys that this user may not read.
             if let Ok(seen) = seen
                 && key.starts_with(prefix)
             {
@@ -102,13 +103,15 @@ impl Pace {
     }
 }
 
-/// A million keys are 670 pages, which take half a minute. Four viewers ask a hundred times a second at most.
+/// The shortest interval between pages. A million keys are 670 pages, which take half a minute.
+/// Four viewers ask a hundred times a second at most.
 const PAGE_EVERY: Duration = Duration::from_millis(40);
-/// Requests a second. Four viewers at full speed make two thirds of that.
+/// Requests per second above which a server is busy. Four viewers at full speed cause two thirds of
+/// this.
 const BUSY_FROM: f64 = 1500.0;
-/// A busy server has so many times as long for others as a page took.
+/// On a busy server, the pause is this multiple of the time that the last page took.
 const BUSY_SHARE: u32 = 100;
-/// A page that takes longer has mostly been on its way, which costs the server nothing.
+/// Caps the pause: a slower page is mostly network latency, which costs the server nothing.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_secs(1);
 

@@ -1,4 +1,4 @@
-//! What the page for operators asks of a client besides its public API.
+//! Crate-private client methods for the operator page.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,33 +14,33 @@ use crate::observe::recent::Failure;
 use crate::util::clock::Timestamp;
 
 impl LockClient {
-    /// What this client holds, with the names of the locks.
+    /// The leases that this client holds, with their lock names.
     pub(crate) fn leases(&self) -> Vec<(Name, Arc<Lease>)> {
         let mut leases = self.0.core.named_leases();
         leases.retain(|(_, lease)| lease.over().is_none());
         leases
     }
 
-    /// The keys that callers of this client wait for, with their number.
+    /// The keys that callers of this client wait for, each with its number of waiters.
     pub(crate) fn awaited(&self) -> impl Iterator<Item = (Arc<str>, usize)> {
         self.0.core.awaited().into_iter().map(|(key, callers, _)| (key, callers))
     }
 
-    /// The last losses and time-outs, and how long ago they were, the newest first.
+    /// The last losses and timeouts, and how long ago they were, the newest first.
     pub(crate) fn failures(&self) -> Vec<(Failure, Duration)> {
         self.0.core.recent.all()
     }
 
-    /// Says who holds a key, as it stands in the store with the namespace, and who waits for it.
+    /// Returns the holders and waiters of `key`, which includes the namespace.
     ///
-    /// Awaits: the answer. It only looks.
+    /// Cancel safe: it only reads.
     pub(crate) async fn inspect_stored(&self, key: &Arc<str>) -> Result<LockStatus, LockError> {
         self.look(key).await.map_err(|error| refusal::store(error).with_key(key))
     }
 
-    /// Takes the lock of a key from this owner and nobody else: both as they stand in the store.
+    /// Force-unlocks only `owner` of `key`, which includes the namespace.
     ///
-    /// Awaits, as [`force_unlock`](Self::force_unlock), which says what becomes of a dropped call.
+    /// See [`force_unlock`](Self::force_unlock) for cancel safety.
     pub(crate) async fn free_from(
         &self,
         key: &str,
@@ -49,12 +49,12 @@ impl LockClient {
         self.force_unlock(UnlockTarget::owner_of(key, owner)).await
     }
 
-    /// Why nobody can list the locks of this store or change their owners, if so.
+    /// Why this store cannot list locks or change their owners; `None` if it can.
     pub(crate) fn lacks_admin(&self) -> Option<&'static str> {
         self.0.core.lacks_admin()
     }
 
-    /// Whether a call of this client is the one that `owner` names.
+    /// Whether `owner` belongs to a call of this client.
     pub(crate) fn made(&self, owner: &str) -> bool {
         self.0.core.instance.made_itself(owner)
     }

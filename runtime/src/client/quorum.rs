@@ -51,7 +51,7 @@ impl From<redis::Client> for QuorumNode {
     }
 }
 
-/// Refuses nodes that make no quorum.
+/// Checks that `nodes` form a valid quorum.
 pub(super) fn check(nodes: &[Store]) -> Result<(), String> {
     if !(LEAST..=MOST).contains(&nodes.len()) {
         return Err(format!(
@@ -97,7 +97,7 @@ pub(super) fn check(nodes: &[Store]) -> Result<(), String> {
         }
         let same = |other: &Store| match (node, other) {
             (Store::Memory(one), Store::Memory(other)) => one.is_same(other),
-            // Two names of one server are not found out; one name twice is.
+            // Detects a repeated URL, but not two names for one server.
             (Store::Url(one), Store::Url(other)) => one == other && one != "memory:",
             #[cfg(feature = "redis")]
             (Store::Redis(one), Store::Redis(other)) => {

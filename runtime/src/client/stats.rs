@@ -1,4 +1,4 @@
-//! Figures of a client, for health pages and tests.
+//! Statistics of a client, for health pages and tests.
 
 use std::time::Duration;
 
@@ -6,46 +6,47 @@ use super::LockClient;
 use crate::observe::by_name::Snapshot;
 use crate::util::sort::sort_by;
 
-/// What a client does and has done: the answer of [`LockClient::stats`].
+/// The statistics of a client, returned by [`LockClient::stats`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClientStats {
-    /// The locks that its callers asked for, in the order of their names.
+    /// The locks that callers have requested, sorted by name.
     pub locks: Vec<LockStats>,
 }
 
-/// The locks of one name: what they do now, and what was counted since the client was made.
+/// Statistics for all locks with one name: their current state, and totals since the client was
+/// created.
 ///
 /// The name is the key's template or what [`name`](crate::LockOptions::name) sets, as in
 /// [metrics](crate::guide::metrics). Beyond 1000 names, further ones count together as `unnamed`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LockStats {
-    /// What the locks are called.
+    /// The name of the locks.
     pub name: String,
     /// How many are held now.
     pub held: usize,
-    /// How many callers stand in a queue now.
+    /// How many callers are waiting now.
     pub waiting: usize,
-    /// For how long the oldest hold has lasted. `None` if nothing is held.
+    /// How long the oldest hold has lasted. `None` if nothing is held.
     pub oldest_hold: Option<Duration>,
-    /// How long a hold lasts as a rule. `None` before ten of them have ended.
+    /// The typical duration of a hold. `None` until ten holds have ended.
     pub usual_hold: Option<Duration>,
     /// How many calls got their lock. Nested calls are not counted: they have it already.
     pub acquired: u64,
-    /// How many calls got an error instead, single tries that found the lock held among them.
+    /// How many calls got an error instead, including single tries that found the lock held.
     pub failed: u64,
-    /// How many locks ended before the work under them.
+    /// How many locks were lost before their work finished.
     pub lost: u64,
     /// How many renewals the store confirmed.
     pub renewed: u64,
-    /// How many renewals got no answer. They are tried again as long as the lease lasts.
+    /// How many renewals got no reply. They are retried as long as the lease lasts.
     pub failed_renewals: u64,
 }
 
 impl LockClient {
-    /// Says how many locks this client holds and waits for, by name, and what it has counted. It asks no store, and
-    /// needs no feature.
+    /// Returns this client's statistics by lock name. Does not contact the store, and needs no
+    /// cargo feature.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {

@@ -1,4 +1,4 @@
-//! Which store a client is on, and how it is reached: as the user says it.
+//! The store of a client and its connection settings, as the user configured them.
 
 use std::time::Duration;
 
@@ -28,12 +28,12 @@ impl Store {
     }
 }
 
-/// What holds for each server of a store.
+/// Settings that apply to every server of a store.
 #[derive(Clone)]
 pub(super) struct StoreSettings {
     pub(super) connect_timeout: Duration,
     pub(super) response_timeout: Duration,
-    /// How long a grant stands before it is confirmed.
+    /// How long a waiter has to confirm a grant.
     pub(super) claim: Duration,
     pub(super) min_replicas: u32,
     #[cfg(feature = "tls")]
