@@ -9,7 +9,7 @@ use tokio::task::coop::consume_budget;
 #[derive(Clone, Debug)]
 pub(crate) struct Attempt<T>(Arc<Shared<T>>);
 
-/// The attempt's end, by which it tells its outcome. Its drop wakes the callers.
+/// The sending half of an attempt, which sets the outcome. Dropping it wakes the callers.
 #[derive(Debug)]
 pub(crate) struct Report<T>(Arc<Shared<T>>);
 
@@ -26,9 +26,10 @@ impl<T: Clone> Attempt<T> {
         (Report(Arc::clone(&shared)), Self(shared))
     }
 
-    /// Waits for the outcome; `None` if the attempt was dropped, as at the end of its runtime.
+    /// Waits for the outcome; `None` if the attempt was dropped, for example because its runtime
+    /// shut down.
     pub(crate) async fn outcome(self) -> Option<T> {
-        // A closed semaphore never yields, and a caller may try again and again.
+        // A closed semaphore never yields, and a caller may retry in a loop.
         consume_budget().await;
         let _closed = self.0.running.acquire().await;
         self.0.outcome.get().cloned()

@@ -1,33 +1,34 @@
-//! Pauses between tries: growing, capped, and jittered so that processes do not move in step.
+//! Capped exponential backoff, with jitter so that processes do not retry in step.
 
 use std::time::Duration;
 
 /// The pause after the `failures`-th failure in a row (from 0): doubling from `first` up to `cap`,
-/// less a part of at most a half.
+/// minus a jitter of up to half.
 pub(crate) fn pause(failures: u32, first: Duration, cap: Duration, chance: Chance) -> Duration {
     let full = first.saturating_mul(2u32.saturating_pow(failures)).min(cap);
     full - chance.part_of(full / 2)
 }
 
-/// A random number. State machines are given it, so that tests can repeat their decisions.
+/// A random number from 0 to 1. State machines take it as an argument, so that tests can repeat
+/// their decisions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Chance(f64);
 
 impl Chance {
-    /// Rolls. Uuids are the only source of randomness that the crate needs.
+    /// Draws a number. UUIDs are the only source of randomness that the crate needs.
     pub(crate) fn roll() -> Self {
         let (_, low) = uuid::Uuid::new_v4().as_u64_pair();
         // The top two bits of this half are fixed; the 32 taken here are random.
         Self(f64::from((low >> 16) as u32) / (f64::from(u32::MAX) + 1.0))
     }
 
-    /// Always the same roll, 0 to 1, for tests.
+    /// A fixed number from 0 to 1, for tests.
     #[cfg(test)]
     pub(crate) const fn fixed(roll: f64) -> Self {
         Self(roll)
     }
 
-    /// Between nothing and all of `duration`.
+    /// Scales `duration` by this number.
     pub(crate) fn part_of(self, duration: Duration) -> Duration {
         duration.mul_f64(self.0)
     }

@@ -1,13 +1,13 @@
 //! The only file that reads time.
 //!
 //! Validity of a hold is judged on a clock that also counts suspend: a machine that slept past the
-//! lease must find its locks lost at the first look. The memory store uses tokio's clock instead,
+//! lease must find its locks lost at the first check. The memory store uses tokio's clock instead,
 //! so that a test under paused time can move it.
 
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-/// Which clock a client's store lives by.
+/// The clock of a client, which depends on its store.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Clock {
     /// Time since boot, suspend included.
@@ -50,12 +50,12 @@ impl Timestamp {
         self.0
     }
 
-    /// The first whole multiple of `step` from here on.
+    /// Rounds up to a multiple of `step`.
     pub(crate) fn rounded_up(self, step: Duration) -> Self {
         Self(self.0.checked_next_multiple_of(nanos(step)).unwrap_or(self.0))
     }
 
-    /// How far this lies after `earlier`; zero if it does not.
+    /// The time elapsed since `earlier`, saturating at zero.
     pub(crate) fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
@@ -79,14 +79,14 @@ impl Sub<Duration> for Timestamp {
     }
 }
 
-/// The wall clock, in microseconds since 1970: for what must go on after a restart, never for
-/// durations.
+/// The wall clock, in microseconds since 1970: for values that must keep growing across a restart,
+/// never for durations.
 pub(crate) fn unix_micros() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     since.map_or(0, |since| u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
 }
 
-/// A duration in nanoseconds, or the most that can be said.
+/// A duration in nanoseconds, saturating at `u64::MAX`.
 pub(crate) fn nanos(duration: Duration) -> u64 {
     let seconds = duration.as_secs().saturating_mul(1_000_000_000);
     seconds.saturating_add(duration.subsec_nanos().into())
@@ -110,7 +110,7 @@ fn posix_nanos(clock: rustix::time::ClockId) -> u64 {
     (time.tv_sec as u64).saturating_mul(1_000_000_000).saturating_add(time.tv_nsec as u64)
 }
 
-// Elsewhere the best the standard library has; whether it counts suspend is up to the system.
+// Other systems use `Instant`; whether it counts suspend is up to the system.
 #[cfg(not(unix))]
 fn boot_nanos() -> u64 {
     use std::sync::LazyLock;

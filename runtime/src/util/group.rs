@@ -1,6 +1,6 @@
 //! Sorting the items of a batch into groups, and the answers back into the order of the batch.
 
-/// The positions of the items by the group that each belongs to. Groups are few.
+/// Groups the positions of a batch by each item's group number. Assumes few groups.
 pub(crate) fn by_group(group_of: &mut dyn Iterator<Item = usize>) -> Vec<(usize, Vec<usize>)> {
     let mut groups: Vec<(usize, Vec<usize>)> = Vec::new();
     for (position, group) in group_of.enumerate() {
@@ -21,7 +21,7 @@ pub(crate) fn pick<T: Clone>(items: &[T], positions: &[usize]) -> Vec<T> {
     picked
 }
 
-/// Puts the answers for the items at `positions` where they belong.
+/// Writes `part`, the replies for one group, to their `positions` in `answers`.
 pub(crate) fn put_back<T>(answers: &mut [T], positions: &[usize], part: Vec<T>) {
     for (position, answer) in positions.iter().zip(part) {
         answers[*position] = answer;

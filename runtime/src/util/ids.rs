@@ -4,14 +4,15 @@ use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::Arc;
 
-/// A map with a fast hasher. The usual one defends against keys that an outsider chooses, which
-/// these are not.
+/// A map with a fast hasher. It needs no protection against hash flooding, because no attacker
+/// chooses these keys.
 pub(crate) type IdMap<K, V> = HashMap<K, V, BuildHasherDefault<IdHasher>>;
 
-/// Ids or other numbers by keys, owners or names. One type for all of them, since each type of map is compiled anew.
+/// A map from keys, owners or names to numbers. One type serves them all, because each map type
+/// adds compile time.
 pub(crate) type NumbersByText = HashMap<Arc<str>, u64, foldhash::fast::RandomState>;
 
-/// Spreads numbers that follow each other over all bits (Fibonacci hashing).
+/// Spreads consecutive numbers over all bits (Fibonacci hashing).
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct IdHasher(u64);
 

@@ -7,8 +7,8 @@ use std::sync::{Arc, LazyLock};
 use uuid::Uuid;
 use uuid::fmt::Simple;
 
-/// Makes owner strings, `<instance>/<id>`: an operator reads in the store who holds a lock. Where several may
-/// hold it, the [limit](limit_of) follows: `<instance>/<id>+<limit>`.
+/// Makes owner strings, `<instance>/<id>`, which show an operator who holds a lock. For locks with
+/// several holders, the [limit](limit_of) follows: `<instance>/<id>+<limit>`.
 ///
 /// The first half of an id is the random number of the process. Names are not enough to tell
 /// processes apart: in two containers with the same host name both may have the process id 1.
@@ -37,7 +37,8 @@ impl Instance {
         self.write_owner(0).into()
     }
 
-    /// A new owner string for a lock that `limit` may hold at once, or any number if it is zero.
+    /// A new owner string for a lock that `limit` callers may hold at once, or any number if it is
+    /// zero.
     pub(crate) fn new_owner_among(&self, limit: u32) -> Arc<str> {
         let limit = limit.to_string();
         let mut owner = self.write_owner(1 + limit.len());
@@ -46,9 +47,9 @@ impl Instance {
         owner.into()
     }
 
-    /// An owner string with room for so many bytes more.
+    /// A new owner string with `room` bytes of spare capacity.
     fn write_owner(&self, room: usize) -> String {
-        // Counted up from a random number, since to draw one each time would cost a system call.
+        // Counted up from a random number, because drawing one each time would cost a system call.
         let given = self.ids_given.fetch_add(1, Ordering::Relaxed);
         let id = Uuid::from_u64_pair(self.process, self.first_id.wrapping_add(given)).simple();
         let mut owner = String::with_capacity(self.name.len() + 1 + Simple::LENGTH + room);
@@ -83,7 +84,7 @@ impl Instance {
 static PROCESS: LazyLock<u64> = LazyLock::new(random);
 
 fn random() -> u64 {
-    // Two bits of this half are fixed, of the other one four.
+    // This half has two fixed bits; the other half has four.
     Uuid::new_v4().as_u64_pair().1
 }
 
@@ -96,7 +97,8 @@ pub(crate) fn is_owner(text: &str) -> bool {
     })
 }
 
-/// Whether an instance may have this name. `shared+<limit>/<id>` stands in Redis for several owners.
+/// Whether an instance may have this name. `shared+<limit>/<id>` is reserved: in Redis it marks a
+/// lock with several owners.
 pub(crate) fn is_name(name: &str) -> bool {
     let limit = name.strip_prefix("shared+");
     !name.is_empty() && !limit.is_some_and(has_only_digits)
@@ -112,9 +114,10 @@ pub(crate) fn instance_of(owner: &str) -> Option<&str> {
     is_owner(owner).then_some(name)
 }
 
-/// How many may hold the lock beside this owner, itself included; zero for any number. `None` if nobody may.
+/// The maximum number of holders that `owner` asked for: zero for unlimited, `None` for an
+/// exclusive lock.
 pub(crate) fn limit_of(owner: &str) -> Option<u32> {
-    // The usual owner, whose id is the end of it.
+    // Fast path: an exclusive owner string ends with its id.
     let id_begins = owner.len().checked_sub(Simple::LENGTH + 1);
     if id_begins.is_some_and(|at| owner.as_bytes()[at] == b'/') {
         return None;
@@ -195,7 +198,7 @@ mod tests {
         assert_eq!(limit_of("another program+1"), None);
     }
 
-    /// As processes with the id 1 in two containers with the same host name.
+    /// Models processes with the id 1 in two containers with the same host name.
     #[test]
     fn processes_of_one_name_know_their_own_owners() {
         let ours = Instance::named("host:1");

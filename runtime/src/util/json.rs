@@ -1,8 +1,8 @@
-//! Writes strings of JSON.
+//! Writes JSON strings.
 
 use std::fmt::Write;
 
-/// Writes `value` as a string of JSON, quotes included.
+/// Writes `value` as a JSON string, quotes included.
 pub(crate) fn string(json: &mut String, value: &str) {
     json.push('"');
     for character in value.chars() {

@@ -1,7 +1,8 @@
-//! Connections by keys, each opened by one attempt for all who ask.
+//! A pool with one connection per key. Concurrent callers share one attempt to open it.
 //!
-//! A caller that finds no open connection starts an attempt, or joins the one under way. The attempt is a
-//! task of its own: the caller that started it may leave, and the others still get their answer.
+//! A caller that finds no open connection starts an attempt, or joins the one under way. The
+//! attempt is a task of its own: the caller that started it may be cancelled, and the others still
+//! get the result.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -20,7 +21,7 @@ pub(crate) trait Pooled: Clone + Send + Sync + 'static {
 /// Connections `C` by keys `K`.
 pub(crate) struct Pool<K, C, E>(Mutex<Slots<K, C, E>>);
 
-/// One for each key. They are few.
+/// One slot per key. There are few keys, so a linear search is enough.
 type Slots<K, C, E> = Vec<(K, Slot<C, E>)>;
 
 enum Slot<C, E> {
@@ -44,7 +45,7 @@ where
         }
     }
 
-    /// The connection, opened by `open` if need be. `None` if the attempt ended with its runtime.
+    /// The connection, opened by `open` if need be. `None` if the attempt's runtime shut down.
     ///
     /// Must be called on a tokio runtime, unless `open` is ready at its first poll.
     pub(crate) async fn get_or_open(
@@ -66,9 +67,9 @@ where
         attempt.outcome().await
     }
 
-    /// Takes out the connection that `is_target` recognizes, and no later one with the same key.
+    /// Removes the connection for `key` if `is_target` accepts it, so that a newer one is kept.
     ///
-    /// The caller drops it: its end may come back to this pool.
+    /// The caller drops the connection, because its `Drop` may lock this pool.
     #[must_use]
     pub(crate) fn remove(&self, key: &K, is_target: impl FnOnce(&C) -> bool) -> Option<C> {
         let mut slots = self.slots();
@@ -116,14 +117,15 @@ where
         let opening = open();
         let work = Box::pin(async move {
             reservation.fill(opening.await, report);
-            // Not before: the next connection may use what the closed one had.
+            // Dropped only now: the new connection may reuse resources of the closed one.
             drop(closed);
         });
         Lookup::First(attempt, work)
     }
 
     fn slots(&self) -> MutexGuard<'_, Slots<K, C, E>> {
-        // Each change is one insertion or removal, so the map is whole even if the mutex is poisoned.
+        // Each change is one insertion or removal, so the list is consistent even if the mutex is
+        // poisoned.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -144,11 +146,11 @@ fn position<K: Eq, C, E>(slots: &Slots<K, C, E>, key: &K) -> Option<usize> {
 enum Lookup<C, E> {
     Open(C),
     Opening(Attempt<Result<C, E>>),
-    /// This caller has to do the work.
+    /// This caller started the attempt and must run the `Work`.
     First(Attempt<Result<C, E>>, Work),
 }
 
-/// The slot of an attempt. If it is dropped unfilled, with the runtime of the attempt, the slot is freed.
+/// Reserves a slot for an attempt. Frees the slot if dropped unfilled, as at runtime shutdown.
 struct Reservation<K, C, E>
 where
     K: Clone + Eq + Send + 'static,
@@ -169,12 +171,12 @@ where
     fn fill(self, outcome: Result<C, E>, report: Report<Result<C, E>>) {
         if let Some(pool) = self.pool.upgrade() {
             let mut slots = pool.slots();
-            // Before anybody hears of it: a caller that tries again after a failure starts a new attempt.
+            // Free the slot before waking the callers, so that a retry starts a new attempt.
             take(&mut slots, &self.key);
             if let Ok(connection) = &outcome
                 && connection.is_open()
             {
-                // If it closes from here on, it finds itself in the pool.
+                // A connection that closes after this check finds its slot and can remove it.
                 slots.push((self.key.clone(), Slot::Open(connection.clone())));
             }
         }

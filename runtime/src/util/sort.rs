@@ -1,15 +1,16 @@
-//! One sort for items of all types: that of the standard library is large, and compiled anew for each comparison.
+//! A sort shared by all item types. The standard sort is large, and is compiled again for each
+//! comparison function.
 
 use std::cmp::Ordering;
 
-/// Sorts `items`. Equal ones may change places.
+/// Sorts `items`. The sort is unstable.
 pub(crate) fn sort_by<T>(items: &mut [T], compare: fn(&T, &T) -> Ordering) {
     for (one, other) in swaps(items.len(), &|one, other| compare(&items[one], &items[other])) {
         items.swap(one, other);
     }
 }
 
-/// The swaps that sort so many items, which `compare` knows by their positions.
+/// Returns the swaps that sort `count` items. `compare` takes their original indices.
 fn swaps(count: usize, compare: &dyn Fn(usize, usize) -> Ordering) -> Vec<(usize, usize)> {
     let mut sorted: Vec<usize> = (0..count).collect();
     sorted.sort_unstable_by(|one, other| compare(*one, *other));

@@ -1,5 +1,5 @@
-//! Tasks and threads in the background, all of one type: each type of its own would be compiled with all of the
-//! code that starts one.
+//! Spawns background tasks and threads. Their work is boxed, so that the spawning code is compiled
+//! only once.
 
 use std::future::Future;
 use std::io;
@@ -9,20 +9,20 @@ use std::thread;
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 
-/// What a task does.
+/// The future of a background task.
 pub(crate) type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Does `work` on the current runtime.
+/// Spawns `work` on the current runtime.
 pub(crate) fn spawn(work: Work) -> AbortHandle {
     Handle::current().spawn(work).abort_handle()
 }
 
-/// Does `work` on `runtime`.
+/// Spawns `work` on `runtime`.
 pub(crate) fn spawn_on(runtime: &Handle, work: Work) {
     drop(runtime.spawn(work));
 }
 
-/// Does `work` on a new thread.
+/// Spawns `work` on a new thread.
 pub(crate) fn spawn_thread(name: &str, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
     thread::Builder::new().name(name.to_owned()).spawn(work).map(drop)
 }

@@ -1,4 +1,4 @@
-//! Time-outs that do not blame the other side for a runtime that was blocked.
+//! Timeouts that do not mistake a blocked runtime for a slow peer.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-/// What `future` returns within `limit`.
+/// Returns the output of `future`, or `None` if it is not ready within `limit`.
 pub(crate) async fn within<F: Future>(
     limit: Duration,
     mut future: Pin<&mut F>,
