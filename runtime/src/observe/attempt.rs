@@ -1,4 +1,4 @@
-//! A call for a lock, as operators see it: how long it waited and what came of it, then how long it had the lock.
+//! Metrics and spans for one call: its wait, its outcome, and how long it held the lock.
 
 use std::sync::Arc;
 
@@ -11,19 +11,19 @@ use crate::options::Settings;
 use crate::protocol::hold::End;
 use crate::util::clock::{Clock, Timestamp};
 
-/// A call on its way to a lock. Dropped before it has an outcome, it was given up.
+/// Measures an acquire. If dropped without an outcome, it counts as cancelled.
 #[derive(Debug)]
 pub(crate) struct Attempt {
-    /// `None` once the outcome is noted, or if there is nothing to note.
+    /// `None` once the outcome is recorded, or if there is nothing to record.
     name: Option<Name>,
     begun_at: Timestamp,
     is_single_try: bool,
     span: AcquireSpan,
 }
 
-/// The time that a call has its lock, until it is dropped: after the hold, so that a loss is told from a
-/// release. What it has spawned may stay longer.
-// Boxed: it is moved with its call several times, and is empty unless somebody measures.
+/// Measures how long a call holds its lock, until dropped. Drop it after the hold, so that it can
+/// tell a loss from a release. Tasks that the call spawned may hold the lock for longer.
+// Boxed: it is moved with its call several times, and is empty unless metrics or spans are enabled.
 #[derive(Debug)]
 pub(crate) struct Stay(Option<Box<Begun>>);
 
@@ -36,14 +36,14 @@ struct Begun {
 }
 
 impl Attempt {
-    /// Begins now, for the lock of `key`.
+    /// Starts measuring an acquire of `key`.
     pub(crate) fn new(name: &Name, key: &str, clock: Clock, settings: &Settings) -> Self {
         let begun_at = if metrics::ARE_ON { clock.now() } else { Timestamp::ZERO };
         let (span, is_single_try) = (AcquireSpan::new(name, key), settings.wait().is_zero());
         Self { name: Some(name.clone()), begun_at, is_single_try, span }
     }
 
-    /// One that is refused before it begins; without a name it is not counted.
+    /// An attempt that is refused before it begins; without a name it is not counted.
     pub(crate) fn not_begun(name: Option<Name>) -> Self {
         let span = AcquireSpan::none();
         Self { name, begun_at: Timestamp::ZERO, is_single_try: false, span }
@@ -90,7 +90,7 @@ impl Attempt {
 }
 
 impl Stay {
-    /// That of a call which is inside already, or has no lock.
+    /// Measures nothing, for a nested call or a call without a lock.
     pub(crate) fn none() -> Self {
         Self(None)
     }
@@ -129,7 +129,7 @@ impl Begun {
                 cause
             }
             Some(Ended::Released) => "released",
-            // A task that the call has spawned is inside.
+            // A task that the call has spawned still holds the lock.
             None => "left",
         });
     }

@@ -1,4 +1,5 @@
-//! Messages that a failing store causes by the hundred: the first few are logged, the others counted.
+//! Rate-limits the log messages that a failing store causes: the first few are logged, the rest
+//! counted.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -7,7 +8,7 @@ use std::time::Duration;
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::task;
 
-/// Messages of one kind.
+/// The rate limiter for one kind of message.
 #[derive(Debug)]
 pub(super) struct Burst(Mutex<Window>);
 
@@ -23,7 +24,7 @@ struct Window {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Log,
-    /// It is counted, and is the first of its window that is.
+    /// Suppress the message, as the first of its window, and schedule the summary.
     CountFirst,
     Count,
 }
@@ -33,13 +34,13 @@ impl Burst {
         Self(Mutex::new(Window::NONE))
     }
 
-    /// Whether to tell a message. One that is not logged is counted, and when the window is over `sum_up` is
-    /// called with their number.
+    /// Whether to log a message. Suppressed messages are counted, and `sum_up` is called with their
+    /// number when the window ends.
     pub(super) fn lets_through(&'static self, sum_up: fn(usize)) -> bool {
         let verdict = self.window().message(Clock::Boot.now());
         if verdict == Verdict::CountFirst {
-            // The store is silent, and so may everybody be from now on: a thread of its own tells the rest.
-            // Without one the number is lost, and the messages that were logged are there.
+            // No further message may come, so a thread logs the summary. If it cannot be spawned,
+            // the count is lost.
             drop(task::spawn_thread(
                 "distlock-summary",
                 Box::new(move || {
@@ -54,7 +55,7 @@ impl Burst {
     }
 
     fn window(&self) -> MutexGuard<'_, Window> {
-        // Each change is one assignment, so a poisoned window is a whole one.
+        // Each change is one assignment, so a poisoned window is still consistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -63,7 +64,7 @@ impl Window {
     const NONE: Self = Self { began_at: Timestamp::ZERO, logged: 0, suppressed: 0 };
 
     fn message(&mut self, now: Timestamp) -> Verdict {
-        // What is counted is logged before a new window begins.
+        // A window with suppressed messages ends only with its summary.
         if self.logged == 0 || self.suppressed == 0 && now.since(self.began_at) >= PERIOD {
             *self = Self { began_at: now, logged: 1, suppressed: 0 };
             return Verdict::Log;

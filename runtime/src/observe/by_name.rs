@@ -1,7 +1,7 @@
-//! What a client counts of its locks, by their names.
+//! A client's counters, by lock name.
 //!
-//! Part of the state that each call changes anyway, under the same mutex: so it costs a call some dozens of
-//! instructions, and nobody waits for it.
+//! They live under the mutex that each call takes anyway, so counting costs a few dozen
+//! instructions and no extra locking.
 
 use std::time::Duration;
 
@@ -14,25 +14,25 @@ use crate::util::ids::NumbersByText;
 pub(crate) struct LocksByName {
     counts: Vec<Counts>,
     ids: NumbersByText,
-    /// The name that was looked up last: most often the next one, too.
+    /// Caches the last lookup, because the next one is usually for the same name.
     last: NameId,
 }
 
-/// Stands for a name. Valid for one client, as long as it lives.
+/// The index of a name. Valid for one client, for its whole lifetime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NameId(u32);
 
-/// What is counted of the locks of one name since the client was made.
+/// The counters of one lock name, since the client was created.
 #[derive(Clone, Debug)]
 pub(crate) struct Counts {
     pub(crate) name: Name,
-    /// How many callers stand in a queue now.
+    /// How many callers are waiting now.
     pub(crate) waiting: usize,
     /// Calls that got their lock.
     pub(crate) acquired: u64,
     /// Calls that asked for the lock and got an error.
     pub(crate) failed: u64,
-    /// Locks that ended before the work under them.
+    /// Locks that were lost before their work finished.
     pub(crate) lost: u64,
     /// Renewals that the store confirmed.
     pub(crate) renewed: u64,
@@ -41,24 +41,24 @@ pub(crate) struct Counts {
     usual: UsualHold,
 }
 
-/// All that is known of the locks of one name at one moment.
+/// The counters and current state of one lock name.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
     pub(crate) counts: Counts,
     pub(crate) held: usize,
-    /// For how long the oldest hold has lasted, if there is one.
+    /// How long the oldest hold has lasted, if there is one.
     pub(crate) oldest_hold: Option<Duration>,
 }
 
-/// How long locks of one name are held as a rule.
+/// The typical hold time of one lock name.
 ///
-/// A running mean in which each hold counts for an eighth, and for at most twice the mean: so one that got stuck
-/// does not make the next one look usual.
+/// A moving average. Each hold has a weight of 1/8 and is capped at about twice the mean, so that
+/// one stuck hold does not make the next one look normal.
 #[derive(Clone, Copy, Debug, Default)]
 struct UsualHold {
     /// In nanoseconds.
     mean: u64,
-    /// How many holds it is made of, up to [`MIN_SAMPLES`].
+    /// The number of samples, up to [`MIN_SAMPLES`].
     holds: u8,
 }
 
@@ -70,11 +70,11 @@ impl LocksByName {
         this
     }
 
-    /// The id of `name`. Beyond [`MAX_NAMES`] it is that of the locks without a name: a program may make a name for
-    /// each key.
+    /// The id of `name`. Beyond [`MAX_NAMES`] names, returns `UNNAMED`, because a program may make
+    /// a name for each key.
     #[inline]
     pub(crate) fn id(&mut self, name: &Name) -> NameId {
-        // The same text at the same place in memory.
+        // Fast path: compare by address.
         if !std::ptr::eq(&*self.counts[self.last.index()].name, &**name) {
             self.last = self.find(name);
         }
@@ -148,30 +148,30 @@ impl Counts {
         }
     }
 
-    /// A lock was released that was held since `begun_at`.
+    /// Records the release of a lock held since `begun_at`.
     #[inline]
     pub(crate) fn released(&mut self, begun_at: Timestamp, now: Timestamp) {
         self.usual.add(now.as_nanos().saturating_sub(begun_at.as_nanos()));
     }
 
-    /// How long the lock is held as a rule. `None` before there were enough holds to say so.
+    /// The typical hold time. `None` until there are enough samples.
     pub(crate) fn usual_hold(&self) -> Option<Duration> {
         (self.usual.holds == MIN_SAMPLES).then(|| Duration::from_nanos(self.usual.mean))
     }
 
-    /// After what time a hold lasts far longer than is usual, if that is known.
+    /// The age at which a hold counts as overlong, if the typical hold time is known.
     pub(crate) fn overlong_after(&self) -> Option<Duration> {
         self.usual_hold().map(|usual| (usual * OVERLONG_FACTOR).max(SHORTEST_OVERLONG))
     }
 }
 
 impl Snapshot {
-    /// Of a name whose locks are free.
+    /// A snapshot with no held locks.
     pub(crate) fn new(counts: Counts) -> Self {
         Self { counts, held: 0, oldest_hold: None }
     }
 
-    /// Whether any call had to do with the name.
+    /// Whether any call has used the name.
     pub(crate) fn is_used(&self) -> bool {
         let Counts { waiting, acquired, failed, .. } = self.counts;
         waiting > 0 || acquired > 0 || failed > 0
@@ -190,16 +190,17 @@ impl UsualHold {
     }
 }
 
-/// So many names are told apart.
+/// The maximum number of names that are counted separately.
 const MAX_NAMES: usize = 1000;
 
-/// So many holds say what is usual.
+/// The number of holds needed before the typical hold time is known.
 const MIN_SAMPLES: u8 = 10;
 
-/// A hold is overlong after so many times the usual time,
+/// A hold is overlong after this multiple of the typical hold time.
 const OVERLONG_FACTOR: u32 = 10;
 
-/// and not before this: later than the first renewal of the default lease, so that nobody has to look earlier.
+/// The minimum age of an overlong hold. Later than the first renewal of the default lease, so that
+/// no earlier check is needed.
 const SHORTEST_OVERLONG: Duration = Duration::from_secs(5);
 
 /// Lets the mean grow from zero: a millisecond, in nanoseconds.

@@ -1,8 +1,8 @@
-//! What is counted for operators, and how it is called.
+//! The metrics and their names.
 //!
-//! The labels are the lock's name, never its key, and a few fixed words: so
-//! there are as many series as there are locks in the code. Nothing here is called under a mutex: a
-//! recorder is code of the user's.
+//! The labels are the lock's name, never its key, and a few fixed words: so there are as many
+//! series as there are locks in the code. Nothing here is called under a mutex: a recorder is user
+//! code.
 
 use std::time::Duration;
 
@@ -23,33 +23,34 @@ pub(super) struct Gauges {
 /// Whether anything is counted.
 pub(super) const ARE_ON: bool = true;
 
-/// A call for a lock ended.
+/// Counts an acquire by its outcome.
 pub(super) fn ended(name: &Name, outcome: &'static str) {
     count(ACQUIRES, &labels(name, "outcome", outcome), 1);
 }
 
-/// A call got its lock.
+/// Records how long a successful acquire waited.
 pub(super) fn waited(name: &Name, waited: Duration) {
     time(WAIT, &[("lock", name.clone())], waited);
 }
 
-/// A call has its lock no more.
+/// Records how long a call held its lock.
 pub(super) fn held(name: &Name, held: Duration) {
     time(HOLD, &[("lock", name.clone())], held);
 }
 
-/// A lock ended before the work under it.
+/// Counts a lock that was lost before its work finished.
 pub(super) fn lost(name: &Name, cause: &'static str) {
     count(LOST, &labels(name, "cause", cause), 1);
 }
 
-/// So many renewals were answered, and so many were not, since this was called last.
+/// Counts the confirmed and failed renewals since the last report.
 pub(super) fn renewals(name: &Name, renewed: u64, failed: u64) {
     count(RENEWALS, &labels(name, "outcome", "renewed"), renewed);
     count(RENEWALS, &labels(name, "outcome", "failed"), failed);
 }
 
-/// A release failed. Of which lock is for the traces to say: it is the store that is in trouble.
+/// Counts a failed release. It has no lock label, because the store is at fault; the log names the
+/// lock.
 pub(super) fn release_failed(cause: &'static str) {
     count(FAILED_RELEASES, &[("cause", Name::Static(cause))], 1);
 }
@@ -65,7 +66,7 @@ pub(super) fn gauges(name: &Name, gauges: &Gauges) {
     }
 }
 
-/// Sees to it that each counter of a name is there before its first event.
+/// Creates every counter of a name, so that the series exist before their first event.
 pub(super) fn touch(name: &Name) {
     for outcome in OUTCOMES {
         count(ACQUIRES, &labels(name, "outcome", outcome), 0);
@@ -75,14 +76,14 @@ pub(super) fn touch(name: &Name) {
     }
 }
 
-/// As [`touch`], for the counters without a name.
+/// Like [`touch`], for the counters without a name.
 pub(super) fn touch_releases() {
     for cause in CAUSES_OF_FAILED_RELEASES {
         count(FAILED_RELEASES, &[("cause", Name::Static(cause))], 0);
     }
 }
 
-/// Tells the recorder what the metrics mean.
+/// Registers the help texts of the metrics.
 pub(crate) fn describe() {
     describe_count(ACQUIRES, "Calls for a lock, by how they ended");
     describe_time(WAIT, "How long calls waited that got their lock");
@@ -111,7 +112,7 @@ const USUAL_HOLD: &str = "distlock_usual_hold_seconds";
 const WAIT: &str = "distlock_wait_seconds";
 const WAITING: &str = "distlock_waiting";
 
-/// All that [`Attempt`](super::attempt::Attempt) counts.
+/// Every outcome that [`Attempt`](super::attempt::Attempt) counts.
 const OUTCOMES: [&str; 15] = [
     "acquired",
     "backend",

@@ -1,4 +1,4 @@
-//! What operators learn: metrics and tracing.
+//! Metrics and tracing.
 
 #[cfg(any(feature = "metrics", feature = "tracing"))]
 pub(crate) mod attempt;

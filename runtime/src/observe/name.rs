@@ -1,4 +1,4 @@
-//! What a lock is called wherever locks are counted: never its key, of which there may be millions.
+//! The name of a lock in metrics and statistics. Keys cannot serve as names: there may be millions.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -16,8 +16,8 @@ pub(crate) enum Name {
 }
 
 impl Name {
-    /// The name of all locks that have none: their texts were put together while the program ran, and may be other
-    /// ones each time.
+    /// The name of all locks without a name or template. Their keys are built at run time and may
+    /// all differ.
     pub(crate) const UNNAMED: Self = Self::Static("unnamed");
 
     /// The template of `key`.

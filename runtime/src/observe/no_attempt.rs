@@ -1,4 +1,4 @@
-//! What stands in for `attempt.rs` where nothing is recorded: nothing, at no cost.
+//! A no-op replacement for `attempt.rs` where nothing is recorded.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What stands in for `metrics.rs` without its feature: nothing, at no cost.
+//! A no-op replacement for `metrics.rs` without its feature.
 
 #[cfg(feature = "tracing")]
 use std::time::Duration;

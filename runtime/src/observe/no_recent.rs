@@ -1,4 +1,4 @@
-//! What stands in for `recent.rs` without the page that shows it: nothing, at no cost.
+//! A no-op replacement for `recent.rs` without the page that shows it.
 
 use crate::backend::Lock;
 use crate::error::LockError;

@@ -1,4 +1,4 @@
-//! What stands in for `spans.rs` without the feature `tracing`: nothing, at no cost.
+//! A no-op replacement for `spans.rs` without the feature `tracing`.
 
 use super::name::Name;
 use crate::lease::Lease;

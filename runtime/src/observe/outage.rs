@@ -1,4 +1,4 @@
-//! Whether a client's calls reach their store. Told when that changes, whatever the number of calls.
+//! Logs the start and the end of a store outage once, however many calls fail.
 
 use std::fmt::Display;
 use std::sync::{Mutex, PoisonError};
@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::telemetry;
 use crate::util::clock::{Clock, Timestamp};
 
-/// What a client knows of it.
+/// The current outage of a client's store, if any.
 #[derive(Debug, Default)]
 pub(crate) struct StoreHealth(Mutex<Option<Outage>>);
 
@@ -19,7 +19,7 @@ struct Outage {
 }
 
 impl StoreHealth {
-    /// A call failed for want of the store.
+    /// Records that a call failed because of the store.
     pub(crate) fn failed(&self, now: Timestamp, error: &dyn Display) {
         let mut outage = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(outage) = &mut *outage {
@@ -35,7 +35,7 @@ impl StoreHealth {
     /// The store served a call.
     pub(crate) fn served(&self, clock: Clock) {
         let mut outage = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // Where some calls fail and others do not, it is not back yet.
+        // The outage continues while some calls still fail.
         let Some(over) =
             outage.take_if(|outage| clock.now().since(outage.last_failure_at) >= RECOVERY_TIME)
         else {
@@ -46,5 +46,5 @@ impl StoreHealth {
     }
 }
 
-/// How long no call must have failed before the store counts as back.
+/// The time without failures after which an outage is over.
 const RECOVERY_TIME: Duration = Duration::from_secs(1);

@@ -17,18 +17,18 @@ pub(crate) struct Recent {
     failures: Mutex<Failures>,
 }
 
-/// The newest come last. Kept apart, since a busy lock has thousands of time-outs, which would push the losses out.
+/// Failures, newest last. Two lists, so that a busy lock's many timeouts cannot evict the losses.
 #[derive(Debug, Default)]
 struct Failures {
     lost: VecDeque<Failure>,
     timed_out: VecDeque<Failure>,
 }
 
-/// What went wrong with one key, once or several times.
+/// One or more failures of one key.
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
     pub(crate) key: Arc<str>,
-    /// That of the last time.
+    /// The cause of the latest failure.
     pub(crate) cause: Cause,
     pub(crate) times: usize,
     last_at: Timestamp,
@@ -45,7 +45,7 @@ impl Recent {
         Self { clock, failures: Mutex::default() }
     }
 
-    /// A hold ended before its release. At a shut-down that is no news.
+    /// Records a lost lock, unless a shutdown caused the loss.
     pub(crate) fn lost(&self, lock: &Lock, end: End) {
         if end == End::ShutDown {
             return;
@@ -54,7 +54,7 @@ impl Recent {
         note(&mut self.failures().lost, failure);
     }
 
-    /// A call got no lock. Noted if it had waited for it: a single try that finds the lock held is no failure.
+    /// Records a timeout. A single try that finds the lock held is not a failure.
     pub(crate) fn refused(&self, error: &LockError, settings: &Settings) {
         let Some(key) = error.key() else { return };
         if error.kind() != LockErrorKind::Timeout || settings.wait().is_zero() {
@@ -66,7 +66,7 @@ impl Recent {
         note(&mut self.failures().timed_out, failure);
     }
 
-    /// All that is known, with the time since each one, the newest first.
+    /// All recorded failures with their ages, newest first.
     pub(crate) fn all(&self) -> Vec<(Failure, Duration)> {
         let mut all: Vec<_> = {
             let failures = self.failures();
@@ -82,7 +82,7 @@ impl Recent {
     }
 
     fn failures(&self) -> MutexGuard<'_, Failures> {
-        // Whatever a panic left there is only shown.
+        // Poisoning is harmless: the data is only displayed.
         self.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -96,7 +96,7 @@ fn note(failures: &mut VecDeque<Failure>, mut failure: Failure) {
     failures.push_back(failure);
 }
 
-/// So many keys are remembered of each kind.
+/// The maximum number of keys in each list.
 const KEPT: usize = 20;
 
 #[cfg(test)]

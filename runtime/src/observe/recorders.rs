@@ -1,14 +1,14 @@
-//! The recorders that a program may have installed: one for each version of the crate `metrics`, which
-//! hears nothing of what is recorded through another one. The only file that names that crate.
+//! Forwards metrics to each supported version of the `metrics` crate, because every version has its
+//! own global recorder. No other file uses that crate.
 //!
-//! A recorder is code of the user's, and most of this runs in a `Drop`: so its panics are caught.
+//! Panics are caught, because a recorder is user code and is mostly called from `Drop`.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use super::name::Name;
 
-/// Names and values.
+/// Label names and their values.
 pub(super) type Labels<'a> = &'a [(&'static str, Name)];
 
 macro_rules! version {
@@ -65,43 +65,43 @@ macro_rules! version {
 version!(v0_24 uses metrics);
 version!(v0_25 uses metrics_0_25);
 
-/// Counts so many more.
+/// Increments a counter by `more`.
 pub(super) fn count(metric: &'static str, labels: Labels<'_>, more: u64) {
     guarded(|| v0_24::count(metric, labels, more));
     guarded(|| v0_25::count(metric, labels, more));
 }
 
-/// Notes what is so now.
+/// Sets a gauge.
 pub(super) fn set(metric: &'static str, labels: Labels<'_>, value: f64) {
     guarded(|| v0_24::set(metric, labels, value));
     guarded(|| v0_25::set(metric, labels, value));
 }
 
-/// Notes how long something took.
+/// Records a duration in a histogram.
 pub(super) fn time(metric: &'static str, labels: Labels<'_>, value: Duration) {
     guarded(|| v0_24::time(metric, labels, value));
     guarded(|| v0_25::time(metric, labels, value));
 }
 
-/// Says what a counter means.
+/// Sets the help text of a counter.
 pub(super) fn describe_count(metric: &'static str, text: &'static str) {
     guarded(|| v0_24::describe_count(metric, text));
     guarded(|| v0_25::describe_count(metric, text));
 }
 
-/// Says what a time means.
+/// Sets the help text of a histogram in seconds.
 pub(super) fn describe_time(metric: &'static str, text: &'static str) {
     guarded(|| v0_24::describe_time(metric, text));
     guarded(|| v0_25::describe_time(metric, text));
 }
 
-/// Says what a number means that rises and falls.
+/// Sets the help text of a gauge.
 pub(super) fn describe_gauge(metric: &'static str, text: &'static str) {
     guarded(|| v0_24::describe_gauge(metric, text));
     guarded(|| v0_25::describe_gauge(metric, text));
 }
 
-/// Says what a time means that is so now.
+/// Sets the help text of a gauge in seconds.
 pub(super) fn describe_time_gauge(metric: &'static str, text: &'static str) {
     guarded(|| v0_24::describe_time_gauge(metric, text));
     guarded(|| v0_25::describe_time_gauge(metric, text));

@@ -1,9 +1,10 @@
-//! Brings up to date what no call reports: how many locks are held, for how long, and how often they were renewed.
+//! Updates the metrics that no call records: how many locks are held, for how long, and how often
+//! they were renewed.
 //!
-//! A body that only sleeps calls nobody, and a scrape may come at any time. So a thread records it all every second,
-//! for all clients of the process together: a gauge has one value, whichever client set it last. It records each
-//! counter of each name, too, by adding nothing: a series that begins with its first event has no rise to alert on,
-//! and exporters with an idle time-out forget what nobody records.
+//! A scrape may come at any time, even while all bodies sleep. So one thread records these metrics
+//! every second. It combines all clients of the process, because they would overwrite each other's
+//! gauges. It also adds zero to every counter: a series that starts with its first event shows no
+//! increase to alert on, and exporters with an idle timeout drop series that are not updated.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
@@ -16,18 +17,19 @@ use super::name::Name;
 
 /// A client, as the reporter sees it.
 pub(crate) trait Reported: Send + Sync {
-    /// What is known of its locks by name. Names keep their places.
+    /// A snapshot for each lock name. A name keeps its index from call to call.
     fn by_name(&self) -> Vec<Snapshot>;
 }
 
-/// What clients leave for the thread.
+/// Passes new clients to the reporter thread.
 struct Registry {
     new_clients: Vec<Weak<dyn Reported>>,
-    /// The process that has the thread; 0 if there is none. One that was forked has none, and none of the clients.
+    /// The id of the process that runs the thread, or 0 if none does. A forked child has no thread,
+    /// and must not report its parent's clients.
     process: u32,
 }
 
-/// A client whose renewals are counted as far as `renewals` says, for each name: confirmed and failed ones.
+/// A client, with the confirmed and failed `renewals` already reported for each name.
 struct Client {
     source: Weak<dyn Reported>,
     renewals: Vec<[u64; 2]>,
@@ -67,7 +69,8 @@ fn run() {
     }
 }
 
-/// Records everything. `names` are those of the last time: what has gone since then is recorded once more, as nothing.
+/// Records all metrics. `names` holds the previous round; names that have since disappeared get
+/// their gauges set to zero.
 fn report(clients: &mut [Client], names: &mut HashMap<Name, Gauges>) {
     let before = mem::take(names);
     for Client { source, renewals } in clients {
@@ -111,5 +114,5 @@ fn registry() -> MutexGuard<'static, Registry> {
     REGISTRY.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Shorter than any idle time-out, and than the time between two scrapes.
+/// The time between reports. Shorter than any idle timeout, and than the time between two scrapes.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -1,7 +1,8 @@
 //! Two spans for each call that asks for a lock: its wait, and its hold.
 //!
-//! Exporters send a span when it has ended. So the wait is a span of its own: it tells of a hold that never ends, by
-//! the owner that stands in the store, too. Neither span is entered: what a body logs looks as it does without them.
+//! Exporters only send a span once it has ended. The wait therefore has its own span, which records
+//! the owner string even if the hold never ends. Neither span is entered, so they do not change
+//! what a body logs.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use super::name::Name;
 use crate::backend::Lock;
 use crate::lease::Lease;
 
-/// The wait of a call for its lock. `None` if nobody listens.
+/// The wait of a call for its lock. `None` if the span is disabled.
 // Boxed, so that a call without traces stays small.
 #[derive(Debug)]
 pub(super) struct AcquireSpan(Option<Box<Wait>>);
@@ -20,16 +21,17 @@ pub(super) struct AcquireSpan(Option<Box<Wait>>);
 #[derive(Debug)]
 struct Wait {
     span: Span,
-    /// Around the call. A call that blocks gets its lock on another thread, which has no span.
+    /// The caller's span. Saved because a blocking call acquires on another thread, which has no
+    /// span.
     caller: Span,
 }
 
-/// The time that a call has its lock. `None` if nobody listens.
+/// The time that a call has its lock. `None` if the span is disabled.
 #[derive(Debug)]
 pub(super) struct HoldSpan(Option<Box<Span>>);
 
 impl AcquireSpan {
-    /// Begins now, inside of the span of the calling code.
+    /// Starts the span as a child of the current span.
     pub(super) fn new(name: &Name, key: &str) -> Self {
         let span = info_span!(
             target: TARGET,
@@ -46,14 +48,14 @@ impl AcquireSpan {
         Self(None)
     }
 
-    /// Notes how the wait ended.
+    /// Records how the wait ended.
     pub(super) fn end(&self, outcome: &'static str) {
         if let Some(wait) = &self.0 {
             wait.span.record("distlock.outcome", outcome);
         }
     }
 
-    /// The hold of `lease` begins.
+    /// Records the owner and starts the span for the hold of `lease`.
     pub(super) fn acquired(&self, name: &Name, lease: &Lease) -> HoldSpan {
         let Some(wait) = &self.0 else { return HoldSpan(None) };
         let Lock { key, owner } = lease.lock();
@@ -73,12 +75,12 @@ impl AcquireSpan {
 }
 
 impl HoldSpan {
-    /// Whether anybody listens.
+    /// Whether the span is enabled.
     pub(super) fn is_seen(&self) -> bool {
         self.0.is_some()
     }
 
-    /// Notes how the hold ended, which is over with that.
+    /// Records how the hold ended, and closes the span.
     pub(super) fn end(self, how: &'static str) {
         if let Some(span) = self.0 {
             span.record("distlock.end", how);
@@ -86,7 +88,7 @@ impl HoldSpan {
     }
 }
 
-/// Leaves a sign of a hold that may never end: a span that is over at once.
+/// Emits a span that ends immediately, to report a hold that may never end.
 pub(super) fn overlong(lock: &Lock, held: Duration, usual: Duration) {
     drop(warn_span!(
         target: TARGET,
@@ -99,5 +101,5 @@ pub(super) fn overlong(lock: &Lock, held: Duration, usual: Duration) {
     ));
 }
 
-/// What filters call the spans.
+/// The tracing target of the spans.
 const TARGET: &str = "distlock::spans";

@@ -1,7 +1,7 @@
-//! What the library says about itself; with `spans.rs` the only file that names `tracing`.
+//! The library's log messages. Only this file and `spans.rs` use `tracing`.
 //!
-//! Nothing here is called under a mutex: a subscriber is code of the user's. Field names begin with
-//! `distlock.`, so that they do not hide the user's own. Contention is no warning.
+//! Nothing here is called under a mutex: a subscriber is user code. Field names begin with
+//! `distlock.`, so that they do not hide the user's own. Contention is never logged as a warning.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::error::LockError;
 use crate::lease::Ended;
 use crate::protocol::hold::End;
 
-/// Without the feature nothing is said; the arguments count as used.
+/// Without the `tracing` feature, logs nothing but still uses the arguments.
 #[cfg(not(feature = "tracing"))]
 macro_rules! event {
     ($level:ident, $message:literal $(, $field:literal = $value:expr)*) => {
@@ -77,7 +77,7 @@ pub(crate) fn overlong(lock: &Lock, held: Duration, usual: Duration) {
     }
 }
 
-/// Calls of a client fail since its store is not to be reached, or refuses them.
+/// Calls of a client fail because its store is unreachable, or refuses them.
 pub(crate) fn store_lost(error: &dyn Display) {
     event!(WARN, "the lock store is lost: calls fail until it is back", "distlock.error" = error);
 }
@@ -119,9 +119,9 @@ pub(crate) fn release_unanswered(lock: &Lock, error: &StoreError) {
     }
 }
 
-/// A release found that the hold had ended before: the body was perhaps not alone at its end.
+/// A release found the lock already gone, so the body may have overlapped with another holder.
 pub(crate) fn release_found_gone(lock: &Lock, over: Ended) {
-    // How it was lost was said when it was noticed.
+    // Other kinds of loss were logged when they were detected.
     if over == Ended::Lost(End::Taken) {
         static GONE: Burst = Burst::new();
         metrics::release_failed("gone");
@@ -138,7 +138,7 @@ pub(crate) fn release_found_gone(lock: &Lock, over: Ended) {
     }
 }
 
-/// A body runs without its lock, because its site says so.
+/// A body runs without its lock, because the store is unavailable and the caller allows that.
 pub(crate) fn runs_unlocked(error: &LockError) {
     static UNLOCKED: Burst = Burst::new();
     if UNLOCKED.lets_through(|more| {
@@ -152,13 +152,14 @@ pub(crate) fn runs_unlocked(error: &LockError) {
     }
 }
 
-/// A request was not let through, for contention or a store in trouble: nothing is wrong with the route.
+/// A request was rejected because of contention or a store failure: nothing is wrong with the
+/// route.
 #[cfg(feature = "tower")]
 pub(crate) fn request_rejected(error: &LockError) {
     event!(DEBUG, "request not let through", "distlock.error" = error);
 }
 
-/// A request was not let through for a fault in how its lock is set up: every such request fails.
+/// A request was rejected because its lock is misconfigured: every such request fails.
 #[cfg(feature = "tower")]
 pub(crate) fn route_misconfigured(error: &LockError) {
     event!(ERROR, "the lock of a route cannot work", "distlock.error" = error);
@@ -175,7 +176,7 @@ pub(crate) fn unmatched_request_handled(lock: &dyn Display) {
     );
 }
 
-/// The store does not announce grants here.
+/// The client cannot subscribe to grant notifications, so waiters poll.
 pub(crate) fn unannounced() {
     event!(
         WARN,
