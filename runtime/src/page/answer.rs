@@ -1,4 +1,4 @@
-//! What the page shows at one moment, as JSON for its script.
+//! The data of the page, as JSON for its script.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use crate::util::json;
 
-/// What the page shows.
+/// A snapshot of the data that the page shows.
 #[derive(Debug, Default)]
 pub(super) struct Answer {
-    /// The client that answers, as owners name it.
+    /// The instance name of the responding client.
     pub(super) instance: String,
     /// Whether the whole store was searched for locks.
     pub(super) is_complete: bool,
-    /// What keeps the page from showing what there is now, such as a store that does not answer.
+    /// Why the data may be stale, such as an unreachable store.
     pub(super) trouble: Option<String>,
-    /// What this page cannot do, and why.
+    /// A limitation of this page, with its reason.
     pub(super) note: Option<String>,
     /// Whether locks can be taken from their holders here.
     pub(super) can_unlock: bool,
@@ -24,50 +24,50 @@ pub(super) struct Answer {
     /// How many of them match the search, and how many callers wait for those.
     pub(super) matching: usize,
     pub(super) waiting: usize,
-    /// The first of those that match.
+    /// The first matching locks.
     pub(super) locks: Vec<LockRow>,
-    /// Those that match, the newest first.
+    /// The matching failures, newest first.
     pub(super) failures: Vec<FailureRow>,
 }
 
 /// One holder of one lock.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LockRow {
-    /// The key as it stands in the store.
+    /// The full key, namespace included.
     pub(super) key: Arc<str>,
-    /// What the lock is called, if this client knows it.
+    /// The name of the lock, if this client knows it.
     pub(super) name: Option<String>,
-    /// The value that stands under the key.
+    /// The owner string stored under the key.
     pub(super) owner: Arc<str>,
-    /// How many may hold it beside this owner, itself included; zero for any number.
+    /// The maximum number of holders: zero for unlimited, `None` for an exclusive lock.
     pub(super) limit: Option<u32>,
     /// Whether this client holds it.
     pub(super) is_here: bool,
     pub(super) age: Age,
-    /// The lease that is renewed, as far as it is known.
+    /// The length of the lease, if known.
     pub(super) lease: Option<Duration>,
-    /// How long the lease lasts without a renewal; `None` for a lock that does not end by itself.
+    /// How long the lease lasts without a renewal; `None` for a lock that never expires.
     pub(super) left: Option<Duration>,
-    /// How many wait for it.
+    /// The number of waiters.
     pub(super) waiters: usize,
 }
 
-/// For how long a lock is held.
+/// How long a lock is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Age {
-    /// Since it was first seen, and perhaps for longer.
+    /// The time since the lock was first seen; it may be older.
     AtLeast(Duration),
     Exactly(Duration),
 }
 
-/// What went wrong with a key.
+/// The recent failures of one key.
 #[derive(Debug)]
 pub(super) struct FailureRow {
     /// A word for the script: `lost` or `timeout`.
     pub(super) kind: &'static str,
     pub(super) key: Arc<str>,
     pub(super) reason: String,
-    /// How often it was so, and how long ago the last time was.
+    /// How often the failure occurred, and how long ago the last time was.
     pub(super) times: usize,
     pub(super) ago: Duration,
 }

@@ -1,20 +1,22 @@
-//! Telling the page's own requests from those that another site makes in the name of a signed-in operator.
+//! Protection against cross-site request forgery (CSRF).
 
 use http::header::{HOST, HeaderMap, HeaderName, ORIGIN};
 use http::request::Parts;
 
-/// Refuses what the page's own script has not sent, and says why.
+/// Rejects, with a reason, any request that the page's own script did not send.
 ///
-/// Two things must hold, so that neither one is the last defence:
+/// Two independent checks must pass:
 ///
-/// - The request has a header of ours. A browser sends it for another site only if the application allows that in an
-///   answer to a request of the method `OPTIONS`, which the page never does.
-/// - The browser says that it comes from the same site. Scripts cannot set `Sec-Fetch-Site` or `Origin`.
+/// - The request has the `x-distlock-page` header. A browser sends it cross-site only if a CORS
+///   preflight allows that, which the page never does.
+/// - The browser says that the request has the same origin. Scripts cannot set `Sec-Fetch-Site` or
+///   `Origin`.
 pub(super) fn refuse_foreign(head: &Parts) -> Result<(), String> {
     if !head.headers.contains_key(&OWN_HEADER) {
         return Err("only the page itself can ask for this".to_owned());
     }
-    // Proxies leave it as it is, whatever they do to the host. Browsers send it over HTTPS and to localhost.
+    // Proxies keep this header even if they rewrite the host. Browsers send it over HTTPS and to
+    // localhost.
     if let Some(site) = text(&head.headers, &SEC_FETCH_SITE) {
         return match site {
             "same-origin" => Ok(()),
@@ -37,7 +39,7 @@ pub(super) fn refuse_foreign(head: &Parts) -> Result<(), String> {
 
 fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
     let mut values = headers.get_all(name).iter();
-    // Of two values nobody knows which one the browser has sent.
+    // A repeated header matches nothing: either value could be the browser's.
     match (values.next(), values.next()) {
         (Some(value), None) => Some(value.to_str().unwrap_or_default()),
         (Some(_), Some(_)) => Some(""),
@@ -72,7 +74,7 @@ mod tests {
             (vec![own, ("host", "10.0.0.7"), ("sec-fetch-site", "same-origin")], true),
             (vec![own, host, ("origin", "https://ops.example:8443")], true),
             (vec![own, host, ("origin", "http://OPS.example:8443")], true),
-            // A form of another site has no header of its own.
+            // A form of another site cannot set a custom header.
             (vec![host, ("origin", "https://ops.example:8443")], false),
             (vec![("sec-fetch-site", "same-origin")], false),
             // An application that lets every site send every header.

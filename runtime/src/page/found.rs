@@ -1,4 +1,4 @@
-//! What was found in the store: locks with their holders and those who wait, as old as the last look at each.
+//! A cache of the locks found in the store, with their holders and waiters.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,16 +11,16 @@ use crate::util::clock::Timestamp;
 #[derive(Debug, Default)]
 pub(super) struct Found {
     locks: HashMap<Arc<str>, FoundLock>,
-    /// The search that goes on now. What an earlier one saw last is gone.
+    /// The number of the current search. Locks not seen during it are removed at its end.
     search: u64,
-    /// Whether there were more than can be remembered.
+    /// Whether locks were left out because the cache was full.
     pub(super) is_cut: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct FoundLock {
     pub(super) holders: Vec<FoundHolder>,
-    /// The places in the queue, and how many of them this client has.
+    /// The length of the queue; `own_places` of its entries belong to this client.
     places: usize,
     own_places: usize,
     search: u64,
@@ -30,17 +30,19 @@ pub(super) struct FoundLock {
 #[derive(Debug)]
 pub(super) struct FoundHolder {
     pub(super) owner: Arc<str>,
-    /// Whether it was a hold of this client: if the client does not know it any more, it is over.
+    /// Whether this client was the holder. If so, the hold has ended once the client no longer
+    /// lists it.
     pub(super) was_ours: bool,
     pub(super) first_seen_at: Timestamp,
-    /// `None` if it does not end by itself.
+    /// `None` if it never expires.
     ends_at: Option<Timestamp>,
-    /// The longest time that it had left: a holder at work renews its lease after a third.
+    /// An estimate of the lease: the longest remaining time seen. A live holder renews after a
+    /// third of it.
     pub(super) lease: Option<Duration>,
 }
 
 impl Found {
-    /// A page of the search that goes on.
+    /// Records a page of the current search.
     pub(super) fn note_page(&mut self, page: &[LockHolder], now: Timestamp) {
         // The holders of one key follow each other.
         for holders in page.chunk_by(|one, other| one.key() == other.key()) {
@@ -55,7 +57,7 @@ impl Found {
         }
     }
 
-    /// The search has seen the whole store.
+    /// Ends a complete search, and removes the locks that it did not see.
     pub(super) fn note_end_of_search(&mut self) {
         let search = self.search;
         self.locks.retain(|_, lock| lock.search == search);
@@ -63,7 +65,7 @@ impl Found {
         self.search += 1;
     }
 
-    /// A look at one lock. `is_ours` tells the owners of this client.
+    /// Records the status of one lock. `is_ours` recognises the owners of this client.
     pub(super) fn note_status(
         &mut self,
         key: &Arc<str>,
@@ -81,12 +83,12 @@ impl Found {
         lock.search = self.search;
     }
 
-    /// There is no lock.
+    /// Removes a key that is no longer locked.
     pub(super) fn forget(&mut self, key: &str) {
         self.locks.remove(key);
     }
 
-    /// The owner lost the lock.
+    /// Removes one holder of `key`.
     pub(super) fn remove(&mut self, key: &str, owner: &str) {
         if let Some(lock) = self.locks.get_mut(key) {
             lock.holders.retain(|holder| *holder.owner != *owner);
@@ -104,7 +106,7 @@ impl Found {
         self.locks.iter()
     }
 
-    /// When somebody last looked at a key.
+    /// When `key` was last read from the store.
     pub(super) fn looked_at(&self, key: &str) -> Timestamp {
         self.locks.get(key).map_or(Timestamp::ZERO, |lock| lock.looked_at)
     }
@@ -129,7 +131,8 @@ impl FoundLock {
         self.looked_at = now;
     }
 
-    /// How many wait, if `callers` of this client do: those have one place together, unless they share the lock.
+    /// The number of waiters, counting this client's `callers` instead of its queue entries:
+    /// exclusive callers share one entry.
     pub(super) fn waiters(&self, callers: usize) -> usize {
         self.places.saturating_sub(self.own_places) + callers
     }
@@ -142,12 +145,12 @@ impl FoundHolder {
     }
 }
 
-/// `None` for a lock that does not end by itself.
+/// `None` for a lock that never expires.
 pub(super) fn finite(remaining: Duration) -> Option<Duration> {
     (remaining < WITHOUT_END).then_some(remaining)
 }
 
-/// So many locks are remembered, with some 300 bytes each.
+/// The maximum number of cached locks, at about 300 bytes each.
 const MOST: usize = 50_000;
 
 /// Longer than any lease.

@@ -18,8 +18,8 @@ use http_body::{Body, Frame, SizeHint};
 ///
 /// # Cancel safety
 ///
-/// Dropping it has no effect but that there is no answer. If it was to take a lock from its holder, that is done or
-/// not.
+/// Dropping the future only discards the response. A forced unlock in progress may or may not take
+/// effect.
 #[must_use = "futures do nothing unless polled"]
 pub struct PageFuture(State);
 
@@ -59,7 +59,7 @@ impl fmt::Debug for PageFuture {
     }
 }
 
-/// The body of an answer of [`LocksPage`](super::LocksPage).
+/// The response body of [`LocksPage`](super::LocksPage).
 #[derive(Debug)]
 pub struct PageBody(Option<Bytes>);
 
@@ -93,15 +93,15 @@ pub(super) fn respond(content_type: &'static str, body: impl Into<Bytes>) -> Res
     response
 }
 
-/// An answer for people.
+/// A plain-text error response.
 pub(super) fn refuse(status: StatusCode, reason: impl Into<Bytes>) -> Response<PageBody> {
     let mut response = respond("text/plain; charset=utf-8", reason);
     *response.status_mut() = status;
     response
 }
 
-/// Keys are private, and may hold anything: nothing is cached, run or loaded that is not the page's own, and no other
-/// site can put it into a frame.
+/// Security headers. Keys are private and may contain anything, so nothing is cached, only the
+/// page's own resources are loaded or run, and no other site can frame the page.
 const SAFETY: [(HeaderName, &str); 6] = [
     (CACHE_CONTROL, "no-store"),
     (

@@ -1,4 +1,4 @@
-//! Puts together what the page shows: what the client knows itself, and what was found in the store.
+//! Builds the rows of the page from the client's own state and the search results.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
@@ -14,7 +14,7 @@ use crate::protocol::hold::End;
 use crate::util::clock::Timestamp;
 use crate::util::instance::{instance_of, limit_of};
 
-/// What a viewer asks for.
+/// A viewer's filter and sort order.
 #[derive(Debug, Default)]
 pub(super) struct Wanted {
     /// A part of a key, a name or a holder, in any case. Empty for everything.
@@ -38,7 +38,7 @@ impl Wanted {
     }
 }
 
-/// What `search` shows to a viewer who wants this. That viewer keeps the search going.
+/// Builds the data for one viewer, and keeps the search running.
 pub(super) fn answer(search: &Arc<Search>, wanted: &Wanted, allows_unlock: bool) -> Answer {
     search.view();
     let client = &search.client;
@@ -102,7 +102,7 @@ fn rows(client: &LockClient, found: &Found, now: Timestamp) -> Vec<LockRow> {
     }
     for (key, lock) in found.locks() {
         for holder in &lock.holders {
-            // What was ours and is not any more is released.
+            // This client's holds were either listed above or have ended.
             if holder.was_ours || ours.contains(&(&**key, &*holder.owner)) {
                 continue;
             }
@@ -184,5 +184,5 @@ fn describe(cause: &Cause) -> (&'static str, String) {
     }
 }
 
-/// So many rows are sent to a viewer. For the others there is the search.
+/// The maximum number of rows sent to a viewer, who can filter to find the others.
 const SHOWN: usize = 500;

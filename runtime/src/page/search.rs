@@ -1,5 +1,4 @@
-//! Looking into the store for as long as somebody looks at the page: one search for all viewers of a process, which is
-//! in nobody's way.
+//! Scans the store while the page has viewers. All viewers of a page share one throttled search.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -14,23 +13,23 @@ use crate::error::{LockError, LockErrorKind};
 use crate::util::clock::Timestamp;
 use crate::util::task;
 
-/// What all viewers of a page share.
+/// State shared by all viewers of a page.
 pub(super) struct Search {
     pub(super) client: LockClient,
     progress: Mutex<Progress>,
 }
 
-/// How far the search is, and for whom it is done.
+/// The results of the search so far, and the keys being viewed.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     pub(super) found: Found,
-    /// Whether all of the store was seen since somebody began to look.
+    /// Whether the whole store has been scanned since the search started.
     pub(super) is_complete: bool,
-    /// Why nothing new is found, until something is.
+    /// The last store error, cleared by the next success.
     pub(super) trouble: Option<String>,
     is_running: bool,
     last_viewed_at: Timestamp,
-    /// The keys that viewers see, and when they did last: these are looked at more often.
+    /// The keys on viewers' screens, and when each was last shown. They are refreshed more often.
     viewed: HashMap<Arc<str>, Timestamp>,
 }
 
@@ -40,11 +39,11 @@ impl Search {
     }
 
     pub(super) fn progress(&self) -> MutexGuard<'_, Progress> {
-        // What a panic left is only shown, until the next search has replaced it.
+        // Poisoning is harmless: the data is only displayed, and the next search replaces it.
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Somebody looks at the page: begins to search, unless that goes on already.
+    /// Records a page view, and starts the search unless it is running.
     pub(super) fn view(self: &Arc<Self>) {
         let mut progress = self.progress();
         progress.last_viewed_at = self.client.now();
@@ -54,7 +53,7 @@ impl Search {
         drop(progress);
         let running = Running(Arc::downgrade(self));
         task::spawn(Box::pin(async move {
-            // Both end when nobody looks any more; whoever comes then begins both again.
+            // Both loops end when no viewer is left; the next viewer restarts them.
             tokio::select! {
                 () = running.search() => {}
                 () = running.look_at_viewed() => {}
@@ -64,12 +63,12 @@ impl Search {
 }
 
 impl Progress {
-    /// These keys are on the screen of a viewer now.
+    /// Records that `keys` are on a viewer's screen.
     pub(super) fn note_viewed(&mut self, keys: impl Iterator<Item = Arc<str>>, now: Timestamp) {
         self.viewed.extend(keys.map(|key| (key, now)));
     }
 
-    /// The viewed keys at which nobody has looked for the longest time.
+    /// The viewed keys that were refreshed least recently.
     fn next_keys(&mut self, now: Timestamp) -> Vec<Arc<str>> {
         self.viewed.retain(|_, viewed_at| now.since(*viewed_at) < VIEWED_FOR);
         let mut keys: Vec<_> = self.viewed.keys().map(Arc::clone).collect();
@@ -79,21 +78,21 @@ impl Progress {
     }
 }
 
-/// The search while it goes on. It ends with the page, some time after its last viewer, or with its runtime. Then what
-/// was found is forgotten: it would be old when the next viewer comes.
+/// A running search. It ends when the page is dropped, some time after the last view, or with its
+/// runtime. Dropping it clears the results, which would be stale for the next viewer.
 struct Running(Weak<Search>);
 
 impl Running {
-    /// The page, if somebody looks at it.
+    /// The shared state, if the page still exists and was viewed recently.
     fn viewed(&self) -> Option<Arc<Search>> {
         let search = self.0.upgrade()?;
         let last_viewed_at = search.progress().last_viewed_at;
         (search.client.now().since(last_viewed_at) < SEARCHED_FOR).then_some(search)
     }
 
-    /// Goes through the whole store again and again.
+    /// Scans the whole store repeatedly.
     ///
-    /// Awaits: answers of the store, and pauses. It only looks.
+    /// Cancel safe: it only reads.
     async fn search(&self) {
         let mut pages: Option<LockPages> = None;
         while let Some(search) = self.viewed() {
@@ -119,15 +118,15 @@ impl Running {
                     search.progress().trouble = Some(error.to_string());
                 }
             }
-            // While it sleeps, the page may go.
+            // Do not keep the page alive during the sleep.
             drop(search);
             sleep(BETWEEN_SEARCHES).await;
         }
     }
 
-    /// Looks at what viewers see, and at what callers of this client wait for.
+    /// Refreshes the keys that viewers see, and the keys that this client's callers wait for.
     ///
-    /// Awaits: answers of the store, and pauses. It only looks.
+    /// Cancel safe: it only reads.
     async fn look_at_viewed(&self) {
         while let Some(search) = self.viewed() {
             let now = search.client.now();
@@ -145,7 +144,7 @@ impl Running {
                     break;
                 }
             }
-            // With a list, the search finds out whether the store is back.
+            // If the store can list locks, `search` clears the error instead.
             if trouble.is_some() || search.client.lacks_admin().is_some() {
                 search.progress().trouble = trouble;
             }
@@ -158,7 +157,7 @@ impl Running {
 async fn look_at(search: &Search, key: &Arc<str>) -> Result<(), LockError> {
     let client = &search.client;
     let status = match client.inspect_stored(key).await {
-        // Somebody has put something else there: it is no lock any more.
+        // The key now holds a value that is not a lock.
         Err(error) if error.kind() == LockErrorKind::ForeignValue => None,
         status => Some(status?),
     };
@@ -190,9 +189,9 @@ impl fmt::Debug for Search {
 const BETWEEN_SEARCHES: Duration = Duration::from_secs(1);
 
 const BETWEEN_LOOKS: Duration = Duration::from_secs(1);
-/// A look takes a server some 0.02 ms.
+/// Inspecting one key takes a server about 0.02 ms.
 const LOOKS_PER_ROUND: usize = 100;
 
-/// A viewer asks every two seconds.
+/// How long a key counts as viewed. Browsers poll every two seconds.
 const VIEWED_FOR: Duration = Duration::from_secs(5);
 const SEARCHED_FOR: Duration = Duration::from_secs(10);

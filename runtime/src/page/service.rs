@@ -20,10 +20,11 @@ use crate::client::LockClient;
 
 /// A page that shows who holds which lock, and who waits.
 ///
-/// **It has no access control.** It shows the keys and holders of all locks, which name customers, orders and
-/// hosts: mount it behind the authorisation of your application, for reading, too. [The manual](crate::page) shows how.
+/// **It has no access control.** It shows the keys and holders of all locks, which name customers,
+/// orders and hosts: mount it behind the authorisation of your application, even if it is
+/// read-only. [The manual](crate::page) shows how.
 ///
-/// Its clones share one search through the store, which goes on while somebody looks at one of them.
+/// Clones share one scan of the store, which runs while any of them has viewers.
 #[derive(Clone)]
 pub struct LocksPage {
     search: Arc<Search>,
@@ -31,8 +32,8 @@ pub struct LocksPage {
 }
 
 impl LocksPage {
-    /// Creates the page for the store of a client. Its name is a promise of yours: whoever reaches it reads all keys
-    /// and holders.
+    /// Creates the page for the store of a client. You must mount it behind authorisation: anyone
+    /// who reaches the page can read all keys and holders.
     ///
     /// ```
     /// # #[cfg(feature = "axum")] {
@@ -50,8 +51,8 @@ impl LocksPage {
         Self { search: Search::new(client.clone()), allows_unlock: false }
     }
 
-    /// Lets whoever reaches this page take locks from their holders, whose work may go on beside that of the next ones:
-    /// see [`LockClient::force_unlock`].
+    /// Lets anyone who reaches this page force-unlock locks. The former holder's work may then
+    /// overlap with the next holder's: see [`LockClient::force_unlock`].
     ///
     /// ```
     /// # #[cfg(feature = "axum")] {
@@ -111,7 +112,7 @@ where
         let query = head.uri.query().unwrap_or_default();
         if matches!(head.method, Method::GET | Method::HEAD) {
             let (page, query) = (self.clone(), query.to_owned());
-            // Not here: the search needs the runtime that polls the answer.
+            // Deferred to the first poll, because starting the search needs a runtime.
             return PageFuture::working(async move { page.read(&query) });
         }
         if head.method != Method::POST || query != "unlock" {

@@ -13,10 +13,10 @@ use super::form::field;
 use super::search::Search;
 use crate::error::LockErrorKind;
 
-/// Does what the `body` of a request asks for, `key=..&owner=..` as the store has them. The answer is JSON if all went
-/// well, and else a text for the viewer.
+/// Force-unlocks the holder named in `body`: `key=..&owner=..`, both as stored. Returns JSON on
+/// success, or a message for the viewer.
 ///
-/// Awaits: the body, the store. After a drop the lock is taken from its holder or not.
+/// If the call is dropped, the holder may or may not have lost the lock.
 pub(super) async fn unlock<B: Body>(search: &Arc<Search>, body: B) -> Result<String, Refused> {
     let body = read(body).await?;
     let (Some(key), Some(owner)) = (field(&body, "key"), field(&body, "owner")) else {
@@ -41,7 +41,7 @@ pub(super) async fn unlock<B: Body>(search: &Arc<Search>, body: B) -> Result<Str
     Ok(text)
 }
 
-/// Why nothing was done.
+/// Why an unlock request failed.
 #[derive(Debug)]
 pub(super) struct Refused {
     pub(super) status: StatusCode,
@@ -52,7 +52,7 @@ fn refused(status: StatusCode, reason: &str) -> Refused {
     Refused { status, reason: reason.to_owned() }
 }
 
-/// Reads a short text.
+/// Reads a UTF-8 body of at most `LONGEST_BODY` bytes.
 async fn read<B: Body>(body: B) -> Result<String, Refused> {
     let mut body = pin!(body);
     let mut read = Vec::new();
@@ -73,5 +73,5 @@ async fn read<B: Body>(body: B) -> Result<String, Refused> {
     String::from_utf8(read).map_err(|_| refused(StatusCode::BAD_REQUEST, "the request is no text"))
 }
 
-/// Percent-encoded, a key and an owner of 4096 bytes each have three times as many.
+/// Enough for a key and an owner of 4096 bytes each, which percent-encoding can triple.
 const LONGEST_BODY: usize = 64 * 1024;

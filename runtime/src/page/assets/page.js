@@ -1,8 +1,8 @@
-// Asks for the locks every two seconds and shows them. Whatever a key or a name holds is shown as text.
+// Asks for the locks every two seconds and shows them. Keys and names are always shown as text.
 "use strict";
 
 const INTERVAL = 2000;
-// While the store is still searched.
+// The polling interval while the first scan is incomplete.
 const SHORT_INTERVAL = 500;
 
 // A relative address would keep the name and password of `https://name:password@host/`, which fetch refuses.
@@ -13,7 +13,7 @@ let answer = null;
 let receivedAt = 0;
 let asked = 0;
 let isPaused = false;
-// The row whose holder is to lose its lock if the answer is yes.
+// The row to unlock if the user confirms.
 let chosen = null;
 
 // Control characters, and those that are invisible or change the direction of the text around them.
@@ -92,7 +92,7 @@ function makeRow() {
   const left = cell("left");
   parts.left = make(left, "span");
   parts.bar = make(left, "progress");
-  // The text beside it says the same.
+  // The adjacent text gives the same information.
   parts.bar.setAttribute("aria-hidden", "true");
   parts.waiters = cell("number waiters");
   parts.action = cell("action");
@@ -132,11 +132,11 @@ function showRow(lock) {
 
 function ageOf(lock, since) {
   if (lock.exact) return duration(lock.age_ms + since);
-  // Held since before it was first seen, nobody here knows for how long.
+  // The exact age is unknown if the lock was already held when first seen.
   return lock.age_ms < 1000 ? "not known" : `over ${duration(lock.age_ms + since)}`;
 }
 
-// What changes between two answers.
+// Updates the times that change between two responses.
 function tick() {
   const since = performance.now() - receivedAt;
   for (const { lock, row, age, left, bar } of rows.values()) {
@@ -186,7 +186,8 @@ function render() {
       rows.delete(id);
     }
   }
-  // Only what is out of place moves, so that a selection in a row stays. A button that moves loses the focus.
+  // Only misplaced rows move, so that a selection in a row stays. A button that moves loses the
+  // focus.
   const focused = document.activeElement;
   const body = element("locks").tBodies[0];
   shown.forEach(([, { row }], index) => {
@@ -273,7 +274,7 @@ async function unlock() {
   try {
     const response = await fetch(address("unlock"), {
       method: "POST",
-      // A page of another site cannot send it.
+      // A page of another site cannot send this header.
       headers: { "x-distlock-page": "1" },
       body: new URLSearchParams({ key, owner }),
     });
