@@ -1,4 +1,4 @@
-//! What users set of a lock.
+//! The public options of a lock.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -6,8 +6,8 @@ use std::time::Duration;
 /// The settings of a lock.
 ///
 /// The client's builder, [`lock_template!`](crate::lock_template),
-/// [`LockRequest`](crate::LockRequest) or the tower layer in its place, and the attribute each fill
-/// one; what a nearer one sets wins. [All options and their defaults](crate::guide::options).
+/// [`LockRequest`](crate::LockRequest) (or the tower layer) and the attribute can each set options;
+/// the setting closest to the call wins. [All options and their defaults](crate::guide::options).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct LockOptions {
@@ -27,28 +27,28 @@ pub struct LockOptions {
     pub(super) name: Option<Cow<'static, str>>,
 }
 
-/// What happens to a running body when its lock is lost.
+/// Determines what happens to a running body when its lock is lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 // Exhaustive: there is no third thing to do with a running body.
 pub enum OnLost {
     /// The body is dropped and the call returns `Lost`.
     #[default]
     Cancel,
-    /// The body runs on; [`HeldLock::lost`](crate::HeldLock::lost) tells it.
+    /// The body keeps running; [`HeldLock::lost`](crate::HeldLock::lost) signals the loss.
     Signal,
 }
 
 /// Whether a call waits until its lock is released.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-// Exhaustive: one waits for an answer or one does not.
+// Exhaustive: a call either waits for the reply or does not.
 pub enum Release {
-    /// The call returns once the store has answered the release: then the lock is free, or the next
-    /// one's.
+    /// The call returns once the store has answered the release. The lock is then free, or belongs
+    /// to the next waiter.
     #[default]
     Await,
-    /// The call returns as soon as its body is done and dropped: one round trip earlier. The lock is
-    /// released within a few milliseconds, and at once if it had to be waited for. If the release
-    /// fails, it is repeated and traced; no caller hears of it.
+    /// The call returns as soon as its body is done and dropped: one round trip earlier. The lock
+    /// is released within a few milliseconds, and at once if it had to be waited for. If the
+    /// release fails, it is retried and logged; the caller sees no error.
     Background,
 }
 
@@ -73,8 +73,9 @@ impl LockOptions {
         }
     }
 
-    /// Sets the hard bound on getting the lock, connecting and network faults included. Zero means one
-    /// try, which takes as long as the store takes to answer, within the client's time-outs.
+    /// Sets the maximum time to acquire the lock, including connecting and network faults. Zero
+    /// means one try, which takes as long as the store takes to answer, within the client's
+    /// timeouts.
     ///
     /// Defaults to 3 seconds.
     pub const fn wait(mut self, wait: Duration) -> Self {
@@ -82,8 +83,8 @@ impl LockOptions {
         self
     }
 
-    /// Sets the TTL of the key in the store, which the watchdog renews every third of it while the
-    /// body runs. At least 100 milliseconds.
+    /// Sets the TTL of the key in the store. While the body runs, the watchdog renews it every
+    /// third of the lease. At least 100 milliseconds.
     ///
     /// Defaults to 10 seconds.
     pub const fn lease(mut self, lease: Duration) -> Self {
@@ -108,8 +109,9 @@ impl LockOptions {
         self
     }
 
-    /// Sets whether a call waits until its lock is released. [`Release::Background`] spares a call one
-    /// round trip; with [`strict`](Self::strict), which needs the store's answer, it is refused.
+    /// Sets whether a call waits until its lock is released. [`Release::Background`] saves one
+    /// round trip, but cannot be combined with [`strict`](Self::strict), which needs the store's
+    /// reply.
     ///
     /// Defaults to [`Release::Await`].
     pub const fn release(mut self, release: Release) -> Self {
@@ -120,14 +122,14 @@ impl LockOptions {
     /// Refuses a nested call on a key that the calling chain already holds, with an error of kind
     /// `Reentrant`.
     ///
-    /// Defaults to off: a nested call enters.
+    /// Defaults to off: a nested call re-enters the lock.
     pub const fn not_reentrant(mut self) -> Self {
         self.reentrant = Some(false);
         self
     }
 
-    /// Reports a hold that was found gone at the release as `Lost { completed: true }`, in place of
-    /// the body's value.
+    /// Returns `Lost { completed: true }` instead of the body's value if the release finds that the
+    /// lock was lost.
     ///
     /// Defaults to off: the value is returned.
     pub const fn strict(mut self) -> Self {
@@ -135,8 +137,8 @@ impl LockOptions {
         self
     }
 
-    /// Draws the [fencing token](crate::FencingToken) in the same step as the grant, instead of when it
-    /// is first asked for.
+    /// Fetches the [fencing token](crate::FencingToken) in the same step as the grant, instead of
+    /// when it is first asked for.
     ///
     /// Defaults to off.
     pub const fn fencing(mut self) -> Self {
@@ -152,8 +154,8 @@ impl LockOptions {
         self
     }
 
-    /// Lets any number of callers hold the lock at once, but never beside one that takes it without this: many
-    /// read a report, and nobody does while it is written. See [the guide](crate::guide::kinds).
+    /// Lets any number of callers hold the lock at once, but never together with an exclusive
+    /// holder, like the read side of a read-write lock. See [the guide](crate::guide::kinds).
     ///
     /// Defaults to off: one caller holds it.
     pub const fn shared(mut self) -> Self {
@@ -161,8 +163,8 @@ impl LockOptions {
         self
     }
 
-    /// Lets at most so many callers hold the lock at once, on all instances together. 1 to 10 000. See
-    /// [the guide](crate::guide::kinds).
+    /// Lets at most `max_holders` callers hold the lock at once, across all instances. Must be 1 to
+    /// 10 000. See [the guide](crate::guide::kinds).
     ///
     /// Defaults to 1.
     pub const fn max_holders(mut self, max_holders: u32) -> Self {
@@ -170,9 +172,10 @@ impl LockOptions {
         self
     }
 
-    /// Keeps the key for at least so long after the lock was obtained, however fast the body is and however it
-    /// ends: so a job runs once a tick on all instances together. A call then tries once, unless it sets a
-    /// [`wait`](Self::wait) of its own. See [the guide](crate::guide::jobs).
+    /// Keeps the key locked for at least `min_hold` after the acquire, no matter when or how the
+    /// body ends. This makes a scheduled job run once per tick across all instances. A call then
+    /// tries once, unless it sets a [`wait`](Self::wait) of its own. See [the
+    /// guide](crate::guide::jobs).
     ///
     /// Defaults to none: the lock is free when the body has ended.
     pub const fn min_hold(mut self, min_hold: Duration) -> Self {
@@ -180,8 +183,8 @@ impl LockOptions {
         self
     }
 
-    /// Sets for how long a call that does not wait for a holder tries again while the store cannot be asked.
-    /// Only for calls with a [`wait`](Self::wait) of zero: with any other one they do so as long as they wait.
+    /// Sets how long a call with a [`wait`](Self::wait) of zero retries while the store is
+    /// unavailable. Not allowed with any other `wait`: those calls retry for as long as they wait.
     ///
     /// Defaults to zero: it tries once.
     pub const fn retry_errors(mut self, retry_errors: Duration) -> Self {
@@ -189,8 +192,8 @@ impl LockOptions {
         self
     }
 
-    /// Sets what the lock is called in [metrics](crate::guide::metrics). Each name has series of its own there: so
-    /// it must not vary as the key does.
+    /// Sets the name of the lock in [metrics](crate::guide::metrics). Each name has its own time
+    /// series, so the name must not vary with the key.
     ///
     /// Defaults to the key's template.
     pub fn name(mut self, name: impl Into<Cow<'static, str>>) -> Self {
@@ -198,35 +201,35 @@ impl LockOptions {
         self
     }
 
-    /// Sets [`not_reentrant`](Self::not_reentrant) either way, for the attribute.
+    /// For the attribute: `false` is the same as [`not_reentrant`](Self::not_reentrant).
     #[doc(hidden)]
     pub const fn set_reentrant(mut self, reentrant: bool) -> Self {
         self.reentrant = Some(reentrant);
         self
     }
 
-    /// Sets [`fencing`](Self::fencing) either way, for the attribute.
+    /// Sets [`fencing`](Self::fencing) on or off, for the attribute.
     #[doc(hidden)]
     pub const fn set_fencing(mut self, fencing: bool) -> Self {
         self.fencing = Some(fencing);
         self
     }
 
-    /// Sets [`strict`](Self::strict) either way, for the attribute.
+    /// Sets [`strict`](Self::strict) on or off, for the attribute.
     #[doc(hidden)]
     pub const fn set_strict(mut self, strict: bool) -> Self {
         self.strict = Some(strict);
         self
     }
 
-    /// Sets [`shared`](Self::shared) either way, for the attribute.
+    /// Sets [`shared`](Self::shared) on or off, for the attribute.
     #[doc(hidden)]
     pub const fn set_shared(mut self, shared: bool) -> Self {
         self.shared = Some(shared);
         self
     }
 
-    /// Fills what is not set here from `other`.
+    /// Fills the unset options from `other`.
     #[cfg(feature = "tower")]
     pub(crate) fn or(self, other: &Self) -> Self {
         Self {

@@ -1,4 +1,4 @@
-//! Every knob of a lock, its default and its limits.
+//! The options of a lock, with their defaults and limits.
 
 pub use self::lock_options::{LockOptions, OnLost, Release};
 pub(crate) use self::settings::{Capacity, Settings};

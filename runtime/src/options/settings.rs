@@ -1,4 +1,4 @@
-//! What one call runs with: the options of its client, its keys and its request, with nothing left open.
+//! The resolved settings of one call, merged from the options of its client, keys and request.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -9,7 +9,7 @@ use crate::error::{LockError, LockErrorKind};
 use crate::util::clock::nanos;
 
 impl LockOptions {
-    /// The settings of a client that has these options for defaults. Refuses what cannot work.
+    /// Validates these options and resolves them into a client's default settings.
     pub(crate) fn resolve(&self) -> Result<Settings, LockError> {
         let mut settings = Settings::DEFAULT;
         settings.set(self);
@@ -17,13 +17,13 @@ impl LockOptions {
         Ok(Settings { sets_wait: false, sets_fencing: false, is_checked: true, ..settings })
     }
 
-    /// How many may hold the lock at once, as it is set here.
+    /// The holder limit that these options set.
     pub(crate) fn capacity(&self) -> Capacity {
         Capacity { shared: self.shared, max_holders: self.max_holders }
     }
 }
 
-/// How many may hold a lock at once, as one place sets it: a request, say, or a template.
+/// The holder limit of a lock, as set by one source such as a request or a template.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Capacity {
     shared: Option<bool>,
@@ -34,8 +34,8 @@ impl Capacity {
     /// Nothing is set: one holder.
     pub(crate) const ONE: Self = Self { shared: None, max_holders: None };
 
-    /// What is set here, else what `farther` sets. It is one setting, though it has two names: a template's
-    /// `max_holders` does not count beside the `shared` of a request.
+    /// Returns `self` if it sets anything, otherwise `farther`. Both fields form one setting: a
+    /// request's `shared` overrides a template's `max_holders`.
     pub(crate) fn or(self, farther: Self) -> Self {
         if self == Self::ONE { farther } else { self }
     }
@@ -45,7 +45,7 @@ impl Capacity {
         self.max_holders = options.max_holders.or(self.max_holders);
     }
 
-    /// The number, zero for any. `None` if it is one.
+    /// The maximum number of holders: zero for unlimited, `None` for an exclusive lock.
     pub(crate) fn limit(self) -> Option<u32> {
         match self.shared {
             Some(true) => Some(0),
@@ -53,7 +53,7 @@ impl Capacity {
         }
     }
 
-    /// The same as a number to compare: the lower, the stricter.
+    /// The limit as a comparable number: lower is stricter.
     pub(crate) fn at_most(self) -> u32 {
         match self.limit() {
             None => 1,
@@ -78,10 +78,10 @@ impl Capacity {
     }
 }
 
-/// Options with nothing left open.
+/// Options with all defaults filled in.
 ///
-/// Every call carries them along, a waiting one as long as it waits: so they are kept small, and the
-/// durations are in nanoseconds: enough for more than the 365 days that are allowed.
+/// Every call stores a copy, also while it waits, so the type is kept small. Durations are `u64`
+/// nanoseconds, which covers the allowed 365 days.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
     wait: u64,
@@ -96,10 +96,11 @@ pub(crate) struct Settings {
     pub(crate) reentrant: bool,
     pub(crate) strict: bool,
     pub(crate) fencing: bool,
-    /// Whether `wait`, and `fencing`, are set for this lock and not only for all of its client.
+    /// Whether `wait` (below: `fencing`) was set for this lock, rather than as a client default.
     sets_wait: bool,
     sets_fencing: bool,
-    /// Whether nothing was set since the last [`check`](Self::check): most calls go by the settings of their client.
+    /// Whether nothing was set since the last [`check`](Self::check): most calls use their client's
+    /// defaults.
     is_checked: bool,
 }
 
@@ -134,12 +135,12 @@ impl Settings {
         (self.max_hold != NO_CAP).then(|| Duration::from_nanos(self.max_hold))
     }
 
-    /// How long the key stays at least.
+    /// The minimum time for which the key stays locked.
     pub(crate) fn min_hold(&self) -> Duration {
         Duration::from_nanos(self.min_hold)
     }
 
-    /// For how long a call that does not wait tries again while the store cannot be asked.
+    /// How long a call with a `wait` of zero retries while the store is unavailable.
     pub(crate) fn retry_errors(&self) -> Duration {
         Duration::from_nanos(self.retry_errors)
     }
@@ -149,12 +150,12 @@ impl Settings {
         Duration::from_nanos(self.lease.max(self.min_hold))
     }
 
-    /// The same settings where a lock lasts as long as its process: for the longest lease that there is.
+    /// Sets the longest possible lease, for stores where a lock lasts as long as its process.
     pub(crate) fn without_lease(self) -> Self {
         Self { lease: MAX_DURATION, ..self }
     }
 
-    /// The same settings where all locks of a process have one `lease`.
+    /// Sets `lease`, capped at `max_hold`, for stores where all locks of a process share one lease.
     pub(crate) fn with_lease(self, lease: Duration) -> Self {
         Self { lease: self.max_hold.min(nanos(lease)), ..self }
     }
@@ -163,7 +164,7 @@ impl Settings {
         self.wait = nanos(wait);
     }
 
-    /// Takes over what is set in `options`.
+    /// Applies every option that is set in `options`.
     pub(crate) fn set(&mut self, options: &LockOptions) {
         self.wait = options.wait.map_or(self.wait, nanos);
         self.lease = options.lease.map_or(self.lease, nanos);
@@ -182,17 +183,17 @@ impl Settings {
         self.fencing = options.fencing.unwrap_or(self.fencing);
     }
 
-    /// As [`set`](Self::set), and the name that is set in `options`.
+    /// Like [`set`](Self::set), and returns the name that is set in `options`.
     pub(crate) fn take(&mut self, options: LockOptions) -> Option<Cow<'static, str>> {
         self.set(&options);
         options.name
     }
 
-    /// Settles what holds for one call for a key that is declared with `capacity`. Refuses what cannot work.
+    /// Finalises and validates the settings of one call, for a key declared with `capacity`.
     pub(crate) fn resolve(&mut self, capacity: Capacity) -> Result<(), LockError> {
         self.capacity = self.capacity.or(capacity);
         if self.min_hold > 0 && !self.sets_wait {
-            // Who waited until the minimum is over would run the job again.
+            // A caller that waited out `min_hold` would run the job again.
             self.wait = 0;
         }
         if !self.is_checked {
@@ -205,11 +206,12 @@ impl Settings {
     /// Sets how many may hold the lock at once.
     pub(crate) fn set_capacity(&mut self, capacity: Capacity) {
         self.capacity = capacity;
-        // Tokens are then set for all locks of the client, and this one has no use for them.
+        // Locks with several holders have no fencing tokens, even if the client enables them by
+        // default.
         self.fencing &= capacity.limit().is_none();
     }
 
-    /// Refuses what cannot work.
+    /// Rejects invalid values and combinations.
     fn check(&self) -> Result<(), LockError> {
         let Self { wait, lease, max_hold, .. } = *self;
         if lease < MIN_LEASE {
@@ -277,5 +279,5 @@ const NO_CAP: u64 = u64::MAX;
 const MIN_LEASE: u64 = SECOND / 10;
 const MAX_DURATION: u64 = 365 * 24 * 60 * 60 * SECOND;
 
-/// A store looks at all holders when one of them leaves that had the lowest limit.
+/// Bounded because a store scans all holders when the holder with the lowest limit releases.
 const MAX_HOLDERS: u32 = 10_000;
