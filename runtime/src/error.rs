@@ -1,4 +1,4 @@
-//! What went wrong, for the caller to decide on: one opaque error with a kind.
+//! The error type: opaque, with a kind for callers to match on.
 
 use std::borrow::Cow;
 use std::error::Error;
@@ -8,7 +8,8 @@ use std::time::Duration;
 
 /// Why a lock was not obtained, or was lost.
 ///
-/// The [`kind`](Self::kind) says what to do; the text names the key, the owner and the time spent.
+/// The [`kind`](Self::kind) says what to do; the message names the key, the owner and the time
+/// spent.
 ///
 /// ```
 /// # async fn demo(locks: distlock::LockClient) -> Result<(), distlock::LockError> {
@@ -31,29 +32,31 @@ struct Inner {
     owner: Option<Arc<str>>,
     waited: Option<Duration>,
     retry_after: Option<Duration>,
-    /// The store refused, and will again: a wrong password, a missing right.
+    /// The store refused permanently, as for a wrong password or a missing permission.
     refused: bool,
     source: Option<Box<dyn Error + Send + Sync>>,
 }
 
-/// What kind of thing went wrong, and so what to do about it.
+/// The category of an error, which determines how to handle it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LockErrorKind {
-    /// The store could not be asked, or refused: unreachable, silent, wrong password, read-only.
+    /// The store is unreachable, did not reply, or refused the request (wrong password, read-only).
     Backend,
-    /// A setting cannot work; the text names it. Fix the code.
+    /// A setting is invalid; the message names it. Fix the code.
     Config,
-    /// Under the key stands a value that is no lock (another type, or a string without TTL). It is
-    /// left untouched. It may be data, or the lock of another library.
+    /// The key holds a value that is not a lock (another type, or a string without TTL). It is left
+    /// untouched. It may be data, or the lock of another library.
     ForeignValue,
     /// `max_hold` ran out: the body was cancelled.
     HoldLimit,
     /// A part of the key is empty, or the key is too long. Nothing was sent.
     InvalidKey,
-    /// The hold was not confirmed in time, or the store says that another owner has it.
+    /// A renewal was not confirmed in time, or the store reports that the caller no longer owns the
+    /// lock.
     Lost {
-        /// The body ran to its end (`strict`), so its effects are there, but perhaps not alone.
+        /// The body ran to completion (`strict`): its effects happened, but may have overlapped
+        /// with another holder's.
         completed: bool,
     },
     /// No default client is installed and the call names none.
@@ -82,7 +85,7 @@ impl LockError {
         }))
     }
 
-    /// A setting that cannot work.
+    /// Creates a `Config` error.
     pub(crate) fn config(message: impl Into<Cow<'static, str>>) -> Self {
         Self::new(LockErrorKind::Config, message)
     }
@@ -111,7 +114,7 @@ impl LockError {
         self
     }
 
-    /// The same call will fail again.
+    /// Marks the error as permanent: a retry would fail too.
     #[must_use]
     pub(crate) fn refused(mut self) -> Self {
         self.0.refused = true;
@@ -124,19 +127,19 @@ impl LockError {
         self
     }
 
-    /// What kind of thing went wrong.
+    /// The category of this error.
     #[must_use]
     pub fn kind(&self) -> LockErrorKind {
         self.0.kind
     }
 
-    /// The key in question, as it stands in the store.
+    /// The full key of the lock, namespace included.
     #[must_use]
     pub fn key(&self) -> Option<&str> {
         self.0.key.as_deref()
     }
 
-    /// Who held the lock when it was last seen, as `<instance>/<uuid>` for an owner of this library.
+    /// The last known holder of the lock, as `<instance>/<uuid>` for an owner of this library.
     #[must_use]
     pub fn owner(&self) -> Option<&str> {
         self.0.owner.as_deref()
@@ -148,16 +151,16 @@ impl LockError {
         self.0.waited
     }
 
-    /// When a new try is worth while, as far as it is known: for a `Timeout` what was left of the
-    /// holder's lease when it was last seen. A holder that is still at work renews it.
+    /// How long to wait before retrying, if known. For a `Timeout`, this is the holder's remaining
+    /// lease when last seen; a holder that is still working will renew it.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         self.0.retry_after
     }
 
-    /// Whether the same call may well succeed a little later: true for `Timeout`, `QueueFull`, for a `Lost`
-    /// whose body did not run to its end, and for `Backend`, unless the store refused for a reason that will not
-    /// pass, such as a wrong password or a missing right.
+    /// Whether a retry may succeed. True for `Timeout`, `QueueFull`, a `Lost` whose body did not
+    /// complete, and `Backend` unless the failure is permanent, such as a wrong password or a
+    /// missing permission.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         !self.0.refused

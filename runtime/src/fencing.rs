@@ -1,15 +1,15 @@
-//! The number by which a storage refuses the write of a stale holder.
+//! Fencing tokens, which let a storage system reject writes from a stale holder.
 //!
-//! A token is drawn in the store, in one order with the grants; what is promised of it stands at its
-//! type. Comparing tokens is left to the storage.
+//! The lock store issues tokens in the order of its grants; `FencingToken` documents the
+//! guarantees. The protected storage compares them.
 
 use std::fmt;
 
-/// A fencing token: higher than every token of the same key that was drawn in an earlier hold.
+/// A fencing token: higher than every token of the same key that was issued in an earlier hold.
 ///
-/// No lock can stop a process that was frozen inside one poll from finishing that poll's write after
-/// somebody else got the lock. The storage can, if every write carries the holder's token and the
-/// storage takes none that is lower than one it has seen:
+/// No lock can stop a process that was frozen inside one poll from finishing that poll's write
+/// after somebody else got the lock. The storage can, if every write carries the holder's token and
+/// the storage rejects any token lower than one it has seen:
 ///
 /// ```sql
 /// UPDATE stock SET items = $1, fence = $2 WHERE sku_id = $3 AND fence <= $2
@@ -32,7 +32,7 @@ use std::fmt;
 ///
 /// # To another service
 ///
-/// Where the storage stands behind a service, the token travels with the request, under the name
+/// If the storage is behind another service, send the token with the request, under the name
 /// [`HEADER`](Self::HEADER):
 ///
 #[cfg_attr(feature = "tonic", doc = "```")]
@@ -57,22 +57,21 @@ use std::fmt;
 ///
 /// # What is guaranteed
 ///
-/// Tokens of a key grow from hold to hold, whatever the clock of the store does: one counter for all
-/// keys of a server (in a cluster, of a slot) is kept without an end. They grow also when the counter
-/// is lost (a restart without data, failover to a replica that lags), as long as the clock of the server
-/// that grants is not behind the last token. Within one hold,
-/// nested calls included, the token stays the same. It fits in 53 bits, so that JSON numbers, SQL
-/// `BIGINT`s and Lua keep it exactly.
+/// The tokens of a key increase from hold to hold, regardless of the store's clock: all keys of a
+/// server (in a cluster, of a slot) share a counter that never expires. They increase even if the
+/// counter is lost (a restart without data, failover to a lagging replica), as long as the granting
+/// server's clock is not behind the last token. Within one hold, nested calls included, the token
+/// stays the same. It fits in 53 bits, so JSON numbers, SQL `BIGINT`s and Lua represent it exactly.
 ///
 /// # What is not
 ///
-/// That tokens are consecutive, or comparable between keys.
+/// Tokens need not be consecutive, or comparable between keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FencingToken(u64);
 
 impl FencingToken {
-    /// The name under which a token travels, as an HTTP header and as gRPC metadata; its value is the
-    /// number in decimal.
+    /// The name of the HTTP header or gRPC metadata entry that carries a token, as a decimal
+    /// number.
     ///
     /// ```
     /// assert_eq!(distlock::FencingToken::HEADER, "x-fencing-token");
@@ -83,16 +82,16 @@ impl FencingToken {
         Self(token)
     }
 
-    /// The number.
+    /// Returns the token as a number.
     #[must_use]
     pub const fn get(self) -> u64 {
         self.0
     }
 
-    /// The number for a signed column, as SQL has them. Never negative.
+    /// Returns the token as an `i64`, for signed SQL columns. Never negative.
     #[must_use]
     pub const fn as_i64(self) -> i64 {
-        // 53 bits.
+        // Cannot wrap: a token has at most 53 bits.
         self.0.cast_signed()
     }
 }

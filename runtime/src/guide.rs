@@ -1,18 +1,18 @@
 //! The manual: one page for each topic.
 //!
-//! These topics have their page where their code is:
+//! These topics are documented in their own modules:
 //!
 //! - the attribute: [`distributed_lock`](macro@crate::distributed_lock)
 //! - routes and services: [`layer`](crate::layer)
 //! - a page for operators: [`page`](crate::page)
-//! - servers, Sentinel, TLS and rights: [`servers`](crate::servers)
+//! - servers, Sentinel, TLS and permissions: [`servers`](crate::servers)
 //! - Redis Cluster: [`cluster`](crate::cluster)
 //! - a quorum, and waiting for replicas: [`topologies`](crate::topologies)
 //! - figures: [`costs`](crate::costs)
 
-// Each page is a file in `docs/`, to be read in the repository as well. There its links lead to other
-// files. Of several definitions of a link the first one counts: so `links.md` comes before each page
-// and leads the same links to modules. A page whose examples need a feature has no doctests without it.
+// Each page is a file in `docs/`, whose links point to other files so that it reads well in the
+// repository. The first definition of a link wins, so `links.md` precedes each page and redirects
+// those links to modules. A page whose examples need a feature has no doctests without it.
 
 /// Using the lock without the attribute: [`LockClient`](crate::LockClient),
 /// [`LockRequest`](crate::LockRequest), [`LockGuard`](crate::LockGuard) and
@@ -28,19 +28,19 @@ pub mod by_hand {}
 #[doc = include_str!("../docs/choosing.md")]
 pub mod choosing {}
 
-/// The command `distlock`: locks for scripts, and for whoever looks after them.
+/// The command `distlock`: locks for scripts and operators.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/command.md")]
 pub mod command {}
 
-/// What is different from other locks.
+/// Differences from other lock libraries.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/coming-from.md")]
 pub mod coming_from {}
 
-/// What later releases keep, and what stands in Redis.
+/// Compatibility between releases, and the data format in Redis.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/compatibility.md")]
@@ -52,7 +52,7 @@ pub mod compatibility {}
 #[doc = include_str!("../docs/errors.md")]
 pub mod errors {}
 
-/// Locks in etcd: connecting, rights, failovers, and what is different there.
+/// Locks in etcd: connecting, permissions, failovers, and what is different there.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/etcd.md")]
@@ -77,7 +77,7 @@ pub mod fencing {}
 #[doc = include_str!("../docs/guarantees.md")]
 pub mod guarantees {}
 
-/// Running a job once on all instances together, by [`min_hold`](crate::LockOptions::min_hold) and
+/// Running a job once across all instances, with [`min_hold`](crate::LockOptions::min_hold) and
 /// [`retry_errors`](crate::LockOptions::retry_errors).
 ///
 #[doc = include_str!("links.md")]
@@ -104,7 +104,7 @@ pub mod kinds {}
 #[doc = include_str!("../docs/metrics.md")]
 pub mod metrics {}
 
-/// Locks in a MariaDB or MySQL database: tables, rights, failover.
+/// Locks in a MariaDB or MySQL database: tables, permissions, failover.
 ///
 #[doc = include_str!("links.md")]
 #[cfg_attr(any(not(doctest), feature = "mysql"), doc = include_str!("../docs/mysql.md"))]
@@ -131,7 +131,7 @@ pub mod operating {}
 #[doc = include_str!("../docs/options.md")]
 pub mod options {}
 
-/// Locks in a PostgreSQL database: URLs, tables, rights, poolers, failovers.
+/// Locks in a PostgreSQL database: URLs, tables, permissions, poolers, failovers.
 ///
 #[doc = include_str!("links.md")]
 #[cfg_attr(any(not(doctest), feature = "postgres"), doc = include_str!("../docs/postgres.md"))]
@@ -149,7 +149,7 @@ pub mod shutdown {}
 #[doc = include_str!("../docs/testing.md")]
 pub mod testing {}
 
-/// Who gets the lock next, and when.
+/// The order in which waiters get a lock, and when.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/waiting.md")]

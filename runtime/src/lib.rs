@@ -1,13 +1,13 @@
 #![doc = include_str!("links.md")]
 #![doc = include_str!("../README.md")]
-// Says at each item which feature it needs.
+// Shows the required feature on each item.
 #![cfg_attr(docsrs, feature(doc_cfg))]
-// This page speaks of every feature; what is left out has no page to link to.
+// The docs link to items of every feature, which do not exist when the feature is off.
 #![cfg_attr(
     not(all(feature = "cluster", feature = "macros", feature = "page", feature = "redis")),
     allow(rustdoc::broken_intra_doc_links)
 )]
-// Without a store over a network, what guards against the network has no caller.
+// The code that handles network faults is unused without a networked store.
 #![cfg_attr(not(feature = "redis"), allow(dead_code))]
 
 #[doc(hidden)]
@@ -35,7 +35,7 @@ mod util;
 
 // See `guide.rs` for how these pages and their links are made.
 
-/// URLs, Sentinel, TLS, rights, versions.
+/// URLs, Sentinel, TLS, permissions, versions.
 ///
 #[cfg(feature = "redis")]
 #[doc = include_str!("links.md")]
@@ -54,7 +54,7 @@ pub mod stores {}
 #[doc = include_str!("../docs/quorum.md")]
 pub mod topologies {}
 
-/// Measured figures, beside hand-written commands and other libraries.
+/// Measured figures, compared with hand-written commands and other libraries.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/costs.md")]
@@ -116,16 +116,16 @@ macro_rules! lock_key {
 /// Declares a lock once, with its settings, to be used everywhere.
 ///
 /// The name becomes a value with a method `key`, which takes a reference for each name in the
-/// template, in the order of their first appearance, and gives a [`LockKey`] that brings the settings
-/// along. What the place of use sets itself wins. Several locks are separated by `;`.
+/// template, in the order of their first appearance, and returns a [`LockKey`] that carries the
+/// settings. Settings at the call site override them. Several locks are separated by `;`.
 ///
-/// A route reads `<sku_id as u64>` as that type and writes it again, so that `7` and `007` are one
-/// lock. `key` takes exactly the same type, here `&u64` (for `as str` a `&str`, for `as uuid` a
-/// `&uuid::Uuid`): so attribute and route have the same key for the same value, and no other spelling
-/// of it gets in.
+/// A route parses `<sku_id as u64>` as that type and formats it again, so that `7` and `007` are
+/// one lock. `key` takes exactly the same type, here `&u64` (for `as str` a `&str`, for `as uuid` a
+/// `&uuid::Uuid`), so the attribute and the route always build the same key from the same value.
 ///
-/// The settings are `wait`, `lease`, `max_hold`, `fencing`, `max_waiters`, `on_lost`, `reentrant`,
-/// `release` and `strict`, as in [`distributed_lock`](macro@distributed_lock).
+/// The settings are `wait`, `lease`, `max_hold`, `fencing`, `max_holders`, `max_waiters`,
+/// `min_hold`, `on_lost`, `reentrant`, `release`, `retry_errors`, `shared` and `strict`, as in
+/// [`distributed_lock`](macro@distributed_lock).
 ///
 /// ```
 /// use distlock::{LockClient, LockError, distributed_lock, lock_template};
