@@ -1,6 +1,5 @@
 //! The requests by which a round takes a lock on one node, and their answers in one form.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,28 +23,18 @@ pub(super) enum Answer {
 
 /// Sends the request, at the first poll.
 pub(super) fn send(
-    channel: &Arc<dyn NodeChannel>,
-    lock: &Lock,
+    channel: Arc<dyn NodeChannel>,
+    lock: Lock,
     lease: Duration,
     ask: Ask,
-) -> impl Future<Output = StoreResult<Answer>> + Send + use<> {
-    enum Sent {
-        Acquire(BoxFuture<StoreResult<Acquired>>),
-        Contend(BoxFuture<StoreResult<Contended>>),
-        Draw(BoxFuture<StoreResult<Drawn>>),
-    }
-    let sent = match ask {
-        Ask::Acquire => Sent::Acquire(channel.acquire(lock, lease)),
-        Ask::Contend { keep } => Sent::Contend(channel.contend(lock, lease, keep)),
-        Ask::Draw => Sent::Draw(channel.draw(lock, Some(lease))),
-    };
-    async move {
-        Ok(match sent {
-            Sent::Acquire(request) => match request.await? {
+) -> BoxFuture<StoreResult<Answer>> {
+    Box::pin(async move {
+        Ok(match ask {
+            Ask::Acquire => match channel.acquire(&lock, lease).await? {
                 Acquired::Granted => Answer::Granted(None),
                 Acquired::HeldBy(holder) => Answer::HeldBy(holder),
             },
-            Sent::Contend(request) => match request.await? {
+            Ask::Contend { keep } => match channel.contend(&lock, lease, keep).await? {
                 Contended::Granted => Answer::Granted(None),
                 Contended::Mine => Answer::Mine,
                 Contended::Queued { holder, remaining, ahead } => {
@@ -54,12 +43,12 @@ pub(super) fn send(
                 // Without a place in that node's queue.
                 Contended::Held { holder, .. } => Answer::HeldBy(holder),
             },
-            Sent::Draw(request) => match request.await? {
+            Ask::Draw => match channel.draw(&lock, Some(lease)).await? {
                 Drawn::Token(token) => Answer::Granted(Some(token)),
                 Drawn::HeldBy(holder) => Answer::HeldBy(holder),
                 // Cannot happen: a free lock is taken by this request.
                 Drawn::Gone => Answer::HeldBy("".into()),
             },
         })
-    }
+    })
 }

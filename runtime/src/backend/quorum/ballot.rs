@@ -23,7 +23,7 @@ pub(super) struct Ballot {
 }
 
 /// What is known of one value on each node.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(test, derive(Clone, Debug, PartialEq, Eq, Hash))]
 pub(super) struct State {
     over: bool,
     /// The longest lease that was asked for.
@@ -32,7 +32,8 @@ pub(super) struct State {
 }
 
 /// What is known of one value on one node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy)]
+#[cfg_attr(test, derive(Debug, PartialEq, Eq, Hash))]
 struct Trace {
     /// Requests that may set it and are not answered yet.
     under_way: u32,

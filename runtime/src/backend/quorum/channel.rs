@@ -8,8 +8,8 @@ use super::connection::NodeConnection;
 use super::round::{Quorum, Round};
 use super::{draw, inspect, release, renew, take};
 use crate::backend::{
-    Acquired, BoxFuture, Channel, Contended, Drawn, Holder, Lock, Released, Renewal, Renewed,
-    StoreError, StoreErrorKind, StoreResult,
+    Acquired, BoxFuture, Channel, Contended, Drawn, Holder, Lock, NodeChannel, Released, Renewal,
+    Renewed, StoreError, StoreErrorKind, StoreResult,
 };
 
 pub(super) struct QuorumChannel {
@@ -21,13 +21,19 @@ pub(super) struct QuorumChannel {
 
 impl QuorumChannel {
     pub(super) fn new(quorum: &Arc<Quorum>, connections: Vec<Arc<NodeConnection>>) -> Self {
-        quorum.nodes.iter().for_each(|node| node.collect());
+        for node in &quorum.nodes {
+            node.collect();
+        }
         Self { quorum: Arc::clone(quorum), connections, closed: OnceLock::new() }
     }
 
-    /// A channel on the connections that the calling runtime has now.
-    pub(super) fn now(quorum: &Arc<Quorum>) -> Self {
-        Self::new(quorum, quorum.nodes.iter().map(NodeConnection::now).collect())
+    /// Whether a majority of the nodes has an open channel that meets `condition`.
+    fn has_majority(&self, condition: fn(&dyn NodeChannel) -> bool) -> bool {
+        let mut count = 0;
+        for connection in &self.connections {
+            count += usize::from(connection.channel().is_some_and(|channel| condition(&*channel)));
+        }
+        count >= self.quorum.majority()
     }
 
     fn round(&self) -> Round {
@@ -40,9 +46,7 @@ impl Channel for QuorumChannel {
         if self.closed.get().is_some() {
             return false;
         }
-        let open =
-            self.connections.iter().filter(|connection| connection.channel().is_some()).count();
-        let is_open = open >= self.quorum.majority();
+        let is_open = self.has_majority(|_| true);
         if !is_open {
             // A second time means the same.
             let _ = self.closed.set(());
@@ -52,12 +56,14 @@ impl Channel for QuorumChannel {
 
     /// A fencing token takes two rounds.
     fn answers_within(&self) -> Duration {
-        let of_node = |connection: &Arc<NodeConnection>| connection.node.answers_within();
-        2 * self.connections.iter().map(of_node).max().unwrap_or_default()
+        // All nodes have the same timeout.
+        self.quorum.nodes.first().map_or(Duration::ZERO, |node| 2 * node.answers_within())
     }
 
     fn retire(&self, key: &str) {
-        self.connections.iter().for_each(|connection| connection.retire(key));
+        for connection in &self.connections {
+            connection.retire(key);
+        }
     }
 
     fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
@@ -116,10 +122,7 @@ impl Channel for QuorumChannel {
     /// Whether more than half of the nodes do: then any other half of the nodes, to which a release
     /// came, has one of them.
     fn delivers_events(&self) -> bool {
-        let delivers = |connection: &&Arc<NodeConnection>| {
-            connection.channel().is_some_and(|connection| connection.delivers_events())
-        };
-        self.connections.iter().filter(delivers).count() >= self.quorum.majority()
+        self.has_majority(|channel| channel.delivers_events())
     }
 }
 

@@ -1,13 +1,14 @@
 //! The connection of one channel to one node, which is replaced when it is lost.
 
-use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
 
 use super::node::{Node, as_node};
-use crate::backend::{Channel, Events, NodeChannel, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{
+    BoxFuture, Channel, Events, NodeChannel, StoreError, StoreErrorKind, StoreResult,
+};
 use crate::util::task;
 
 /// The connection of one channel to one node.
@@ -96,27 +97,38 @@ impl NodeConnection {
     }
 
     /// Awaits `request`, for as long as the node may take.
-    pub(super) async fn ask<T>(
-        &self,
-        request: impl Future<Output = StoreResult<T>>,
-    ) -> StoreResult<T> {
-        self.state().unanswered += 1;
-        let answer = self.node.within(request).await;
-        if !matches!(&answer, Err(StoreError { kind: StoreErrorKind::Unavailable, .. })) {
-            self.state().unanswered = 0;
-        }
-        answer
+    pub(super) fn ask<T: 'static>(
+        self: &Arc<Self>,
+        request: BoxFuture<StoreResult<T>>,
+    ) -> BoxFuture<StoreResult<T>> {
+        let connection = Arc::clone(self);
+        Box::pin(async move {
+            connection.count_request();
+            let answer = connection.node.within(request).await;
+            if !matches!(&answer, Err(StoreError { kind: StoreErrorKind::Unavailable, .. })) {
+                connection.count_answer();
+            }
+            answer
+        })
     }
 
     /// Closes the connection if the node has not answered its last requests.
     pub(super) fn retire(&self, key: &str) {
         let silent = {
             let state = self.state();
-            state.channel.clone().filter(|_| state.unanswered > 0)
+            if state.unanswered > 0 { state.channel.clone() } else { None }
         };
         if let Some(channel) = silent {
             channel.retire(key);
         }
+    }
+
+    fn count_request(&self) {
+        self.state().unanswered += 1;
+    }
+
+    fn count_answer(&self) {
+        self.state().unanswered = 0;
     }
 
     fn state(&self) -> MutexGuard<'_, ConnectionState> {
@@ -163,11 +175,5 @@ impl Events for NodeEvents {
         if let Some(events) = self.0.upgrade() {
             events.interrupted();
         }
-    }
-}
-
-impl std::fmt::Debug for NodeEvents {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("NodeEvents").finish_non_exhaustive()
     }
 }

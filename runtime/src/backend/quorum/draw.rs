@@ -4,13 +4,12 @@
 //! of the nodes raise their counters to it. Any majority that draws next has one of these nodes in it, and so
 //! gets a higher token.
 
-use std::sync::Arc;
-
 use super::failures::Failures;
 use super::requests::{Decide, Requests, early};
 use super::round::Round;
+use super::tally::majority;
 use crate::backend::{
-    BoxFuture, Drawn, Lock, StoreError, StoreErrorKind, StoreResult, contender_of,
+    BoxFuture, Drawn, Lock, NodeChannel, StoreErrorKind, StoreResult, contender_of,
 };
 
 /// Draws a token for a lock that the owner has.
@@ -18,100 +17,69 @@ pub(super) fn draw(round: Round, lock: Lock) -> BoxFuture<StoreResult<Drawn>> {
     early(move |mut decide: Decide<Drawn>| async move {
         let ballot = round.quorum.ballots().live(&lock);
         let at_nodes = ballot.map_or(lock, |ballot| ballot.lock.clone());
-        let mut tally = Tally::new(round.connections.len());
-        let mut requests = Requests::new();
-        for (node, connection) in round.connections.iter().enumerate() {
-            let Some(channel) = connection.channel_or_open() else {
-                tally.add(Err(connection.node.down()));
-                continue;
-            };
-            let (connection, lock) = (Arc::clone(connection), at_nodes.clone());
-            requests.add(node, async move { connection.ask(channel.draw(&lock, None)).await });
-        }
-        let outcome = tally.collect(&mut requests, round.quorum.majority()).await;
-        decide.decide(match outcome {
-            Ok(Drawn::Token(_)) => settle(&round, &at_nodes, tally.tokens).await,
+        let mut drawing = Drawing::begin(&round, &|channel| channel.draw(&at_nodes, None));
+        decide.decide(match drawing.outcome().await {
+            Ok(Drawn::Token(highest)) => settle(&round, &at_nodes, highest).await,
             other => other,
         });
-        while requests.next().await.is_some() {}
+        while drawing.requests.next().await.is_some() {}
     })
 }
 
-/// Makes one token of those that more than half of the nodes drew, and makes sure that no later one
-/// is lower.
-pub(super) async fn settle(round: &Round, at_nodes: &Lock, drawn: Vec<u64>) -> StoreResult<Drawn> {
-    let Some(token) = drawn.into_iter().max() else { return Ok(Drawn::Gone) };
-    let mut tally = Tally::new(round.connections.len());
-    let mut requests = Requests::new();
-    for (node, connection) in round.connections.iter().enumerate() {
-        let Some(channel) = connection.channel_or_open() else {
-            tally.add(Err(connection.node.down()));
-            continue;
-        };
-        let (connection, lock) = (Arc::clone(connection), at_nodes.clone());
-        requests.add(node, async move { connection.ask(channel.raise(&lock, token)).await });
-    }
-    let outcome = tally.collect(&mut requests, round.quorum.majority()).await?;
+/// Raises the counters of a majority of the nodes to `token`, so that no later token is lower.
+pub(super) async fn settle(round: &Round, at_nodes: &Lock, token: u64) -> StoreResult<Drawn> {
+    let mut raising = Drawing::begin(round, &|channel| channel.raise(at_nodes, token));
     // A node that answers late may still raise its counter, which does no harm.
-    Ok(match outcome {
-        Drawn::Token(_) => Drawn::Token(token),
+    match raising.outcome().await {
+        Ok(Drawn::Token(_)) => Ok(Drawn::Token(token)),
         other => other,
-    })
+    }
 }
 
-/// The nodes' answers to a draw.
-struct Tally {
+/// A round of `draw` or `raise` requests.
+struct Drawing {
     nodes: usize,
-    tokens: Vec<u64>,
-    others: Vec<Drawn>,
+    requests: Requests<StoreResult<Drawn>>,
     failures: Failures,
 }
 
-impl Tally {
-    fn new(nodes: usize) -> Self {
-        Self { nodes, tokens: Vec::new(), others: Vec::new(), failures: Failures::new(nodes) }
+impl Drawing {
+    fn begin(
+        round: &Round,
+        request: &dyn Fn(&dyn NodeChannel) -> BoxFuture<StoreResult<Drawn>>,
+    ) -> Self {
+        let nodes = round.connections.len();
+        let mut failures = Failures::new(nodes);
+        Self { nodes, requests: round.ask_all(&mut failures, request), failures }
     }
 
-    fn add(&mut self, answer: StoreResult<Drawn>) {
-        match answer {
-            Ok(Drawn::Token(token)) => self.tokens.push(token),
-            Ok(other) => self.others.push(other),
-            Err(error) => self.failures.add(error),
-        }
-    }
-
-    /// Whether more than half have it, as soon as that is certain.
-    async fn collect(
-        &mut self,
-        requests: &mut Requests<StoreResult<Drawn>>,
-        majority: usize,
-    ) -> StoreResult<Drawn> {
-        loop {
-            if self.tokens.len() >= majority {
-                return Ok(Drawn::Token(0));
+    /// Reads replies until the outcome is certain. If a majority replies with tokens, the outcome
+    /// is the highest of them.
+    async fn outcome(&mut self) -> StoreResult<Drawn> {
+        let majority = majority(self.nodes);
+        let (mut tokens, mut highest) = (0, 0);
+        // How many nodes deny that the owner holds the lock, and the first holder that they name.
+        let (mut denials, mut denial) = (0, Drawn::Gone);
+        while tokens < majority {
+            if denials + majority > self.nodes {
+                return Ok(denial);
             }
-            if self.others.len() + majority > self.nodes {
-                return Ok(self.other());
+            match self.requests.next().await {
+                Some((_, Ok(Drawn::Token(token)))) => {
+                    tokens += 1;
+                    highest = token.max(highest);
+                }
+                Some((_, Ok(other))) => {
+                    denials += 1;
+                    if let (Drawn::Gone, Drawn::HeldBy(holder)) = (&denial, &other) {
+                        denial = Drawn::HeldBy(contender_of(holder).into());
+                    }
+                }
+                Some((_, Err(error))) => self.failures.add(error),
+                None if denials == 0 => return Err(self.failures.no_majority()),
+                None => return Err(self.failures.error(StoreErrorKind::Unavailable)),
             }
-            let Some((_, answer)) = requests.next().await else {
-                return Err(match self.others.is_empty() {
-                    true => self.failures.no_majority(),
-                    false => self.unknown(),
-                });
-            };
-            self.add(answer);
         }
-    }
-
-    fn other(&self) -> Drawn {
-        let held_by = self.others.iter().find_map(|other| match other {
-            Drawn::HeldBy(owner) => Some(contender_of(owner)),
-            Drawn::Gone | Drawn::Token(_) => None,
-        });
-        held_by.map_or(Drawn::Gone, |owner| Drawn::HeldBy(owner.into()))
-    }
-
-    fn unknown(&self) -> StoreError {
-        self.failures.error(StoreErrorKind::Unavailable)
+        Ok(Drawn::Token(highest))
     }
 }

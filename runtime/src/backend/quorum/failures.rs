@@ -22,11 +22,18 @@ impl Failures {
         self.errors.len()
     }
 
+    pub(super) fn count_of(&self, kind: StoreErrorKind) -> usize {
+        let mut count = 0;
+        for error in &self.errors {
+            count += usize::from(error.kind == kind);
+        }
+        count
+    }
+
     /// The error of a store that could not be asked. Asking again does not help if more than half
     /// refused, or so many that the others are too few.
     pub(super) fn no_majority(&self) -> StoreError {
-        let refused =
-            self.errors.iter().filter(|error| error.kind == StoreErrorKind::Refused).count();
+        let refused = self.count_of(StoreErrorKind::Refused);
         let kind = if refused + majority(self.nodes) > self.nodes {
             StoreErrorKind::Refused
         } else {

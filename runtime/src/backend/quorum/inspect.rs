@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::failures::Failures;
-use super::requests::{Decide, Requests, early};
+use super::requests::{Decide, early};
 use super::round::Round;
 use super::tally::{had_by_majority, majority};
 use crate::backend::{BoxFuture, Holder, StoreErrorKind, StoreResult, contender_of};
@@ -11,18 +11,10 @@ use crate::backend::{BoxFuture, Holder, StoreErrorKind, StoreResult, contender_o
 pub(super) fn inspect(round: Round, key: Arc<str>) -> BoxFuture<StoreResult<Option<Holder>>> {
     early(move |mut decide: Decide<Option<Holder>>| async move {
         let mut failures = Failures::new(round.connections.len());
-        let mut requests = Requests::new();
-        for (node, connection) in round.connections.iter().enumerate() {
-            let Some(channel) = connection.channel_or_open() else {
-                failures.add(connection.node.down());
-                continue;
-            };
-            let (connection, key) = (Arc::clone(connection), Arc::clone(&key));
-            requests.add(node, async move { connection.ask(channel.inspect(&key)).await });
-        }
+        let mut requests = round.ask_all(&mut failures, |channel| channel.inspect(&key));
         let mut seen = Vec::new();
-        let mut foreign = 0;
         loop {
+            let foreign = failures.count_of(StoreErrorKind::Foreign);
             if foreign + majority(round.connections.len()) > round.connections.len() {
                 decide.decide(Err(failures.error(StoreErrorKind::Foreign)));
             } else if let Some(holder) = holder(round.connections.len(), &seen) {
@@ -31,10 +23,7 @@ pub(super) fn inspect(round: Round, key: Arc<str>) -> BoxFuture<StoreResult<Opti
             let Some((_, answer)) = requests.next().await else { break };
             match answer {
                 Ok(holder) => seen.push(holder),
-                Err(error) => {
-                    foreign += usize::from(error.kind == StoreErrorKind::Foreign);
-                    failures.add(error);
-                }
+                Err(error) => failures.add(error),
             }
         }
         decide.decide(Err(failures.no_majority()));
@@ -47,11 +36,14 @@ fn holder(nodes: usize, seen: &[Option<Holder>]) -> Option<Option<Holder>> {
     let majority = majority(nodes);
     let unseen = nodes - seen.len();
     let mut most = 0;
-    for holder in seen.iter().flatten() {
+    for holder in seen {
+        let Some(holder) = holder else { continue };
         let owner = contender_of(&holder.owner);
         let mut remaining = Vec::new();
-        for other in seen.iter().flatten() {
-            if contender_of(&other.owner) == owner {
+        for other in seen {
+            if let Some(other) = other
+                && contender_of(&other.owner) == owner
+            {
                 remaining.push(other.remaining);
             }
         }

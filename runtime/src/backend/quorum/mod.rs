@@ -15,7 +15,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use self::channel::QuorumChannel;
-use self::connection::NodeConnection;
 use self::node::Node;
 use self::round::Quorum;
 use super::{
@@ -61,6 +60,18 @@ impl QuorumBackend {
         }
         Self(Arc::new(Quorum::new(all, clock, driver_home)))
     }
+
+    fn open_with(
+        &self,
+        events: Option<Weak<dyn Events>>,
+    ) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
+        let quorum = Arc::clone(&self.0);
+        Box::pin(async move {
+            let connections = quorum.connections(events.as_ref());
+            quorum.connect(&connections).await?;
+            Ok(Arc::new(QuorumChannel::new(&quorum, connections)) as Arc<dyn Channel>)
+        })
+    }
 }
 
 impl Backend for QuorumBackend {
@@ -88,29 +99,16 @@ impl Backend for QuorumBackend {
     }
 
     fn channel(&self) -> Option<Arc<dyn Channel>> {
-        let channel = QuorumChannel::now(&self.0);
+        let channel = QuorumChannel::new(&self.0, self.0.connections(None));
         channel.is_open().then(|| Arc::new(channel) as Arc<dyn Channel>)
     }
 
     fn open(&self) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
-        let quorum = Arc::clone(&self.0);
-        Box::pin(async move {
-            let connections: Vec<_> = quorum.nodes.iter().map(NodeConnection::now).collect();
-            quorum.connect(&connections).await?;
-            Ok(Arc::new(QuorumChannel::new(&quorum, connections)) as Arc<dyn Channel>)
-        })
+        self.open_with(None)
     }
 
     fn open_listening(&self, events: Weak<dyn Events>) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
-        let quorum = Arc::clone(&self.0);
-        Box::pin(async move {
-            let mut connections = Vec::new();
-            for node in &quorum.nodes {
-                connections.push(NodeConnection::listening(node, Weak::clone(&events)));
-            }
-            quorum.connect(&connections).await?;
-            Ok(Arc::new(QuorumChannel::new(&quorum, connections)) as Arc<dyn Channel>)
-        })
+        self.open_with(Some(events))
     }
 
     fn take_warnings(&self) -> Vec<StoreWarning> {

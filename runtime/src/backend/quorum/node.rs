@@ -1,16 +1,16 @@
 //! One node of a quorum: when to connect to it again, and what is still to be deleted there.
 
-use std::fmt;
-use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
 
 use super::ballot::Ballot;
-use super::owed_deletes::{OwedDelete, OwedDeletes};
+use super::owed_deletes::{LARGEST_BATCH, OwedDelete, OwedDeletes};
 use super::requests::Requests;
-use crate::backend::{Backend, Channel, NodeChannel, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{
+    Backend, BoxFuture, Channel, NodeChannel, StoreError, StoreErrorKind, StoreResult,
+};
 use crate::util::backoff::{self, Chance};
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::task;
@@ -57,10 +57,7 @@ impl Node {
     }
 
     /// The answer to `request`, or an error if there is none in time.
-    pub(super) async fn within<T>(
-        &self,
-        request: impl Future<Output = StoreResult<T>>,
-    ) -> StoreResult<T> {
+    pub(super) async fn within<T>(&self, request: BoxFuture<StoreResult<T>>) -> StoreResult<T> {
         if Handle::try_current().is_err() {
             // There are no timers outside of a runtime, where a guard may be dropped. The request is then
             // polled once, by which a store in this process has answered.
@@ -183,21 +180,22 @@ impl Collector {
     }
 
     async fn send(&mut self) {
-        let mut answered = vec![false; self.taken.len()];
+        let mut answered = [false; LARGEST_BATCH];
         if let Ok(channel) = self.node.command_channel().await {
             let mut requests = Requests::new();
-            for (index, owed) in self.taken.iter().enumerate() {
-                let (node, channel) = (Arc::clone(&self.node), Arc::clone(&channel));
-                let lock = owed.ballot.lock.clone();
-                requests.add(index, async move { node.within(channel.free(&lock)).await.is_ok() });
+            for index in 0..self.taken.len() {
+                let node = Arc::clone(&self.node);
+                let delete = channel.free(&self.taken[index].ballot.lock);
+                requests.add(index, Box::pin(async move { node.within(delete).await }));
             }
-            while let Some((index, ok)) = requests.next().await {
-                answered[index] = ok;
+            while let Some((index, reply)) = requests.next().await {
+                answered[index] = reply.is_ok();
             }
         }
         let now = self.node.clock.now();
         let mut owed_deletes = self.node.owed_deletes();
-        while let (Some(mut owed), Some(answered)) = (self.taken.pop(), answered.pop()) {
+        while let Some(mut owed) = self.taken.pop() {
+            let answered = answered[self.taken.len()];
             if !owed.answered(self.node.index, answered, now, Chance::roll()) {
                 owed_deletes.put_back(owed);
             }
@@ -233,12 +231,6 @@ pub(super) fn as_node(channel: Arc<dyn Channel>) -> StoreResult<Arc<dyn NodeChan
         let text = "this kind of store cannot be a node of a quorum";
         StoreError::new(StoreErrorKind::Refused, text)
     })
-}
-
-impl fmt::Debug for Node {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Node").field("index", &self.index).finish_non_exhaustive()
-    }
 }
 
 const OWN_TIMEOUT_FIRST: Duration = Duration::from_millis(20);

@@ -64,7 +64,11 @@ impl OwedDeletes {
     }
 
     pub(super) fn next_due(&self) -> Option<Timestamp> {
-        self.owed.iter().map(|owed| owed.due).min()
+        let mut next = self.owed.first()?.due;
+        for owed in &self.owed {
+            next = next.min(owed.due);
+        }
+        Some(next)
     }
 
     #[cfg(test)]
@@ -99,7 +103,7 @@ impl OwedDelete {
     }
 }
 
-const LARGEST_BATCH: usize = 64;
+pub(super) const LARGEST_BATCH: usize = 64;
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 

@@ -24,27 +24,33 @@ pub(super) fn release(
         let at_nodes = ballot.as_ref().map_or_else(|| lock.clone(), |ballot| ballot.lock.clone());
         let mut answers = Vec::with_capacity(connections.len());
         let mut failures = Failures::new(connections.len());
-        let mut requests: Requests<StoreResult<(Arc<dyn NodeChannel>, Freed)>> = Requests::new();
+        let mut requests = Requests::new();
+        // A node's channel moves from `sent_on` to `answered_by` when the node replies.
+        let (mut sent_on, mut answered_by) = (Vec::new(), Vec::new());
         for (node, connection) in connections.iter().enumerate() {
-            let begin = |what| DeleteRequest::begin(quorum, Arc::clone(what), node);
-            let deletes = [ballot.as_ref().map(begin), places.as_ref().map(begin)];
-            let Some(channel) = connection.channel_or_open() else {
+            let begin = |ballot| DeleteRequest::begin(quorum, Arc::clone(ballot), node);
+            let deletes = (ballot.as_ref().map(begin), places.as_ref().map(begin));
+            let channel = connection.channel_or_open();
+            if let Some(channel) = &channel {
+                let mut request = connection.ask(free(&**channel, &at_nodes));
+                if let Some(of_value) = deletes.0 {
+                    request = of_value.track(request);
+                }
+                if let Some(of_place) = deletes.1 {
+                    request = of_place.track(request);
+                }
+                requests.add(node, request);
+            } else {
                 // Dropped, the guards have the delete repeated if the value may stand there.
                 drop(deletes);
                 failures.add(connection.node.down());
                 answers.push(None);
-                continue;
-            };
-            let (connection, lock) = (Arc::clone(connection), at_nodes.clone());
-            requests.add(node, async move {
-                let reply = connection.ask(free(&*channel, &lock)).await;
-                deletes.into_iter().flatten().for_each(|delete| delete.answered(reply.is_ok()));
-                Ok((channel, reply?))
-            });
+            }
+            sent_on.push(channel);
+            answered_by.push(None);
         }
-        let mut answered_by = vec![None; connections.len()];
         // Whether contenders queue on a node that answered, and none of them has been woken.
-        let mut untold = false;
+        let mut must_wake = false;
         let mut verdict = None;
         loop {
             verdict = verdict.or_else(|| tally::released(connections.len(), &answers));
@@ -52,8 +58,8 @@ pub(super) fn release(
                 if known.is_some() && decide.is_open() {
                     quorum.ballots().forget(&lock);
                 }
-                if untold && known.is_some() {
-                    untold = false;
+                if must_wake && known.is_some() {
+                    must_wake = false;
                     // Before the caller has its answer: the process may end right after that.
                     wake(&round, &answered_by, &lock.key, claim).await;
                 }
@@ -65,13 +71,14 @@ pub(super) fn release(
             }
             match requests.next().await {
                 None => return,
-                Some((node, Ok((channel, Freed { released, is_awaited })))) => {
-                    answered_by[node] = Some(channel);
+                Some((node, Ok(Freed { released, is_awaited }))) => {
+                    answered_by[node] = sent_on[node].take();
                     // A node that an earlier try freed does not say any more whether others wait.
-                    untold |= is_awaited || (released == Released::Gone && ballot.is_some());
+                    must_wake |= is_awaited || (released == Released::Gone && ballot.is_some());
                     answers.push(Some(released));
                 }
-                Some((_, Err(error))) => {
+                Some((node, Err(error))) => {
+                    sent_on[node] = None;
                     failures.add(error);
                     answers.push(None);
                 }
@@ -91,9 +98,9 @@ pub(super) async fn wake(
     key: &Arc<str>,
     claim: Duration,
 ) -> bool {
-    for (connection, channel) in round.connections.iter().zip(channels) {
+    for (node, connection) in round.connections.iter().enumerate() {
         // If this fails, contenders still look by their timers.
-        if let Some(channel) = channel
+        if let Some(channel) = &channels[node]
             && let Ok(true) = connection.ask(channel.wake(key, claim)).await
         {
             return true;

@@ -3,24 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::ask::{Answer, Ask, send};
 use super::ballot::Ballot;
 use super::failures::Failures;
 use super::request_guards::SetRequest;
 use super::requests::{Decide, Requests, early};
 use super::round::Round;
 use super::tally;
-use crate::backend::{Acquired, BoxFuture, NodeChannel, Renewal, Renewed, StoreResult};
+use crate::backend::{BoxFuture, NodeChannel, Renewal, Renewed, StoreResult};
 use crate::util::clock::Timestamp;
 
 pub(super) fn renew(round: Round, batch: Vec<Renewal>) -> BoxFuture<StoreResult<Vec<Renewed>>> {
-    early(move |mut decide| async move {
-        let mut renewing = Renewing::begin(round, batch);
-        renewing.collect(&mut decide).await;
-    })
+    early(move |decide| async move { Renewing::begin(round, batch).collect(decide).await })
 }
 
 /// A node's answer to the whole batch, and the channel that it came by.
-type Answer = StoreResult<(Arc<dyn NodeChannel>, Vec<Renewed>)>;
+type BatchAnswer = StoreResult<(Arc<dyn NodeChannel>, Vec<Renewed>)>;
 
 struct Renewing {
     round: Round,
@@ -28,28 +26,28 @@ struct Renewing {
     /// As the nodes know them.
     renewals: Arc<Vec<Renewal>>,
     ballots: Vec<Option<Arc<Ballot>>>,
-    requests: Requests<Answer>,
+    requests: Requests<BatchAnswer>,
     /// What each node that has answered said, or that it did not.
     answers: Vec<Option<Vec<Renewed>>>,
     failures: Failures,
     /// Locks that a node has lost: the node, the channel to it, and the place in the batch.
     gone: Vec<(usize, Arc<dyn NodeChannel>, usize)>,
-    plants: Requests<()>,
+    restores: Requests<StoreResult<()>>,
 }
 
 impl Renewing {
-    fn begin(round: Round, batch: Vec<Renewal>) -> Self {
+    fn begin(round: Round, mut renewals: Vec<Renewal>) -> Self {
         let begun_at = round.quorum.now();
-        let mut ballots = Vec::with_capacity(batch.len());
-        let mut renewals = Vec::with_capacity(batch.len());
+        let mut ballots = Vec::with_capacity(renewals.len());
         {
             let mut known = round.quorum.ballots();
-            for Renewal { lock, lease, shortens } in batch {
-                known.keep(&lock, begun_at + lease);
-                let ballot = known.live(&lock);
+            for Renewal { lock, lease, .. } in &mut renewals {
+                known.keep(lock, begun_at + *lease);
+                let ballot = known.live(lock);
                 // One that was given up, or never was: the nodes say so.
-                let lock = ballot.as_ref().map_or(lock, |ballot| ballot.lock.clone());
-                renewals.push(Renewal { lock, lease, shortens });
+                if let Some(ballot) = &ballot {
+                    *lock = ballot.lock.clone();
+                }
                 ballots.push(ballot);
             }
         }
@@ -57,13 +55,16 @@ impl Renewing {
         let mut requests = Requests::new();
         for (node, connection) in round.connections.iter().enumerate() {
             let (connection, renewals) = (Arc::clone(connection), Arc::clone(&renewals));
-            requests.add(node, async move {
-                // Waits for the connection, if only in the background: a node that comes back is to get
-                // the lock by the first renewal after that.
-                let channel = connection.reach().await?;
-                let answers = connection.ask(channel.renew(&renewals)).await?;
-                Ok((channel, answers))
-            });
+            requests.add(
+                node,
+                Box::pin(async move {
+                    // Waits for the connection, if only in the background: a node that comes back is to get
+                    // the lock by the first renewal after that.
+                    let channel = connection.reach().await?;
+                    let answers = connection.ask(channel.renew(&renewals)).await?;
+                    Ok((channel, answers))
+                }),
+            );
         }
         let failures = Failures::new(round.connections.len());
         Self {
@@ -75,11 +76,11 @@ impl Renewing {
             answers: Vec::new(),
             failures,
             gone: Vec::new(),
-            plants: Requests::new(),
+            restores: Requests::new(),
         }
     }
 
-    async fn collect(&mut self, decide: &mut Decide<Vec<Renewed>>) {
+    async fn collect(&mut self, mut decide: Decide<Vec<Renewed>>) {
         while let Some((node, answer)) = self.requests.next().await {
             match answer {
                 Ok((channel, answers)) => {
@@ -101,8 +102,8 @@ impl Renewing {
             {
                 decide.decide(outcome);
             }
-            self.plant(&verdicts);
-            while self.plants.next().await.is_some() {}
+            self.restore(&verdicts);
+            while self.restores.next().await.is_some() {}
         }
     }
 
@@ -133,7 +134,7 @@ impl Renewing {
 
     /// Sets locks that more than half of the nodes confirmed on the nodes that have lost them. So a node that
     /// restarted without data, or got the lock too late, counts again from the next renewal on.
-    fn plant(&mut self, verdicts: &[Option<Renewed>]) {
+    fn restore(&mut self, verdicts: &[Option<Renewed>]) {
         let passed = self.round.quorum.now().since(self.begun_at);
         for (node, channel, index) in std::mem::take(&mut self.gone) {
             let Some(verdict) = verdicts[index] else {
@@ -145,7 +146,7 @@ impl Renewing {
             };
             // It must not outlast what was asked for.
             let lease = self.renewals[index].lease.saturating_sub(passed);
-            if lease < SHORTEST_PLANT {
+            if lease < SHORTEST_RESTORED_LEASE {
                 continue;
             }
             ballot.state().found_gone(node, self.begun_at);
@@ -153,18 +154,20 @@ impl Renewing {
             let Some(set) = SetRequest::begin(&self.round.quorum, ballot, node, lease) else {
                 continue;
             };
-            let (connection, lock) =
-                (Arc::clone(&self.round.connections[node]), ballot.lock.clone());
-            self.plants.add(node, async move {
-                match connection.ask(channel.acquire(&lock, lease)).await {
-                    Ok(Acquired::Granted) => set.answered(true),
-                    Ok(Acquired::HeldBy(holder)) => set.answered(holder == lock.owner),
-                    // The request may have taken effect: dropped, the guard has the value deleted.
-                    Err(_) => drop(set),
-                }
-            });
+            let owner = Arc::clone(&ballot.lock.owner);
+            let request = send(channel, ballot.lock.clone(), lease, Ask::Acquire);
+            let request = self.round.connections[node].ask(request);
+            self.restores.add(
+                node,
+                Box::pin(async move {
+                    // A failed request may have taken effect. Dropping `set` records that.
+                    let answer = request.await?;
+                    set.answered(!matches!(answer, Answer::HeldBy(holder) if holder != owner));
+                    Ok(())
+                }),
+            );
         }
     }
 }
 
-const SHORTEST_PLANT: Duration = Duration::from_millis(1);
+const SHORTEST_RESTORED_LEASE: Duration = Duration::from_millis(1);

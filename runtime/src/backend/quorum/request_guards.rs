@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::ballot::Ballot;
 use super::round::Quorum;
+use crate::backend::{BoxFuture, Freed, StoreResult};
 use crate::util::clock::Timestamp;
 
 /// A request that may set the ballot's value on a node. If the guard is dropped without an answer, the request
@@ -76,8 +77,20 @@ impl DeleteRequest {
         Self { quorum: Arc::clone(quorum), ballot, node, sent_at, certain, settled: false }
     }
 
+    /// Wraps `request`, which deletes the value, so that its outcome is recorded in the ballot.
+    pub(super) fn track(
+        self,
+        request: BoxFuture<StoreResult<Freed>>,
+    ) -> BoxFuture<StoreResult<Freed>> {
+        Box::pin(async move {
+            let reply = request.await;
+            self.answered(reply.is_ok());
+            reply
+        })
+    }
+
     /// The node answered, or will not.
-    pub(super) fn answered(mut self, answered: bool) {
+    fn answered(mut self, answered: bool) {
         self.settled = answered && self.certain;
         if self.settled {
             self.ballot.state().found_gone(self.node, self.sent_at);

@@ -21,8 +21,8 @@ impl<A> Requests<A> {
         Self { pending: Vec::new(), answers: Vec::new() }
     }
 
-    pub(super) fn add(&mut self, node: usize, request: impl Future<Output = A> + Send + 'static) {
-        self.pending.push((node, Box::pin(request)));
+    pub(super) fn add(&mut self, node: usize, request: BoxFuture<A>) {
+        self.pending.push((node, request));
     }
 
     /// The next answer, and whose it is; `None` after the last.
@@ -151,10 +151,13 @@ mod tests {
         let mut requests = Requests::new();
         for (node, delay) in [(0, 30), (1, 10), (2, 0)] {
             let sent = Arc::clone(&sent);
-            requests.add(node, async move {
-                sent.lock().unwrap().push(node);
-                sleep(Duration::from_millis(delay)).await;
-            });
+            requests.add(
+                node,
+                Box::pin(async move {
+                    sent.lock().unwrap().push(node);
+                    sleep(Duration::from_millis(delay)).await;
+                }),
+            );
         }
         let mut order = Vec::new();
         while let Some((node, ())) = requests.next().await {

@@ -1,7 +1,7 @@
 //! What all requests to a quorum share: its nodes, and the ballots that stand for its owners.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use super::ballot::Ballots;
@@ -10,7 +10,7 @@ use super::failures::Failures;
 use super::node::Node;
 use super::requests::{Requests, early};
 use super::tally::majority;
-use crate::backend::{DriverHome, StoreResult};
+use crate::backend::{BoxFuture, DriverHome, Events, NodeChannel, StoreResult};
 use crate::util::clock::{Clock, Timestamp};
 
 /// What all channels of a client share.
@@ -28,22 +28,59 @@ pub(super) struct Round {
     pub(super) connections: Vec<Arc<NodeConnection>>,
 }
 
+impl Round {
+    /// Prepares `request` for every connected node. The other nodes are added to `failures`.
+    pub(super) fn ask_all<T: 'static>(
+        &self,
+        failures: &mut Failures,
+        request: impl Fn(&dyn NodeChannel) -> BoxFuture<StoreResult<T>>,
+    ) -> Requests<StoreResult<T>> {
+        let mut requests = Requests::new();
+        for (node, connection) in self.connections.iter().enumerate() {
+            match connection.channel_or_open() {
+                Some(channel) => requests.add(node, connection.ask(request(&*channel))),
+                None => failures.add(connection.node.down()),
+            }
+        }
+        requests
+    }
+}
+
 impl Quorum {
     pub(super) fn new(nodes: Vec<Arc<Node>>, clock: Clock, driver_home: DriverHome) -> Self {
         let ballots = Mutex::new(Ballots::new(nodes.len()));
         Self { nodes, clock, driver_home, ballots }
     }
 
+    /// Creates the connections of a new channel, one for each node. With `events` they are
+    /// listening connections; without, those that the calling runtime has now.
+    pub(super) fn connections(
+        &self,
+        events: Option<&Weak<dyn Events>>,
+    ) -> Vec<Arc<NodeConnection>> {
+        let mut connections = Vec::with_capacity(self.nodes.len());
+        for node in &self.nodes {
+            connections.push(match events {
+                Some(events) => NodeConnection::listening(node, Weak::clone(events)),
+                None => NodeConnection::now(node),
+            });
+        }
+        connections
+    }
+
     /// Opens `connections`, one to each node. Returns once more than half of them are open, or can no
     /// longer be. The others get a moment more, and are then opened in the background.
-    pub(super) async fn connect(&self, connections: &[Arc<NodeConnection>]) -> StoreResult<()> {
+    pub(super) fn connect(
+        &self,
+        connections: &[Arc<NodeConnection>],
+    ) -> BoxFuture<StoreResult<()>> {
         let (nodes, majority) = (connections.len(), self.majority());
-        let connections = connections.to_vec();
-        let connecting = early(move |mut decide| async move {
-            let mut requests = Requests::new();
-            for (index, connection) in connections.into_iter().enumerate() {
-                requests.add(index, async move { connection.reach().await.map(drop) });
-            }
+        let mut requests = Requests::new();
+        for (node, connection) in connections.iter().enumerate() {
+            let connection = Arc::clone(connection);
+            requests.add(node, Box::pin(async move { connection.reach().await.map(drop) }));
+        }
+        early(move |mut decide| async move {
             let (mut open, mut failures) = (0, Failures::new(nodes));
             while open < majority {
                 match requests.next().await {
@@ -60,8 +97,7 @@ impl Quorum {
             let rest_is_open = tokio::time::timeout(GRACE, rest).await.is_ok();
             decide.decide(Ok(()));
             while !rest_is_open && requests.next().await.is_some() {}
-        });
-        connecting.await
+        })
     }
 
     /// How many nodes are more than half.

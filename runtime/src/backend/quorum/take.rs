@@ -13,8 +13,8 @@ use super::requests::{Decide, Requests, early};
 use super::round::{Quorum, Round};
 use super::tally::{Verdict, Vote, Votes, had_by_majority};
 use crate::backend::{
-    Acquired, BoxFuture, Contended, Drawn, Lock, NodeChannel, StoreErrorKind, StoreResult,
-    contender_of,
+    Acquired, BoxFuture, Contended, Drawn, Freed, Holder, Lock, NodeChannel, StoreErrorKind,
+    StoreResult, contender_of,
 };
 use crate::util::backoff::{self, Chance};
 
@@ -63,7 +63,7 @@ pub(super) fn contend(
                     // again, after pauses of different lengths.
                     _ => backoff::pause(splits, FIRST_PAUSE, LONGEST_PAUSE, Chance::roll()),
                 };
-                let ahead = taking.places.ahead();
+                let ahead = taking.places.ahead;
                 taking.give_up_but_wait();
                 Ok(Contended::Queued { holder: owner, remaining, ahead })
             }
@@ -84,10 +84,10 @@ pub(super) fn draw(round: Round, lock: Lock, lease: Duration) -> BoxFuture<Store
     early(move |mut decide: Decide<Drawn>| async move {
         let mut taking = Taking::begin(&round, &lock, lease, Ask::Draw);
         let outcome = match taking.verdict().await {
-            Verdict::Granted | Verdict::Mine => {
-                let (ballot, drawn) = (Arc::clone(&taking.ballot), taking.drawn.clone());
-                settle(&round, &ballot.lock, drawn).await
-            }
+            Verdict::Granted | Verdict::Mine => match taking.highest_token {
+                Some(token) => settle(&round, &taking.ballot.lock, token).await,
+                None => Ok(Drawn::Gone),
+            },
             Verdict::HeldBy { owner, .. } => {
                 taking.give_up();
                 Ok(Drawn::HeldBy(owner))
@@ -105,25 +105,30 @@ pub(super) fn draw(round: Round, lock: Lock, lease: Duration) -> BoxFuture<Store
 /// The outcome of a request to one node, and the channel that it went by.
 type NodeAnswer = (SetRequest, StoreResult<(Arc<dyn NodeChannel>, Answer)>);
 
-/// The places that a contender took in the queues of the nodes: holder, time until its lease ends, and the
-/// number of those ahead.
+/// What a contender learned from the nodes on which it was queued.
 #[derive(Default)]
-struct Places(Vec<(Arc<str>, Duration, usize)>);
+struct Places {
+    /// The holder on each of these nodes.
+    holders: Vec<Holder>,
+    /// The lowest number of contenders ahead of this one in any queue.
+    ahead: usize,
+}
 
 impl Places {
     /// The time until the holder's lease has ended on so many nodes that it has no majority.
     fn last_majority(&self, owner: &Arc<str>, quorum: &Quorum) -> Option<Duration> {
         let mut of_owner = Vec::new();
-        for (holder, remaining, _) in &self.0 {
-            if holder == owner {
-                of_owner.push(*remaining);
+        for holder in &self.holders {
+            if holder.owner == *owner {
+                of_owner.push(holder.remaining);
             }
         }
         had_by_majority(quorum.nodes.len(), &of_owner)
     }
 
-    fn ahead(&self) -> usize {
-        self.0.iter().map(|(_, _, ahead)| *ahead).min().unwrap_or(0)
+    fn add(&mut self, holder: &str, remaining: Duration, ahead: usize) {
+        self.ahead = if self.holders.is_empty() { ahead } else { self.ahead.min(ahead) };
+        self.holders.push(Holder { owner: contender_of(holder).into(), remaining });
     }
 }
 
@@ -144,10 +149,10 @@ struct Taking {
     queued_at: Vec<usize>,
     /// Set once a contender needs its places no more: how long they would last.
     left_queues: Option<Duration>,
-    drawn: Vec<u64>,
+    highest_token: Option<u64>,
     /// Whether what the nodes granted is to be given back.
     given_up: bool,
-    deletes: Requests<()>,
+    deletes: Requests<StoreResult<Freed>>,
 }
 
 impl Taking {
@@ -176,7 +181,7 @@ impl Taking {
             places: Places::default(),
             queued_at: Vec::new(),
             left_queues: None,
-            drawn: Vec::new(),
+            highest_token: None,
             given_up: false,
             deletes: Requests::new(),
         };
@@ -197,12 +202,15 @@ impl Taking {
             self.failures.add(down);
             return;
         };
-        let (connection, lock) = (Arc::clone(connection), self.ballot.lock.clone());
-        self.requests.add(node, async move {
-            let request = send(&channel, &lock, lease, ask);
-            let answer = connection.ask(request).await;
-            (set, answer.map(|answer| (channel, answer)))
-        });
+        let request = send(Arc::clone(&channel), self.ballot.lock.clone(), lease, ask);
+        let request = connection.ask(request);
+        self.requests.add(
+            node,
+            Box::pin(async move {
+                let answer = request.await;
+                (set, answer.map(|answer| (channel, answer)))
+            }),
+        );
     }
 
     /// Collects answers until the outcome is certain.
@@ -230,16 +238,14 @@ impl Taking {
                 }
                 match answer {
                     Answer::Granted(token) => {
-                        if let Some(token) = token {
-                            self.drawn.push(token);
-                        }
+                        self.highest_token = self.highest_token.max(token);
                         Vote::Granted
                     }
                     Answer::Mine => Vote::Mine,
                     Answer::HeldBy(holder) => self.held_by(&holder),
                     Answer::Queued { holder, remaining, ahead } => {
                         self.queued_at.push(node);
-                        self.places.0.push((contender_of(&holder).into(), remaining, ahead));
+                        self.places.add(&holder, remaining, ahead);
                         self.held_by(&holder)
                     }
                 }
@@ -296,12 +302,8 @@ impl Taking {
         }
         while let Some((node, channel)) = self.standing.pop() {
             let delete = DeleteRequest::begin(&self.quorum, Arc::clone(&self.ballot), node);
-            let connection = Arc::clone(&self.connections[node]);
-            let lock = self.ballot.lock.clone();
-            self.deletes.add(node, async move {
-                let reply = connection.ask(channel.free(&lock)).await;
-                delete.answered(reply.is_ok());
-            });
+            let request = self.connections[node].ask(channel.free(&self.ballot.lock));
+            self.deletes.add(node, delete.track(request));
         }
     }
 
@@ -311,20 +313,16 @@ impl Taking {
         while let Some(node) = self.queued_at.pop().or_else(|| self.silent.pop()) {
             let place = Ballot::of_place(&self.owner, self.connections.len(), keep);
             let delete = DeleteRequest::begin(&self.quorum, place, node);
-            let connection = Arc::clone(&self.connections[node]);
+            let connection = &self.connections[node];
             // Without a connection the guard has the delete repeated.
             let Some(channel) = connection.channel() else { continue };
-            let lock = self.owner.clone();
-            self.deletes.add(node, async move {
-                let reply = connection.ask(channel.free(&lock)).await;
-                delete.answered(reply.is_ok());
-            });
+            self.deletes.add(node, delete.track(connection.ask(channel.free(&self.owner))));
         }
     }
 
     /// Reads the answers that are still missing. What these nodes grant counts, or is deleted if the round is
     /// lost.
-    async fn finish(mut self) {
+    async fn finish(&mut self) {
         loop {
             if let Some(keep) = self.left_queues {
                 self.leave_queues(keep);

@@ -49,7 +49,6 @@ pub(super) enum Verdict {
 }
 
 /// The answers to a round that takes a lock.
-#[derive(Clone, Debug)]
 pub(super) struct Votes {
     nodes: usize,
     votes: Vec<Vote>,

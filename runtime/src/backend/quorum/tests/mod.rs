@@ -196,7 +196,7 @@ async fn left_overs_of_an_earlier_round_do_not_block_the_next() {
 
 /// a3: the holder of a bare majority is planted on the others by its first renewal.
 #[tokio::test(start_paused = true)]
-async fn a_renewal_plants_the_lock_where_it_is_not() {
+async fn a_renewal_restores_the_lock_where_it_is_not() {
     let nodes = nodes::<5>();
     nodes[3..].iter().for_each(|node| node.cut(true));
     let (quorum_a, ours) = (quorum(&nodes), lock("k", "a"));
@@ -216,7 +216,7 @@ async fn a_renewal_plants_the_lock_where_it_is_not() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_majority_is_never_planted_again() {
+async fn a_lost_majority_is_never_restored() {
     let nodes = nodes::<3>();
     let (quorum, ours) = (quorum(&nodes), lock("k", "a"));
     let channel = channel(&quorum).await;
@@ -232,7 +232,7 @@ async fn a_lost_majority_is_never_planted_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_plant_is_deleted_after_the_release() {
+async fn a_late_restore_is_deleted_after_the_release() {
     let nodes = nodes::<3>();
     nodes[2].cut(true);
     let (quorum, ours) = (quorum(&nodes), lock("k", "a"));
@@ -253,7 +253,7 @@ async fn a_late_plant_is_deleted_after_the_release() {
     sleep(ms(199)).await;
     assert_eq!(owners(&nodes, "k"), of("", &[false; 3]));
     sleep(ms(2)).await;
-    assert_eq!(owners(&nodes, "k"), of("a", &[false, false, true]), "the plant came late");
+    assert_eq!(owners(&nodes, "k"), of("a", &[false, false, true]), "the restore came late");
     sleep(ms(2_000)).await;
     assert_eq!(owners(&nodes, "k"), of("", &[false; 3]));
     sleep(2 * LEASE).await;
