@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::group::Group;
+use super::group::Member;
 use super::message::{Message, News};
 use super::state::{State, Value, foreign, remaining};
 use crate::backend::{Holder, Lock, Occupancy, Replaced, StoreError, StoreResult, contender_of};
@@ -82,7 +82,7 @@ impl State {
                 }
                 let (ends, left) =
                     if mine { (ends.max(expires), Timestamp::NEVER) } else { (ends, expires) };
-                self.insert(&lock.key, Value::Text(Arc::clone(&lock.owner)), Some(ends), now);
+                self.hold(lock, ends, now);
                 return Ok(Replaced::Done { remaining: remaining(left, now) });
             }
             Value::Group(group) => group,
@@ -92,15 +92,12 @@ impl State {
             return Ok(Replaced::Done { remaining: Duration::MAX });
         }
         let Some(former) = former else {
-            self.insert(&lock.key, Value::Text(Arc::clone(&lock.owner)), Some(ends), now);
+            self.hold(lock, ends, now);
             return Ok(Replaced::Done { remaining: remaining(expires, now) });
         };
-        let left = group.members().find(|(owner, _)| ***owner == *former).map(|(_, ends)| ends);
-        let Some(left) = left else {
-            let holder = group.last().map(|(owner, _)| Arc::clone(owner));
-            return Ok(holder.map_or(Replaced::Gone, Replaced::HeldBy));
-        };
-        group.replace(former, &lock.owner, ends);
+        let Some(member) = group.find(former) else { return Ok(Replaced::HeldBy(group.holder())) };
+        let left = member.ends;
+        *member = Member { owner: Arc::clone(&lock.owner), ends };
         self.keep_group(&lock.key, group, now);
         Ok(Replaced::Done { remaining: remaining(left, now) })
     }
@@ -128,13 +125,12 @@ impl State {
         match value {
             Value::Group(group) => {
                 let mut holders = Vec::new();
-                for (owner, ends) in group.members() {
-                    let holder = holder(owner, ends);
-                    let is_before = |other: &Holder| {
-                        (other.remaining, &holder.owner) > (holder.remaining, &other.owner)
-                    };
-                    holders.insert(holders.partition_point(is_before), holder);
+                for member in &group.members {
+                    holders.push(holder(&member.owner, member.ends));
                 }
+                sort_by(&mut holders, |one, other| {
+                    other.remaining.cmp(&one.remaining).then(one.owner.cmp(&other.owner))
+                });
                 Ok(holders)
             }
             Value::Text(owner)
@@ -145,12 +141,6 @@ impl State {
             Value::Text(owner) => Ok(vec![holder(&owner, expires)]),
             Value::OtherType => Err(no_text()),
         }
-    }
-
-    /// Puts a group back under its key, until the last of its places ends.
-    fn keep_group(&mut self, key: &Arc<str>, group: Group, now: Timestamp) {
-        let expires = group.last().map(|(_, ends)| ends);
-        self.insert(key, Value::Group(group), expires, now);
     }
 }
 

@@ -7,12 +7,12 @@ use crate::util::clock::Timestamp;
 use crate::util::instance::limit_of;
 
 /// Those who hold a lock together. Never empty under a key.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Group {
     pub(super) members: Vec<Member>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct Member {
     pub(super) owner: Arc<str>,
     pub(super) ends: Timestamp,
@@ -34,11 +34,22 @@ pub(super) enum Entered {
 impl Group {
     /// The owner whose place ends last, and when.
     pub(super) fn last(&self) -> Option<(&Arc<str>, Timestamp)> {
-        let last = self.members.iter().max_by_key(|member| member.ends)?;
+        let mut last = self.members.first()?;
+        for member in &self.members {
+            if member.ends >= last.ends {
+                last = member;
+            }
+        }
         Some((&last.owner, last.ends))
     }
 
+    /// The owner that replies name as the holder: the member whose lease ends last.
+    pub(super) fn holder(&self) -> Arc<str> {
+        self.last().map(|(owner, _)| Arc::clone(owner)).unwrap_or_default()
+    }
+
     /// Every owner, and when its place ends.
+    #[cfg(test)]
     pub(crate) fn members(&self) -> impl Iterator<Item = (&Arc<str>, Timestamp)> {
         self.members.iter().map(|member| (&member.owner, member.ends))
     }
@@ -46,13 +57,6 @@ impl Group {
     #[cfg(test)]
     pub(super) fn set_clock_back(&mut self, by: Duration) {
         self.members.iter_mut().for_each(|member| member.ends = member.ends + by);
-    }
-
-    /// Gives the place of `former` to another owner, until `ends`. False if there is none.
-    pub(super) fn replace(&mut self, former: &str, owner: &Arc<str>, ends: Timestamp) -> bool {
-        let Some(member) = self.find(former) else { return false };
-        *member = Member { owner: Arc::clone(owner), ends };
-        true
     }
 
     /// Has the place of `owner` last until `ends` at least. False if there is none.
@@ -68,7 +72,11 @@ impl Group {
     }
 
     pub(super) fn first_end(&self) -> Timestamp {
-        self.members.iter().map(|member| member.ends).min().unwrap_or(Timestamp::ZERO)
+        let mut first = Timestamp::NEVER;
+        for member in &self.members {
+            first = first.min(member.ends);
+        }
+        first
     }
 
     pub(super) fn find(&mut self, owner: &str) -> Option<&mut Member> {

@@ -13,6 +13,11 @@ pub(super) struct Place {
     pub(super) listener: Uuid,
 }
 
+/// The index of the place of `contender`, which has at most one in a queue.
+pub(super) fn position_of(places: &[Place], contender: &str) -> Option<usize> {
+    places.iter().position(|place| *place.owner == *contender)
+}
+
 pub(super) fn forget_ended(places: &mut Vec<Place>, now: Timestamp) {
     places.retain(|place| place.deadline > now);
 }

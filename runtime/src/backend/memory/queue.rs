@@ -6,7 +6,7 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use super::message::{Message, News};
-use super::place::{Place, forget_ended};
+use super::place::{Place, forget_ended, position_of};
 use super::state::State;
 use crate::backend::{Events, Lock, Released, contender_of};
 use crate::util::clock::Timestamp;
@@ -100,7 +100,7 @@ impl State {
 
     pub(super) fn put_queue(&mut self, key: &Arc<str>, places: Vec<Place>) {
         if !places.is_empty() {
-            self.queues.insert(Arc::clone(key), places);
+            *self.queues.entry(Arc::clone(key)).or_default() = places;
         }
     }
 
@@ -127,22 +127,22 @@ impl State {
     ) -> usize {
         self.make_room(now);
         let contender = contender_of(&lock.owner);
-        let is_own = |place: &Place| *place.owner == *contender;
         let places = self.queues.entry(Arc::clone(&lock.key)).or_default();
-        match places.iter().position(is_own) {
+        match position_of(places, contender) {
             Some(own) => (places[own].deadline, places[own].listener) = (deadline, listener),
             None => places.push(Place { owner: contender.into(), deadline, listener }),
         }
         forget_ended(places, now);
-        places.iter().position(is_own).unwrap_or(0)
+        position_of(places, contender).unwrap_or(0)
     }
 
     pub(super) fn forget_place(&mut self, lock: &Lock) {
-        if let Some(places) = self.queues.get_mut(&lock.key) {
-            let contender = contender_of(&lock.owner);
-            places.retain(|place| *place.owner != *contender);
+        if let Some(places) = self.queues.get_mut(&*lock.key) {
+            if let Some(own) = position_of(places, contender_of(&lock.owner)) {
+                places.remove(own);
+            }
             if places.is_empty() {
-                self.queues.remove(&lock.key);
+                self.queues.remove(&*lock.key);
             }
         }
     }

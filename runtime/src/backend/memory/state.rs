@@ -143,7 +143,7 @@ impl State {
                 Ok(Acquired::Granted)
             }
             Some((Value::Text(holder), _)) => Ok(Acquired::HeldBy(holder)),
-            Some((Value::Group(group), _)) => Ok(Acquired::HeldBy(holder_of(&group))),
+            Some((Value::Group(group), _)) => Ok(Acquired::HeldBy(group.holder())),
             Some((Value::OtherType, _)) => Err(foreign("a value that is no string")),
         }
     }
@@ -177,7 +177,7 @@ impl State {
                 return Ok(Contended::Mine);
             }
             Some((Value::Text(holder), Some(expires))) => (holder, expires),
-            Some((Value::Group(group), expires)) => (holder_of(&group), expires.unwrap_or(now)),
+            Some((Value::Group(group), expires)) => (group.holder(), expires.unwrap_or(now)),
             // Somebody took the TTL of a lock away. Its next renewal brings it back.
             Some((Value::Text(holder), None)) if is_owner(contender_of(&holder)) => {
                 (holder, Timestamp::NEVER)
@@ -201,7 +201,7 @@ impl State {
             (None, Some(lease)) => self.hold(lock, now + lease, now),
             (Some((Value::Text(holder), _)), _) if holder == lock.owner => {}
             (Some((Value::Text(holder), _)), _) => return Ok(Drawn::HeldBy(holder)),
-            (Some((Value::Group(group), _)), _) => return Ok(Drawn::HeldBy(holder_of(&group))),
+            (Some((Value::Group(group), _)), _) => return Ok(Drawn::HeldBy(group.holder())),
             (Some((Value::OtherType, _)), _) => return Err(foreign("a value that is no string")),
         }
         let clock = self.epoch_micros + now.as_nanos() / 1_000;
@@ -214,7 +214,7 @@ impl State {
             None => return Ok(Drawn::Gone),
             Some((Value::Text(holder), _)) if holder == lock.owner => {}
             Some((Value::Text(holder), _)) => return Ok(Drawn::HeldBy(holder)),
-            Some((Value::Group(group), _)) => return Ok(Drawn::HeldBy(holder_of(&group))),
+            Some((Value::Group(group), _)) => return Ok(Drawn::HeldBy(group.holder())),
             Some((Value::OtherType, _)) => return Err(foreign("a value that is no string")),
         }
         self.last_token = token.max(self.last_token);
@@ -244,7 +244,7 @@ impl State {
         match self.value(&lock.key, now) {
             // The lock ended, or somebody deleted it: those who queue for it are served all the same.
             None => {
-                if self.queues.contains_key(&lock.key) {
+                if self.queues.contains_key(&*lock.key) {
                     self.hand_on(&lock.key, claim, now);
                 }
                 Released::Gone
@@ -272,7 +272,7 @@ impl State {
             return Freed { released, is_awaited: false };
         }
         self.remove(&lock.key);
-        Freed { released: Released::Freed, is_awaited: self.queues.contains_key(&lock.key) }
+        Freed { released: Released::Freed, is_awaited: self.queues.contains_key(&*lock.key) }
     }
 
     pub(crate) fn inspect(&mut self, key: &str, now: Timestamp) -> StoreResult<Option<Holder>> {
@@ -291,6 +291,12 @@ impl State {
             Some((Value::Text(_), None)) => Err(foreign("a string without TTL")),
             Some((Value::OtherType, _)) => Err(foreign("a value that is no string")),
         }
+    }
+
+    /// Stores `group` under `key` until the last lease of its members ends.
+    pub(super) fn keep_group(&mut self, key: &Arc<str>, group: Group, now: Timestamp) {
+        let expires = group.last().map(|(_, ends)| ends);
+        self.insert(key, Value::Group(group), expires, now);
     }
 
     pub(super) fn hold(&mut self, lock: &Lock, expires: Timestamp, now: Timestamp) {
@@ -328,11 +334,6 @@ fn refused(value: &Value, expires: Option<Timestamp>, lock: &Lock) -> Option<Rel
         (Value::Text(holder), None) if is_owner(contender_of(holder)) => Some(Released::Taken),
         (Value::Text(_), None) | (Value::OtherType, _) => Some(Released::Foreign),
     }
-}
-
-/// Who is named for those who hold a lock together.
-fn holder_of(group: &Group) -> Arc<str> {
-    group.last().map(|(owner, _)| Arc::clone(owner)).unwrap_or_default()
 }
 
 /// How long a lock lasts that expires then. `Duration::MAX` if it has no TTL.

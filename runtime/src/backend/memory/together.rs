@@ -42,7 +42,7 @@ impl State {
         // A free lock is taken whatever the queue says.
         let is_free = group.members.is_empty();
         if !is_free && (!group.has_room_for(&lock.owner) || self.is_behind_others(lock, now)) {
-            let holder = group.last().map(|(holder, _)| Arc::clone(holder)).unwrap_or_default();
+            let holder = group.holder();
             return Ok(Entered::Held { holder, remaining: remaining(group.first_end(), now) });
         }
         group.members.push(Member { owner: Arc::clone(&lock.owner), ends: now + lease });
@@ -112,7 +112,6 @@ impl State {
             }
         }
         self.put_queue(key, waiting);
-        let expires = group.last().map(|(_, ends)| ends);
-        self.insert(key, Value::Group(group), expires, now);
+        self.keep_group(key, group, now);
     }
 }
