@@ -1,4 +1,4 @@
-//! What requests name, and what stores answer.
+//! The arguments of requests to a store, and its replies.
 
 use std::error::Error;
 use std::fmt;
@@ -10,7 +10,7 @@ use crate::util::clock::Timestamp;
 /// The answer of a store, or why there is none.
 pub(crate) type StoreResult<T> = Result<T, StoreError>;
 
-/// One owner's claim to one key.
+/// A key, and the owner that holds or wants it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Lock {
     pub(crate) key: Arc<str>,
@@ -21,30 +21,31 @@ pub(crate) struct Lock {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Holder {
     pub(crate) owner: Arc<str>,
-    /// How long it has the lock if nobody renews it. `Duration::MAX` if that never ends by itself.
+    /// The time until the lock expires unless renewed. `Duration::MAX` if it never expires.
     pub(crate) remaining: Duration,
 }
 
 /// The answer to [`Channel::acquire`](super::Channel::acquire).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Acquired {
-    /// It was free, and is the owner's for the whole lease.
+    /// The lock was free, and the owner now holds it for the whole lease.
     Granted,
-    /// It is held: by another owner, or by this one already.
+    /// The lock is already held, by another owner or by the requesting one.
     HeldBy(Arc<str>),
 }
 
 /// The answer to [`Channel::contend`](super::Channel::contend).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Contended {
-    /// It was free, and is the owner's for the whole lease.
+    /// The lock was free, and the owner now holds it for the whole lease.
     Granted,
-    /// Another owner has it, and no message will tell of its release: the store has no queue, or not now.
+    /// Another owner holds the lock, and no event will announce its release: the store has no
+    /// queue, or cannot use it now.
     Held { holder: Arc<str>, remaining: Duration },
-    /// This very owner has it, for an unknown time.
+    /// The requesting owner already holds the lock, for an unknown time.
     Mine,
-    /// Another owner has it, and this one is queued behind `ahead` others. As of a [`Holder`], `remaining` is
-    /// `Duration::MAX` for a lock that does not end by itself.
+    /// Another owner holds the lock, and the contender is queued behind `ahead` others. As in
+    /// [`Holder`], `remaining` is `Duration::MAX` if the lock never expires.
     Queued { holder: Arc<str>, remaining: Duration, ahead: usize },
 }
 
@@ -55,7 +56,7 @@ pub(crate) enum Drawn {
     Gone,
     /// Another owner holds it.
     HeldBy(Arc<str>),
-    /// The owner holds it, and this is higher than every token of the key before.
+    /// The owner holds the lock. The token is higher than all earlier tokens of the key.
     Token(u64),
 }
 
@@ -75,7 +76,7 @@ impl Renewal {
         Self { lock, lease, shortens: false }
     }
 
-    /// Moves the end of a lease as this renewal says, which takes effect at `now`.
+    /// Applies this renewal at `now` to a lease that expires at `ends`.
     pub(crate) fn apply(&self, ends: &mut Timestamp, now: Timestamp) -> Renewed {
         let asked = now + self.lease;
         *ends = if self.shortens { asked } else { asked.max(*ends) };
@@ -87,18 +88,18 @@ impl Renewal {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::enum_variant_names, reason = "the answer has the name of the question")]
 pub(crate) enum Renewed {
-    /// Under the key stands something that this library did not write.
+    /// The key holds a value that this library did not write.
     Foreign,
     /// Nobody holds the lock: the lease had ended.
     Gone,
-    /// The owner has it for the lease asked for, or little longer.
+    /// The owner holds the lock for the requested lease, or slightly longer.
     Renewed,
-    /// The owner has it for more than [`SURPLUS`] longer than the lease asked for: by another renewal, or since
-    /// the store's clock was set back.
+    /// The lock outlasts the requested lease by more than [`SURPLUS`], because of another renewal
+    /// or because the store's clock was set back.
     RenewedForLonger,
     /// Another owner holds it.
     Taken,
-    /// The store said nothing of this key, though it did of others of the batch.
+    /// The store replied for other keys of the batch, but not for this key.
     Unanswered,
 }
 
@@ -108,14 +109,14 @@ impl Renewed {
     }
 }
 
-/// How much longer than its lease a lock may last without a word of it. Renewals that overtake each other on
-/// the way make less of a difference.
+/// How far a lock may outlast its lease before a renewal reports `RenewedForLonger`. Renewals that
+/// are reordered in transit cause smaller differences.
 pub(crate) const SURPLUS: Duration = Duration::from_secs(1);
 
 /// The answer to [`Channel::release`](super::Channel::release).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Released {
-    /// Under the key stands something that this library did not write.
+    /// The key holds a value that this library did not write.
     Foreign,
     /// The owner had the lock, which is free now.
     Freed,
@@ -132,25 +133,26 @@ pub(crate) enum Released {
 pub(crate) struct Freed {
     /// As after a release, but never [`Granted`](Released::Granted).
     pub(crate) released: Released,
-    /// Whether contenders queue for the lock that became free, of whom one must be woken.
+    /// Whether contenders are queued for the freed lock. If so, the caller must wake one.
     pub(crate) is_awaited: bool,
 }
 
 /// The answer to [`AdminChannel::look`](super::AdminChannel::look).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Occupancy {
-    /// Those whose places end last come first.
+    /// The holders, the one whose lease ends last first.
     pub(crate) holders: Vec<Holder>,
     /// The owners that queue for the lock, the next one first.
     pub(crate) waiting: Vec<Arc<str>>,
-    /// How many queue, of whom only the first ones are named. May count some that have given up.
+    /// The length of the whole queue, of which `waiting` is the start. May include contenders that
+    /// have given up.
     pub(crate) waiting_total: usize,
 }
 
 /// A part of the answer to [`AdminChannel::list`](super::AdminChannel::list).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ListPage {
-    /// Keys, with those who hold them.
+    /// Keys and their holders.
     pub(crate) locks: Vec<(Arc<str>, Vec<Holder>)>,
     /// Where the next page begins. `None` after the last one.
     pub(crate) next: Option<ListPosition>,
@@ -161,7 +163,7 @@ pub(crate) struct ListPage {
 pub(crate) struct ListPosition {
     /// The part of the store, if it has several.
     pub(crate) part: Arc<str>,
-    /// What the store calls the place there.
+    /// The store's own cursor within that part.
     pub(crate) cursor: u64,
 }
 
@@ -169,7 +171,7 @@ pub(crate) struct ListPosition {
 #[derive(Debug)]
 #[cfg_attr(not(feature = "redis"), expect(dead_code))]
 pub(crate) enum RollStep<'a> {
-    /// Asks all clients that can hear for their keys with this prefix.
+    /// Asks all listening clients for their keys with this prefix.
     Call { prefix: &'a str },
     /// Names keys, each with the time for which it has been held or waited for.
     Answer(&'a [(Duration, Arc<str>)]),
@@ -177,18 +179,18 @@ pub(crate) enum RollStep<'a> {
     Read,
 }
 
-/// So many locks are named in a roll call.
+/// The maximum number of locks reported in a roll call.
 pub(crate) const ROLL_LENGTH: usize = 100;
 
 /// The answer to [`AdminChannel::replace`](super::AdminChannel::replace).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Replaced {
-    /// The new owner has it, for the whole lease. The former one had `remaining` left: `Duration::MAX` if that is
-    /// not known, as when the new owner had it already.
+    /// The new owner holds the lock for the whole lease. The former owner had `remaining` left:
+    /// `Duration::MAX` if unknown, for example because the new owner already held the lock.
     Done { remaining: Duration },
     /// Nobody holds the lock.
     Gone,
-    /// The owner that was to be replaced does not hold the lock, and this one does.
+    /// The lock is held by this owner instead of the owner to be replaced.
     HeldBy(Arc<str>),
 }
 
@@ -201,12 +203,13 @@ pub(crate) struct StoreError {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum StoreErrorKind {
-    /// Under the key stands something that this library did not write, and that is no lock. A store
-    /// to which nobody else writes never says so.
+    /// The key holds a value that this library did not write and that is not a lock. Never returned
+    /// by a store that no other program writes to.
     Foreign,
-    /// Asking again does not help: wrong password, missing right, nothing that this store can do.
+    /// Retrying does not help: a wrong password, a missing permission, an unsupported request.
     Refused,
-    /// May pass: unreachable, silent, loading, read-only. The request may have taken effect.
+    /// Possibly temporary: the store is unreachable, not replying, loading or read-only. The
+    /// request may have taken effect.
     Unavailable,
 }
 

@@ -1,4 +1,4 @@
-//! What a lock asks of a store, and the stores that there are.
+//! The traits that a store implements, and the stores themselves.
 //!
 //! A store keeps one record for each key: the owner of the lock, and when its lease ends. For a
 //! contended key it may also keep a queue of contenders, one for each waiting process, so that a
@@ -7,12 +7,12 @@
 //!
 //! # Writing a store
 //!
-//! A store is a folder here with an implementation of [`Backend`] and [`Channel`]. What their methods
-//! say is what callers rely on, together with these rules:
+//! A store is a folder here with an implementation of [`Backend`] and [`Channel`]. Callers rely on
+//! the docs of their methods, and on these rules:
 //!
 //! * **Requests are lazy.** A request does nothing before the first poll of its future.
-//! * **Requests on one channel keep their order.** They take effect in the order of their first polls.
-//!   Acquires and releases may wait for others of the same moment, to be sent together; only
+//! * **Requests on one channel keep their order.** They take effect in the order of their first
+//!   polls. Acquires and releases may be delayed to be batched with concurrent ones; only
 //!   [`release_in_order`](Channel::release_in_order) may not.
 //! * **A dropped future undoes nothing.** The request may take effect or not, but if it does, then
 //!   before every request that is first polled on this channel after the drop. (A dropped release may
@@ -26,19 +26,20 @@
 //!   of this request took it and the answer was lost, or a release granted it. The store says so and
 //!   changes nothing: the owner has the lock, but nobody knows for how much longer, so the caller
 //!   renews it before it relies on it.
-//! * **Leases run by the store's clock**, from the moment in which a request takes effect. They may be
-//!   a millisecond shorter than asked for, which callers allow for, and longer where a store counts more coarsely:
-//!   then it names its [shortest one](Backend::shortest_lease), and gives that to those who ask for less.
-//! * **Events are hints.** Any of them may be late, doubled or missing: callers verify each against the
-//!   store, and look by themselves from time to time.
+//! * **Leases run by the store's clock**, from the moment a request takes effect. They may be a
+//!   millisecond shorter than requested, which callers allow for. A store with coarser timing may
+//!   make them longer: it reports its [shortest lease](Backend::shortest_lease), and rounds shorter
+//!   requests up to it.
+//! * **Events are hints.** Any event may be late, duplicated or lost: callers verify each against
+//!   the store, and also poll from time to time.
 //!
 //! A store that lacks something says so in its answers: without a queue [`contend`](Channel::contend)
 //! answers [`Held`](Contended::Held), without events [`delivers_events`](Channel::delivers_events) is
 //! false, and what it cannot do at all is an error of kind [`Refused`](StoreErrorKind::Refused).
 //!
-//! What only some stores can do is a trait of its own, which [`Channel`] leads to: [`NodeChannel`] for
-//! the nodes of a quorum, [`PrimaryChannel`] for servers with replicas, [`AdminChannel`] for what people and tools do
-//! with locks besides taking them. The others do not implement it.
+//! Optional capabilities are separate traits, reached through [`Channel`]: [`NodeChannel`] for the
+//! nodes of a quorum, [`PrimaryChannel`] for servers with replicas, [`AdminChannel`] for listing
+//! locks and changing their owners. A store implements only those it supports.
 
 use std::fmt;
 use std::future::Future;
@@ -74,45 +75,44 @@ pub(crate) use self::answers::{
     StoreResult,
 };
 
-/// A future that owns all that it needs.
+/// A boxed `Send + 'static` future.
 pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// A store as one client sees it: opens the [`Channel`]s on which requests are made.
 pub(crate) trait Backend: fmt::Debug + Send + Sync {
-    /// The clock by which holds on this store are judged.
+    /// The clock against which the deadlines of holds on this store are checked.
     fn clock(&self) -> Clock;
 
     /// Where the client's driver runs.
     fn driver_home(&self) -> DriverHome;
 
-    /// What ends a hold that nobody releases. To be implemented where that is not its lease.
+    /// How a hold ends if it is never released. Override this if it does not end with its lease.
     fn holds_end(&self) -> HoldsEnd {
         HoldsEnd::WithLease
     }
 
-    /// The shortest lease that a lock can have here. To be implemented where that is noticeable.
+    /// The shortest lease that the store supports. Override this if the minimum is noticeable.
     fn shortest_lease(&self) -> Duration {
         Duration::ZERO
     }
 
-    /// Whether the driver's channel tells at once which holds are lost ([`Events::replaced`]), so that it is worth to
-    /// open it with the first hold and not with the first renewal.
+    /// Whether the driver's channel reports lost holds immediately ([`Events::replaced`]). If so,
+    /// the driver opens it with the first hold instead of the first renewal.
     fn watches_holds(&self) -> bool {
         self.holds_end() == HoldsEnd::WithProcess
     }
 
-    /// Why this store has no locks of that kind. To be implemented where it does not have all of them.
+    /// The reason why the store does not support this kind of lock, or `None` if it does.
     fn refuses(&self, _kind: SpecialKind) -> Option<&'static str> {
         None
     }
 
-    /// Whether the store keeps a queue of those who wait, and can tell them when a lock is free. To be implemented where
-    /// it does not.
+    /// Whether the store keeps a queue of contenders and can notify them when a lock is free.
     fn has_queue(&self) -> bool {
         true
     }
 
-    /// Makes what the store needs before it can have locks. To be implemented where that is something.
+    /// Creates whatever the store needs before it can keep locks, such as tables.
     fn migrate(&self) -> BoxFuture<StoreResult<()>> {
         Box::pin(async { Ok(()) })
     }
@@ -120,24 +120,24 @@ pub(crate) trait Backend: fmt::Debug + Send + Sync {
     /// The channel of the calling runtime, if one is open.
     fn channel(&self) -> Option<Arc<dyn Channel>>;
 
-    /// Opens the channel of the calling runtime. Callers that come during an attempt share it. Takes
-    /// no longer than the store's connect time-out.
+    /// Opens the channel of the calling runtime. Concurrent callers share one attempt. Takes no
+    /// longer than the store's connect timeout.
     fn open(&self) -> BoxFuture<StoreResult<Arc<dyn Channel>>>;
 
     /// Opens a channel for the client's driver: it also delivers `events`, and takes
     /// [`contend`](Channel::contend). Called again when that channel has closed.
     fn open_listening(&self, events: Weak<dyn Events>) -> BoxFuture<StoreResult<Arc<dyn Channel>>>;
 
-    /// From now on `events` is told when the channel of a runtime is lost, which [`open`](Self::open) gave: what is
-    /// held may be lost with it. For the driver, which has no channel of its own before it needs one.
+    /// Registers `events` to be notified when a channel from [`open`](Self::open) is lost, since
+    /// holds may be lost with it. The driver needs this because it opens its own channel lazily.
     fn tell_losses_to(&self, _events: Weak<dyn Events>) {}
 
-    /// Why the channels are no [`AdminChannel`]s, where they are not.
+    /// The reason why the channels do not implement [`AdminChannel`], or `None` if they do.
     fn lacks_admin(&self) -> Option<&'static str> {
         None
     }
 
-    /// What opening a channel has shown that puts locks at risk. Each warning comes once.
+    /// Takes the warnings about risky settings found while opening channels. Each is returned once.
     fn take_warnings(&self) -> Vec<StoreWarning> {
         Vec::new()
     }
@@ -154,25 +154,27 @@ pub(crate) enum StoreWarning {
 /// Where a client's driver (renewals, contenders, background releases) runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DriverHome {
-    /// On the runtime that first needs it: time is that runtime's.
+    /// On the runtime that first needs the driver, using that runtime's clock.
     Caller,
-    /// On a thread of its own, where no code of the user's can starve it.
+    /// On a dedicated thread, where user code cannot starve it.
     OwnThread,
 }
 
-/// What ends a hold that nobody releases.
+/// How a hold ends if it is never released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(clippy::enum_variant_names, reason = "a hold ends with something")]
 pub(crate) enum HoldsEnd {
-    /// Its lease, unless it is renewed.
+    /// The hold ends when its lease expires without a renewal.
     WithLease,
-    /// The end of this process, whatever the lease. So the driver has nothing to renew, but releases what
-    /// outlasts its `max_hold`. The store tells it by [`Events::interrupted`] if a hold may be lost all the same.
+    /// The hold ends with this process, regardless of the lease. The driver renews nothing, but
+    /// releases holds that exceed their `max_hold`. The store calls [`Events::interrupted`] if a
+    /// hold may have been lost anyway.
     #[cfg_attr(not(all(feature = "file", target_os = "linux")), allow(dead_code))]
     WithProcess,
-    /// The end of this process, whatever the lease, as soon as the store notices: each answer of the store proves that
-    /// all holds of the process last for this time from when it was asked for. The driver renews them for that answer,
-    /// and releases what outlasts its `max_hold`.
+    /// The hold ends when the store notices that this process is gone, regardless of the lease.
+    /// Each reply proves that all holds of the process last for this duration from the time of the
+    /// request. The driver renews holds to get such replies, and releases holds that exceed their
+    /// `max_hold`.
     #[cfg_attr(not(feature = "zookeeper"), allow(dead_code))]
     WithSession(Duration),
 }
@@ -180,30 +182,30 @@ pub(crate) enum HoldsEnd {
 /// A kind of lock that not every store has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SpecialKind {
-    /// Several may hold it at once.
+    /// Several owners may hold the lock at once.
     Group,
-    /// Its key stays for some time, however soon it is released.
+    /// The key stays locked for a minimum time, however early it is released.
     Lasting,
-    /// Its process leaves it to another one, which has yet to come.
+    /// The holding process leaves the lock for another process to take over later.
     Inherited,
 }
 
-/// A way to a store on which requests keep their order, usually one connection.
+/// A path to a store on which requests keep their order, usually one connection.
 ///
 /// The [rules for stores](self) say what holds for all requests.
 pub(crate) trait Channel: fmt::Debug + Send + Sync {
-    /// Whether requests have a chance: not after a disconnect, nor when the store fell silent. A
-    /// channel that is closed never opens again.
+    /// Whether requests can succeed: false after a disconnect, or once the store has stopped
+    /// replying. A closed channel never reopens.
     fn is_open(&self) -> bool;
 
     /// How long a request takes at most, until there is an answer or an error.
     fn answers_within(&self) -> Duration;
 
-    /// Closes the channel, or the part of it that serves `key`, if the store owes it an answer. Called
-    /// when the store answers elsewhere, or when there is no time to find out whether it does.
+    /// Closes the channel, or the part of it that serves `key`, if a reply is outstanding. Called
+    /// when the store replies on another channel, or when there is no time to check that.
     fn retire(&self, key: &str);
 
-    /// Whether the store can deliver [`Events`] here. Where it cannot, contenders go by timer.
+    /// Whether the store can deliver [`Events`] on this channel. If not, contenders poll.
     fn delivers_events(&self) -> bool;
 
     /// Takes a free lock for `lease`, or names its holder, which may be the very owner that asks.
@@ -224,9 +226,9 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
     /// taken for that lease in the same step.
     fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>>;
 
-    /// Extends leases that their owners still hold, and shortens none unless the renewal says so. One answer for each renewal, in
-    /// their order: a key that is in trouble spoils no other one's. An error if there is an answer for
-    /// none of them.
+    /// Extends leases that their owners still hold. Shortens a lease only if its renewal says so.
+    /// Returns one result per renewal, in order: a failure on one key does not affect the others.
+    /// Fails only if no renewal got a reply.
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>>;
 
     /// Ends this owner's hold if there is one, and its place in the queue. The lock goes to the next
@@ -234,16 +236,17 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
     /// contender also gets a lock that nobody held.
     fn release(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>>;
 
-    /// A [`release`](Self::release) that takes effect before any later request on this channel, and is
-    /// sent at its first poll, even if nobody polls the channel's runtime from then on. To be
-    /// implemented where a plain release may wait for others.
+    /// A [`release`](Self::release) that takes effect before any later request on this channel, and
+    /// is sent at its first poll, even if the channel's runtime never runs again. Override this if
+    /// a plain release may be delayed for batching.
     fn release_in_order(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
         self.release(lock, claim)
     }
 
-    /// Has the contender at the head of the queue of `key` look at the lock now ([`Events::next_in_line`] with a
-    /// claim of zero), and the one after it after `claim`: the lock is free, or ends sooner than they were told.
-    /// Answers whether anybody was told. To be implemented where leases can be shortened.
+    /// Tells the first contender in the queue of `key` to check the lock now
+    /// ([`Events::next_in_line`] with a claim of zero), and the second to check after `claim`. Used
+    /// when the lock is free, or expires sooner than they were told. Returns whether a contender
+    /// was notified. Override this if leases can be shortened.
     fn wake(&self, _key: &Arc<str>, _claim: Duration) -> BoxFuture<StoreResult<bool>> {
         Box::pin(async { Ok(false) })
     }
@@ -251,8 +254,8 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
     /// The holder of `key`, if there is one.
     fn inspect(&self, key: &Arc<str>) -> BoxFuture<StoreResult<Option<Holder>>>;
 
-    /// The part of the store that serves `key`, by a number. Parts fail apart, so what one request
-    /// asks of several keys is best asked of one part. To be implemented where there are several.
+    /// The index of the shard that serves `key`. Shards fail independently, so a request for
+    /// several keys should stay within one shard. Override this if the store has several.
     fn shard(&self, _key: &str) -> usize {
         0
     }
@@ -274,20 +277,21 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
     }
 }
 
-/// What a store does besides as a node of a [`quorum`].
+/// The additional requests that a node of a [`quorum`] supports.
 ///
 /// Two nodes could grant a lock to two contenders. So a node of a quorum grants nothing by a release: the
 /// quorum [frees](Self::free) the lock on all nodes first, and then [wakes](Channel::wake) a contender.
 ///
-/// A contender asks the nodes in rounds, each by an owner `<contender>~<round>`. The whole text holds the
-/// lock; the place in the queue is the [contender's](contender_of), whatever the round.
+/// A contender asks the nodes in rounds, each with the owner `<contender>~<round>`. The lock is
+/// held under that full string; the place in the queue belongs to the [contender](contender_of)
+/// across rounds.
 pub(crate) trait NodeChannel: Channel {
     /// Ends this owner's hold if there is one, and its place in the queue. The lock becomes free, and
     /// nobody is told.
     fn free(&self, lock: &Lock) -> BoxFuture<StoreResult<Freed>>;
 
-    /// A [`free`](Self::free) that is sent as a [`release_in_order`](Channel::release_in_order). To be
-    /// implemented where a plain one may wait for others.
+    /// A [`free`](Self::free) that is sent like a [`release_in_order`](Channel::release_in_order).
+    /// Override this if a plain `free` may be delayed for batching.
     fn free_in_order(&self, lock: &Lock) -> BoxFuture<StoreResult<Freed>> {
         self.free(lock)
     }
@@ -297,7 +301,7 @@ pub(crate) trait NodeChannel: Channel {
     fn raise(&self, lock: &Lock, token: u64) -> BoxFuture<StoreResult<Drawn>>;
 }
 
-/// The contender to whom a round's `owner` belongs; any other owner is its own contender.
+/// Strips the `~<round>` suffix that a quorum adds to an owner. Returns other owners unchanged.
 pub(crate) fn contender_of(owner: &str) -> &str {
     match owner.rsplit_once('~') {
         Some((contender, round))
@@ -309,12 +313,12 @@ pub(crate) fn contender_of(owner: &str) -> &str {
     }
 }
 
-/// What a store does besides if its servers have replicas, to which a failover may lead.
+/// The additional request of a store whose servers can fail over to replicas.
 pub(crate) trait PrimaryChannel: Channel {
-    /// Renews locks of one [`shard`](Channel::shard), then waits until `replicas` replicas have that
-    /// and all that was written before, or until `within` is over. Answers how many have it. Holds up
-    /// whatever else is asked of that shard on this channel. Without locks it finds out whether the
-    /// store lets its clients wait.
+    /// Renews locks of one [`shard`](Channel::shard), then waits until `replicas` replicas have
+    /// acknowledged this and all earlier writes, or until `within` has passed. Returns how many
+    /// did. Blocks other requests to that shard on this channel meanwhile. An empty batch checks
+    /// whether the store permits waiting for replicas.
     fn renew_on_replicas(
         &self,
         batch: &[Renewal],
@@ -323,9 +327,9 @@ pub(crate) trait PrimaryChannel: Channel {
     ) -> BoxFuture<StoreResult<(Vec<Renewed>, u32)>>;
 }
 
-/// What people and tools do with locks besides taking them.
+/// Requests for operators and tools: inspecting and listing locks, and changing their owners.
 pub(crate) trait AdminChannel: Channel {
-    /// Who holds `key`, and who queues for it: at most `most` of each.
+    /// The holders and the queued contenders of `key`, at most `most` of each.
     fn look(&self, key: &Arc<str>, most: usize) -> BoxFuture<StoreResult<Occupancy>>;
 
     /// The held locks whose keys begin with `prefix`, page by page. A page takes the store about the same time
@@ -333,22 +337,22 @@ pub(crate) trait AdminChannel: Channel {
     /// of them, perhaps on two.
     fn list(&self, prefix: &Arc<str>, from: ListPosition) -> BoxFuture<StoreResult<ListPage>>;
 
-    /// Takes a step of the roll call `id`; only the last one answers with keys. To be implemented where a list takes
-    /// long, since it looks at all data of the store.
+    /// Performs a step of the roll call `id`; only the last step returns keys. Override this if
+    /// `list` is slow because it scans all data in the store.
     fn roll(&self, _id: &str, _step: RollStep<'_>) -> BoxFuture<StoreResult<Vec<Arc<str>>>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    /// A count that grows with the requests of all clients to the [`part`](ListPosition::part) of the store. To be
-    /// implemented where a list keeps others waiting.
+    /// A counter that grows with the requests of all clients to this [`part`](ListPosition::part)
+    /// of the store. Override this if `list` delays other clients.
     fn traffic(&self, _part: &Arc<str>) -> BoxFuture<StoreResult<u64>> {
         Box::pin(async { Ok(0) })
     }
 
-    /// Makes the hold of `former` that of `lock.owner`, for `lease` from now on, in one step. If that owner has it
-    /// already, an earlier send of this request did so, and the lease only gets longer. Where several hold the
-    /// lock, the others keep their places, and both owners must have the same
-    /// [limit](crate::util::instance::limit_of).
+    /// Atomically transfers the hold of `former` to `lock.owner`, for `lease` from now. If the new
+    /// owner already has it, this request is a retry, and can only extend the lease. If several
+    /// owners hold the lock, the others are unaffected, and the old and new owner must have the
+    /// same [limit](crate::util::instance::limit_of).
     ///
     /// Without `former` the new owner replaces whoever holds the lock, all of them if there are several.
     fn replace(
@@ -358,11 +362,11 @@ pub(crate) trait AdminChannel: Channel {
         lease: Duration,
     ) -> BoxFuture<StoreResult<Replaced>>;
 
-    /// Tells all clients that `key` has another owner ([`Events::replaced`]), as far as they can hear.
+    /// Tells all listening clients that `key` has a new owner ([`Events::replaced`]).
     fn announce(&self, key: &Arc<str>) -> BoxFuture<StoreResult<()>>;
 }
 
-/// What a store says unasked, to the driver of a client.
+/// Notifications that a store pushes to the driver of a client.
 ///
 /// The store calls these methods from its own code, so they must neither block nor call back into the
 /// store.
@@ -374,14 +378,14 @@ pub(crate) trait Events: Send + Sync {
     /// confirms its grant. With a `claim` of zero it is free now.
     fn next_in_line(&self, key: &str, owner: &str, claim: Duration);
 
-    /// Somebody [replaced](AdminChannel::replace) an owner of `key`: whoever holds it must verify that.
+    /// An owner of `key` was [replaced](AdminChannel::replace): holds on that key must be verified.
     fn replaced(&self, _key: &str) {}
 
     /// A viewer [calls the roll](AdminChannel::roll) of the keys with this prefix.
     #[cfg(feature = "redis")]
     fn roll_called(&self, _id: &str, _prefix: &str) {}
 
-    /// Events may have been missed, or the store may have forgotten what it knew: whatever waits and
-    /// whatever is held must be verified. To be called after each reconnect and failover.
+    /// Events may have been missed, or the store may have lost data: all contenders and holds must
+    /// be verified. A store calls this after each reconnect and failover.
     fn interrupted(&self);
 }

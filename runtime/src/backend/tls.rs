@@ -48,7 +48,7 @@ pub(crate) struct Tls {
     provider: Arc<CryptoProvider>,
     roots: Arc<RootCertStore>,
     ask_client: Option<AskClientCert>,
-    /// What is spoken over TLS, for servers that want to be told.
+    /// The ALPN protocols, for servers that require them.
     protocols: Vec<Vec<u8>>,
 }
 
@@ -73,7 +73,7 @@ impl Tls {
             Some(pem) => private_roots(pem)?,
             None => machine_roots()?,
         };
-        // The program's own choice, if it has made one. Nothing is installed for the program.
+        // Use the process's default provider if there is one, but never install a default.
         let provider = CryptoProvider::get_default().cloned();
         let provider = provider.unwrap_or_else(|| Arc::new(own_provider()));
         let roots = Arc::new(roots);
@@ -82,7 +82,7 @@ impl Tls {
         Ok(Self { config, provider, roots, ask_client, protocols: Vec::new() })
     }
 
-    /// The same for connections that speak HTTP/2.
+    /// Adapts the settings for HTTP/2 connections: offers `h2` through ALPN.
     #[cfg(feature = "etcd")]
     pub(crate) fn for_http2(self) -> Self {
         let protocols = vec![b"h2".to_vec()];
@@ -123,7 +123,7 @@ impl fmt::Debug for Tls {
     }
 }
 
-/// It builds with a C compiler alone.
+/// The fallback provider is `ring`, which needs only a C compiler to build.
 #[allow(
     deprecated,
     reason = "deprecated from rustls 0.23.48 on, without another way to this provider"
@@ -164,7 +164,7 @@ fn private_roots(pem: &[u8]) -> StoreResult<RootCertStore> {
 fn machine_roots() -> StoreResult<RootCertStore> {
     let found = rustls_native_certs::load_native_certs();
     let mut roots = RootCertStore::empty();
-    // A broken one must not spoil the others.
+    // Skip unparsable certificates instead of failing.
     roots.add_parsable_certificates(found.certs);
     if roots.is_empty() {
         let reasons: Vec<_> = found.errors.iter().map(ToString::to_string).collect();
@@ -192,7 +192,8 @@ fn unusable(what: &str, error: &dyn fmt::Display) -> StoreError {
     StoreError::new(StoreErrorKind::Refused, format!("{what}: {error}"))
 }
 
-/// Says what a failure of encryption means at `server`, such as `redis at 10.0.0.1:6379`; `None` if it is another one.
+/// Turns a TLS error into a message with advice. `server` is a description such as `redis at
+/// 10.0.0.1:6379`. Returns `None` if `error` is not a TLS error.
 pub(crate) fn explain(error: &io::Error, server: &str) -> Option<StoreError> {
     use rustls::Error::{AlertReceived, InvalidCertificate, InvalidMessage as Garbled};
 

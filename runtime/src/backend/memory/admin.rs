@@ -1,4 +1,4 @@
-//! Looking at locks, and replacing their owners.
+//! Inspecting locks and replacing their owners.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::util::instance::is_owner;
 use crate::util::sort::sort_by;
 
 impl State {
-    /// Who holds `key` and who waits for it, at most `most` of each.
+    /// The holders and the queued contenders of `key`, at most `most` of each.
     pub(super) fn look(
         &mut self,
         key: &str,
@@ -47,7 +47,7 @@ impl State {
         sort_by(&mut keys, Ord::cmp);
         let mut locks = Vec::new();
         for key in keys {
-            // What is no lock is in no list of them.
+            // Skip values that are not locks of this library.
             if let Ok(holders) = self.holders(&key, now)
                 && holders.iter().any(|holder| is_owner(contender_of(&holder.owner)))
             {
@@ -112,7 +112,7 @@ impl State {
         }
     }
 
-    /// Those who hold `key`, of whom the one whose place ends last comes first.
+    /// The holders of `key`, sorted by remaining time, longest first.
     fn holders(&mut self, key: &str, now: Timestamp) -> StoreResult<Vec<Holder>> {
         let (value, expires) = match self.value(key, now) {
             None => return Ok(Vec::new()),

@@ -1,4 +1,4 @@
-//! Several owners that hold one lock together, each with a place that ends by itself.
+//! Several owners that hold one lock together, each with its own lease.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::util::clock::Timestamp;
 use crate::util::instance::limit_of;
 
-/// Those who hold a lock together. Never empty under a key.
+/// The owners that hold a lock together. A stored group is never empty.
 #[derive(Clone, Default)]
 pub(crate) struct Group {
     pub(super) members: Vec<Member>,
@@ -18,21 +18,21 @@ pub(super) struct Member {
     pub(super) ends: Timestamp,
 }
 
-/// What an owner finds that wants in.
+/// The outcome of an attempt to join a group.
 pub(super) enum Entered {
     Granted,
-    /// There is no room, or another contender comes first: with the holder whose place ends last, and the time
-    /// until the first place ends.
+    /// The group is full, or another contender comes first. `holder` is the member whose lease ends
+    /// last; `remaining` is the time until the first lease ends.
     Held {
         holder: Arc<str>,
         remaining: Duration,
     },
-    /// It is in already.
+    /// The owner already holds the lock.
     Mine,
 }
 
 impl Group {
-    /// The owner whose place ends last, and when.
+    /// The member whose lease ends last, and that time.
     pub(super) fn last(&self) -> Option<(&Arc<str>, Timestamp)> {
         let mut last = self.members.first()?;
         for member in &self.members {
@@ -48,7 +48,7 @@ impl Group {
         self.last().map(|(owner, _)| Arc::clone(owner)).unwrap_or_default()
     }
 
-    /// Every owner, and when its place ends.
+    /// Every member, and when its lease ends.
     #[cfg(test)]
     pub(crate) fn members(&self) -> impl Iterator<Item = (&Arc<str>, Timestamp)> {
         self.members.iter().map(|member| (&member.owner, member.ends))
@@ -59,14 +59,14 @@ impl Group {
         self.members.iter_mut().for_each(|member| member.ends = member.ends + by);
     }
 
-    /// Has the place of `owner` last until `ends` at least. False if there is none.
+    /// Extends the lease of `owner` to at least `ends`. Returns false if it is not a member.
     pub(super) fn extend(&mut self, owner: &str, ends: Timestamp) -> bool {
         let Some(member) = self.find(owner) else { return false };
         member.ends = member.ends.max(ends);
         true
     }
 
-    /// Forgets the places that have ended.
+    /// Removes the members whose leases have expired.
     pub(super) fn end_places(&mut self, now: Timestamp) {
         self.members.retain(|member| member.ends > now);
     }
@@ -88,7 +88,7 @@ impl Group {
         place.map(|place| self.members.remove(place)).is_some()
     }
 
-    /// Whether one more may come in, by its own limit and the lowest of those who are in.
+    /// Whether `owner` can join without exceeding its own limit or that of any member.
     pub(super) fn has_room_for(&self, owner: &str) -> bool {
         let has_room = |owner| match limit_of(owner) {
             None | Some(0) => true,
@@ -98,9 +98,9 @@ impl Group {
     }
 }
 
-/// How an owner left those who hold a lock together.
+/// The outcome of leaving a group.
 pub(super) struct GroupLeft {
     pub(super) was_in: bool,
-    /// Whether nobody is left.
+    /// Whether the group is now empty.
     pub(super) is_last: bool,
 }

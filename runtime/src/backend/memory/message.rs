@@ -1,4 +1,4 @@
-//! What the store has to say unasked, kept until its mutex is free again.
+//! Events for listeners, queued until the store's mutex is unlocked.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Locks in this process.
 //!
-//! Decides what the scripts of the Redis store decide, in the same order, on maps under one mutex.
-//! Time is tokio's clock, read at the request's first poll, so that paused time works.
+//! Implements the logic of the Redis scripts, in the same order, on maps under one mutex. A request
+//! reads tokio's clock at its first poll, so that paused time works.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -30,10 +30,10 @@ mod together;
 /// A store of locks in this process, for tests and for programs that run once.
 ///
 /// A clone is the same store, so several clients on one `MemoryStore` behave like several instances
-/// on one Redis. It lives by tokio's clock: in a test with paused time, leases run out as the test
-/// moves it. A store that nobody refers to any more is gone with all its locks.
+/// on one Redis. It uses tokio's clock: in a test with paused time, leases expire as the test
+/// advances the time. The store and its locks are dropped with the last reference to it.
 ///
-/// The methods look at the store as another program would, past every client.
+/// The methods access the store directly, as another program would, bypassing all clients.
 ///
 /// ```
 /// use std::time::Duration;
@@ -63,8 +63,8 @@ impl MemoryStore {
         Self::default()
     }
 
-    /// Returns what stands under `key`: the owner of a lock, or another program's text. Of several owners, the
-    /// one whose place ends last.
+    /// Returns the value of `key`: the owner of a lock, or another program's text. If several
+    /// owners hold the lock, returns the one whose lease ends last.
     ///
     /// ```
     /// let store = distlock::MemoryStore::new();
@@ -81,8 +81,8 @@ impl MemoryStore {
         }
     }
 
-    /// Sets `key` to `value` as another program could, over whatever stands there. With a `ttl` it
-    /// is a lock of that program's; without one it is no lock, and a call on this key fails with
+    /// Overwrites `key` with `value`, as another program could. With a `ttl` the value counts as
+    /// that program's lock. Without one it is not a lock, and a call on this key fails with
     /// [`ForeignValue`](crate::LockErrorKind::ForeignValue).
     ///
     /// ```
@@ -93,7 +93,7 @@ impl MemoryStore {
         self.insert(key, Value::Text(value.into()), ttl);
     }
 
-    /// Sets `key` to something that is no text, as another program could: a list, say. A call on
+    /// Sets `key` to a value that is not text, such as a list, as another program could. A call on
     /// this key fails with [`ForeignValue`](crate::LockErrorKind::ForeignValue).
     ///
     /// ```
@@ -105,7 +105,7 @@ impl MemoryStore {
         self.insert(key, Value::OtherType, None);
     }
 
-    /// Removes whatever stands under `key`, as another program could.
+    /// Removes the value of `key`, as another program could.
     ///
     /// ```
     /// let store = distlock::MemoryStore::new();
@@ -117,7 +117,7 @@ impl MemoryStore {
         self.lock().remove(key);
     }
 
-    /// Whether both are one store.
+    /// Whether both handles refer to the same store.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
@@ -134,7 +134,7 @@ impl MemoryStore {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Nothing under this mutex calls code of others, so a poisoned state is a whole state.
+        // No outside code runs under this mutex, so the state is consistent even if poisoned.
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -164,7 +164,7 @@ impl MemoryBackend {
         Self::with_claim(store, DEFAULT_CLAIM)
     }
 
-    /// Who is let in beside others has `claim` to confirm it.
+    /// `claim` is the time in which a contender that is admitted to a group must confirm its grant.
     pub(crate) fn with_claim(store: &MemoryStore, claim: Duration) -> Self {
         let channel = Arc::new(MemoryChannel { store: store.clone(), claim, listener: None });
         Self { channel, id: Uuid::new_v4() }
@@ -203,7 +203,7 @@ impl Backend for MemoryBackend {
 struct MemoryChannel {
     store: MemoryStore,
     claim: Duration,
-    /// Whose events arrive here, on a listening channel.
+    /// The client's listener id, if this is a listening channel.
     listener: Option<Uuid>,
 }
 
@@ -233,7 +233,7 @@ impl Channel for MemoryChannel {
         Duration::ZERO
     }
 
-    // The store is reached by a call: there is nothing to close.
+    // There is no connection to close.
     fn retire(&self, _key: &str) {}
 
     fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
@@ -343,11 +343,11 @@ impl NodeChannel for MemoryChannel {
     }
 }
 
-/// Says what a request left to be said.
+/// Unlocks the state, then delivers the messages that a request has queued.
 fn deliver(mut state: MutexGuard<'_, State>) {
     let messages = state.take_messages();
     drop(state);
-    // The mutex is free again: what a listener does with its message may come back to us.
+    // The mutex must be unlocked here: a listener may call back into the store.
     for message in messages {
         message.deliver();
     }
@@ -360,5 +360,5 @@ fn not_listening() -> StoreError {
     )
 }
 
-/// How long a client has to confirm what it was granted, unless it sets another time.
+/// The default time in which a client must confirm a grant.
 pub(crate) const DEFAULT_CLAIM: Duration = Duration::from_millis(500);

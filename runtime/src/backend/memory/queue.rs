@@ -1,4 +1,4 @@
-//! The queue of each key: who waits for its lock, in which order, and how they hear of it.
+//! The queue of contenders for each key, and their notification.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::backend::{Events, Lock, Released, contender_of};
 use crate::util::clock::Timestamp;
 
 impl State {
-    /// Loses the queue of `key`, as if somebody had deleted it in a store that others reach.
+    /// Drops the queue of `key`, as if another program had deleted it.
     #[cfg(test)]
     pub(crate) fn forget_queue(&mut self, key: &str) {
         self.queues.remove(key);
@@ -25,8 +25,8 @@ impl State {
         places.map(|place| (Arc::clone(&place.owner), place.deadline)).collect()
     }
 
-    /// Tells the contender at the head of the queue, and the one after it, of a free lock. Whether anybody was
-    /// told.
+    /// Notifies the first two reachable contenders that the lock is free. Returns whether there was
+    /// any.
     pub(crate) fn wake(&mut self, key: &Arc<str>, claim: Duration, now: Timestamp) -> bool {
         let places = self.take_queue(key);
         let mut told = 0;
@@ -41,12 +41,12 @@ impl State {
         told > 0
     }
 
-    /// Gives a lock that its owner gives up to the next contender, or frees it.
+    /// Grants a released lock to the next contender, or frees it.
     pub(super) fn hand_on(&mut self, key: &Arc<str>, claim: Duration, now: Timestamp) -> Released {
         let mut places = self.take_queue(key);
         forget_ended(&mut places, now);
-        // A listener that is gone may come back: its place stays, and is the lock's if nobody else can be
-        // told.
+        // A client that stopped listening may come back, so it keeps its place. It gets the lock
+        // only if no contender is reachable.
         let reachable = places.iter().position(|place| self.is_reachable(place));
         let index = reachable.unwrap_or(0);
         if index >= places.len() {
@@ -55,7 +55,7 @@ impl State {
         }
         let chosen = places.remove(index);
         self.tell(key, &chosen, News::Granted);
-        // The next one now stands where the chosen one stood.
+        // After the removal, the next contender is at `index`.
         if let Some(next) = places.get(index) {
             self.tell(key, next, News::NextInLine { claim });
         }
@@ -66,7 +66,7 @@ impl State {
         Released::Granted { owner }
     }
 
-    /// Whether the client that took a place would hear what is said to it.
+    /// Whether the client that owns `place` is still listening.
     pub(super) fn is_reachable(&self, place: &Place) -> bool {
         self.listener_of(place).is_some_and(|listener| listener.strong_count() > 0)
     }
@@ -76,14 +76,15 @@ impl State {
         listeners.find(|(id, _)| *id == place.listener).map(|(_, listener)| listener)
     }
 
-    /// The contenders of `key` in the order of their tickets.
+    /// The contenders of `key`, in order of arrival.
     pub(super) fn places_of(&self, key: &str) -> &[Place] {
         self.queues.get(key).map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// Tells the client that took a place, if it is there.
+    /// Queues a message for the client that owns `place`, if it is still listening.
     pub(super) fn tell(&mut self, key: &Arc<str>, place: &Place, news: News) {
-        // The listener travels with the message: its last owner must not die under the mutex.
+        // The message keeps the listener alive, so that its last `Arc` is not dropped under the
+        // mutex.
         if let Some(listener) = self.listener_of(place).and_then(Weak::upgrade) {
             let (key, owner) = (Arc::clone(key), Arc::clone(&place.owner));
             self.messages.push(Message { listener, key, owner, news });
@@ -104,7 +105,7 @@ impl State {
         }
     }
 
-    /// Whether others wait before the owner of `lock`, who can be reached.
+    /// Whether a reachable contender is queued ahead of the owner of `lock`.
     pub(super) fn is_behind_others(&self, lock: &Lock, now: Timestamp) -> bool {
         for place in self.places_of(&lock.key) {
             if place.owner == lock.owner {
@@ -117,7 +118,7 @@ impl State {
         false
     }
 
-    /// Takes or refreshes a place, and counts those ahead of it.
+    /// Takes or refreshes a place in the queue. Returns the number of contenders ahead of it.
     pub(super) fn take_place(
         &mut self,
         lock: &Lock,

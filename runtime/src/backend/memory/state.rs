@@ -1,4 +1,4 @@
-//! What the memory store knows, and the decisions on it: plain code, given the time.
+//! The data and logic of the memory store. Does no I/O; callers pass in the time.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -21,18 +21,18 @@ use crate::util::instance::{is_owner, limit_of};
 #[cfg_attr(test, derive(Clone))]
 pub(crate) struct State {
     pub(super) values: HashMap<Arc<str>, Entry, RandomState>,
-    /// The contenders of each key in the order of their tickets.
+    /// The contenders of each key, in order of arrival.
     pub(super) queues: HashMap<Arc<str>, Vec<Place>, RandomState>,
-    /// The clients that hear of their locks. They are few.
+    /// The clients that listen for events. There are few, so a `Vec` is enough.
     pub(super) listeners: Vec<(Uuid, Weak<dyn Events>)>,
-    /// What is to be said once the mutex is free again.
+    /// Messages to deliver once the mutex is unlocked.
     pub(super) messages: Vec<Message>,
     /// The last fencing token of any key.
     last_token: u64,
-    /// The wall clock at the origin of the store's clock: tokens of a store that is made anew go on
-    /// from those of the last one.
+    /// The wall-clock time at the origin of the store's clock. Fencing tokens start from it, so
+    /// that a new store continues above the tokens of an earlier store.
     epoch_micros: u64,
-    /// How many more entries may come before the expired ones are looked for.
+    /// The number of inserts left until the next sweep for expired entries.
     until_sweep: usize,
 }
 
@@ -69,7 +69,7 @@ impl State {
         self.values.len()
     }
 
-    /// Has all locks last longer, as if the clock of the store had been set back.
+    /// Extends all locks, as if the clock of the store had been set back.
     #[cfg(test)]
     pub(crate) fn set_clock_back(&mut self, by: Duration) {
         for entry in self.values.values_mut() {
@@ -90,7 +90,7 @@ impl State {
         self.values.remove(key);
     }
 
-    /// What stands under `key` and when it expires.
+    /// The value of `key` and its expiry time. Removes the value if it has expired.
     pub(crate) fn value(
         &mut self,
         key: &str,
@@ -118,12 +118,12 @@ impl State {
         self.values.insert(Arc::clone(key), Entry { value, expires });
     }
 
-    /// What is to be said, with the mutex free.
+    /// Takes the queued messages. Deliver them only after unlocking the mutex.
     pub(crate) fn take_messages(&mut self) -> Vec<Message> {
         std::mem::take(&mut self.messages)
     }
 
-    /// `claim` is how long those have whom this lets in besides.
+    /// If this request also admits queued contenders to a group, they must confirm within `claim`.
     pub(crate) fn acquire(
         &mut self,
         lock: &Lock,
@@ -178,7 +178,7 @@ impl State {
             }
             Some((Value::Text(holder), Some(expires))) => (holder, expires),
             Some((Value::Group(group), expires)) => (group.holder(), expires.unwrap_or(now)),
-            // Somebody took the TTL of a lock away. Its next renewal brings it back.
+            // The lock's TTL was removed from outside. The next renewal restores it.
             Some((Value::Text(holder), None)) if is_owner(contender_of(&holder)) => {
                 (holder, Timestamp::NEVER)
             }
@@ -221,7 +221,7 @@ impl State {
         Ok(Drawn::Token(token))
     }
 
-    /// `claim` is how long those have whom this lets in besides.
+    /// If this request also admits queued contenders to a group, they must confirm within `claim`.
     pub(crate) fn renew(&mut self, renewal: &Renewal, claim: Duration, now: Timestamp) -> Renewed {
         if limit_of(&renewal.lock.owner).is_some() {
             return self.renew_place(renewal, claim, now);
@@ -242,7 +242,7 @@ impl State {
     pub(crate) fn release(&mut self, lock: &Lock, claim: Duration, now: Timestamp) -> Released {
         self.forget_place(lock);
         match self.value(&lock.key, now) {
-            // The lock ended, or somebody deleted it: those who queue for it are served all the same.
+            // The lock expired or was deleted. Grant it to the next contender anyway.
             None => {
                 if self.queues.contains_key(&*lock.key) {
                     self.hand_on(&lock.key, claim, now);
@@ -303,8 +303,8 @@ impl State {
         self.insert(&lock.key, Value::Text(Arc::clone(&lock.owner)), Some(expires), now);
     }
 
-    /// Looks for what expired unseen once as many entries have come as had stayed the last time:
-    /// the cost for each entry stays constant, and at most half of what is kept is dead.
+    /// Sweeps expired entries after as many inserts as there were entries left by the last sweep.
+    /// The amortised cost of an insert is constant, and the store at most doubles between sweeps.
     pub(super) fn make_room(&mut self, now: Timestamp) {
         if let Some(rest) = self.until_sweep.checked_sub(1) {
             self.until_sweep = rest;
@@ -326,7 +326,7 @@ impl State {
     }
 }
 
-/// The answer to a release of `lock` where `value` stands, unless the lock is the owner's.
+/// The reply to a release of `lock` if `value` does not belong to its owner; otherwise `None`.
 fn refused(value: &Value, expires: Option<Timestamp>, lock: &Lock) -> Option<Released> {
     match (value, expires) {
         (Value::Text(holder), _) if *holder == lock.owner => None,
@@ -336,7 +336,7 @@ fn refused(value: &Value, expires: Option<Timestamp>, lock: &Lock) -> Option<Rel
     }
 }
 
-/// How long a lock lasts that expires then. `Duration::MAX` if it has no TTL.
+/// The time from `now` until `expires`. `Duration::MAX` for a lock without a TTL.
 pub(super) fn remaining(expires: Timestamp, now: Timestamp) -> Duration {
     if expires == Timestamp::NEVER { Duration::MAX } else { expires.since(now) }
 }

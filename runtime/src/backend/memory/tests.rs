@@ -1,4 +1,4 @@
-//! What only the memory store promises: the caller's time, readiness, and that it does not grow.
+//! Tests specific to the memory store: paused time, immediate replies and bounded memory.
 
 use std::sync::OnceLock;
 use std::task::{Context, Poll, Waker};

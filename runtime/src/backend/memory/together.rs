@@ -1,4 +1,4 @@
-//! How owners come in who hold a lock together, and how they leave.
+//! Joining, renewing and leaving a group of owners that hold a lock together.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::util::clock::Timestamp;
 use crate::util::instance::{is_owner, limit_of};
 
 impl State {
-    /// Lets an owner in that holds the lock with others.
+    /// Tries to add the owner of `lock` to the group that holds its key.
     pub(super) fn enter(
         &mut self,
         lock: &Lock,
@@ -51,7 +51,7 @@ impl State {
         Ok(Entered::Granted)
     }
 
-    /// Renews the place of an owner that holds the lock with others.
+    /// Renews the lease of a member of a group.
     pub(super) fn renew_place(
         &mut self,
         renewal: &Renewal,
@@ -62,7 +62,8 @@ impl State {
         let mut group = match self.value(&lock.key, now) {
             None => return Renewed::Gone,
             Some((Value::Group(group), _)) => group,
-            // A release granted it the whole lock: those who wait behind it may come in now.
+            // A release granted the lock to this owner alone. Turn it into a group, so that queued
+            // contenders can join.
             Some((Value::Text(holder), expires)) if holder == lock.owner => {
                 let ends = expires.unwrap_or(now);
                 Group { members: vec![Member { owner: holder, ends }] }
@@ -76,8 +77,8 @@ impl State {
         answer
     }
 
-    /// Takes an owner out of those who hold the lock together, if it is one of them, and lets others in. The
-    /// last one leaves the lock to be [handed on](State::hand_on).
+    /// Removes the owner from the group, if it is a member, and admits queued contenders. If the
+    /// group is now empty, the caller must [hand the lock on](State::hand_on).
     pub(super) fn leave_group(
         &mut self,
         lock: &Lock,
@@ -93,8 +94,8 @@ impl State {
         GroupLeft { was_in, is_last }
     }
 
-    /// Lets everyone in who waits at the head of the queue and has room. Those out of reach keep their places,
-    /// and hold nobody up.
+    /// Admits contenders from the head of the queue while there is room, then stores the group.
+    /// Unreachable contenders are skipped and keep their places.
     fn admit(&mut self, key: &Arc<str>, mut group: Group, claim: Duration, now: Timestamp) {
         let mut places = self.take_queue(key);
         forget_ended(&mut places, now);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::backend::{Acquired, BoxFuture, Contended, Drawn, Lock, NodeChannel, StoreResult};
 
-/// By which request the lock is taken.
+/// The request with which a round takes the lock.
 #[derive(Clone, Copy)]
 pub(super) enum Ask {
     Acquire,
@@ -40,7 +40,7 @@ pub(super) fn send(
                 Contended::Queued { holder, remaining, ahead } => {
                     Answer::Queued { holder, remaining, ahead }
                 }
-                // Without a place in that node's queue.
+                // The node did not queue the contender.
                 Contended::Held { holder, .. } => Answer::HeldBy(holder),
             },
             Ask::Draw => match channel.draw(&lock, Some(lease)).await? {

@@ -1,12 +1,12 @@
-//! The value by which one round takes a lock on the nodes, and on which of them it may still stand.
+//! A ballot is the value that one round writes to the nodes to take a lock, with a record of the
+//! nodes on which it may still exist.
 //!
-//! Each round that takes a lock asks by a value of its own, `<owner>~<round>`. Invariants:
+//! Each round that takes a lock writes a value of its own, `<owner>~<round>`. Invariants:
 //!
-//! 1. Once a delete of a value may have been sent, no request that could set it is begun: a ballot that
-//!    is over begins nothing. So a delete that arrives late, on whatever connection, hits nothing that
-//!    anybody counts on.
-//! 2. A ballot that is over and may stand on a node is deleted there again and again, until an answer proves
-//!    that nothing is left and nothing can come, or its lease has passed.
+//! 1. Once a delete of a value may have been sent, the ballot has ended and starts no request that
+//!    could set the value. So a late delete, on any connection, never removes a value in use.
+//! 2. If the value of an ended ballot may exist on a node, its delete is retried until a reply
+//!    proves that the value is gone and cannot be set again, or until its lease has expired.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,14 +15,14 @@ use std::time::Duration;
 use crate::backend::Lock;
 use crate::util::clock::Timestamp;
 
-/// One value, put to all nodes.
+/// The value that a round writes to all nodes.
 pub(super) struct Ballot {
     /// The lock as the nodes know it.
     pub(super) lock: Lock,
     state: Mutex<State>,
 }
 
-/// What is known of one value on each node.
+/// The client's knowledge of a ballot's value on each node.
 #[cfg_attr(test, derive(Clone, Debug, PartialEq, Eq, Hash))]
 pub(super) struct State {
     over: bool,
@@ -31,13 +31,13 @@ pub(super) struct State {
     traces: Vec<Trace>,
 }
 
-/// What is known of one value on one node.
+/// The client's knowledge of a ballot's value on one node.
 #[derive(Clone, Copy)]
 #[cfg_attr(test, derive(Debug, PartialEq, Eq, Hash))]
 struct Trace {
-    /// Requests that may set it and are not answered yet.
+    /// The number of requests in flight that may set the value.
     under_way: u32,
-    /// Until when one that was never answered may take effect.
+    /// The time until which a request that got no reply may still take effect.
     doubt_until: Timestamp,
     stands: bool,
 }
@@ -48,7 +48,8 @@ impl State {
         Self { over: false, lease: Duration::ZERO, traces: vec![nothing; nodes] }
     }
 
-    /// Whether a request for `lease` may be sent to `node` that sets the value there.
+    /// Registers a request that sets the value on `node` for `lease`. Returns false if the ballot
+    /// has ended: the request must not be sent.
     #[must_use]
     pub(super) fn begin(&mut self, node: usize, lease: Duration) -> bool {
         if self.over {
@@ -59,24 +60,24 @@ impl State {
         true
     }
 
-    /// The node answered such a request: the value stands there now, or not.
+    /// Records the reply to a request from `begin`. `stands` is whether the node now has the value.
     pub(super) fn answered(&mut self, node: usize, stands: bool) {
         let trace = &mut self.traces[node];
         trace.under_way -= 1;
         trace.stands |= stands;
     }
 
-    /// The node never will answer: the request may take effect for as long as its lease.
+    /// Records that a request will get no reply. It may still take effect within one lease.
     pub(super) fn unanswered(&mut self, node: usize, now: Timestamp) {
         let until = now + self.lease;
         let trace = &mut self.traces[node];
         trace.under_way -= 1;
         trace.doubt_until = trace.doubt_until.max(until);
-        // If it does so late, it stands longer than the doubt.
+        // If the request takes effect late, the value outlasts `doubt_until`.
         trace.stands = true;
     }
 
-    /// Nothing is set from now on, so that it may be deleted.
+    /// Ends the ballot. No new request may set the value, so it is safe to delete.
     pub(super) fn end(&mut self) {
         self.over = true;
     }
@@ -85,7 +86,7 @@ impl State {
         self.over
     }
 
-    /// The node said that the value is not there, in answer to something that was sent at `now`.
+    /// Records that a request sent at `now` found the value absent from `node`, or deleted it.
     pub(super) fn found_gone(&mut self, node: usize, now: Timestamp) {
         let trace = &mut self.traces[node];
         let may_come = trace.under_way > 0 || trace.doubt_until > now;
@@ -97,19 +98,19 @@ impl State {
         self.traces[node].stands || !self.is_certain(node, now)
     }
 
-    /// Whether a delete sent to `node` at `now` finds whatever there will ever be.
+    /// Whether a delete sent to `node` at `now` is final: no request can set the value afterwards.
     pub(super) fn is_certain(&self, node: usize, now: Timestamp) -> bool {
         let trace = self.traces[node];
         self.over && trace.under_way == 0 && trace.doubt_until <= now
     }
 
-    /// Until when something that was sent to `node` may still take effect.
+    /// The time until which a request sent to `node` may still take effect.
     pub(super) fn last_effect(&self, node: usize, now: Timestamp) -> Timestamp {
         let trace = self.traces[node];
         if trace.under_way > 0 { now + self.lease } else { trace.doubt_until }
     }
 
-    /// Until when it may stand anywhere, if no more is sent.
+    /// The time by which a value that is set no later than `now` has expired.
     pub(super) fn until(&self, now: Timestamp) -> Timestamp {
         now + self.lease
     }
@@ -120,7 +121,7 @@ impl Ballot {
         Self { lock, state: Mutex::new(State::new(nodes)) }
     }
 
-    /// An owner's place in the queues, which is to go like a value that is over.
+    /// An ended ballot for the owner's places in the queues, so that they are deleted like a value.
     pub(super) fn of_place(owner: &Lock, nodes: usize, keep: Duration) -> Arc<Self> {
         let mut state = State::new(nodes);
         state.over = true;
@@ -130,17 +131,18 @@ impl Ballot {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        // Each change is whole when its function returns, and none of them calls out.
+        // Each method leaves the state consistent and runs no outside code, so poisoning can be
+        // ignored.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The ballot that stands for each owner.
+/// The current ballot of each owner.
 pub(super) struct Ballots {
     nodes: usize,
     owners: HashMap<Lock, Entry>,
     next_round: u64,
-    /// How many more may come before those are looked for that were never released.
+    /// The calls of `begin` left until the next sweep for expired owners that never released.
     until_sweep: usize,
 }
 
@@ -148,9 +150,9 @@ struct Entry {
     ballot: Option<Arc<Ballot>>,
     /// Rounds in a row that nobody won.
     splits: u32,
-    /// How long its places last, if it took any.
+    /// How long the owner's places in the queues last, if it took any.
     place: Option<Duration>,
-    /// When nothing of it can stand any more, released or not.
+    /// The time by which the owner's values and places have expired, even without a release.
     until: Timestamp,
 }
 
@@ -159,7 +161,7 @@ impl Ballots {
         Self { nodes, owners: HashMap::new(), next_round: 1, until_sweep: MIN_SWEEP }
     }
 
-    /// The ballot to put to the nodes for `lock`: that of a round before, if it still may win.
+    /// The ballot for a new round: the owner's previous ballot unless it has ended, else a new one.
     pub(super) fn begin(&mut self, lock: &Lock, until: Timestamp, now: Timestamp) -> Arc<Ballot> {
         self.make_room(now);
         let entry = self.owners.entry(lock.clone()).or_insert(Entry {
@@ -185,14 +187,14 @@ impl Ballots {
         (!ballot.state().over).then(|| Arc::clone(ballot))
     }
 
-    /// The owner is renewed, and lasts until then at least.
+    /// Records a renewal: keeps the owner's entry until at least `until`.
     pub(super) fn keep(&mut self, lock: &Lock, until: Timestamp) {
         if let Some(entry) = self.owners.get_mut(lock) {
             entry.until = entry.until.max(until);
         }
     }
 
-    /// A contender asks, and leaves places that last for `keep`.
+    /// Records that the owner may take places in the queues, which last for `keep`.
     pub(super) fn queues(&mut self, lock: &Lock, keep: Duration, now: Timestamp) {
         if let Some(entry) = self.owners.get_mut(lock) {
             entry.place = Some(keep);
@@ -200,7 +202,8 @@ impl Ballots {
         }
     }
 
-    /// A contender's round was lost. With `split`, to nobody in particular: how many in a row.
+    /// Records a lost round; `split` means that no owner had a majority. Returns the number of
+    /// consecutive splits before this round.
     pub(super) fn lost(&mut self, lock: &Lock, split: bool) -> u32 {
         let Some(entry) = self.owners.get_mut(lock) else { return 0 };
         let before = entry.splits;
@@ -208,7 +211,7 @@ impl Ballots {
         before
     }
 
-    /// The owner gives up what it has: its last ballot, which is over from now on, and its places.
+    /// Ends the owner's last ballot and returns it, with a ballot for its places if it took any.
     pub(super) fn end(&self, lock: &Lock) -> Option<(Arc<Ballot>, Option<Arc<Ballot>>)> {
         let entry = self.owners.get(lock)?;
         let ballot = Arc::clone(entry.ballot.as_ref()?);
@@ -216,7 +219,7 @@ impl Ballots {
         Some((ballot, entry.place.map(|keep| Ballot::of_place(lock, self.nodes, keep))))
     }
 
-    /// Nothing will be asked for this owner any more, or it begins anew.
+    /// Removes the owner's entry. A later round of this owner starts afresh.
     pub(super) fn forget(&mut self, lock: &Lock) {
         self.owners.remove(lock);
     }
@@ -273,9 +276,9 @@ mod tests {
         assert!(ballots.len() <= MIN_SWEEP + 2, "{}", ballots.len());
     }
 
-    /// Everything that can happen between a client and one node on two connections, in every order:
-    /// sets that arrive late or never, answers that get lost, the end, deletes, time. At the end of
-    /// each path, what the client believes to be settled must be so.
+    /// Explores every order of events between a client and one node on two connections: late or
+    /// lost sets, lost replies, the end of the ballot, deletes and clock ticks. Whenever the client
+    /// considers the delete settled, the value must be gone for good.
     #[test]
     fn nothing_stands_where_nothing_is_owed_in_every_order() {
         let mut seen = std::collections::HashSet::new();
@@ -294,20 +297,20 @@ mod tests {
     struct Path {
         state: State,
         clock: u64,
-        /// Sets on their way to the node, with when they were given up; and answered ones.
+        /// The set requests that are in flight, or whose replies are.
         sets: Vec<SetRequest>,
         begun: u32,
         /// When each delete was sent that may still arrive, and whether it was certain then.
         deletes: Vec<(u64, bool)>,
         sent_deletes: u32,
-        /// Until when the value stands on the node.
+        /// When the value expires on the node.
         stands_until: u64,
         settled: bool,
     }
 
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
     enum SetRequest {
-        /// On its way; given up at this time, if it was.
+        /// In flight, with the time at which the client gave up on it, if it did.
         OnItsWay(Option<u64>),
         /// Has taken effect, or found the key taken, and the answer is on its way.
         Answering(bool),
@@ -354,7 +357,7 @@ mod tests {
             for (index, set) in self.sets.iter().copied().enumerate() {
                 match set {
                     SetRequest::OnItsWay(given_up) => {
-                        // It arrives. One that was given up does so within its lease, or never.
+                        // The set arrives. An abandoned set does so within its lease, or never.
                         if given_up.is_none_or(|at| self.clock < at + TTL) {
                             next.push(self.with(|path| {
                                 let free = path.stands_until <= path.clock;
@@ -404,7 +407,7 @@ mod tests {
                 }));
             }
             for (index, (sent, certain)) in self.deletes.iter().copied().enumerate() {
-                // It takes effect, and its answer arrives or not.
+                // The delete takes effect, and its reply arrives or is lost.
                 for answered in [true, false] {
                     next.push(self.with(|path| {
                         path.deletes.remove(index);

@@ -15,7 +15,7 @@ use crate::backend::{
 pub(super) struct QuorumChannel {
     quorum: Arc<Quorum>,
     connections: Vec<Arc<NodeConnection>>,
-    /// Set once too few nodes were in reach, or it was retired: then it stays closed.
+    /// Set once too few nodes are connected. The channel then stays closed.
     closed: OnceLock<()>,
 }
 
@@ -48,7 +48,7 @@ impl Channel for QuorumChannel {
         }
         let is_open = self.has_majority(|_| true);
         if !is_open {
-            // A second time means the same.
+            // Fails only if another thread has just closed the channel.
             let _ = self.closed.set(());
         }
         is_open
@@ -119,8 +119,8 @@ impl Channel for QuorumChannel {
         inspect::inspect(self.round(), Arc::clone(key))
     }
 
-    /// Whether more than half of the nodes do: then any other half of the nodes, to which a release
-    /// came, has one of them.
+    /// True if a majority of the nodes deliver events: any majority that receives a release then
+    /// includes one of them.
     fn delivers_events(&self) -> bool {
         self.has_majority(|channel| channel.delivers_events())
     }

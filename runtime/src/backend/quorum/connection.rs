@@ -23,7 +23,7 @@ struct ConnectionState {
     channel: Option<Arc<dyn NodeChannel>>,
     /// Whether a listening channel is being opened.
     opening: bool,
-    /// Requests since the last answer that have got none.
+    /// The number of requests sent since the last reply.
     unanswered: u32,
 }
 
@@ -90,13 +90,13 @@ impl NodeConnection {
         };
         let opened = as_node(opened)?;
         self.node.reached();
-        // Dropped after the mutex is free: the end of a channel may call back into this one.
+        // Drop the old channel after unlocking: closing it may call back into this connection.
         let closed = self.state().channel.replace(Arc::clone(&opened));
         drop(closed);
         Ok(opened)
     }
 
-    /// Awaits `request`, for as long as the node may take.
+    /// Wraps `request` in the node's timeout, and tracks whether the node replies.
     pub(super) fn ask<T: 'static>(
         self: &Arc<Self>,
         request: BoxFuture<StoreResult<T>>,
@@ -132,12 +132,12 @@ impl NodeConnection {
     }
 
     fn state(&self) -> MutexGuard<'_, ConnectionState> {
-        // Each change is one assignment, so a poisoned state is a whole state.
+        // Each change is one assignment, so poisoning can be ignored.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The only attempt to open a listening channel; it is over when this is dropped.
+/// A guard that allows only one attempt at a time to open a listening channel.
 struct Opening<'a>(&'a NodeConnection);
 
 impl<'a> Opening<'a> {
@@ -161,7 +161,7 @@ struct NodeEvents(Weak<dyn Events>);
 
 impl Events for NodeEvents {
     fn granted(&self, key: &str, owner: &str) {
-        // By a client that uses this node alone, outside of a quorum.
+        // Only a client that uses this node outside a quorum causes a grant. Treat it as a hint.
         self.next_in_line(key, owner, Duration::ZERO);
     }
 

@@ -1,4 +1,4 @@
-//! The errors of several nodes, as one.
+//! Combines the errors of several nodes into one error.
 
 use super::tally::majority;
 use crate::backend::{StoreError, StoreErrorKind};
@@ -30,8 +30,8 @@ impl Failures {
         count
     }
 
-    /// The error of a store that could not be asked. Asking again does not help if more than half
-    /// refused, or so many that the others are too few.
+    /// The error for a round without a majority. It is `Refused`, which means that retrying does
+    /// not help, if so many nodes refused that the rest cannot form a majority.
     pub(super) fn no_majority(&self) -> StoreError {
         let refused = self.count_of(StoreErrorKind::Refused);
         let kind = if refused + majority(self.nodes) > self.nodes {
@@ -42,9 +42,9 @@ impl Failures {
         self.error(kind)
     }
 
-    /// The error of this kind, with what the nodes said of it.
+    /// An error of `kind` that lists the errors of the nodes.
     pub(super) fn error(&self, kind: StoreErrorKind) -> StoreError {
-        // Those of the kind first: they are the reason.
+        // List the errors of `kind` first: they are the cause.
         let mut reasons = Vec::new();
         for is_reason in [true, false] {
             for error in &self.errors {

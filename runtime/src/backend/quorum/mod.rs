@@ -1,11 +1,11 @@
 //! One lock over several independent stores, of which more than half must agree.
 //!
-//! Every request goes to all nodes at once, as one [`round`]. Each round that takes a lock asks by a value
-//! of its own ([`ballot`]). It is answered as soon as the outcome is certain ([`tally`]), and the answers
-//! that are still missing are read in the background ([`requests`]).
+//! Every request goes to all nodes at once, as one [`round`]. Each round that takes a lock writes a
+//! value of its own ([`ballot`]). A round returns as soon as its outcome is certain ([`tally`]),
+//! and the remaining replies are read in the background ([`requests`]).
 //!
-//! A node that is down is left out at once, and connected again beside the requests ([`connection`]). What
-//! may still stand on a node that did not answer is deleted there later ([`owed_deletes`]).
+//! A node that is down is skipped, and reconnected in the background ([`connection`]). A value that
+//! may remain on a node that did not reply is deleted later ([`owed_deletes`]).
 //!
 //! No release grants the lock to a waiter here, since two nodes could grant it to two of them. A release
 //! deletes the lock on all nodes. Once more than half are free, it wakes the contender at the head of one

@@ -17,7 +17,7 @@ use crate::util::task;
 
 /// One node, shared by all channels of a client.
 pub(super) struct Node {
-    /// Its place among the nodes, from 0.
+    /// The node's position in the quorum, from 0.
     index: usize,
     pub(super) backend: Arc<dyn Backend>,
     clock: Clock,
@@ -50,8 +50,8 @@ impl Node {
         }
     }
 
-    /// How long a request takes at most. A little longer than the node's own time-out, whose error says
-    /// more.
+    /// The timeout for a request. Slightly longer than the node's own timeout, whose error is more
+    /// informative.
     pub(super) fn answers_within(&self) -> Duration {
         self.timeout + OWN_TIMEOUT_FIRST
     }
@@ -59,8 +59,8 @@ impl Node {
     /// The answer to `request`, or an error if there is none in time.
     pub(super) async fn within<T>(&self, request: BoxFuture<StoreResult<T>>) -> StoreResult<T> {
         if Handle::try_current().is_err() {
-            // There are no timers outside of a runtime, where a guard may be dropped. The request is then
-            // polled once, by which a store in this process has answered.
+            // A guard may be dropped outside a runtime, where there are no timers. The request is
+            // then polled once, which is enough for an in-process store to reply.
             return request.await;
         }
         match tokio::time::timeout(self.answers_within(), request).await {
@@ -97,7 +97,7 @@ impl Node {
         *self.pace() = Pace { failures: 0, not_before: Timestamp::ZERO };
     }
 
-    /// Has the value of a ballot that is over deleted on this node, in the background.
+    /// Schedules a background delete of an ended ballot's value on this node.
     pub(super) fn owe(self: &Arc<Self>, ballot: Arc<Ballot>) {
         self.owed_deletes().add(ballot, self.clock.now());
         self.collect();
@@ -105,7 +105,7 @@ impl Node {
 
     /// Starts the task that sends the owed deletes, unless it runs or there are none.
     pub(super) fn collect(self: &Arc<Self>) {
-        // Without a runtime they wait for the next caller that has one.
+        // Without a runtime, the deletes wait for the next caller that has one.
         let Ok(runtime) = Handle::try_current() else { return };
         {
             let mut owed_deletes = self.owed_deletes();
@@ -114,7 +114,8 @@ impl Node {
             }
             owed_deletes.collected = true;
         }
-        // After the mutex is free: a runtime that is shutting down drops the task at once.
+        // Spawn after unlocking: a runtime that is shutting down drops the task at once, and
+        // dropping a `Collector` locks the mutex.
         let node = Arc::clone(self);
         let collector = Collector { node, taken: Vec::new(), ended: false };
         task::spawn_on(&runtime, Box::pin(collector.run()));
@@ -138,12 +139,12 @@ impl Node {
     }
 
     fn pace(&self) -> MutexGuard<'_, Pace> {
-        // Both fields are set together, so a poisoned pace is a whole pace.
+        // Both fields are set together, so poisoning can be ignored.
         self.pace.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn owed_deletes(&self) -> MutexGuard<'_, OwedDeletes> {
-        // Each change is whole when its function returns.
+        // Each method leaves the list consistent, so poisoning can be ignored.
         self.owed_deletes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,4 +1,4 @@
-//! Deletes that one node has not confirmed, of ballots that are over and may still stand there.
+//! Unconfirmed deletes for one node: the values of ended ballots that may still exist there.
 //!
 //! Each is sent again until an answer proves that nothing is left, or until the value has expired. So there
 //! are never more of them than requests that the node left unanswered within one lease.
@@ -13,25 +13,25 @@ use crate::util::clock::Timestamp;
 #[derive(Default)]
 pub(super) struct OwedDeletes {
     owed: Vec<OwedDelete>,
-    /// Whether a task sends them.
+    /// Whether a `Collector` task is running for these deletes.
     pub(super) collected: bool,
 }
 
 /// One delete that the node has not confirmed.
 pub(super) struct OwedDelete {
     pub(super) ballot: Arc<Ballot>,
-    /// When the value has expired, if what was sent took effect at all.
+    /// The time by which the value has expired, if it was set at all.
     until: Timestamp,
     due: Timestamp,
     failures: u32,
     /// When the delete that is under way was sent.
     sent_at: Timestamp,
-    /// Whether nothing could set the value after it.
+    /// Whether, at `sent_at`, no request could still set the value.
     certain: bool,
 }
 
 impl OwedDeletes {
-    /// Takes over the delete of a ballot that is over.
+    /// Adds the delete of an ended ballot, unless it is already listed.
     pub(super) fn add(&mut self, ballot: Arc<Ballot>, now: Timestamp) {
         if self.owed.iter().any(|owed| Arc::ptr_eq(&owed.ballot, &ballot)) {
             return;
@@ -42,7 +42,7 @@ impl OwedDeletes {
         self.owed.push(owed);
     }
 
-    /// Takes out a batch of those that are due at `now`, to be sent now.
+    /// Removes and returns up to `LARGEST_BATCH` deletes that are due. The caller sends them now.
     pub(super) fn take_due(&mut self, node: usize, now: Timestamp) -> Vec<OwedDelete> {
         let (mut due, mut at) = (Vec::new(), 0);
         while at < self.owed.len() && due.len() < LARGEST_BATCH {
@@ -58,7 +58,7 @@ impl OwedDeletes {
         due
     }
 
-    /// Puts back one that was taken and is not settled.
+    /// Puts back a delete from `take_due` that needs a retry.
     pub(super) fn put_back(&mut self, owed: OwedDelete) {
         self.owed.push(owed);
     }
@@ -78,7 +78,7 @@ impl OwedDeletes {
 }
 
 impl OwedDelete {
-    /// Notes whether the node answered the delete. True if it is settled with that.
+    /// Records whether the node replied to the delete. Returns true if no retry is needed.
     pub(super) fn answered(
         &mut self,
         node: usize,
@@ -97,7 +97,7 @@ impl OwedDelete {
         }
         let pause = backoff::pause(self.failures, FIRST_PAUSE, LONGEST_PAUSE, chance);
         self.failures = self.failures.saturating_add(1);
-        // The last one is sent when everything has run out: nothing that came before is overlooked.
+        // The last retry is sent at `until`, so that it catches any value that was set late.
         self.due = (now + pause).min(self.until.max(now));
         false
     }

@@ -41,7 +41,7 @@ pub(super) fn release(
                 }
                 requests.add(node, request);
             } else {
-                // Dropped, the guards have the delete repeated if the value may stand there.
+                // Dropping the guards schedules a retry if the value may exist on the node.
                 drop(deletes);
                 failures.add(connection.node.down());
                 answers.push(None);
@@ -49,7 +49,7 @@ pub(super) fn release(
             sent_on.push(channel);
             answered_by.push(None);
         }
-        // Whether contenders queue on a node that answered, and none of them has been woken.
+        // Whether a reply since the last wake suggests that contenders are queued.
         let mut must_wake = false;
         let mut verdict = None;
         loop {
@@ -60,7 +60,7 @@ pub(super) fn release(
                 }
                 if must_wake && known.is_some() {
                     must_wake = false;
-                    // Before the caller has its answer: the process may end right after that.
+                    // Wake before returning to the caller, whose process may exit right afterwards.
                     wake(&round, &answered_by, &lock.key, claim).await;
                 }
                 if decide.is_open() {
@@ -73,7 +73,7 @@ pub(super) fn release(
                 None => return,
                 Some((node, Ok(Freed { released, is_awaited }))) => {
                     answered_by[node] = sent_on[node].take();
-                    // A node that an earlier try freed does not say any more whether others wait.
+                    // A node freed by an earlier attempt no longer reports its contenders.
                     must_wake |= is_awaited || (released == Released::Gone && ballot.is_some());
                     answers.push(Some(released));
                 }
@@ -87,8 +87,8 @@ pub(super) fn release(
     })
 }
 
-/// Wakes the contender at the head of the queue of the first node that has one, by the channels to those nodes
-/// that are in reach. Whether anybody was told.
+/// Wakes the first contender on the first node that has any. `channels` has one entry per node,
+/// `None` for a node to skip. Returns whether a contender was notified.
 ///
 /// Called only when more than half of the nodes are free: an earlier try would meet nodes that are still
 /// held. And only one contender is woken, since several would split the nodes among them.
@@ -99,7 +99,7 @@ pub(super) async fn wake(
     claim: Duration,
 ) -> bool {
     for (node, connection) in round.connections.iter().enumerate() {
-        // If this fails, contenders still look by their timers.
+        // If this fails, contenders still poll.
         if let Some(channel) = &channels[node]
             && let Ok(true) = connection.ask(channel.wake(key, claim)).await
         {

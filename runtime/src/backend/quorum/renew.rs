@@ -23,11 +23,11 @@ type BatchAnswer = StoreResult<(Arc<dyn NodeChannel>, Vec<Renewed>)>;
 struct Renewing {
     round: Round,
     begun_at: Timestamp,
-    /// As the nodes know them.
+    /// The batch, with each owner replaced by the value of its ballot.
     renewals: Arc<Vec<Renewal>>,
     ballots: Vec<Option<Arc<Ballot>>>,
     requests: Requests<BatchAnswer>,
-    /// What each node that has answered said, or that it did not.
+    /// The replies so far, in order of arrival; `None` for a node that failed.
     answers: Vec<Option<Vec<Renewed>>>,
     failures: Failures,
     /// Locks that a node has lost: the node, the channel to it, and the place in the batch.
@@ -44,7 +44,8 @@ impl Renewing {
             for Renewal { lock, lease, .. } in &mut renewals {
                 known.keep(lock, begun_at + *lease);
                 let ballot = known.live(lock);
-                // One that was given up, or never was: the nodes say so.
+                // Without a live ballot, send the plain owner: the nodes will report the lock as
+                // lost.
                 if let Some(ballot) = &ballot {
                     *lock = ballot.lock.clone();
                 }
@@ -58,8 +59,8 @@ impl Renewing {
             requests.add(
                 node,
                 Box::pin(async move {
-                    // Waits for the connection, if only in the background: a node that comes back is to get
-                    // the lock by the first renewal after that.
+                    // Wait for the connection, in the background if need be, so that a node that
+                    // comes back gets the lock with the next renewal.
                     let channel = connection.reach().await?;
                     let answers = connection.ask(channel.renew(&renewals)).await?;
                     Ok((channel, answers))
@@ -107,7 +108,7 @@ impl Renewing {
         }
     }
 
-    /// What is known of each lock.
+    /// The verdict on each lock of the batch; `None` if it is not certain yet.
     fn verdicts(&self) -> Vec<Option<Renewed>> {
         let mut verdicts = Vec::with_capacity(self.renewals.len());
         for index in 0..self.renewals.len() {
@@ -144,7 +145,7 @@ impl Renewing {
             let Some(ballot) = self.ballots[index].as_ref().filter(|_| verdict.is_renewed()) else {
                 continue;
             };
-            // It must not outlast what was asked for.
+            // The restored value must not outlast the requested lease.
             let lease = self.renewals[index].lease.saturating_sub(passed);
             if lease < SHORTEST_RESTORED_LEASE {
                 continue;

@@ -1,5 +1,5 @@
-//! Guards around the requests of a ballot to one node. Whatever becomes of a request, dropped or unanswered,
-//! the ballot knows of it.
+//! Guards that record the outcome of a request to one node in its ballot, even if the request is
+//! dropped or gets no reply.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ pub(super) struct SetRequest {
 }
 
 impl SetRequest {
-    /// None once the ballot is over.
+    /// Returns `None` if the ballot has ended.
     pub(super) fn begin(
         quorum: &Arc<Quorum>,
         ballot: &Arc<Ballot>,
@@ -58,8 +58,8 @@ impl Drop for SetRequest {
     }
 }
 
-/// A delete of a ballot that is over on one node. Unless it is answered, and nothing can come after
-/// it, the node is owed another.
+/// A request that deletes the value of an ended ballot on one node. The delete is retried in the
+/// background unless the node replies and no earlier request can still set the value.
 pub(super) struct DeleteRequest {
     quorum: Arc<Quorum>,
     ballot: Arc<Ballot>,
@@ -70,7 +70,7 @@ pub(super) struct DeleteRequest {
 }
 
 impl DeleteRequest {
-    /// It is sent now.
+    /// Call this right before the delete is sent.
     pub(super) fn begin(quorum: &Arc<Quorum>, ballot: Arc<Ballot>, node: usize) -> Self {
         let sent_at = quorum.now();
         let certain = ballot.state().is_certain(node, sent_at);
@@ -89,7 +89,7 @@ impl DeleteRequest {
         })
     }
 
-    /// The node answered, or will not.
+    /// Records whether the node replied.
     fn answered(mut self, answered: bool) {
         self.settled = answered && self.certain;
         if self.settled {

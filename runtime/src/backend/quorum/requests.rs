@@ -1,4 +1,4 @@
-//! Several requests at once, and an answer to the caller before the last of them is answered.
+//! Concurrent requests to the nodes, and returning to the caller before the last reply.
 
 use std::future::{Future, poll_fn};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,8 +9,8 @@ use tokio::runtime::Handle;
 use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
 use crate::util::task;
 
-/// Requests under way. The first look at the answers sends them all, in the order in which they were
-/// added.
+/// A set of concurrent requests. The first poll of `next` sends them all, in the order in which
+/// they were added.
 pub(super) struct Requests<A> {
     pending: Vec<(usize, BoxFuture<A>)>,
     answers: Vec<(usize, A)>,
@@ -25,10 +25,10 @@ impl<A> Requests<A> {
         self.pending.push((node, request));
     }
 
-    /// The next answer, and whose it is; `None` after the last.
+    /// The next reply and the index of its node; `None` after the last.
     pub(super) fn next(&mut self) -> impl Future<Output = Option<(usize, A)>> {
         poll_fn(|context| {
-            // All of them, however many are ready: each is sent at its first poll.
+            // Poll every request, even after one is ready: a request is sent at its first poll.
             let mut index = 0;
             while let Some((node, request)) = self.pending.get_mut(index) {
                 match request.as_mut().poll(context) {
@@ -53,7 +53,7 @@ impl<A> Requests<A> {
 /// Reports the outcome of a piece of work, once.
 pub(super) struct Decide<T>(Option<Arc<Decision<T>>>);
 
-/// Where the caller finds the outcome. It needs no waking: it polls the work itself until then.
+/// The slot for the outcome. It needs no waker: the caller polls the work until the slot is filled.
 type Decision<T> = Mutex<Option<StoreResult<T>>>;
 
 impl<T> Decide<T> {
@@ -71,8 +71,8 @@ impl<T> Decide<T> {
 /// Runs `work` until it has reported its outcome, and the rest of it in the background, on the calling
 /// runtime. The work is also finished in the background if the caller leaves before that.
 ///
-/// Where there is no runtime, or it ends, the rest is dropped. What must not be forgotten then is in guards
-/// ([`request_guards`](super::request_guards)).
+/// Without a runtime, or if it shuts down, the rest is dropped. Cleanup that must survive this is
+/// done by guards ([`request_guards`](super::request_guards)).
 pub(super) fn early<T, F>(work: impl FnOnce(Decide<T>) -> F) -> BoxFuture<StoreResult<T>>
 where
     T: Send + 'static,
@@ -103,7 +103,7 @@ fn undecided() -> StoreError {
 /// Work that goes on in the background when this is dropped.
 struct Unfinished {
     work: Option<BoxFuture<()>>,
-    /// Whether it was polled: a request does nothing before that.
+    /// Whether the work was polled. If not, it has sent nothing and is simply dropped.
     begun: bool,
 }
 

@@ -1,4 +1,4 @@
-//! What all requests to a quorum share: its nodes, and the ballots that stand for its owners.
+//! The state shared by all requests to a quorum: its nodes, and the ballots of its owners.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -13,7 +13,7 @@ use super::tally::majority;
 use crate::backend::{BoxFuture, DriverHome, Events, NodeChannel, StoreResult};
 use crate::util::clock::{Clock, Timestamp};
 
-/// What all channels of a client share.
+/// The state shared by all channels of a client.
 pub(super) struct Quorum {
     pub(super) nodes: Vec<Arc<Node>>,
     pub(super) clock: Clock,
@@ -68,8 +68,8 @@ impl Quorum {
         connections
     }
 
-    /// Opens `connections`, one to each node. Returns once more than half of them are open, or can no
-    /// longer be. The others get a moment more, and are then opened in the background.
+    /// Opens `connections`, one to each node. Fails as soon as a majority is impossible. Once a
+    /// majority is open, waits up to `GRACE` for the rest, which then continue in the background.
     pub(super) fn connect(
         &self,
         connections: &[Arc<NodeConnection>],
@@ -110,7 +110,7 @@ impl Quorum {
     }
 
     pub(super) fn ballots(&self) -> MutexGuard<'_, Ballots> {
-        // Each change is whole when its function returns.
+        // Each method leaves the ballots consistent, so poisoning can be ignored.
         self.ballots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -59,8 +59,8 @@ pub(super) fn contend(
                 let splits = round.quorum.ballots().lost(&lock, !whole);
                 let remaining = match taking.places.last_majority(&owner, &round.quorum) {
                     Some(remaining) if whole => remaining,
-                    // Several have some nodes each and none a majority: all give theirs back and try
-                    // again, after pauses of different lengths.
+                    // Split vote: no owner has a majority. All contenders release their nodes and
+                    // retry after random pauses.
                     _ => backoff::pause(splits, FIRST_PAUSE, LONGEST_PAUSE, Chance::roll()),
                 };
                 let ahead = taking.places.ahead;
@@ -102,7 +102,7 @@ pub(super) fn draw(round: Round, lock: Lock, lease: Duration) -> BoxFuture<Store
     })
 }
 
-/// The outcome of a request to one node, and the channel that it went by.
+/// The guard of a request to one node, and the reply with the channel it came from.
 type NodeAnswer = (SetRequest, StoreResult<(Arc<dyn NodeChannel>, Answer)>);
 
 /// What a contender learned from the nodes on which it was queued.
@@ -132,7 +132,7 @@ impl Places {
     }
 }
 
-/// A round under way.
+/// A round that is trying to take a lock.
 struct Taking {
     quorum: Arc<Quorum>,
     connections: Vec<Arc<NodeConnection>>,
@@ -141,22 +141,22 @@ struct Taking {
     requests: Requests<NodeAnswer>,
     votes: Votes,
     failures: Failures,
-    /// The nodes on which the value stands, and the channel that set it.
+    /// The nodes that have the value, each with the channel that set it.
     standing: Vec<(usize, Arc<dyn NodeChannel>)>,
-    /// The nodes that did not answer, where it may stand all the same.
+    /// The nodes that did not reply, and may have the value anyway.
     silent: Vec<usize>,
     places: Places,
     queued_at: Vec<usize>,
-    /// Set once a contender needs its places no more: how long they would last.
+    /// Set once the contender has the lock and must leave the queues: how long its places last.
     left_queues: Option<Duration>,
     highest_token: Option<u64>,
-    /// Whether what the nodes granted is to be given back.
+    /// Whether the round is lost, so that its value must be deleted from the nodes.
     given_up: bool,
     deletes: Requests<StoreResult<Freed>>,
 }
 
 impl Taking {
-    /// Sends nothing yet.
+    /// Prepares a request for each node. The first poll of `verdict` sends them.
     fn begin(round: &Round, lock: &Lock, lease: Duration, ask: Ask) -> Self {
         let Round { quorum, connections } = round;
         let now = quorum.now();
@@ -256,7 +256,7 @@ impl Taking {
                     self.silent.push(node);
                     self.give_back();
                 } else {
-                    // It refused, so it did nothing.
+                    // The node rejected the request, so it did not set the value.
                     set.answered(false);
                 }
                 let vote = Vote::Failed(error.kind);
@@ -272,7 +272,8 @@ impl Taking {
             return Vote::Mine;
         }
         match contender_of(holder) {
-            // What an earlier round left, which is being deleted: the node is of no use to this one.
+            // A leftover of this owner's earlier round, which is being deleted. The node cannot
+            // vote in this round.
             contender if *contender == *self.owner.owner => {
                 Vote::Failed(StoreErrorKind::Unavailable)
             }
@@ -307,21 +308,20 @@ impl Taking {
         }
     }
 
-    /// Deletes the places that a contender needs no more.
+    /// Removes the contender from the queues of the nodes.
     fn leave_queues(&mut self, keep: Duration) {
-        // One that did not answer may have queued us all the same.
+        // A node that did not reply may have queued the contender anyway.
         while let Some(node) = self.queued_at.pop().or_else(|| self.silent.pop()) {
             let place = Ballot::of_place(&self.owner, self.connections.len(), keep);
             let delete = DeleteRequest::begin(&self.quorum, place, node);
             let connection = &self.connections[node];
-            // Without a connection the guard has the delete repeated.
+            // Without a connection, dropping the guard schedules a retry.
             let Some(channel) = connection.channel() else { continue };
             self.deletes.add(node, delete.track(connection.ask(channel.free(&self.owner))));
         }
     }
 
-    /// Reads the answers that are still missing. What these nodes grant counts, or is deleted if the round is
-    /// lost.
+    /// Reads the remaining replies. A late grant is kept, or deleted if the round is lost.
     async fn finish(&mut self) {
         loop {
             if let Some(keep) = self.left_queues {

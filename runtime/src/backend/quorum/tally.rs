@@ -1,8 +1,8 @@
-//! What the answers of the nodes add up to: plain code, without nodes.
+//! Combines the replies of the nodes into one verdict. Does no I/O.
 //!
-//! A verdict comes as soon as the outcome is certain, whatever those do who have not answered yet. It
-//! says that a lock is ours only if more than half of all nodes said so, those that are down
-//! counted; and that it is not ours only if more than half can no longer say so.
+//! A verdict is reached as soon as the missing replies cannot change the outcome. A lock is ours
+//! only if a majority of all nodes, including those that are down, says so. It is not ours only
+//! once such a majority is impossible.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,8 @@ pub(super) const fn majority(nodes: usize) -> usize {
     nodes / 2 + 1
 }
 
-/// The longest time for which more than half of `nodes` have a lock, by how long each node that has it will.
+/// How long a majority of `nodes` keeps a lock, given its `remaining` time on each node that has
+/// it. `None` if no majority has it.
 pub(super) fn had_by_majority(nodes: usize, remaining: &[Duration]) -> Option<Duration> {
     let mut longest_first = remaining.to_vec();
     sort_by(&mut longest_first, |one, other| other.cmp(one));
@@ -29,18 +30,18 @@ pub(super) enum Vote {
     Failed(StoreErrorKind),
     Granted,
     HeldBy(Arc<str>),
-    /// It was ours before this round: ownership, not validity.
+    /// The lock was ours before this round, for an unknown remaining time.
     Mine,
 }
 
-/// What a round that takes a lock comes to.
+/// The outcome of a round that takes a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// The store as a whole could not be asked, for this reason.
     Failed(StoreErrorKind),
     Granted,
-    /// Others have it, or each of several has a part: the one with the largest part, and whether
-    /// that is the lock.
+    /// Other owners prevent a majority. `owner` holds the most nodes, and `whole` is whether those
+    /// are a majority.
     HeldBy {
         owner: Arc<str>,
         whole: bool,
@@ -72,15 +73,15 @@ impl Votes {
         if granted >= majority {
             return Some(Verdict::Granted);
         }
-        // A grant of this very round is worth more: it has a start.
+        // Wait while `Granted` is still possible: unlike `Mine`, it tells when the lease began.
         if ours >= majority && granted + pending < majority {
             return Some(Verdict::Mine);
         }
         (ours + pending < majority).then(|| self.refusal(pending))
     }
 
-    /// Why it is not ours. If more than half answer, the store is there, and what they say of the
-    /// lock is the reason.
+    /// The verdict for a lost round. If a majority of the nodes may still reply, the store counts
+    /// as available, and the verdict names the holder if there is one.
     fn refusal(&self, pending: usize) -> Verdict {
         let majority = majority(self.nodes);
         let failed = |kind| self.count(&Vote::Failed(kind));
@@ -100,7 +101,7 @@ impl Votes {
         }
     }
 
-    /// Of several with equal parts the first that was named.
+    /// The other owner with the most nodes, and their number. On a tie, the first one reported.
     fn largest_holder(&self) -> Option<(Arc<str>, usize)> {
         let mut largest: Option<(&Arc<str>, usize)> = None;
         for vote in &self.votes {
@@ -118,7 +119,7 @@ impl Votes {
     }
 }
 
-/// The answers to one renewal; `None` for a node that gave none.
+/// The outcome of a renewal, once it is certain. `answers` has `None` for each node that failed.
 pub(super) fn renewed(nodes: usize, answers: &[Option<Renewed>]) -> Option<Renewed> {
     let majority = majority(nodes);
     let pending = nodes - answers.len();
@@ -130,7 +131,7 @@ pub(super) fn renewed(nodes: usize, answers: &[Option<Renewed>]) -> Option<Renew
         return Some(if longer > 0 { Renewed::RenewedForLonger } else { Renewed::Renewed });
     }
     if ours + pending + silent < majority {
-        // A node that was silent may still have it: only what was said counts against us.
+        // A node that did not reply may still have the lock: only replies count against us.
         let taken = count(Renewed::Taken) > 0;
         let foreign = count(Renewed::Foreign) > 0;
         return Some(match (taken, foreign) {
@@ -142,8 +143,8 @@ pub(super) fn renewed(nodes: usize, answers: &[Option<Renewed>]) -> Option<Renew
     (pending == 0).then_some(Renewed::Unanswered)
 }
 
-/// The answers to one release; `None` for a node that gave none, and as a whole if the outcome stays
-/// unknown.
+/// The outcome of a release: `None` while more replies are needed, `Some(None)` if it will stay
+/// unknown. `answers` has `None` for each node that failed.
 pub(super) fn released(nodes: usize, answers: &[Option<Released>]) -> Option<Option<Released>> {
     let majority = majority(nodes);
     let pending = nodes - answers.len();

@@ -1,4 +1,4 @@
-//! Clients of a quorum, from outside.
+//! Tests of a quorum through `LockClient`.
 
 use super::*;
 use crate::{LockClient, LockErrorKind, LockKey};
@@ -37,7 +37,7 @@ async fn a_majority_that_is_down_is_an_error_of_the_store_within_the_wait() {
     drop(clients.lock(key()).acquire().await.unwrap());
 }
 
-/// k154: contention is told from trouble also while a node is down.
+/// A held lock is not reported as a store failure while one node is down.
 #[tokio::test(start_paused = true)]
 async fn a_lock_that_is_held_is_held_also_with_a_node_down() {
     let nodes = nodes::<3>();

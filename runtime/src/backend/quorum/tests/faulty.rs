@@ -15,10 +15,10 @@ use crate::backend::{
 };
 use crate::util::clock::Clock;
 
-/// What happens to a request.
+/// The delay or loss of a request and its reply.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Fate {
-    /// How long it takes to the node; none if it never gets there.
+    /// How long the request takes to reach the node; `None` if it is lost.
     pub(super) to_node: Option<Duration>,
     /// How long the reply takes; none if it never arrives.
     pub(super) back: Option<Duration>,
@@ -31,7 +31,7 @@ impl Fate {
     pub(super) const UNANSWERED: Self = Self { to_node: Some(Duration::ZERO), back: None };
 }
 
-/// Decides over each request by what it does.
+/// Chooses the fate of each request by its kind.
 pub(super) type Oracle = Arc<dyn Fn(What) -> Fate + Send + Sync>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub(super) struct Faulty {
 
 struct Network {
     oracle: Mutex<Oracle>,
-    /// Whether connections can be made.
+    /// Whether new connections are refused.
     refused: Mutex<bool>,
     channels: Mutex<Vec<Weak<Link>>>,
 }
@@ -80,7 +80,7 @@ impl Faulty {
         self.fates(move |_| fate);
     }
 
-    /// Ends all connections, and whether new ones can be made.
+    /// Closes all connections, and sets whether new ones are refused.
     pub(super) fn cut(&self, refused: bool) {
         *self.network.refused.lock().unwrap() = refused;
         for link in self.network.channels.lock().unwrap().drain(..) {
@@ -90,7 +90,7 @@ impl Faulty {
         }
     }
 
-    /// One client's way to the node.
+    /// A backend through which one client reaches the node.
     pub(super) fn backend(&self) -> Arc<dyn Backend> {
         Arc::new(FaultyBackend {
             inner: Arc::new(MemoryBackend::new(&self.store)),
@@ -194,7 +194,7 @@ impl FaultyChannel {
             if prompt && fate.back == Some(Duration::ZERO) {
                 return request.await;
             }
-            // It arrives whatever becomes of the caller, and in its turn.
+            // The request arrives in order, even if the caller drops its future.
             let arrival = {
                 let mut last = link.last_arrival.lock().unwrap();
                 let after_last = last.map(|last| last + Duration::from_millis(1));

@@ -1,5 +1,5 @@
-//! What a quorum does with nodes that are down, silent, slow, or restarted without data: on nodes in
-//! memory behind a network of the test's own, under paused time.
+//! Tests of a quorum whose nodes are down, silent, slow, or restarted without data. They use memory
+//! stores behind a simulated network, under paused time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,7 +101,7 @@ async fn without_a_majority_the_store_is_unavailable_within_one_time_out() {
     assert_eq!(error.kind, StoreErrorKind::Unavailable);
     assert!(error.message.contains("3 of the 5 nodes"), "{}", error.message);
     assert!(start.elapsed() < 2 * TIMEOUT, "{:?}", start.elapsed());
-    // What they did without an answer is undone, soon.
+    // The values that the nodes set without replying are deleted soon.
     nodes.iter().for_each(|node| node.all(Fate::PROMPT));
     sleep(ms(1_500)).await;
     assert_eq!(owners(&nodes, "k"), of("", &[false; 5]));
@@ -141,7 +141,7 @@ async fn what_a_lost_round_was_granted_is_given_back_at_once() {
     assert_eq!(owners(&nodes, "k"), of("other/1", &[false, true, true]));
 }
 
-/// f93: the delete of a lost round arrives when the next round has the lock.
+/// The delete of a lost round arrives after the next round has taken the lock.
 #[tokio::test(start_paused = true)]
 async fn a_late_delete_does_not_hit_the_next_round() {
     let nodes = nodes::<3>();
@@ -149,7 +149,7 @@ async fn a_late_delete_does_not_hit_the_next_round() {
     for (node, owner) in nodes[1..].iter().zip(theirs) {
         node.store.insert_foreign("k", owner, Some(LEASE));
     }
-    // On a connection that ends before the answer.
+    // The delete is sent on a connection that closes before the reply.
     nodes[0].fates(|what| match what {
         What::Release => Fate { to_node: Some(ms(600)), back: None },
         _ => Fate::PROMPT,
@@ -170,7 +170,7 @@ async fn a_late_delete_does_not_hit_the_next_round() {
     assert_eq!(owners(&nodes, "k"), of("", &[false; 3]));
 }
 
-/// f93: what an earlier round left on a node does not stop the next one, and goes.
+/// A value left on a node by an earlier round does not block the next round, and is deleted.
 #[tokio::test(start_paused = true)]
 async fn left_overs_of_an_earlier_round_do_not_block_the_next() {
     let nodes = nodes::<3>();
@@ -194,7 +194,7 @@ async fn left_overs_of_an_earlier_round_do_not_block_the_next() {
     assert_eq!(owed(&quorum), 0);
 }
 
-/// a3: the holder of a bare majority is planted on the others by its first renewal.
+/// The first renewal copies a lock held on a bare majority to the other nodes.
 #[tokio::test(start_paused = true)]
 async fn a_renewal_restores_the_lock_where_it_is_not() {
     let nodes = nodes::<5>();
@@ -244,7 +244,7 @@ async fn a_late_restore_is_deleted_after_the_release() {
         _ => Fate::PROMPT,
     });
     assert_eq!(renew(&*before, &ours).await, Renewed::Renewed);
-    // By another connection to the third node, which does not wait for the first.
+    // Release on a new connection to the third node, which can overtake the old connection.
     nodes[2].cut(false);
     let after = channel(&quorum).await;
 
@@ -273,7 +273,7 @@ async fn a_late_grant_counts_from_then_on() {
     assert_eq!(owners(&nodes, "k"), of("a", &[true, true, false]));
     sleep(ms(150)).await;
     assert_eq!(owners(&nodes, "k"), of("a", &[true; 3]));
-    // The hold outlasts the loss of one that granted at once.
+    // The hold survives the loss of a node from the original majority.
     nodes[0].cut(true);
     assert_eq!(renew(&*channel, &ours).await, Renewed::Renewed);
     channel.release(&ours, CLAIM).await.unwrap();
@@ -282,7 +282,7 @@ async fn a_late_grant_counts_from_then_on() {
     assert_eq!(owners(&nodes, "k"), of("", &[false; 3]));
 }
 
-/// a16: a node that somebody else has does not count, and is left alone.
+/// A node held by another owner does not count, and keeps its value.
 #[tokio::test(start_paused = true)]
 async fn a_node_of_another_holder_is_left_alone() {
     let nodes = nodes::<3>();
@@ -298,7 +298,7 @@ async fn a_node_of_another_holder_is_left_alone() {
     assert_eq!(error, Acquired::HeldBy("other".into()));
 }
 
-/// f92: members that were never acquired do not make a release fail.
+/// Nodes that never granted the lock do not make a release fail.
 #[tokio::test(start_paused = true)]
 async fn a_release_counts_what_was_held() {
     let nodes = nodes::<3>();
@@ -344,7 +344,7 @@ async fn one_lock_of_a_batch_may_be_unknown_while_others_are_renewed() {
 async fn tokens_grow_from_majority_to_majority() {
     let nodes = nodes::<3>();
     let quorum = quorum(&nodes);
-    // One whose clock is far ahead.
+    // Simulate a node whose clock, and thus its token counter, is far ahead.
     let far = lock("k", "far");
     let alone = nodes[0].backend().open().await.unwrap().into_node().unwrap();
     let Drawn::Token(drawn) = alone.draw(&far, Some(LEASE)).await.unwrap() else {

@@ -1,4 +1,4 @@
-//! Exclusion and tidiness under a network that does its worst, a seed at a time.
+//! Mutual exclusion and cleanup under random network faults, one run per seed.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -93,7 +93,7 @@ async fn run(seed: u64, count: usize) {
     }
     sleep(2 * SHORT_LEASE).await;
     assert!(nodes.iter().all(|node| node.store.get("k").is_none()), "seed {seed}");
-    // A place that a late request took goes with its time.
+    // Wait for queue places taken by late requests to expire.
     sleep(crate::protocol::contender::Pace::KEEP_PLACE).await;
     assert!(nodes.iter().all(|node| node.store.is_empty()), "seed {seed}");
     assert_eq!(quorums.iter().map(|quorum| owed(quorum)).sum::<usize>(), 0, "seed {seed}");
