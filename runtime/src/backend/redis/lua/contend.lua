@@ -1,23 +1,24 @@
--- Takes a free lock, or takes or refreshes a place in the queue of its contenders.
+-- Acquires a free lock. If the lock is held, joins its queue or refreshes the place in the queue.
 --
 -- KEYS[1]  lock      string: the owner
 -- KEYS[2]  queue     sorted set: contender -> ticket, the lowest is next
 -- KEYS[3]  waiters   hash: contender -> "<deadline_ms> <channel>"
--- KEYS[4]  holders   sorted set: owner -> end of its place, if several hold the lock
--- ARGV[1]  owner     on a quorum "<contender>~<round>": the lock gets the whole, the place the contender
+-- KEYS[4]  holders   sorted set: owner -> expiry of its hold, if a group holds the lock
+-- ARGV[1]  owner     on a quorum "<contender>~<round>": the lock stores the whole string, the queue
+--                    only the contender
 -- ARGV[2]  lease_ms  TTL of the lock if it is free
 -- ARGV[3]  keep_ms   how long the place lasts unless it is refreshed
--- ARGV[4]  channel   where the owner hears of a grant; empty if it cannot subscribe
+-- ARGV[4]  channel   where grants to the owner are published; empty if it cannot subscribe
 --
 -- Returns 1  the lock was free and is the owner's now
 --         2  the lock is the owner's already
 --         3  the key holds no lock, but a string without TTL or another type
---         a string  in place of 3: one without TTL that is as long as the token of a lock of redis-py
---         {holder, remaining_ms, ahead}  queued behind `ahead` others; remaining_ms is -1 if somebody
---                                        took the TTL of the lock away
+--         a string  instead of 3: a value without TTL that has the length of a redis-py token
+--         {holder, remaining_ms, ahead}  queued behind `ahead` others; remaining_ms is -1 if the
+--                                        lock's TTL was removed
 --
--- Deadlines are by this server's clock. A free lock is taken whatever the queue says: after a crash, order
--- comes from the contenders' timers.
+-- Deadlines use this server's clock. A free lock is acquired regardless of the queue: after a
+-- crash, the contenders' timers keep them in order.
 
 local GRANTED, MINE, FOREIGN = 1, 2, 3
 
@@ -51,8 +52,8 @@ if string.sub(holder, 1, 7) == 'shared+' then
   holder = redis.call('ZREVRANGE', KEYS[4], 0, 0)[1] or holder
 end
 if remaining_ms == -1 then
-  -- An owner string, "<instance>/<32 hexadecimal digits>", is a lock all the same: its next renewal
-  -- brings the TTL back.
+  -- An owner string, "<instance>/<32 hexadecimal digits>", still counts as a lock: its next renewal
+  -- restores the TTL.
   local id = string.match(string.match(holder, '^(.*)~%d+$') or holder, '^.+/(%x+)%+?%d*$')
   if not id or #id ~= 32 then
     return #holder == 32 and holder or FOREIGN

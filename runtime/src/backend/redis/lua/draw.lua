@@ -1,11 +1,11 @@
--- Draws the next fencing token for the owner of a lock, and takes the lock first if it is free and wanted.
+-- Draws the next fencing token for the owner of a lock. Optionally acquires a free lock first.
 --
 -- KEYS[1]  lock      string: the owner
 -- KEYS[2]  fence     stream, always empty: its last identifier is the last token
 -- ARGV[1]  owner
--- ARGV[2]  lease_ms  TTL of the lock if it is free, 0 to leave it so
+-- ARGV[2]  lease_ms  TTL with which a free lock is acquired; 0 leaves it free
 --
--- Returns the token, or if the lock is not the owner's: who holds it, nil if nobody does.
+-- Returns the token if the owner holds the lock. Otherwise the holder, or nil if the lock is free.
 
 local PER_MILLI = 2048
 
@@ -16,14 +16,14 @@ local taken = lease_ms ~= '0' and redis.call('SET', lock, owner, 'NX', 'PX', lea
 if not taken then
   local holder = redis.pcall('GET', lock)
   if holder ~= owner then
-    -- A string, nothing, or an error (the key holds another type) that the caller gets as it is.
+    -- The holder, nil, or an error (the key holds another type), which is returned unchanged.
     return holder
   end
 end
 
 local id = redis.pcall('XADD', fence, 'NOMKSTREAM', 'MAXLEN', 0, '*', '', '')
 if type(id) == 'table' then
-  -- The key of the counter, not that of the lock, holds another type.
+  -- The prefix FENCE tells the client that the counter has the wrong type, not the lock.
   return string.sub(id.err, 1, 9) == 'WRONGTYPE' and redis.error_reply('FENCE ' .. id.err) or id
 end
 local ms, number
@@ -31,15 +31,15 @@ if id then
   ms, number = string.match(id, '^(%d+)-(%d+)$')
   ms, number = tonumber(ms), tonumber(number)
 else
-  -- There is no counter, perhaps since this very millisecond. So the new one begins by the clock's
-  -- microseconds, with two numbers for each: a draw takes one number, and longer than half a microsecond.
+  -- The counter is missing, and may have been lost within this millisecond. So the new counter
+  -- starts from the clock's microseconds, at two numbers per microsecond: a draw uses one number
+  -- and takes longer than half a microsecond.
   local time = redis.pcall('TIME')
   if not time.err then
     ms = time[1] * 1000 + math.floor(time[2] / 1000)
     number = time[2] % 1000 * 2
   else
-    -- Some providers do not let scripts ask for the time. The end of a TTL less what is left of it is the
-    -- present millisecond.
+    -- Some providers forbid TIME in scripts. PEXPIRETIME minus PTTL is the current millisecond.
     local end_ms = redis.pcall('PEXPIRETIME', lock)
     if type(end_ms) == 'table' or end_ms < 0 then
       return time
@@ -48,7 +48,8 @@ else
   end
 end
 if number >= PER_MILLI then
-  -- The clock has stood still, or behind the counter, for long: goes on to the next millisecond.
+  -- This millisecond's numbers are used up, because the clock has stalled or is behind the counter.
+  -- Carry over into the next millisecond.
   ms, number = ms + math.floor(number / PER_MILLI), number % PER_MILLI
   id = false
 end

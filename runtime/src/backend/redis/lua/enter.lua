@@ -1,17 +1,19 @@
--- Lets an owner in that holds a lock with others, or takes or refreshes its place in the queue.
+-- Adds an owner to the group that holds a lock. If it has to wait, joins the queue or refreshes its
+-- place in the queue.
 --
 -- KEYS     as in group.lua
--- ARGV[4]  lease_ms  how long the owner's place lasts
--- ARGV[5]  keep_ms   how long its place in the queue lasts unless it is refreshed; 0 to take none
--- ARGV[6]  channel   where it hears of a grant; empty if it cannot subscribe
+-- ARGV[4]  lease_ms  how long the owner's hold lasts
+-- ARGV[5]  keep_ms   how long its place in the queue lasts without a refresh; 0: do not queue
+-- ARGV[6]  channel   where grants to the owner are published; empty if it cannot subscribe
 --
--- Returns 1  the owner is in
---         2  it was in already
+-- Returns 1  the owner was admitted
+--         2  the owner already holds the lock
 --         3  the key holds no lock, but a string without TTL or another type
---         a string  in place of 3: one without TTL that is as long as the token of a lock of redis-py
---         {holder, remaining_ms, ahead}  there is no room, or others come first: with the holder whose place ends
---                                        last, and the time until the first place ends; -1 if somebody took the TTL
---                                        of the lock away
+--         a string  instead of 3: a value without TTL that has the length of a redis-py token
+--         {holder, remaining_ms, ahead}  there is no room, or others come first. `holder` is the
+--                                        holder that expires last; remaining_ms is the time until
+--                                        the first hold expires, or -1 if the lock's TTL was
+--                                        removed
 
 local GRANTED, MINE, FOREIGN = 1, 2, 3
 local contender, lease_ms, keep_ms, channel = owner, tonumber(ARGV[4]), ARGV[5], ARGV[6]
@@ -38,7 +40,7 @@ end
 
 local remaining_ms
 if not holder then
-  -- A free lock is taken whatever the queue says. It needs a TTL before the time can be asked for.
+  -- A free lock is acquired regardless of the queue. Set it now: `now_ms` needs a key with a TTL.
   redis.call('SET', lock, owner, 'PX', ARGV[4])
   group = new_group()
 end

@@ -1,18 +1,19 @@
--- Stands in front of enter.lua, stay.lua and leave.lua: several owners hold a lock together, each with a place that
--- ends by itself.
+-- Prepended to enter.lua, stay.lua and leave.lua: helpers for a lock that a group of owners holds.
+-- Each member's hold expires separately.
 --
--- KEYS[1]  lock      string: "shared+<limit>/<id>" for a group, with the lowest limit of those who are in, 0 for
---                    none; or the owner, if one holds the lock alone
+-- KEYS[1]  lock      string: "shared+<limit>/<id>" for a group, with the lowest limit of its
+--                    members (0: no limit); or the owner, for an exclusive hold
 -- KEYS[2]  queue     sorted set: contender -> ticket, the lowest is next
 -- KEYS[3]  waiters   hash: contender -> "<deadline_ms> <channel>"
--- KEYS[4]  holders   sorted set: owner -> end of its place, in milliseconds of this server's clock
+-- KEYS[4]  holders   sorted set: owner -> expiry of its hold, in ms of this server's clock
 -- ARGV[1]  owner     "<instance>/<id>+<limit>", 0 for no limit
--- ARGV[2]  claim_ms  how long a contender has to confirm a place that it is granted
--- ARGV[3]  counts    1 if PUBLISH tells how many clients heard it, 0 if it counts those of one node
+-- ARGV[2]  claim_ms  how long a contender has to confirm a grant
+-- ARGV[3]  counts    1 if PUBLISH counts all receivers, 0 if it only counts those on one node
 --
--- Publishes "grant\n<contender>\n<lock>" to contenders that come in, and "probe\n", which they ignore.
+-- Publishes "grant\n<contender>\n<lock>" to admitted contenders, and "probe\n", which clients
+-- ignore.
 
--- One run looks at so many places, as a release does.
+-- The maximum number of entries that one scan reads, as in release_one.lua.
 local PLACES = 64
 
 local lock, queue, waiters, holders = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
@@ -23,15 +24,16 @@ local function forget(contender)
   redis.call('HDEL', waiters, contender)
 end
 
--- The limit of an owner; nil if it wants the lock for itself alone.
+-- Returns the limit in an owner string, or nil if the owner wants an exclusive hold.
 local function limit_of(text)
   local id, limit = string.match(text, '/(%x+)%+(%d+)$')
   return id and #id == 32 and tonumber(limit) or nil
 end
 
--- How many clients heard a message: 1 if nobody can count them, nil if publishing is forbidden.
+-- Publishes a message. Returns the number of receivers: 1 if they cannot be counted, nil if
+-- publishing is forbidden.
 local function tell(channel, message)
-  -- A contender in a cluster names a channel of its shard.
+  -- Contenders in a cluster may listen on shard channels, which need SPUBLISH.
   local sharded = string.sub(channel, 1, 15) == 'distlock:shard:'
   local receivers = redis.pcall(sharded and 'SPUBLISH' or 'PUBLISH', channel, message)
   if type(receivers) == 'table' then
@@ -40,13 +42,13 @@ local function tell(channel, message)
   return (sharded or not counts) and 1 or receivers
 end
 
--- The group that `value` stands for, nil if it is an owner.
+-- Parses the lock's value as a group. Returns nil if it is a single owner.
 local function group_of(value)
   local limit, id = string.match(value, '^shared%+(%d+)/(%x+)$')
   return limit and redis.call('EXISTS', holders) == 1 and {limit = tonumber(limit), id = id} or nil
 end
 
--- A group of nobody yet.
+-- Starts an empty group.
 local function new_group()
   redis.call('DEL', holders)
   return {limit = 0, id = string.match(owner, '/(%x+)%+%d+$')}
@@ -69,11 +71,11 @@ local function add(group, member, limit, ends_ms)
   end
 end
 
--- Takes an owner out. Whether it was in.
+-- Removes an owner from the group. Returns whether it was a member.
 local function remove(group, member)
   local was_in = redis.call('ZREM', holders, member) == 1
   if was_in and group.limit > 0 and limit_of(member) == group.limit then
-    -- There are no more owners than this limit allowed.
+    -- Recompute the lowest limit. The old limit bounds the number of members to read.
     group.limit = 0
     for _, other in ipairs(redis.call('ZRANGE', holders, 0, -1)) do
       local limit = limit_of(other) or 0
@@ -95,8 +97,8 @@ local function end_places(group, now)
   end
 end
 
--- Lets everyone in who waits at the head of the queue and has room. Those out of reach keep their places, and hold
--- nobody up.
+-- Admits contenders from the head of the queue while there is room. Unreachable contenders are
+-- skipped, but keep their places.
 local function admit(group, now)
   if redis.call('EXISTS', queue) == 0 then
     return
@@ -108,7 +110,7 @@ local function admit(group, now)
     if not deadline_ms or tonumber(deadline_ms) <= now then
       forget(contender)
     elseif channel == '' then
-      -- It hears nothing, and looks again by itself.
+      -- This contender is not subscribed, so it polls.
       return
     elseif limit and has_room(group, limit) then
       local receivers = tell(channel, 'grant\n' .. contender .. '\n' .. lock)
@@ -125,7 +127,7 @@ local function admit(group, now)
   end
 end
 
--- Whether others wait before the owner who can be reached.
+-- Whether a reachable contender is ahead of the owner in the queue.
 local function is_behind_others(now)
   for _, contender in ipairs(redis.call('ZRANGE', queue, 0, PLACES - 1)) do
     if contender == owner then
@@ -142,7 +144,7 @@ local function is_behind_others(now)
   return false
 end
 
--- The lock lasts as long as the place that ends last.
+-- Writes the group to the lock's key, which expires together with the last hold.
 local function save(group, now)
   local last = redis.call('ZREVRANGE', holders, 0, 0, 'WITHSCORES')
   local ttl_ms = string.format('%.0f', math.max(1, tonumber(last[2]) - now))

@@ -1,20 +1,20 @@
--- Finds the locks among strings. Changes nothing.
+-- Finds out which of the given string keys are locks. Read-only.
 --
 -- KEYS[i]  the keys, or none: declared keys must share a slot of a cluster, and the user must have a right to each
 -- ARGV[i]  the same keys
 --
--- Returns {position, owner, remaining_ms, ...} of those that hold the owner of a lock, or the name of several;
---         remaining_ms is -1 without TTL. A key that cannot be read is left out: the user has no right to it, or its
---         slot is moving to another node.
+-- Returns {position, owner, remaining_ms, ...} for each key whose value is an owner or a group;
+--         remaining_ms is -1 without TTL. Unreadable keys are skipped: the user has no right to
+--         them, or their slot is moving to another node.
 
--- "/<32 hexadecimal digits>", perhaps with "+<limit>" or "~<round>" behind it.
+-- Long enough for "/<32 hexadecimal digits>", optionally followed by "+<limit>" or "~<round>".
 local ID_BYTES = 64
 
 local found = {}
 for i, key in ipairs(ARGV) do
   local value = redis.pcall('GET', key)
   if type(value) == 'string' then
-    -- Only the end is looked at: the value may be very long.
+    -- Match only the end, since the value may be very long.
     local id = string.match(string.sub(value, -ID_BYTES), '/(%x+)%+?%d*~?%d*$')
     if id and #id == 32 then
       found[#found + 1] = i

@@ -1,11 +1,11 @@
--- Says who holds a lock, and for how long without a renewal.
+-- Reads the holder of a lock and its remaining lease.
 --
 -- KEYS[1]  lock     string: the owner
--- KEYS[2]  holders  sorted set: owner -> end of its place, if several hold the lock. Left out while a slot of a
---                   cluster moves, when no script can use two keys
+-- KEYS[2]  holders  sorted set: owner -> expiry of its hold, if a group holds the lock. Omitted
+--                   while a cluster slot is moving, when no script can use two keys
 --
--- Returns nil if nobody holds it, else {owner, remaining_ms}; remaining_ms is -1 without TTL. Of several, the owner
--- whose place ends last: the lock lasts as long.
+-- Returns nil if nobody holds it, else {owner, remaining_ms}; remaining_ms is -1 without TTL. For a
+-- group, `owner` is the member that expires last, together with the lock.
 
 local holder = redis.pcall('GET', KEYS[1])
 if not holder then

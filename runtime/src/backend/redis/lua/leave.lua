@@ -1,14 +1,14 @@
--- Ends the place of an owner that holds a lock with others, and its place in the queue, and lets others in. Also for
--- an owner that waited to hold the lock alone: those behind it may come in.
+-- Removes an owner from the group and from the queue, and admits waiting contenders. Also called
+-- when an exclusive contender gives up, since the contenders behind it may now join the group.
 --
 -- KEYS     as in group.lua
 --
--- Returns 1  the owner was in, and is out now
+-- Returns 1  the owner held the lock and has left
 --         2  nobody holds the lock
 --         3  others hold it
 --         4  the key holds no lock, but a string without TTL or another type
---         7  the owner was the last one, and others wait: the lock is its alone now, to be released as such. So is a
---            lock that nobody holds.
+--         7  contenders are queued, and the caller must run release.lua: the owner was the last
+--            member and now holds the lock exclusively, or the lock is free
 
 local LEFT, GONE, TAKEN, FOREIGN, TO_RELEASE = 1, 2, 3, 4, 7
 
@@ -37,7 +37,7 @@ if not group then
   if redis.call('PTTL', lock) ~= -1 then
     return TAKEN
   end
-  -- As in release.lua.
+  -- As in release_one.lua.
   local id = string.match(string.match(holder, '^(.*)~%d+$') or holder, '^.+/(%x+)%+?%d*$')
   return id and #id == 32 and TAKEN or FOREIGN
 end

@@ -1,17 +1,16 @@
--- Says who holds a lock and who waits for it. Changes nothing.
+-- Reads the holders and the waiters of a lock. Read-only.
 --
 -- KEYS[1]  lock      string: the owner, or "shared+<limit>/<32 hexadecimal digits>" where several hold it
 -- KEYS[2]  queue     sorted set: contender -> ticket, the lowest is next
 -- KEYS[3]  waiters   hash: contender -> "<deadline_ms> <channel>"
--- KEYS[4]  holders   sorted set: owner -> end of its place in ms, where several hold the lock
--- ARGV[1]  most      so many of each are named
+-- KEYS[4]  holders   sorted set: owner -> expiry of its hold in ms, if a group holds the lock
+-- ARGV[1]  most      the maximum number of holders, and of waiters, to return
 --
 -- Returns 3  the key holds no lock, but a string without TTL
 --         {holders, waiting, total}
---         holders  {owner, remaining_ms, ...}, the one whose place ends last comes first; remaining_ms is -1
---                  without TTL
+--         holders  {owner, remaining_ms, ...}, latest expiry first; remaining_ms is -1 without TTL
 --         waiting  the contenders in the order of their tickets
---         total    how many there are, perhaps with some that have given up
+--         total    the number of contenders, which may include some that have given up
 
 local FOREIGN = 3
 

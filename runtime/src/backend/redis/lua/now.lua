@@ -1,7 +1,7 @@
--- Stands in front of the scripts that need it.
+-- Prepended to the scripts that need the time.
 
--- The server's clock. Some providers do not let scripts ask for the time: there it is the end of a TTL less what is
--- left of it. `key` must have a TTL.
+-- The server's time in milliseconds. Some providers forbid TIME in scripts: the fallback is
+-- PEXPIRETIME minus PTTL, so `key` must have a TTL.
 local function now_ms(key)
   local time = redis.pcall('TIME')
   if not time.err then
@@ -9,7 +9,7 @@ local function now_ms(key)
   end
   local end_ms = redis.pcall('PEXPIRETIME', key)
   if type(end_ms) == 'table' or end_ms < 0 then
-    -- The first error says more.
+    -- Raise the error of TIME, which is more informative.
     redis.call('TIME')
   end
   return end_ms - redis.call('PTTL', key)

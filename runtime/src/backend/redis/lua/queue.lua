@@ -1,10 +1,11 @@
 
--- The end of contend.lua and enter.lua, which found no room: takes or refreshes a place in the queue.
+-- Appended to contend.lua and enter.lua, and reached if the contender has to wait: joins the queue,
+-- or refreshes the place in it.
 
 local now = now_ms(lock)
 
--- Processes that died in the queue must not count as ahead for ever. A few at a time: this runs often, and
--- the server does nothing else meanwhile.
+-- Remove expired contenders from the head, or they would count as ahead for ever. Only a few at a
+-- time: this script runs often and blocks the server.
 for _ = 1, 16 do
   local head = redis.call('ZRANGE', queue, 0, 0)[1]
   if not head or head == contender then

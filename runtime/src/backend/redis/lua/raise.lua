@@ -4,9 +4,9 @@
 -- KEYS[1]  lock      string: the owner
 -- KEYS[2]  fence     stream, always empty: its last identifier is the last token
 -- ARGV[1]  owner
--- ARGV[2]  token     what the counter is at least from now on
+-- ARGV[2]  token     the counter's new minimum
 --
--- Returns the token, or if the lock is not the owner's: who holds it, nil if nobody does.
+-- Returns the token if the owner holds the lock. Otherwise the holder, or nil if the lock is free.
 
 local PER_MILLI = 2048
 
@@ -15,14 +15,14 @@ local owner, token = ARGV[1], tonumber(ARGV[2])
 
 local holder = redis.pcall('GET', lock)
 if holder ~= owner then
-  -- A string, nothing, or an error (the key holds another type) that the caller gets as it is.
+  -- The holder, nil, or an error (the key holds another type), which is returned unchanged.
   return holder
 end
 local id = string.format('%.0f-%.0f', math.floor(token / PER_MILLI), token % PER_MILLI)
 local raised = redis.pcall('XADD', fence, 'MAXLEN', 0, id, '', '')
--- "equal or smaller": the counter is there already.
+-- "equal or smaller" means that the counter has already reached the token.
 if type(raised) == 'table' and not string.find(raised.err, 'equal or smaller', 1, true) then
-  -- The key of the counter, not that of the lock, holds another type.
+  -- The prefix FENCE tells the client that the counter has the wrong type, not the lock.
   local misplaced = string.sub(raised.err, 1, 9) == 'WRONGTYPE'
   return misplaced and redis.error_reply('FENCE ' .. raised.err) or raised
 end

@@ -1,5 +1,5 @@
--- Ends an owner's hold without reading the queue: for a slot that is moving to another node of a cluster, where
--- no script can use keys of both nodes. Contenders go by their timers.
+-- Releases a lock without reading its queue. Used while a cluster slot is moving, when the keys may
+-- be on two nodes and no script can use them together. Contenders fall back to polling.
 --
 -- KEYS[1]  lock   string: the owner
 -- ARGV[1]  owner

@@ -1,5 +1,5 @@
 
--- The end of release.lua.
+-- The last part of the script that starts in release.lua: releases each lock by the general path.
 
 local answers, count = {}, #ARGV - 1
 for i = 1, count do

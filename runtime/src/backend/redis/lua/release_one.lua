@@ -1,12 +1,12 @@
 
--- The release of one lock in whatever state, for release.lua and release_together.lua.
+-- The general path for releasing one lock, shared by release.lua and release_together.lua.
 
--- So many places are read for one lock, so that a long queue cannot block the server.
+-- The maximum number of queue entries read per lock, so that a long queue cannot block the server.
 local PLACES = 64
 local claim_ms = ARGV[1]
 
--- Nobody holds the lock, by the word of a master. A replica may only not have heard of it yet, and refuses
--- this write, which changes nothing elsewhere.
+-- Returns GONE, but only on a master, since a replica may not have received the lock yet. A replica
+-- refuses this write; on a master it changes nothing.
 local function gone(lock)
   local reply = redis.pcall('DEL', lock)
   return type(reply) == 'table' and reply or GONE
@@ -22,13 +22,13 @@ local function forget(queue, waiters, contender)
   redis.call('HDEL', waiters, contender)
 end
 
--- A contender in a cluster names a channel of its shard.
+-- Contenders in a cluster may listen on shard channels, which need SPUBLISH.
 local function publish(channel, message)
   local sharded = string.sub(channel, 1, 15) == 'distlock:shard:'
   return redis.pcall(sharded and 'SPUBLISH' or 'PUBLISH', channel, message)
 end
 
--- Grants a lock to the next living contender that messages reach.
+-- Grants a lock to the next contender that is alive and reachable.
 local function pass_on(lock, queue, waiters)
   local places = redis.call('ZRANGE', queue, 0, PLACES - 1)
   if #places == 0 then
@@ -36,7 +36,7 @@ local function pass_on(lock, queue, waiters)
   end
   local now = now_ms(queue)
 
-  -- The living contenders in ticket order, up to the one after the chosen one.
+  -- The live contenders in ticket order, up to the successor of `chosen`.
   local live, chosen = {}, nil
   for _, contender in ipairs(places) do
     local place = redis.call('HGET', waiters, contender) or ''
@@ -49,8 +49,8 @@ local function pass_on(lock, queue, waiters)
         break
       end
       if channel == '' and #live == 1 then
-        -- The next contender cannot subscribe. A grant to it would lie idle for the whole claim, and a grant
-        -- to a later one would starve it: contenders go by their timers.
+        -- The next contender cannot subscribe. A grant to it would go unused for the whole claim,
+        -- and a grant to a later contender would starve it. Free the lock and let them poll.
         return free(lock)
       end
       if channel ~= '' then
@@ -69,8 +69,8 @@ local function pass_on(lock, queue, waiters)
     return free(lock)
   end
 
-  -- No contender was reached. But this node counts its own subscribers only, and a client may be about to
-  -- reconnect. So the first one gets the lock all the same, for the short claim.
+  -- If no contender was reached, the first still gets the lock, for the short claim: this node only
+  -- counts its own subscribers, and a client may be about to reconnect.
   chosen = chosen or 1
   local heir = live[chosen].owner
   redis.call('SET', lock, heir, 'PX', claim_ms)
@@ -100,7 +100,7 @@ local function release(lock, queue, waiters, owner)
   end
   if not holder then
     local answer = gone(lock)
-    -- It ended, or somebody deleted it: nobody else would tell those who queue for it.
+    -- The lock expired or was deleted, so no other release will notify the waiters.
     if answer == GONE and contended and claim_ms ~= '0' then
       pass_on(lock, queue, waiters)
     end
@@ -117,6 +117,6 @@ local function release(lock, queue, waiters, owner)
     local id = string.match(string.match(holder, '^(.*)~%d+$') or holder, '^.+/(%x+)%+?%d*$')
     return id and #id == 32 and TAKEN or FOREIGN
   end
-  -- An error: the key holds another type, or what forbids this read forbids all of them.
+  -- WRONGTYPE concerns only this key. Any other error would fail the other reads too.
   return string.sub(holder.err, 1, 9) == 'WRONGTYPE' and FOREIGN or holder
 end

@@ -1,5 +1,5 @@
 
--- The end of release_together.lua.
+-- The last part of the script that starts in release_together.lua: releases the remaining locks.
 
 local answers = {}
 for i = 1, freed do

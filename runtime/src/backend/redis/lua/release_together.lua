@@ -4,11 +4,12 @@
 -- KEYS[i]       none
 -- ARGV[1]       claim_ms  as in release.lua
 -- ARGV[3i - 1]  lock      string: the owner
--- ARGV[3i]      queue     its name ends in "queue", and that of the waiters in "waiters"
--- ARGV[3i + 1]  owner     who gives the lock up
+-- ARGV[3i]      queue     ends in "queue"; replacing that with "waiters" gives the waiters' key
+-- ARGV[3i + 1]  owner     the owner that releases the lock
 --
--- Returns 1 if all locks were their owners' and are free now. Otherwise one answer for each lock, in order: those of
---         release.lua, or 0 if the node cannot release it here, as when it does not serve all of the slot
+-- Returns 1 if all locks were freed. Otherwise one answer per lock, in order: as in release.lua, or
+--         0 if this node cannot release the lock, for example because it does not serve the whole
+--         slot
 
 local ELSEWHERE, FREED, GONE, TAKEN, FOREIGN, FREED_UNTOLD, TAKEN_BY_GROUP = 0, 1, 2, 3, 4, 5, 7
 

@@ -1,10 +1,10 @@
--- Sets the TTLs of locks that their owners still hold. A TTL gets shorter only where that is asked for, so
--- renewals may arrive late or in any order, and what one of them confirmed stays true.
+-- Renews the locks that their owners still hold. A TTL is only shortened on request, so a late or
+-- reordered renewal cannot undo a lease that was already confirmed.
 --
 -- KEYS[i]       lock      string: the owner
--- ARGV[2i - 1]  owner     who should hold KEYS[i]
--- ARGV[2i]      lease_ms  the TTL that it gets at least; if it is negative, its amount is the TTL that
---                         it gets, even if that is shorter
+-- ARGV[2i - 1]  owner     the expected holder of KEYS[i]
+-- ARGV[2i]      lease_ms  the minimum TTL; if negative, the TTL is set to exactly -lease_ms, even
+--                         if that shortens it
 --
 -- Returns one code for each key, in order:
 --         1  renewed
@@ -16,15 +16,15 @@
 local RENEWED, GONE, TAKEN, FOREIGN, RENEWED_FOR_LONGER = 1, 2, 3, 4, 6
 local SURPLUS_MS = 1000
 
--- Nobody holds the lock, by the word of a master. A replica may only not have heard of it yet, and refuses
--- this write, which changes nothing elsewhere.
+-- Returns GONE, but only on a master, since a replica may not have received the lock yet. A replica
+-- refuses this write; on a master it changes nothing.
 local function gone(lock)
   local reply = redis.pcall('DEL', lock)
   return type(reply) == 'table' and reply or GONE
 end
 
--- One command for all of them. Where it shows no owner, the key is read by itself: nobody holds the lock, the
--- key holds another type, or MGET is forbidden.
+-- Read all holders with one MGET. A key without a result is read again with GET: the lock is free,
+-- the key holds another type, or MGET is forbidden.
 local holders = #KEYS > 1 and redis.pcall('MGET', unpack(KEYS)) or {}
 
 local codes = {}
@@ -45,10 +45,11 @@ for i, lock in ipairs(KEYS) do
     if lease_ms < 0 then
       reply = redis.pcall('PEXPIRE', lock, -lease_ms)
     else
-      -- A write even if the TTL stays as it is: a server that refuses writes must confirm nothing.
+      -- Write even if the TTL is unchanged: a server that refuses writes must not confirm a
+      -- renewal.
       reply = redis.pcall('PEXPIRE', lock, lease_ms, 'GT')
       if reply ~= 1 then
-        -- The TTL is longer already, the server is older than GT (7.0), or it says why it refuses.
+        -- The TTL is already longer, the server has no GT (before 7.0), or it refuses writes.
         local ttl_ms = redis.call('PTTL', lock)
         reply = redis.pcall('PEXPIRE', lock, math.max(ttl_ms, lease_ms))
         if ttl_ms > lease_ms + SURPLUS_MS then
@@ -57,7 +58,7 @@ for i, lock in ipairs(KEYS) do
       end
     end
     if type(reply) == 'table' then
-      -- What forbids this write (read-only, no replicas, ...) forbids them all.
+      -- The cause (read-only, no replicas, ...) would fail all other writes too.
       return reply
     end
     codes[i] = code

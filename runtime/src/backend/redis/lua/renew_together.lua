@@ -1,12 +1,12 @@
--- Sets the TTLs of locks that their owners still hold, in any slots of one node of a cluster. No key is
--- declared, since declared keys must share a slot. A TTL gets shorter only where that is asked for, as in
+-- Sets the TTLs of locks that their owners still hold, in any slots of one node of a cluster. No
+-- key is declared, since declared keys must share a slot. A TTL is only shortened on request, as in
 -- renew.lua.
 --
 -- KEYS[i]          none
 -- ARGV[3i - 2]     lock      string: the owner
--- ARGV[3i - 1]     owner     who should hold it
--- ARGV[3i]         lease_ms  the TTL that it gets at least; if it is negative, its amount is the TTL that
---                            it gets, even if that is shorter
+-- ARGV[3i - 1]     owner     the expected holder
+-- ARGV[3i]         lease_ms  the minimum TTL; if negative, the TTL is set to exactly -lease_ms,
+--                            even if that shortens it
 --
 -- Returns one code for each lock, in order:
 --         1  renewed
@@ -30,7 +30,7 @@ for i = 1, #ARGV / 3 do
   elseif holder ~= owner then
     codes[i] = TAKEN
   else
-    -- A write even if the TTL stays as it is: a server that refuses writes must confirm nothing.
+    -- Write even if the TTL is unchanged: a server that refuses writes must not confirm a renewal.
     local ttl_ms = redis.call('PTTL', lock)
     local reply = redis.pcall('PEXPIRE', lock, lease_ms < 0 and -lease_ms or math.max(ttl_ms, lease_ms))
     if type(reply) == 'table' then

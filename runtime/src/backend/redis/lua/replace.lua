@@ -1,15 +1,15 @@
--- Gives a hold to another owner, if its former one still has it.
+-- Transfers a hold to another owner, if the former owner still has it.
 --
 -- KEYS[1]  lock      string: the owner, or "shared+<limit>/<32 hexadecimal digits>" where several hold it
--- KEYS[2]  holders   sorted set: owner -> end of its place in ms, where several hold the lock
--- ARGV[1]  former    who is replaced; empty for whoever holds the lock, all of them if there are several
--- ARGV[2]  owner     who gets the hold. Among several holders it must have the former one's limit
--- ARGV[3]  lease_ms  for how long
+-- KEYS[2]  holders   sorted set: owner -> expiry of its hold in ms, if a group holds the lock
+-- ARGV[1]  former    the owner to replace; empty to replace all current holders
+-- ARGV[2]  owner     the new owner. In a group it must have the same limit as `former`
+-- ARGV[3]  lease_ms  the new owner's lease
 --
 -- Returns 2  nobody holds the lock
 --         3  the key holds no lock, but a string without TTL
 --         {holder}           somebody else holds it
---         {'', remaining_ms} done; the former owner had so much left, -1 if that is not known
+--         {'', remaining_ms} done; with the former owner's remaining lease, or -1 if unknown
 --
 -- If the owner has the lock already, an earlier send of this request was executed: its lease only gets longer.
 
@@ -23,7 +23,8 @@ if type(value) == 'table' then
   return value
 end
 if not value then
-  -- By the word of a master: a replica may only not have heard of the lock yet, and refuses this write.
+  -- Check that this is a master, since a replica may not have received the lock yet. A replica
+  -- refuses this write; on a master it changes nothing.
   local reply = redis.pcall('DEL', lock)
   return type(reply) == 'table' and reply or GONE
 end
@@ -53,14 +54,14 @@ if not string.match(value, '^shared%+%d+/%x+$') or redis.call('EXISTS', holders)
   return take_whole(ttl_ms)
 end
 
--- Several hold it.
+-- A group holds the lock.
 local now = now_ms(holders)
 local function place_ends(member)
   local ends = tonumber(redis.call('ZSCORE', holders, member) or 0)
   return ends > now and ends or nil
 end
 
--- Both keys last as long as the place that ends last.
+-- Sets the expiry of the owner's hold. Both keys expire together with the last hold.
 local function keep_place(ends)
   redis.call('ZADD', holders, string.format('%.0f', ends), owner)
   local last = redis.call('ZREVRANGE', holders, 0, 0, 'WITHSCORES')

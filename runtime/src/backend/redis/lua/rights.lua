@@ -1,7 +1,7 @@
--- Names the commands that this user may not run, by running each on a key that holds nothing.
+-- Lists the commands that this user may not run, by trying each on a key that does not exist.
 --
--- KEYS[1]  a free key that begins with "distlock:"; none on a node of a cluster, which may not serve its
---          slot: there too, rights are checked before the slot
+-- KEYS[1]  an unused key that begins with "distlock:". Omitted on a cluster node, which may not
+--          serve its slot; the check still works, since Redis checks rights before the slot
 -- ARGV[1]  the same key
 --
 -- Returns {read_only, denied}
@@ -19,7 +19,7 @@ local function is_denied(...)
   if string.find(reply.err, 'READONLY', 1, true) then
     read_only = 1
   end
-  -- In the words of Redis before 7.2, and since.
+  -- The error texts of Redis before 7.2, and from 7.2 on.
   return string.find(reply.err, 'user executing the script can', 1, true) ~= nil
     or string.find(reply.err, 'ACL failure in script', 1, true) ~= nil
 end

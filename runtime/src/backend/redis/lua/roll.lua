@@ -1,4 +1,4 @@
--- Adds a client's answer to a roll call, which ends by itself.
+-- Adds a client's answer to a roll call. The collected answers expire on their own.
 --
 -- KEYS[1]       roll    sorted set: the key of a lock -> for how long it has been held or waited for
 -- ARGV[2i - 1]  age_ms

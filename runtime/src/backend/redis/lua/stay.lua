@@ -1,14 +1,14 @@
--- Renews the place of an owner that holds a lock with others.
+-- Renews the hold of one member of a group.
 --
 -- KEYS     as in group.lua
--- ARGV[4]  lease_ms  how long the place lasts at least; if it is negative, its amount is how long it lasts, even if
---                    that is shorter
+-- ARGV[4]  lease_ms  the minimum lease; if negative, the lease is set to exactly -lease_ms, even if
+--                    that shortens it
 --
 -- Returns 1  renewed
 --         2  nobody holds the lock
 --         3  others hold it
 --         4  the key holds another type
---         6  renewed, and the place lasts over a second longer than the lease
+--         6  renewed, and the hold lasts over a second longer than the lease
 
 local RENEWED, GONE, TAKEN, FOREIGN, RENEWED_FOR_LONGER = 1, 2, 3, 4, 6
 local SURPLUS_MS = 1000
@@ -19,13 +19,15 @@ if type(holder) == 'table' then
   return string.sub(holder.err, 1, 9) == 'WRONGTYPE' and FOREIGN or holder
 end
 if not holder then
-  -- By the word of a master: a replica may only not have heard of it yet, and refuses this write.
+  -- Check that this is a master, since a replica may not have received the lock yet. A replica
+  -- refuses this write; on a master it changes nothing.
   local reply = redis.pcall('DEL', lock)
   return type(reply) == 'table' and reply or GONE
 end
 local now, group, ends_ms = now_ms(lock), nil, nil
 if holder == owner then
-  -- A release granted it the whole lock: those who wait behind it may come in now.
+  -- A release granted this owner the whole lock. Start a group, so that the next contenders can
+  -- join.
   group, ends_ms = new_group(), now + redis.call('PTTL', lock)
 else
   group = group_of(holder)

@@ -4,8 +4,8 @@
 -- ARGV[1]  owner
 -- ARGV[2]  lease_ms  TTL of the lock if it is free
 --
--- Returns nil if it was free, else {holder, remaining_ms}, which may be the owner itself; 4 if the key holds a hash that
---         is no lock
+-- Returns nil if the lock was acquired, else {holder, remaining_ms}, where the holder may be the
+--         owner itself; 4 if the key holds a hash that is not a lock
 
 local lock, owner = KEYS[1], ARGV[1]
 
@@ -19,6 +19,7 @@ elseif state == FREE then
   redis.call('PEXPIRE', lock, ARGV[2])
   return false
 end
--- An earlier send of this request took it, unless a read-write lock has let itself in since then.
+-- An earlier send of this request may have acquired the lock. It is then still ours, unless a
+-- read-write lock has entered it since.
 local is_ours = redis.call('HEXISTS', lock, owner) == 1 and not is_read_write(lock)
 return {is_ours and owner or holder_of(lock), redis.call('PTTL', lock)}

@@ -1,12 +1,12 @@
--- Draws the next fencing token for the owner of a lock, and takes the lock first if it is free and wanted.
+-- Draws the next fencing token for the owner of a lock. Optionally acquires a free lock first.
 --
 -- KEYS[1]  lock      hash: owner -> entries
 -- KEYS[2]  fence     string: the last token, counted by Redisson's fenced locks, too
 -- ARGV[1]  owner
--- ARGV[2]  lease_ms  TTL of the lock if it is free, 0 to leave it so
+-- ARGV[2]  lease_ms  TTL with which a free lock is acquired; 0 leaves it free
 --
--- Returns the token, or if the lock is not the owner's: who holds it, nil if nobody does; an error if the key holds
---         something else
+-- Returns the token if the owner holds the lock. Otherwise the holder, or nil if the lock is free;
+--         an error if the key is not a lock
 
 local lock, owner, lease_ms = KEYS[1], ARGV[1], ARGV[2]
 
@@ -26,7 +26,7 @@ elseif redis.call('HEXISTS', lock, owner) == 0 or is_read_write(lock) then
 end
 local token = redis.pcall('INCR', KEYS[2])
 if type(token) == 'table' then
-  -- The key of the counter, not that of the lock, holds another type.
+  -- The prefix FENCE tells the client that the counter has the wrong type, not the lock.
   return string.sub(token.err, 1, 9) == 'WRONGTYPE' and redis.error_reply('FENCE ' .. token.err) or token
 end
 return token

@@ -1,10 +1,10 @@
--- What the scripts for Redisson's locks share. Such a lock is a hash: each field is an owner, and its value counts how
--- often that one has entered. Redisson's read-write lock also has a field "mode", and lets itself in where an ordinary
--- lock is held.
+-- Helpers prepended to the scripts for Redisson's locks. Such a lock is a hash from owner to
+-- reentrancy count. Redisson's read-write lock adds a field "mode", and enters the hash even while
+-- an ordinary lock is held.
 
 local FREE, HELD, FOREIGN = 0, 1, 2
 
--- Whether anybody has the lock: one of the states above, or an error if the key cannot be read.
+-- Returns FREE, HELD or FOREIGN, or an error if the key cannot be read.
 local function state_of(lock)
   local fields = redis.pcall('HLEN', lock)
   if type(fields) == 'table' then
@@ -16,7 +16,7 @@ local function state_of(lock)
   if redis.call('PTTL', lock) ~= -1 then
     return HELD
   end
-  -- A lock ends by itself, unless somebody has taken its TTL away: the next renewal brings it back.
+  -- A hash without TTL is still a lock if a field is an owner: the next renewal restores the TTL.
   for _, field in ipairs(redis.call('HSCAN', lock, '0', 'COUNT', 4)[2]) do
     local id = string.match(field, '/(%x+)$')
     if id and #id == 32 or string.match(field, '^%x+%-%x+%-%x+%-%x+%-%x+:%d+$') then
@@ -30,7 +30,7 @@ local function is_read_write(lock)
   return redis.call('HEXISTS', lock, 'mode') == 1
 end
 
--- Who has a lock that is held.
+-- Returns the holder of a held lock.
 local function holder_of(lock)
   local found = redis.call('HSCAN', lock, '0', 'COUNT', 4)[2]
   for i = 1, #found, 2 do

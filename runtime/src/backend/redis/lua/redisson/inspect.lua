@@ -1,4 +1,4 @@
--- Says who holds a lock, and for how long without a renewal.
+-- Reads the holder of a lock and its remaining lease.
 --
 -- KEYS[1]  lock  hash: owner -> entries
 --

@@ -1,8 +1,8 @@
--- Ends an owner's hold, and tells those who wait.
+-- Releases an owner's lock and notifies the waiters.
 --
 -- KEYS[1]  lock     hash: owner -> entries
 -- ARGV[1]  owner
--- ARGV[2]  channel  where those listen who wait for this lock
+-- ARGV[2]  channel  the channel that this lock's waiters subscribe to
 -- ARGV[3]  command  PUBLISH, or SPUBLISH in a cluster
 --
 -- Returns 1  the lock was the owner's and is free now
@@ -10,7 +10,7 @@
 --         3  another owner holds it
 --         4  the key holds no lock
 --
--- Publishes "0", the one text by which a thread that waits in Redisson wakes up.
+-- Publishes "0", the only message that wakes a thread waiting in Redisson.
 
 local lock, owner, channel, publish = KEYS[1], ARGV[1], ARGV[2], ARGV[3]
 
@@ -27,12 +27,13 @@ if type(state) == 'table' then
 elseif state == FOREIGN then
   return 4
 elseif state == FREE then
-  -- A replica may only not have heard of the lock yet, and refuses this write, which changes nothing elsewhere.
+  -- Check that this is a master, since a replica may not have received the lock yet. A replica
+  -- refuses this write; on a master it changes nothing.
   local reply = redis.pcall('DEL', lock)
   if type(reply) == 'table' then
     return reply
   end
-  -- It ended, or somebody deleted it: nobody else would tell those who wait.
+  -- The lock expired or was deleted, so no other release will notify the waiters.
   tell()
   return 2
 end

@@ -1,14 +1,14 @@
--- Sets the TTLs of locks that their owners still hold. A TTL gets shorter only where that is asked for.
+-- Renews the locks that their owners still hold. A TTL is only shortened on request.
 --
 -- KEYS[i]       lock      hash: owner -> entries
--- ARGV[2i - 1]  owner     who should hold KEYS[i]
--- ARGV[2i]      lease_ms  the TTL that it gets at least; if it is negative, its amount is the TTL that it gets, even if
---                         that is shorter
+-- ARGV[2i - 1]  owner     the expected holder of KEYS[i]
+-- ARGV[2i]      lease_ms  the minimum TTL; if negative, the TTL is set to exactly -lease_ms, even
+--                         if that shortens it
 --
 -- Returns one code for each key, in order:
 --         1  renewed
 --         2  nobody holds it
---         3  another owner holds it, or has been let in by a read-write lock
+--         3  another owner holds it, or a read-write lock has entered it
 --         4  the key holds no lock
 --         6  renewed, and the TTL is over a second longer than the lease
 
@@ -24,7 +24,7 @@ for i, lock in ipairs(KEYS) do
     end
     codes[i] = 4
   elseif state == FREE then
-    -- As in a release: a replica refuses this write.
+    -- Check that this is a master, as in release.lua: a replica refuses this write.
     local reply = redis.pcall('DEL', lock)
     if type(reply) == 'table' then
       return reply
@@ -37,7 +37,7 @@ for i, lock in ipairs(KEYS) do
   else
     local ttl_ms = redis.call('PTTL', lock)
     local new_ms = lease_ms < 0 and -lease_ms or math.max(ttl_ms, lease_ms)
-    -- A write even if the TTL stays as it is: a server that refuses writes must confirm nothing.
+    -- Write even if the TTL is unchanged: a server that refuses writes must not confirm a renewal.
     local reply = redis.pcall('PEXPIRE', lock, new_ms)
     if type(reply) == 'table' then
       return reply
