@@ -1,4 +1,4 @@
-//! Looking at the locks of a cluster, and replacing their owners.
+//! Admin requests on a cluster: listing and inspecting locks, and replacing their owners.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,8 +22,8 @@ pub(super) async fn look(
     Ok(admin_reply::occupancy(reply, &address)?)
 }
 
-/// Lists one node after the other, in the order of their addresses: so the list goes on where it was if the nodes
-/// change meanwhile.
+/// Returns the next page of locks. Nodes are scanned in address order, so that a listing can resume
+/// after the topology has changed.
 pub(super) async fn list(
     router: &ClusterRouter,
     prefix: &str,
@@ -45,7 +45,7 @@ pub(super) async fn list(
     Ok(ListPage { locks, next })
 }
 
-/// Takes a step of a roll call at the node that has its answers.
+/// Sends one step of a roll call to the node that stores its answers.
 pub(super) async fn roll(
     router: &ClusterRouter,
     id: &str,
@@ -56,7 +56,7 @@ pub(super) async fn roll(
     Ok(admin_reply::roll(&reply))
 }
 
-/// The traffic of the node that a list calls `name`. One that is gone has none.
+/// Returns the traffic of the node whose `ListPosition::part` is `name`, or 0 if it is gone.
 pub(super) async fn traffic(router: &ClusterRouter, name: &str) -> Result<u64, Trouble> {
     let mut primaries = router.connections.topology().primaries().iter();
     let Some(address) = primaries.find(|address| address.to_string() == name) else { return Ok(0) };
@@ -76,7 +76,7 @@ pub(super) async fn replace(
     Ok(admin_reply::replaced(reply, &address)?)
 }
 
-/// Nodes pass the message on to each other.
+/// Announces a replaced owner. One node is enough: it forwards the message to the others.
 pub(super) async fn announce(router: &ClusterRouter, key: &str) -> Result<(), Trouble> {
     let request = Request::announce(key);
     let turn = router.nodes.order.turn("", request.role);

@@ -1,7 +1,7 @@
-//! Acquires and releases of the same moment go to their node together.
+//! Batches concurrent acquires and releases for the same node.
 //!
-//! A batch follows no redirects. What the node did not do, as for a slot that has moved, is left to its caller, who
-//! sends it by itself.
+//! A batch does not follow redirects. If the node did not execute a request, for example because
+//! its slot has moved, the caller resends it individually.
 
 use std::fmt;
 use std::slice;
@@ -17,27 +17,27 @@ use crate::backend::redis::command::{error, reply};
 use crate::backend::redis::connection::{Connection, Failure, SendMode};
 use crate::backend::{Acquired, Freed, Lock, Released, StoreResult};
 
-/// The requests that wait for others, of one node.
+/// The pending batches of one node.
 #[derive(Default)]
 pub(super) struct NodeBatches {
     pub(super) acquires: Arc<Batcher<NodeAcquire>>,
     pub(super) releases: Arc<Batcher<NodeRelease>>,
 }
 
-/// One owner's try to take a free lock for itself alone.
+/// An attempt to acquire a lock exclusively.
 pub(super) struct NodeAcquire {
     pub(super) lock: Lock,
     pub(super) lease: Duration,
 }
 
-/// Ends the hold of an owner that has its lock alone.
+/// The release of an exclusive hold.
 pub(super) struct NodeRelease {
     pub(super) lock: Lock,
     pub(super) claim: Duration,
 }
 
 impl Batched for NodeAcquire {
-    /// `None` if it is left to the caller.
+    /// `None` if the caller must resend the request individually.
     type Answer = Option<Acquired>;
 
     const OUTLIVES_ITS_CALLER: bool = false;
@@ -80,7 +80,7 @@ impl Batched for NodeAcquire {
 }
 
 impl Batched for NodeRelease {
-    /// `None` if it is left to the caller.
+    /// `None` if the caller must resend the request individually.
     type Answer = Option<Freed>;
 
     const OUTLIVES_ITS_CALLER: bool = true;
@@ -103,7 +103,7 @@ impl Batched for NodeRelease {
         releases: Vec<Self>,
         connection: Arc<Connection>,
     ) -> Vec<StoreResult<Self::Answer>> {
-        // They fit together.
+        // `fits` ensures that all releases have the same claim.
         let claim = releases.first().map_or(Duration::ZERO, |release| release.claim);
         let locks: Vec<_> = releases.into_iter().map(|release| release.lock).collect();
         let read = |reply: &Value| match reply {
@@ -131,7 +131,8 @@ fn unless_left(reply: Result<Value, Failure>) -> StoreResult<Option<Value>> {
     }
 }
 
-/// By one script, or by a pipeline where the node refuses scripts that do not declare their keys.
+/// Releases `locks` with one script, or with a pipeline if the node refuses scripts that do not
+/// declare their keys.
 async fn release_all(
     connection: &Connection,
     locks: &[Lock],
@@ -148,7 +149,7 @@ async fn release_all(
         pipeline.add_command(Request::release(slice::from_ref(lock), claim).command);
     }
     let replies = connection.send_all(&pipeline, Role::Ends).await?;
-    // Otherwise the node serves nothing at the moment, whether keys are declared or not.
+    // If the pipeline failed entirely too, undeclared keys were not the cause of the refusal.
     if replies.iter().any(|reply| !matches!(reply, Value::ServerError(_))) {
         connection.server.mark_declares_keys();
     }

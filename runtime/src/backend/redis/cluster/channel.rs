@@ -1,4 +1,4 @@
-//! A cluster as the lock sees it: requests in, answers out.
+//! The `Channel` implementation for a cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +37,7 @@ impl ClusterChannel {
         Some(self.0.connections.of_slot(slot(key.as_bytes()))?.0)
     }
 
-    /// Has a request for `key` written at its first poll.
+    /// Wraps a request for `key` so that it is written at its first poll.
     pub(super) fn at_once<T: 'static>(
         &self,
         key: &str,
@@ -56,7 +56,7 @@ impl Channel for ClusterChannel {
     }
 
     fn answers_within(&self) -> Duration {
-        // A batch, and then three steps of its own while its slot is moving.
+        // At worst one batch, and then three separate requests if the slot is moving.
         4 * self.0.limit() + WAKE_WITHIN
     }
 

@@ -1,4 +1,4 @@
-//! Which cluster: some of its nodes, and how to sign in at each.
+//! The configuration of a cluster: seed nodes and connection settings.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use crate::backend::redis::url::unusable;
 /// How to reach a cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct ClusterConfig {
-    /// How to sign in at any node, and how long it may take.
+    /// The credentials and timeouts for every node.
     pub(crate) node: RedisConfig,
-    /// Some of the nodes, each of which knows the others.
+    /// The nodes from which the rest of the cluster is discovered.
     pub(super) seeds: Vec<Address>,
-    /// How long the driver stays subscribed to the grants of slots in which nobody waits.
+    /// How long the driver keeps its subscriptions after it last contended.
     pub(super) subscribed_for: Duration,
     /// Whether sharded channels are tried before ordinary ones.
     pub(crate) has_sharded_channels: bool,
@@ -44,7 +44,7 @@ pub(crate) fn cluster_from_url(url: &str) -> StoreResult<ClusterConfig> {
             return fail("a host is empty");
         }
         let config = config_from_url(&format!("{single}://{user}{at}{host}"));
-        // The reason alone: the text of the error speaks of a URL that nobody wrote.
+        // Use our own message: the error quotes the URL built above, which the user never wrote.
         let config = match config {
             Ok(config) => config,
             Err(error) if error.message.contains("feature") => return Err(error),

@@ -1,8 +1,8 @@
 //! The connections of one cluster channel: one topology, and one connection to each node for all of the
 //! channel's life.
 //!
-//! So the requests for a key take one connection, in order, and a reply on it comes after all that was sent
-//! on it before. A connection that was lost is not replaced: the channel would lose its order.
+//! All requests for a key therefore use one connection and are answered in order. A lost connection
+//! is not replaced, since that would break the order.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -18,7 +18,7 @@ pub(super) struct ConnectionSet {
     closed: OnceLock<()>,
     /// The connections to the primaries, in the order of the topology.
     primaries: Vec<OnceLock<Arc<Connection>>>,
-    /// What waits to be sent on each of them.
+    /// The pending batches of each primary.
     batches: Vec<NodeBatches>,
     /// The connections to nodes that are not in the topology, but that a primary redirected to.
     others: Mutex<HashMap<Address, Arc<Connection>>>,
@@ -36,7 +36,7 @@ impl ConnectionSet {
     }
 
     pub(super) fn close(&self) {
-        // A second time means the same.
+        // Repeated calls have no effect.
         let _ = self.closed.set(());
     }
 
@@ -44,7 +44,7 @@ impl ConnectionSet {
         &self.topology
     }
 
-    /// The connection that requests to the node at `address` take, if there was a request before.
+    /// The connection to the node at `address`, if an earlier request has bound one.
     pub(super) fn get(&self, address: &Address) -> Option<Arc<Connection>> {
         match self.index(address) {
             Some(index) => self.primary(index).cloned(),
@@ -57,13 +57,13 @@ impl ConnectionSet {
         self.primaries.get(index)?.get()
     }
 
-    /// The connection to the node of `slot` with its batches, if there was a request before.
+    /// The connection and the batches for the node of `slot`, if a connection is bound.
     pub(super) fn of_slot(&self, slot: u16) -> Option<(&Arc<Connection>, &NodeBatches)> {
         let index = self.topology.owner(slot)?;
         Some((self.primary(index)?, &self.batches[index]))
     }
 
-    /// From now on requests to the node take this connection, if they have taken none before.
+    /// Binds `connection` to the node, unless it already has one. Returns the bound connection.
     pub(super) fn bind(&self, address: &Address, connection: Arc<Connection>) -> Arc<Connection> {
         match self.index(address) {
             Some(index) => Arc::clone(self.primaries[index].get_or_init(|| connection)),
@@ -71,7 +71,7 @@ impl ConnectionSet {
         }
     }
 
-    /// The connection to the node that replies by this name.
+    /// The connection to the node with this name, as found in a `Reply`.
     pub(super) fn by_name(&self, name: &str) -> Option<Arc<Connection>> {
         let is_it = |connection: &&Arc<Connection>| *connection.server.name == *name;
         if let Some(connection) = self.primaries.iter().filter_map(OnceLock::get).find(is_it) {
@@ -85,7 +85,7 @@ impl ConnectionSet {
     }
 
     fn others(&self) -> MutexGuard<'_, HashMap<Address, Arc<Connection>>> {
-        // Each change is one insertion.
+        // Poisoning is harmless: each update is a single insertion.
         self.others.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

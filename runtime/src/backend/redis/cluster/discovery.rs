@@ -1,8 +1,8 @@
 //! Finding out which node serves which slot.
 //!
-//! A runtime asks one node at a time, and not too often: the longer nothing has changed, the more seldom. A
-//! request that finds the topology outdated asks for a new one and does not wait for it: the topology is wrong
-//! for one node's slots, and requests for others go on by it.
+//! Each runtime runs one discovery attempt at a time, and backs off while nothing changes. A
+//! request that finds the topology outdated triggers a refresh without waiting for it: the old
+//! topology is still right for the slots of the other nodes.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -34,15 +34,15 @@ pub(super) struct Discovery {
 struct State {
     under_way: Option<Attempt<StoreResult<()>>>,
     ended_at: Timestamp,
-    /// How long the next one waits after that.
+    /// The delay between `ended_at` and the next attempt.
     pause: Duration,
-    /// How many there were. Each begins with another node, in case one knows less than the others.
+    /// The number of attempts so far. Rotates the node that is asked first, since it may be stale.
     count: usize,
     /// When the topology was last found to be wrong, or a node out of reach.
     trouble_at: Timestamp,
     /// When a contender last subscribed.
     subscribed_at: Timestamp,
-    /// Asks from time to time while contenders are subscribed. Ends by itself.
+    /// The task that polls the topology while contenders are subscribed. It stops on its own.
     timer: Option<AbortHandle>,
 }
 
@@ -64,7 +64,8 @@ enum Found {
 }
 
 impl State {
-    /// Notes the end of an attempt. Whether to ask again, since nothing has changed yet.
+    /// Records the end of an attempt. Returns whether to retry: the attempt found no change,
+    /// although a request has failed recently.
     fn ended(&mut self, found: &StoreResult<Found>) -> bool {
         let now = CLOCK.now();
         let is_first = now.since(self.ended_at) > CALM;
@@ -103,9 +104,10 @@ impl Discovery {
         attempt.outcome().await.unwrap_or_else(|| Err(given_up()))
     }
 
-    /// The topology may be wrong. If a node says so, it names the one at `hint`, which knows better.
+    /// Refreshes the topology in the background. `hint` is the target of a redirect, and is asked
+    /// first.
     pub(super) fn refresh(self: &Arc<Self>, hint: Option<Address>) {
-        // Without a runtime nobody asks for a lock either.
+        // Without a runtime there are no requests that need the topology.
         if let Ok(handle) = Handle::try_current() {
             let urgency = if hint.is_some() { Urgency::Soon } else { Urgency::InTurn };
             self.state().trouble_at = CLOCK.now();
@@ -113,8 +115,8 @@ impl Discovery {
         }
     }
 
-    /// Asks from time to time as long as contenders wait for messages: a primary that was replaced still
-    /// passes messages on, but nobody grants locks to its subscribers.
+    /// Polls the topology while contenders are subscribed. A demoted primary still forwards
+    /// messages, but its subscribers no longer get grants.
     pub(super) fn refresh_while_subscribed(self: &Arc<Self>) {
         if Handle::try_current().is_err() {
             return;
@@ -168,7 +170,7 @@ impl Discovery {
             let found = discovery.ask_nodes(hint, count).await;
             let again = discovery.state().ended(&found);
             report.tell(found.map(drop));
-            // Requests wait for the change, and must not wait longer than it takes.
+            // Keep polling, so that waiting requests see the change as soon as possible.
             if again && let Ok(handle) = Handle::try_current() {
                 drop(discovery.begin(&handle, None, Urgency::InTurn));
             }
@@ -192,7 +194,7 @@ impl Discovery {
         Ok(if cluster.update(layout?) { Found::Changes } else { Found::Nothing })
     }
 
-    /// The nodes to ask, those first that are likely to answer.
+    /// The nodes to ask, starting with the most likely to answer.
     fn candidates(&self, hint: Option<Address>, count: usize) -> Vec<Address> {
         let mut candidates: Vec<Address> = hint.into_iter().collect();
         let cluster = self.connections.cluster();
@@ -213,7 +215,7 @@ impl Discovery {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // Each change is one assignment.
+        // Poisoning is harmless: each update is a single assignment.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -247,14 +249,14 @@ async fn ask_node(connections: &Arc<NodeConnections>, address: &Address) -> Stor
 
 /// How long the next attempt waits after one that found changes, or after the first in a while.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
-/// A part of the time that a cluster needs to replace a dead node.
+/// The maximum backoff: a fraction of the time that a cluster needs to replace a dead node.
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
-/// Longer than a request that failed waits before it is tried again.
+/// How long discovery keeps polling after a failure. Longer than the retry delay of a request.
 const TROUBLE: Duration = Duration::from_secs(2);
-/// How much later a waiter may learn that its primary was replaced.
+/// The polling interval, which bounds how late a waiter learns that its primary was replaced.
 const SUBSCRIBED_INTERVAL: Duration = Duration::from_secs(1);
-/// Longer than any contender goes without asking the store again.
+/// How long polling continues after a subscribe. Longer than any contender waits between requests.
 const SUBSCRIBED_FOR: Duration = Duration::from_secs(6);
-/// After so long without an attempt the next one counts as the first.
+/// The backoff resets after this long without an attempt.
 const CALM: Duration = Duration::from_secs(5);
 const CLOCK: Clock = Clock::Boot;

@@ -1,4 +1,4 @@
-//! Asking several nodes for the same thing, of which one answer is enough.
+//! Hedged requests: asks several nodes when one answer is enough.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use crate::backend::redis::per_runtime::given_up;
 use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
 use crate::util::join::next;
 
-/// The first success. The next attempt begins when one has failed, or takes long, so that a silent node does
-/// not hold up the others.
+/// Returns the first successful result. The next attempt starts after a failure or after
+/// `HEAD_START`, so that an unresponsive node does not block the others.
 pub(super) async fn first_success<T>(
     candidates: Vec<Address>,
     attempt: impl Fn(Address) -> BoxFuture<StoreResult<T>>,
@@ -28,7 +28,7 @@ pub(super) async fn first_success<T>(
         };
         match finished {
             Some(Ok(success)) => return Ok(success),
-            // An error that will not pass says more than one that may.
+            // A permanent error is more informative than a transient one.
             Some(Err(error)) => match &failure {
                 Some(StoreError { kind: StoreErrorKind::Refused, .. }) => {}
                 _ => failure = Some(error),

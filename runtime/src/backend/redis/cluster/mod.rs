@@ -1,12 +1,14 @@
 //! Locks in a Redis Cluster.
 //!
-//! Decides which node a request goes to, and what to do if that node does not serve the slot any more. The client
-//! crate's own cluster connection is not used: it repeats requests that were sent already, and keeps no order.
+//! Decides which node a request goes to, and what to do if that node does not serve the slot any
+//! more. The `redis` crate's own cluster connection is not used: it resends requests and does not
+//! keep their order.
 //!
-//! A client knows one topology (`state`, `topology`), which `discovery` renews. Each runtime has its own `nodes`,
-//! with connections to those that it needs. A channel has one `connection_set`: one topology, and one connection to
-//! each node. With a newer topology, or when a connection is lost, the next channel begins with the connections
-//! that are left. So a node that is down fails its own requests only.
+//! A client has one topology (`state`, `topology`), which `discovery` refreshes. Each runtime has
+//! its own `nodes`, and connects to them on demand. A channel has one `connection_set`: a fixed
+//! topology and one connection per node. When the topology changes or a connection is lost, a new
+//! channel takes over the remaining connections. A node that is down therefore fails only its own
+//! requests.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
@@ -51,12 +53,12 @@ mod topology;
 pub(crate) struct ClusterBackend {
     state: Arc<ClusterState>,
     runtimes: RuntimeNodes,
-    /// The driver's, as long as it has a channel.
+    /// The driver's nodes, kept alive by its channel.
     driver: Mutex<Weak<Nodes>>,
 }
 
 impl ClusterBackend {
-    /// Connects to nothing yet.
+    /// Creates the backend without connecting.
     pub(crate) fn new(config: ClusterConfig) -> Self {
         let name = format!("distlock:{}", Uuid::new_v4()).into();
         Self {
@@ -66,10 +68,11 @@ impl ClusterBackend {
         }
     }
 
-    /// The driver's nodes. They outlast its channels: a closed one is kept until the next one is open.
+    /// Returns the driver's nodes. They survive a reconnect, because the driver keeps a closed
+    /// channel until the next is open.
     fn driver(&self, events: Weak<dyn Events>) -> StoreResult<Arc<Nodes>> {
         let runtime = Handle::try_current().map_err(|_| no_runtime())?.id();
-        // One assignment.
+        // Poisoning is harmless: each update is a single assignment.
         let mut driver = self.driver.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(nodes) = driver.upgrade().filter(|nodes| nodes.belong_to(&events, runtime)) {
             return Ok(nodes);
@@ -119,7 +122,7 @@ impl Backend for ClusterBackend {
         Box::pin(async move {
             let nodes = nodes?;
             nodes.discovery.ready().await?;
-            // Once, so that later no node that is down is in the way.
+            // Probe only once, so that a node that is down cannot delay later channels.
             if let Some(subscriptions) = &nodes.subscriptions
                 && !nodes.cluster().messages_tried()
             {

@@ -24,22 +24,22 @@ use crate::util::pool::{Pool, Pooled};
 
 pub(super) struct NodeConnections {
     cluster: Arc<ClusterState>,
-    /// Told of grants, if the connections are the driver's.
+    /// The receiver of grants, if the connections are the driver's.
     events: Option<Weak<dyn Events>>,
     pool: Arc<Pool<Node, Arc<Connection>, StoreError>>,
     set: Mutex<Option<Arc<ConnectionSet>>>,
 }
 
-/// One connection among those of a runtime.
+/// The key of a connection in the pool.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Node {
     address: Address,
     purpose: Purpose,
 }
 
-/// The purpose of a connection. Requests and shard subscriptions have a connection each: when a slot moves, the
-/// server ends its subscriptions by a message that the client crate takes for a reply, so that every later
-/// reply would be read as another request's.
+/// The purpose of a connection. Requests and shard subscriptions have a connection each: when a
+/// slot moves, the server ends its subscriptions with a message that the `redis` crate mistakes for
+/// a reply, so that every later reply would be read as another request's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Purpose {
     Requests,
@@ -68,7 +68,7 @@ impl NodeConnections {
         self.events.as_ref()
     }
 
-    /// The connection to a node, opened by one attempt for all who ask.
+    /// Returns the connection to a node. Concurrent callers share one connect attempt.
     pub(super) async fn get(
         self: &Arc<Self>,
         address: &Address,
@@ -78,7 +78,7 @@ impl NodeConnections {
         let node = Node { address: address.clone(), purpose };
         let server = self.cluster.server(address);
         let owner = Arc::new(NodeOwner { connections: Arc::downgrade(self), node: node.clone() });
-        // Nodes pass ordinary messages on, so each of these connections hears all of them.
+        // Nodes forward ordinary messages, so each of these connections receives all of them.
         let channels: &[&str] = match purpose {
             Purpose::Requests if self.events.is_some() => &[messages::ALL_CLIENTS],
             _ => &[],
@@ -95,7 +95,7 @@ impl NodeConnections {
         self.pool.get(&node).is_some()
     }
 
-    /// The connections that a new channel takes, by the newest topology, if there is one.
+    /// The connection set for a new channel. `None` until the topology is known.
     pub(super) fn current_set(&self) -> Option<Arc<ConnectionSet>> {
         let mut current = self.set();
         if let Some(set) = current.as_ref().filter(|set| set.is_open()) {
@@ -104,17 +104,17 @@ impl NodeConnections {
         let set = Arc::new(ConnectionSet::new(self.cluster.topology()?));
         let before = current.replace(Arc::clone(&set));
         drop(current);
-        // Not under the mutex: the end of a connection comes back here.
+        // Drop outside the mutex: a closing connection calls `NodeOwner::closed`, which locks it.
         drop(before);
         Some(set)
     }
 
-    /// How many connections there are, with those that are being opened.
+    /// The number of connections, including those still being opened.
     pub(super) fn len(&self) -> usize {
         self.pool.len()
     }
 
-    /// Has the driver verify holds and places in queues.
+    /// Tells the driver to verify holds and places in queues.
     fn interrupted(&self) {
         match self.events.as_ref().and_then(Weak::upgrade) {
             Some(events) => events.interrupted(),
@@ -123,7 +123,7 @@ impl NodeConnections {
     }
 
     fn set(&self) -> MutexGuard<'_, Option<Arc<ConnectionSet>>> {
-        // Each change is one assignment.
+        // Poisoning is harmless: each update is a single assignment.
         self.set.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -135,7 +135,7 @@ impl TopologyReader for NodeConnections {
                 continue;
             }
             match node.purpose {
-                // Requests under way on it still get their replies.
+                // Requests in flight still get their replies.
                 Purpose::Requests => {
                     drop(self.pool.remove(&node, |it| Arc::ptr_eq(it, &connection)));
                 }
@@ -145,7 +145,7 @@ impl TopologyReader for NodeConnections {
             }
         }
         if has_new_primary {
-            // It may not know the locks and the places in queues of the primary that it replaced.
+            // The new primary may lack locks and queue entries that its predecessor had.
             self.interrupted();
         }
     }

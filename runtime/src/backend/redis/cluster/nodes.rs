@@ -1,4 +1,4 @@
-//! The nodes of a cluster as one runtime reaches them.
+//! One runtime's connections, discovery and subscriptions for a cluster.
 
 use std::sync::{Arc, Weak};
 
@@ -15,15 +15,15 @@ use crate::backend::Events;
 pub(super) struct Nodes {
     pub(super) connections: Arc<NodeConnections>,
     pub(super) discovery: Arc<Discovery>,
-    /// Of the driver, which alone contends.
+    /// `Some` only for the driver, since callers' runtimes never contend.
     pub(super) subscriptions: Option<Arc<Subscriptions>>,
-    /// Of all channels: they share the connections.
+    /// Shared by all channels, because they share the connections.
     pub(super) order: SendOrder,
     runtime: runtime::Id,
 }
 
 impl Nodes {
-    /// The nodes of the driver, which hears of grants by `events`, or of a caller's runtime.
+    /// Creates the nodes of the driver if `events` is given, otherwise of a caller's runtime.
     pub(super) fn new(
         cluster: &Arc<ClusterState>,
         events: Option<Weak<dyn Events>>,
@@ -48,7 +48,7 @@ impl Nodes {
         self.subscriptions.is_some() && self.cluster().messages() != Messages::None
     }
 
-    /// Whether they are those of the driver that hears by `events` on this runtime.
+    /// Whether these nodes were created for this driver's `events` and for `runtime`.
     pub(super) fn belong_to(&self, events: &Weak<dyn Events>, runtime: runtime::Id) -> bool {
         let is_same = |ours: &Weak<dyn Events>| Weak::ptr_eq(ours, events);
         self.connections.events().is_some_and(is_same) && self.runtime == runtime

@@ -1,4 +1,4 @@
-//! The nodes and the channel of each runtime that calls.
+//! The nodes and the channel of each calling runtime.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -12,7 +12,7 @@ use crate::backend::redis::format::LockFormat;
 use crate::backend::redis::per_runtime::no_runtime;
 use crate::backend::{Channel, StoreResult};
 
-/// Runtimes are few.
+/// The nodes of each runtime. A `Vec` is enough, since there are few runtimes.
 #[derive(Debug, Default)]
 pub(super) struct RuntimeNodes(Mutex<Vec<OfRuntime>>);
 
@@ -20,7 +20,7 @@ pub(super) struct RuntimeNodes(Mutex<Vec<OfRuntime>>);
 struct OfRuntime {
     runtime: runtime::Id,
     nodes: Arc<Nodes>,
-    /// The latest one, which serves every call while it is open.
+    /// The latest channel, which serves every call while it is open.
     channel: Option<Arc<dyn Channel>>,
 }
 
@@ -34,7 +34,8 @@ impl RuntimeNodes {
             }
             OfRuntime { nodes, .. } => Arc::clone(nodes),
         };
-        // Neither made nor dropped under the mutex: that may end connections, which tell others.
+        // Create and drop channels outside the mutex: both may close connections, which runs
+        // callbacks.
         let channel = channel_of(nodes)?;
         let replace = |it: &mut OfRuntime| it.channel.replace(Arc::clone(&channel));
         let before = self.runtimes().iter_mut().find(|it| it.runtime == runtime).map(replace);
@@ -58,7 +59,7 @@ impl RuntimeNodes {
     }
 
     fn runtimes(&self) -> MutexGuard<'_, Vec<OfRuntime>> {
-        // Each change leaves it whole.
+        // Poisoning is harmless: every update leaves the list valid.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -70,7 +71,8 @@ impl RuntimeNodes {
 }
 
 impl OfRuntime {
-    /// Whether it has no connections, which end with their runtime, and nobody else has its nodes or its channel.
+    /// Whether the entry can be removed: it has no connections (they close with their runtime), and
+    /// nothing else refers to its nodes or its channel.
     fn is_unused(&self) -> bool {
         self.nodes.connections.len() == 0
             && Arc::strong_count(&self.nodes) == 1 + usize::from(self.channel.is_some())
@@ -78,7 +80,7 @@ impl OfRuntime {
     }
 }
 
-/// A channel by the newest topology, if there is one.
+/// Creates a channel for the newest topology. `None` until a topology is known.
 pub(super) fn channel_of(nodes: Arc<Nodes>) -> Option<Arc<dyn Channel>> {
     let connections = nodes.connections.current_set()?;
     let channel = ClusterChannel::new(nodes, connections);

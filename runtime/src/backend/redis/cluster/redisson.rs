@@ -1,5 +1,5 @@
-//! Redisson's locks in a cluster. Sharded channels know no patterns, so a contender subscribes to the channel of its
-//! key before it asks.
+//! Redisson's locks in a cluster. Sharded channels do not support patterns, so a contender
+//! subscribes to the channel of its key before it tries to acquire.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -149,8 +149,9 @@ impl PrimaryChannel for RedissonClusterChannel {
     }
 }
 
-/// While a slot is moving, no script can use the lock and its counter. If the lock is ours after the draw, it was ours
-/// at the draw, since an owner takes a lock only once.
+/// Draws a token with separate requests, since no script can use both the lock and its counter
+/// while their slot is moving. If the lock is ours after the draw, it was ours during the draw: an
+/// owner acquires a lock only once.
 async fn draw_in_steps(
     router: &ClusterRouter,
     lock: &Lock,
@@ -174,7 +175,7 @@ async fn draw_in_steps(
     })
 }
 
-/// Sends a request, and says of an error which value is in the way.
+/// Sends a request. If the key holds a foreign value, the error explains the conflict.
 async fn send(
     router: &ClusterRouter,
     key: &str,
@@ -190,7 +191,7 @@ async fn send(
     }
 }
 
-/// Refuses a key for which Redisson's other names are in another slot: Java could not release its lock.
+/// Rejects a key whose Redisson channel is in another slot: Java could not release such a lock.
 fn check_slot(key: &str) -> StoreResult<()> {
     if !key.contains(['{', '}']) || slot(channel_of(key).as_bytes()) == slot(key.as_bytes()) {
         return Ok(());

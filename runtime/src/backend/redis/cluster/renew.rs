@@ -21,7 +21,7 @@ use crate::util::instance::limit_of;
 use crate::util::join::all;
 use crate::util::timeout::within;
 
-/// Renews the locks of each node apart, all at once, and puts the answers in the batch's order.
+/// Renews `batch` on all nodes concurrently, and returns the answers in the batch's order.
 pub(super) async fn renew(router: &ClusterRouter, batch: &[Renewal]) -> StoreResult<Vec<Renewed>> {
     let topology = router.connections.topology();
     let node_of = |renewal: &Renewal| topology.owner(slot(renewal.lock.key.as_bytes()));
@@ -51,7 +51,7 @@ pub(super) async fn renew(router: &ClusterRouter, batch: &[Renewal]) -> StoreRes
     Ok(renewed)
 }
 
-/// Renews locks whose keys one node serves as far as is known. Names the nodes that answered.
+/// Renews locks that the topology assigns to one node. Also returns the nodes that answered.
 pub(super) async fn renew_on_node(
     router: &ClusterRouter,
     batch: &[Renewal],
@@ -81,7 +81,7 @@ pub(super) async fn renew_on_node(
     let left = (0..batch.len()).filter(|index| renewed[*index] == Renewed::Unanswered);
     let left: Vec<usize> = left.collect();
     let slots = by_group(&mut left.iter().map(|index| slot_of(&batch[*index]).into()));
-    // The answers for the other locks must not be late because of these.
+    // Bound the wait for each slot, so that it cannot delay the answers for the other locks.
     let patience = batch.iter().map(|renewal| renewal.lease / 8).min().unwrap_or(Duration::ZERO);
     let scripts = slots.iter().map(|(_, positions)| {
         let part = pick(batch, &pick(&left, positions));
@@ -102,7 +102,7 @@ pub(super) async fn renew_on_node(
         }
     }
     match (refusal, failure) {
-        // The node serves nothing at the moment, whether keys are declared or not.
+        // The per-slot scripts failed too, so undeclared keys were not the cause of the refusal.
         (Some(error), _) if nodes.is_empty() => return Err(error),
         (None, Some(trouble)) if nodes.is_empty() => return Err(trouble.into()),
         (Some(_), _) => server.mark_declares_keys(),
@@ -111,7 +111,7 @@ pub(super) async fn renew_on_node(
     Ok((renewed, nodes))
 }
 
-/// Renews the places of those who hold their locks with others one by one, and all other locks together.
+/// Renews group holds with one request each, and all exclusive holds together.
 async fn renew_each_kind(
     router: &ClusterRouter,
     batch: &[Renewal],
@@ -146,7 +146,7 @@ async fn renew_each_kind(
     }
 }
 
-/// Whether the lock is held with others.
+/// Whether the renewal is for a member of a group of holders.
 fn is_place(renewal: &Renewal) -> bool {
     limit_of(&renewal.lock.owner).is_some()
 }
@@ -162,7 +162,8 @@ async fn renew_place(
     Ok((reply::stayed(reply, &address)?, address))
 }
 
-/// By one script, which declares no keys. `Unanswered` for the keys that the node could not read.
+/// Renews with one script that declares no keys. `Unanswered` for the keys that the node could not
+/// read.
 async fn renew_together(
     router: &ClusterRouter,
     batch: &[Renewal],
@@ -176,13 +177,13 @@ async fn renew_together(
         Value::Int(5) => Some(Renewed::Unanswered),
         code => reply::renewed(&Value::Array(vec![code]), 1, &address).ok()?.pop(),
     });
-    // One answer each, or none: a missing one must not shift the others.
+    // Require exactly one code per lock: a missing code would shift the others.
     let codes: Option<Vec<_>> = codes.collect();
     let codes = codes.filter(|codes| codes.len() == batch.len());
     Ok((codes.ok_or_else(|| unreadable(&address))?, address))
 }
 
-/// By one script, which declares its keys: all of one slot.
+/// Renews locks of a single slot with one script that declares its keys.
 async fn renew_in_slot(
     router: &ClusterRouter,
     batch: &[Renewal],

@@ -1,5 +1,5 @@
-//! Waiting for the replicas of a node, on the connection that the renewals took: a node waits for what came on
-//! the same connection.
+//! Waits for the replicas of a node. `WAIT` only covers writes on its own connection, so it is sent
+//! on the connection that carried the renewals.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use crate::backend::redis::connection::{Connection, SendMode};
 use crate::backend::{BoxFuture, Renewal, Renewed, StoreError, StoreErrorKind, StoreResult};
 use crate::util::join::all;
 
-/// Renews locks of one node, and waits for the replicas of whichever nodes had them: of the one with
-/// the fewest, how many.
+/// Renews the locks of one node, then waits for the replicas of every node that answered. Also
+/// returns the lowest number of acknowledgements among these nodes.
 pub(super) async fn renew_on_replicas(
     router: &ClusterRouter,
     batch: &[Renewal],
@@ -35,7 +35,7 @@ pub(super) async fn renew_on_replicas(
     Ok((renewed, counts?.into_iter().min().unwrap_or(0)))
 }
 
-/// Whether the nodes let us wait, by the first that answers.
+/// Checks that `WAIT` is allowed. Success on any one primary is enough.
 pub(super) async fn try_to_wait(router: &ClusterRouter) -> StoreResult<()> {
     let nodes = &router.nodes.connections;
     let mut primaries = router.connections.topology().primaries().to_vec();

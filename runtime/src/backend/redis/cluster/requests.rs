@@ -18,7 +18,7 @@ use crate::util::instance::limit_of;
 use crate::util::timeout::within;
 
 impl ClusterRouter {
-    /// Takes a free lock, together with others that are due at its node.
+    /// Tries to acquire a lock, batched with concurrent acquires for the same node.
     pub(super) async fn acquire_in_batch(
         &self,
         lock: &Lock,
@@ -33,11 +33,11 @@ impl ClusterRouter {
             }
             turn = turn.late();
         }
-        // Rare, so its space is not in every request's future.
+        // Boxed, so that this rare path does not enlarge every request's future.
         Box::pin(self.acquire(lock, lease, turn)).await
     }
 
-    /// Releases a lock, together with others that are due at its node.
+    /// Releases a lock, batched with concurrent releases for the same node.
     pub(super) async fn release_in_batch(
         &self,
         lock: &Lock,
@@ -62,7 +62,7 @@ impl ClusterRouter {
             .filter(|_| limit_of(&lock.owner).is_none())
     }
 
-    /// Takes a free lock by one key alone.
+    /// Tries to acquire a lock without batching. An exclusive acquire touches only the lock's key.
     async fn acquire(
         &self,
         lock: &Lock,
@@ -100,14 +100,14 @@ impl ClusterRouter {
             Ok((reply, node)) => {
                 let is_heard = subscription.is_none_or(|it| it.hears(&node));
                 Ok(match reply::contended(reply, &node)? {
-                    // Messages would go to another node than the subscription. The next try mends that.
+                    // The subscription would miss this node's grant. The next attempt resubscribes.
                     Contended::Queued { holder, remaining, .. } if !is_heard => {
                         Contended::Held { holder, remaining }
                     }
                     contended => contended,
                 })
             }
-            // Who holds the lock with others needs all of its keys at one node.
+            // Groups have no such fallback: they need all keys of the lock on one node.
             Err(Trouble::Split(_)) if is_alone => {
                 self.in_time(self.contend_alone(lock, lease, turn)).await
             }
@@ -148,8 +148,9 @@ impl ClusterRouter {
         }
     }
 
-    /// Draws in steps, while no script can use the lock and its counter. If the lock is ours after the draw, it
-    /// was ours at the draw, since an owner takes a lock only once.
+    /// Draws a token with separate requests, since no script can use both the lock and its counter
+    /// while their slot is moving. If the lock is ours after the draw, it was ours during the draw:
+    /// an owner acquires a lock only once.
     async fn draw_alone(
         &self,
         lock: &Lock,
@@ -203,24 +204,23 @@ impl ClusterRouter {
         }
     }
 
-    /// A waiter for the whole lock has left the queue: those behind it may come in beside others. If this is not
-    /// answered, they find out when they look again.
+    /// Admits waiters to a group after an exclusive waiter ahead of them has left the queue. If
+    /// this request fails, they find out at their next poll.
     async fn let_others_in(&self, lock: &Lock, freed: &Freed, turn: Turn<'_>) {
         if freed.released == Released::Taken && freed.is_awaited {
             drop(Box::pin(self.leave(lock, turn.late())).await);
         }
     }
 
-    /// Takes an owner out of those who hold the lock together. `None` if it is to release the lock as its only
-    /// holder.
+    /// Removes an owner from a group of holders. `None` if an ordinary release must follow.
     async fn leave(&self, lock: &Lock, turn: Turn<'_>) -> Result<Option<Released>, Trouble> {
         let request = Request::leave(lock, self.claim());
         let (reply, address) = self.request(slot(lock.key.as_bytes()), &request, turn).await?;
         Ok(reply::left(&reply, &address)?)
     }
 
-    /// Tells the next contender that the lock is free, if the whole queue is at one node. Otherwise the
-    /// contender finds out by its timer, as it does if the message is lost.
+    /// Tells the next contender that the lock is free, if the whole queue is at one node. Otherwise
+    /// the contender finds out at its next poll, as it does if the message is lost.
     async fn wake(&self, key: &str, claim: Duration) {
         let request = Request::wake(key, claim);
         let turn = self.nodes.order.turn("", request.role).late();
@@ -241,5 +241,5 @@ impl ClusterRouter {
     }
 }
 
-/// How much longer a release may take to tell the next contender.
+/// The extra time that a release may spend on waking the next contender.
 pub(super) const WAKE_WITHIN: Duration = Duration::from_millis(100);

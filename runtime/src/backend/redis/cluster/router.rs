@@ -21,7 +21,7 @@ use crate::backend::redis::server::Server;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::timeout::{READING_TIME, within};
 
-/// The nodes of one runtime, and the connections that one channel takes.
+/// Routes the requests of one channel, using its connections and its runtime's nodes.
 #[derive(Clone, Debug)]
 pub(super) struct ClusterRouter {
     pub(super) nodes: Arc<Nodes>,
@@ -31,10 +31,10 @@ pub(super) struct ClusterRouter {
 /// A reply, and the name of the node that gave it.
 pub(super) type Reply = (Value, Arc<str>);
 
-/// Why a request had no effect that is known.
+/// Why a routed request failed.
 #[derive(Debug)]
 pub(super) enum Trouble {
-    /// The node does not take this request.
+    /// The node refused the request.
     Refused(StoreError),
     /// The keys of the request are on two nodes for the moment. It was not executed.
     Split(StoreError),
@@ -44,7 +44,7 @@ pub(super) enum Trouble {
 /// The answer of a node to a request.
 pub(super) enum Answer {
     Reply(Reply),
-    /// It did not execute the request.
+    /// The node did not execute the request.
     Redirect(Redirect),
 }
 
@@ -69,7 +69,7 @@ impl ClusterRouter {
             }
         };
         let limit = self.search_limit();
-        // Rare, so its space is not in every request's future.
+        // Boxed, so that this rare path does not enlarge every request's future.
         let mut search = Box::pin(self.follow(address, redirect, request, turn.late()));
         within(limit, search.as_mut()).await.unwrap_or_else(|| {
             let text =
@@ -139,15 +139,15 @@ impl ClusterRouter {
         }
     }
 
-    /// A node failed a request: perhaps another one serves the slot by now.
+    /// Refreshes the topology if a node is unavailable, since another may serve its slots by now.
     pub(super) fn note_failure(&self, error: &StoreError) {
         if error.kind == StoreErrorKind::Unavailable {
             self.nodes.discovery.refresh(None);
         }
     }
 
-    /// Subscribes at the node of `slot`: to this client's grants, or to the channel that is `named`. `None` if no
-    /// messages arrive here.
+    /// Subscribes at the node of `slot`, to the channel `named` or else to this client's grants.
+    /// `None` if pub/sub is not available.
     pub(super) async fn subscribe(
         &self,
         slot: u16,
@@ -158,30 +158,30 @@ impl ClusterRouter {
         self.in_time(async { Ok(subscriptions.subscribe(address, slot, named).await?) }).await
     }
 
-    /// What those have who are let in beside others.
+    /// The claim for contenders that are admitted to a group.
     pub(super) fn claim(&self) -> Claim {
         Claim { claim: self.nodes.cluster().config().node.claim, counts: false }
     }
 
-    /// How long a request may take that has to find its node.
+    /// The timeout for connecting to a node and following redirects.
     fn search_limit(&self) -> Duration {
         let config = &self.nodes.cluster().config().node;
         config.connect_timeout + config.response_timeout + READING_TIME
     }
 
-    /// How long a request may take at most: one try by the topology, and a search.
+    /// The longest that a request can take: one direct attempt, plus `search_limit`.
     pub(super) fn limit(&self) -> Duration {
         let config = &self.nodes.cluster().config().node;
         config.response_timeout + READING_TIME + self.search_limit()
     }
 
-    /// Keeps a request of several steps within the time of one.
+    /// Runs several steps under the timeout of a single request.
     pub(super) async fn in_time<T>(
         &self,
         steps: impl Future<Output = Result<T, Trouble>>,
     ) -> Result<T, Trouble> {
         let limit = self.limit();
-        // Rare, so its space is not in every request's future.
+        // Boxed, so that this rare path does not enlarge every request's future.
         let mut steps = Box::pin(steps);
         within(limit, steps.as_mut()).await.unwrap_or_else(|| {
             let text = format!("the nodes of the cluster did not answer within {limit:?}");
@@ -189,7 +189,7 @@ impl ClusterRouter {
         })
     }
 
-    /// The connection that requests to the node take.
+    /// Returns this channel's connection to a node, and opens it if necessary.
     pub(super) async fn connection(&self, address: &Address) -> Result<Arc<Connection>, Trouble> {
         if let Some(connection) = self.connections.get(address) {
             return Ok(connection);
@@ -210,7 +210,7 @@ impl ClusterRouter {
         })
     }
 
-    /// The facts about the node that serves `slot`.
+    /// The `Server` of the node that serves `slot`.
     pub(super) fn server(&self, slot: u16) -> Result<Arc<Server>, Trouble> {
         let primary = self.primary_of(slot)?;
         if let Some(connection) = self.connections.primary(primary) {
@@ -248,5 +248,5 @@ fn overtaken() -> StoreError {
     StoreError::new(StoreErrorKind::Unavailable, text)
 }
 
-/// A slot moved, moved on, and one more.
+/// Enough to follow a slot that moves several times during one request.
 const MOST_REDIRECTS: usize = 5;

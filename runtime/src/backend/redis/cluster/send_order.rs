@@ -1,9 +1,8 @@
-//! Keeps an acquire from being sent behind the release of the same owner.
+//! Keeps an acquire from being sent after the release of the same owner.
 //!
-//! A request is sent at its first poll, unless it has to wait for a connection, or was redirected by a node that
-//! does not serve its slot. What takes a lock must not follow a request that may give the same lock back, for
-//! nobody would give it back again. So it is counted by owner how many such requests were made. An acquire that
-//! is late and finds a new one is not sent.
+//! A request is sent at its first poll, unless it has to wait for a connection or is redirected. If
+//! a delayed acquire were sent after its owner's release, nothing would release the lock again. So
+//! releases are counted per owner, and a delayed acquire is not sent if the count has changed.
 
 use std::future::{Future, poll_fn};
 use std::hash::BuildHasher;
@@ -15,19 +14,19 @@ use foldhash::fast::RandomState;
 
 use crate::backend::redis::command::role::Role;
 
-/// Counts the requests that end holds and places, by owners. Several owners may share a counter: at worst a
-/// request is not sent that would have done no harm.
+/// Counts the `Role::Ends` requests of each owner. Owners may share a counter: at worst, a harmless
+/// request is not sent.
 #[derive(Debug)]
 pub(super) struct SendOrder {
     hasher: RandomState,
     counters: Vec<Mutex<u64>>,
 }
 
-/// The place of a request among those of its owner, from its first poll.
+/// The position of a request among its owner's requests, taken at its first poll.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Turn<'a> {
     counter: &'a Mutex<u64>,
-    /// The count at that time, for a request that must not be overtaken.
+    /// The count at the first poll, if the request must not be overtaken.
     noted: Option<u64>,
     /// Whether the request is still being polled for the first time.
     is_first_poll: bool,
@@ -55,12 +54,12 @@ impl SendOrder {
 }
 
 impl Turn<'_> {
-    /// The request has to wait before it is sent.
+    /// Marks the request as delayed beyond its first poll.
     pub(super) fn late(self) -> Self {
         Self { is_first_poll: false, ..self }
     }
 
-    /// Sends a request by its first poll; `None` if a release has overtaken it.
+    /// Runs `request`, which sends at its first poll. `None` if a release has overtaken it.
     pub(super) async fn send<F: Future>(self, request: F) -> Option<F::Output> {
         if self.is_first_poll {
             return Some(request.await);
@@ -80,7 +79,7 @@ impl Turn<'_> {
 }
 
 fn count(counter: &Mutex<u64>) -> MutexGuard<'_, u64> {
-    // A number: whole at any time.
+    // Poisoning is harmless: a counter is always valid.
     counter.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

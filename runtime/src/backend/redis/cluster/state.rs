@@ -13,19 +13,19 @@ use crate::backend::{Events, StoreWarning};
 
 pub(super) struct ClusterState {
     config: ClusterConfig,
-    /// The channels on which this client hears of grants begin with this.
+    /// The client's unique name, which is part of the names of its grant channels.
     name: Arc<str>,
     /// Told when a connection is lost.
     losses: OnceLock<Weak<dyn Events>>,
-    /// Who waits for which of Redisson's locks.
+    /// The contenders that wait for Redisson locks.
     pub(super) contenders: Contenders,
     known: Mutex<Known>,
     readers: Mutex<Vec<Weak<dyn TopologyReader>>>,
 }
 
-/// A user of the topology, who is told when it changes.
+/// A listener for topology changes.
 pub(super) trait TopologyReader: Send + Sync {
-    /// `has_new_primary` if a node is a primary now that was none before.
+    /// `has_new_primary` is true if a node has become a primary.
     fn topology_changed(&self, topology: &Topology, has_new_primary: bool);
 }
 
@@ -34,7 +34,7 @@ struct Known {
     /// The primaries, and nodes that they redirect to. A new topology drops those that are not in it.
     servers: HashMap<Address, Arc<Server>>,
     messages: Messages,
-    /// Whether a node let this client subscribe that way.
+    /// Whether a subscription of the kind in `messages` has succeeded.
     messages_tried: bool,
 }
 
@@ -54,7 +54,7 @@ pub(super) enum Messages {
     Sharded,
     /// By ordinary channels, which every node of the cluster passes on.
     Ordinary,
-    /// Not at all: contenders go by their timers.
+    /// Pub/sub is not available, so contenders poll.
     None,
 }
 
@@ -95,12 +95,12 @@ impl ClusterState {
 
     /// From now on `events` is told when a connection is lost.
     pub(super) fn tell_losses_to(&self, events: Weak<dyn Events>) {
-        // Once for each client.
+        // Each client calls this only once.
         let _ = self.losses.set(events);
     }
 
-    /// Has the driver verify holds and places in queues: they may be lost with a connection, or unknown to a new
-    /// primary.
+    /// Tells the driver to verify holds and places in queues: they may be lost with a connection,
+    /// or unknown to a new primary.
     pub(super) fn interrupted(&self) {
         if let Some(events) = self.losses.get().and_then(Weak::upgrade) {
             events.interrupted();
@@ -119,7 +119,7 @@ impl ClusterState {
         readers.push(reader);
     }
 
-    /// Takes over what a node just said. Whether it differs from what was known.
+    /// Adopts the layout that a node reported. Returns whether it changed.
     pub(super) fn update(&self, layout: Layout) -> bool {
         let mut known = self.known();
         if known.topology.as_ref().is_some_and(|current| *current.layout() == layout) {
@@ -135,7 +135,7 @@ impl ClusterState {
         if let Some(before) = before {
             before.supersede();
         }
-        // Not under a mutex: a reader closes connections, which tell others.
+        // Notify outside the mutexes: readers close connections, which runs callbacks.
         let readers: Vec<_> = self.readers().iter().filter_map(Weak::upgrade).collect();
         for reader in readers {
             reader.topology_changed(&topology, has_new_primary);
@@ -143,7 +143,7 @@ impl ClusterState {
         true
     }
 
-    /// The facts about the node at `address`.
+    /// Returns the `Server` for `address`, creating it on first use.
     pub(super) fn server(&self, address: &Address) -> Arc<Server> {
         if let Some(server) = self.known().servers.get(address) {
             return Arc::clone(server);
@@ -155,7 +155,7 @@ impl ClusterState {
         Arc::clone(server)
     }
 
-    /// The nodes that may delete locks, each once.
+    /// Takes the warnings about nodes that may evict locks. Each is returned only once.
     pub(super) fn take_warnings(&self) -> Vec<StoreWarning> {
         self.known().servers.values().filter_map(|server| server.take_warning()).collect()
     }
@@ -164,7 +164,7 @@ impl ClusterState {
         self.known().messages
     }
 
-    /// Whether it is known that such messages arrive, or that none do.
+    /// Whether `messages` is settled: a subscription succeeded, or all kinds were refused.
     pub(super) fn messages_tried(&self) -> bool {
         let known = self.known();
         known.messages_tried || known.messages == Messages::None
@@ -174,7 +174,7 @@ impl ClusterState {
         self.known().messages_tried = true;
     }
 
-    /// A node refuses such messages: the next kind is tried from now on.
+    /// Falls back to the next kind of `Messages` after a node has refused this kind.
     pub(super) fn give_up(&self, refused: Messages) {
         let mut known = self.known();
         let next = match refused {
@@ -188,12 +188,12 @@ impl ClusterState {
     }
 
     fn readers(&self) -> MutexGuard<'_, Vec<Weak<dyn TopologyReader>>> {
-        // Each change leaves it whole.
+        // Poisoning is harmless: every update leaves the list valid.
         self.readers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
-        // Each change is one assignment, insertion or removal, so it is whole at any time.
+        // Poisoning is harmless: each update is a single assignment, insertion or removal.
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,9 +1,10 @@
-//! Subscriptions to messages that tell of grants, on the node that grants.
+//! Subscriptions to grant messages, on the node that publishes them.
 //!
-//! With shard channels there is one for each slot in which this client contends, since a message stays on the
-//! nodes of its slot; with ordinary channels one for each node. A subscription lasts until its connection ends,
-//! which happens when a slot that is listened to moves away, when there are too many subscriptions, and when nobody
-//! has contended for a while. Then all contenders are told to ask the store.
+//! With shard channels there is one subscription for each slot in which this client contends, since
+//! a message stays on the nodes of its slot; with ordinary channels one for each node. A
+//! subscription lasts until its connection ends, which happens when a subscribed slot moves away,
+//! when there are too many subscriptions, and when nobody has contended for a while. Then all
+//! contenders are told to ask the store.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -37,7 +38,7 @@ pub(super) struct Subscriptions {
     discovery: Arc<Discovery>,
     nodes: Mutex<HashMap<Address, Arc<Node>>>,
     used: Mutex<Used>,
-    /// After so long without a contender all subscriptions are ended.
+    /// All subscriptions end after this long without a contender.
     kept_for: Duration,
 }
 
@@ -45,7 +46,7 @@ pub(super) struct Subscriptions {
 #[derive(Debug)]
 struct Used {
     at: Timestamp,
-    /// Ends the subscriptions when they are not needed any more, and then itself.
+    /// The task that ends the subscriptions once they are idle, and then stops.
     timer: Option<AbortHandle>,
 }
 
@@ -53,20 +54,20 @@ struct Used {
 #[derive(Debug)]
 struct Node {
     connection: Arc<Connection>,
-    /// By the names of the channels.
+    /// The subscriptions by channel name. A cell is set once the server has confirmed it.
     channels: Mutex<HashMap<Arc<str>, Arc<OnceCell<()>>>>,
 }
 
-/// Where a contender hears of its grant.
+/// The subscription on which a contender receives its grant.
 #[derive(Debug)]
 pub(super) struct Subscription {
-    /// The name of the channel, for whoever grants the lock.
+    /// The channel to which a release publishes the grant.
     pub(super) channel: Arc<str>,
     connection: Arc<Connection>,
 }
 
 impl Subscription {
-    /// Whether messages of the node with this name arrive.
+    /// Whether this subscription is still open, and is on `node`.
     pub(super) fn hears(&self, node: &Arc<str>) -> bool {
         self.connection.state().is_open() && self.connection.server.name == *node
     }
@@ -74,7 +75,7 @@ impl Subscription {
 
 /// Why there is no subscription.
 enum Refusal {
-    /// This node serves the slot.
+    /// The slot is served by the node at this address.
     Elsewhere(Address),
     /// The server does not know such channels, or the user has no right to them.
     Forbidden,
@@ -96,8 +97,8 @@ impl Subscriptions {
         })
     }
 
-    /// Finds out which kind of messages arrives here. If no node can be reached, the first contender finds
-    /// out.
+    /// Probes which kind of `Messages` the cluster allows. If no node is reachable, the first
+    /// contender finds out instead.
     pub(super) async fn try_out(self: &Arc<Self>) {
         let Some(topology) = self.connections.cluster().topology() else { return };
         let primaries = topology.primaries().to_vec();
@@ -112,8 +113,8 @@ impl Subscriptions {
         drop(first_success(primaries, attempt).await);
     }
 
-    /// Subscribes to the grants in `slot`, which the node at `address` serves, or to the channel of that slot
-    /// that is `named`. `None` if no messages arrive here.
+    /// Subscribes at `address`, which serves `slot`, to the channel `named` or else to the grants
+    /// in that slot. `None` if pub/sub is not available.
     pub(super) async fn subscribe(
         self: &Arc<Self>,
         address: &Address,
@@ -130,11 +131,12 @@ impl Subscriptions {
                 (Messages::None, _) => return Ok(None),
                 (_, Some(name)) => name.into(),
                 (Messages::Sharded, None) => shard_channel(slot, cluster.name()).into(),
-                // One for each node, since nodes pass messages on: they would be heard several times.
+                // One channel per node: nodes forward messages, so a common channel would deliver
+                // duplicates.
                 (Messages::Ordinary, None) => format!("{}:{address}", cluster.name()).into(),
             };
             match self.subscribe_at(&address, messages, &channel).await {
-                // No release could publish there.
+                // The subscription is useless if releases may not publish to it.
                 Ok(connection) if !publishes(&connection, messages) => cluster.give_up(messages),
                 Ok(connection) => {
                     cluster.note_subscribed();
@@ -180,7 +182,7 @@ impl Subscriptions {
             nodes.extract_if(|_, node| !node.connection.state().is_open()).collect();
         let before = nodes.insert(address.clone(), Arc::clone(&node));
         drop(nodes);
-        // Not under the mutex: the end of a connection comes back to this client.
+        // Drop outside the mutex: a closing connection calls back into this client.
         drop((closed, before));
         node
     }
@@ -216,19 +218,19 @@ impl Subscriptions {
     }
 
     fn used(&self) -> MutexGuard<'_, Used> {
-        // Each change is one assignment.
+        // Poisoning is harmless: each update is a single assignment.
         self.used.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn nodes(&self) -> MutexGuard<'_, HashMap<Address, Arc<Node>>> {
-        // Each change is one insertion or removal.
+        // Poisoning is harmless: each update is a single insertion or removal.
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Node {
     fn subscription(&self, channel: &Arc<str>) -> Arc<OnceCell<()>> {
-        // Each change is one insertion.
+        // Poisoning is harmless: each update is a single insertion.
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         let most = match self.connection.server.config.format {
             LockFormat::Distlock => MOST_SUBSCRIPTIONS,
@@ -269,7 +271,7 @@ impl Node {
             Ok(Value::Push { kind, data }) => {
                 let is_ours = |name: &Value| matches!(name, Value::BulkString(name) if **name == *channel.as_bytes());
                 if kind == confirmation && data.first().is_some_and(is_ours) {
-                    // It may have ended since, and its subscriptions with it.
+                    // The connection may have closed meanwhile, which ends its subscriptions.
                     return state.check().map_err(Refusal::Trouble);
                 }
                 return Err(Refusal::Trouble(self.confused(address)));
@@ -291,7 +293,8 @@ impl Node {
         Err(Refusal::Trouble(explained))
     }
 
-    /// The client crate took a message for the confirmation, so nobody knows what is subscribed here.
+    /// Closes the connection after the `redis` crate mistook another message for the confirmation,
+    /// which leaves the state of its subscriptions unknown.
     fn confused(&self, address: &Address) -> StoreError {
         let text = format!("redis at {address} ended subscriptions while others were made");
         self.connection.state().close(&text);
@@ -299,7 +302,7 @@ impl Node {
     }
 }
 
-/// Whether releases can tell a contender by such messages.
+/// Whether releases may publish this kind of message.
 fn publishes(connection: &Connection, messages: Messages) -> bool {
     match messages {
         Messages::Sharded => connection.server.publishes_sharded(),
@@ -308,9 +311,10 @@ fn publishes(connection: &Connection, messages: Messages) -> bool {
 }
 
 const CLOCK: Clock = Clock::Boot;
-/// Each costs the server a few hundred bytes, and is bound to a slot in which this client contended.
+/// The limit per connection. There is one subscription for each slot in which this client has
+/// contended, and each costs the server a few hundred bytes.
 const MOST_SUBSCRIPTIONS: usize = 4096;
-/// Redisson has a channel for each key.
+/// The limit per connection for Redisson's locks, which have one channel per key.
 const MOST_KEYS: usize = 50_000;
-/// One for a slot that moved, and two for kinds of messages that are refused.
+/// Allows one retry for a moved slot, and two for refused kinds of `Messages`.
 const ATTEMPTS: usize = 4;

@@ -16,7 +16,7 @@ use crate::backend::redis::command::slot::{shard_channel, slot};
 use crate::backend::redis::{RedisBackend, cluster_from_url, config_from_url};
 use crate::backend::{Contended, Drawn, Released, Renewal, Renewed};
 
-/// A lock in the share of the node at `index`, for `owner`.
+/// A lock for `owner` whose key is served by the node at `index`.
 fn lock_at(index: usize, owner: &str) -> crate::backend::Lock {
     let share = 16_384 / 3;
     let keys = (0..).map(|number| format!("{index}:{number}"));
@@ -81,7 +81,7 @@ async fn a_batch_of_renewals_costs_one_script_for_each_node() {
     }
     let batch: Vec<_> = locks.into_iter().map(|lock| Renewal::new(lock, 2 * LEASE)).collect();
     let expected: Vec<_> = [Renewed::Renewed, Renewed::Gone].into_iter().cycle().take(99).collect();
-    // The first time it is not known there.
+    // The first renewal has to load the script.
     channel.renew(&batch).await.unwrap();
     let scripts = || cluster.nodes().iter().map(|node| calls_of(node, "evalsha")).sum::<u64>();
     let before = scripts();
@@ -110,7 +110,8 @@ async fn a_silent_node_spoils_no_renewal_of_the_others() {
     assert_eq!(renewed, [Renewed::Unanswered, Renewed::Renewed, Renewed::Renewed]);
     let connections = || calls_of(&cluster.nodes()[1], "hello");
     let before = connections();
-    // Silent for long enough, it is given up. The lines to the others serve the next channel.
+    // After enough timeouts the connection is closed. The next channel reuses the other
+    // connections.
     for _ in 0..3 {
         let outcome = channel.renew(&batch[..1]).await;
         assert_eq!(kind_of(outcome), StoreErrorKind::Unavailable);
@@ -135,7 +136,7 @@ async fn a_lost_line_ends_the_channel_but_not_the_other_lines() {
     eventually("it is noticed", || !channel.is_open()).await;
     let lost = channel.release(&locks[0], CLAIM).await;
     assert_eq!(kind_of(lost), StoreErrorKind::Unavailable, "its order is lost with the line");
-    // Behind what was sent there before.
+    // The other connections still work, and keep their order.
     assert_eq!(channel.release(&locks[1], CLAIM).await.unwrap(), Released::Freed);
     let next = backend.channel().unwrap();
     assert!(next.is_open());
@@ -148,7 +149,7 @@ async fn an_acquire_that_waits_for_its_node_is_not_sent_behind_its_release() {
     let cluster = Visit::begin();
     let backend = cluster.backend();
     let channel = backend.open().await.unwrap();
-    // Only the first node was asked for the map.
+    // Discovery has connected only to the first node.
     let lock = lock_at(2, "ours");
     let mut acquire = channel.acquire(&lock, LEASE);
     let once = std::future::poll_fn(|cx| Poll::Ready(acquire.as_mut().poll(cx).is_ready()));
@@ -181,7 +182,7 @@ async fn a_subscription_whose_slot_moves_away_is_told_as_an_interruption() {
     set(1, "NODE", &ids[1]);
     set(0, "NODE", &ids[1]);
     contender.hears(Heard::Interrupted).await;
-    // It keeps its place, and hears where the slot is now.
+    // The contender keeps its place, and subscribes at the slot's new node.
     assert!(matches!(contender.contend(&second).await, Contended::Queued { ahead: 0, .. }));
     let released = contender.channel().release(&first, CLAIM).await.unwrap();
     assert_eq!(released, granted_to(&second));
@@ -220,7 +221,7 @@ async fn the_documented_rights_are_enough() {
     };
     let mut is_first = true;
     for (number, rights) in documented_rights().iter().enumerate() {
-        // Redis 6.2 does not know all words of the first line.
+        // Redis 6.2 rejects parts of the first ACL line.
         if !cluster.nodes().iter().all(|node| sign_up(node, rights)) {
             continue;
         }
@@ -252,7 +253,7 @@ async fn the_documented_rights_are_enough() {
     assert!(!is_first, "the server takes no documented line");
 }
 
-/// The lines of rights in the documentation, the one for the latest servers first.
+/// The ACL lines in the manual, starting with the line for the newest servers.
 fn documented_rights() -> Vec<Vec<&'static str>> {
     let docs = include_str!("../../../../docs/cluster.md");
     let lines = docs.lines().filter_map(|line| line.strip_prefix("ACL SETUSER app on >password "));

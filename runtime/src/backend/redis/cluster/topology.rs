@@ -1,4 +1,4 @@
-//! Which node serves which slot, as one node told it.
+//! The mapping from slots to nodes, as reported by one node.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -14,7 +14,7 @@ pub(super) struct Address {
     pub(super) port: u16,
 }
 
-/// Which node serves which slot. It never changes: a newer one takes its place.
+/// An immutable mapping from slots to nodes. A change creates a new `Topology`.
 #[derive(Debug)]
 pub(super) struct Topology {
     layout: Layout,
@@ -35,9 +35,9 @@ impl Topology {
         Self { layout, superseded: OnceLock::new() }
     }
 
-    /// A newer topology has taken its place.
+    /// Marks this topology as replaced by a newer one.
     pub(super) fn supersede(&self) {
-        // A second time means the same.
+        // Repeated calls have no effect.
         let _ = self.superseded.set(());
     }
 
@@ -49,7 +49,7 @@ impl Topology {
         &self.layout
     }
 
-    /// Names the node that serves `slot` by its place among the primaries.
+    /// The index in `primaries` of the node that serves `slot`.
     pub(super) fn owner(&self, slot: u16) -> Option<usize> {
         let owner = self.layout.owners[usize::from(slot)];
         (owner != NOBODY).then(|| usize::from(owner))
@@ -71,7 +71,7 @@ impl Topology {
 }
 
 impl Layout {
-    /// Reads the reply to CLUSTER SLOTS of the node at `asked`; `None` if it is none, or empty.
+    /// Parses the `CLUSTER SLOTS` reply of the node at `asked`. `None` if it is malformed or empty.
     pub(super) fn read(reply: &Value, asked: &Address) -> Option<Self> {
         let Value::Array(ranges) = reply else { return None };
         let mut layout = Self {
@@ -87,7 +87,7 @@ impl Layout {
             let first = usize::try_from(*first).ok()?;
             let last = usize::try_from(*last).ok().filter(|last| *last < usize::from(SLOTS))?;
             let mut nodes = nodes.iter().map(|node| Address::read(node, asked));
-            // Of a primary whose address the node does not know, another node may know it.
+            // Skip a primary whose address this node does not know. Another node may know it.
             let Some(Some(primary)) = nodes.next() else { continue };
             let index = index_in(&mut layout.primaries, primary)?;
             layout.owners.get_mut(first..=last)?.fill(index);
@@ -104,7 +104,7 @@ impl Address {
         Self { host: host.into(), port }
     }
 
-    /// Reads what a redirection says: `host:port`, with the host left out for that of `asked`.
+    /// Parses the `host:port` of a redirect. An empty host means the host of `asked`.
     pub(super) fn of_redirection(text: &str, asked: &Self) -> Option<Self> {
         let (host, port) = text.rsplit_once(':')?;
         let port = port.parse().ok()?;
@@ -116,7 +116,7 @@ impl Address {
         })
     }
 
-    /// Reads a node of CLUSTER SLOTS. A host that is left out is that of `asked`.
+    /// Parses a node entry of `CLUSTER SLOTS`. An empty host means the host of `asked`.
     fn read(node: &Value, asked: &Self) -> Option<Self> {
         let Value::Array(fields) = node else { return None };
         let [host, Value::Int(port), ..] = fields.as_slice() else { return None };
@@ -128,7 +128,7 @@ impl Address {
             _ => return None,
         };
         match host {
-            // The node does not know.
+            // The replying node does not know the host.
             "?" => None,
             "" => Some(Self { host: Arc::clone(&asked.host), port }),
             host => Some(Self::new(host, port)),
