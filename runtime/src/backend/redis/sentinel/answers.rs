@@ -1,4 +1,4 @@
-//! What the sentinels answered, and which answer counts.
+//! Collects the sentinels' answers and picks the master from them.
 
 use super::ask::Answer;
 use super::service::{Master, Sentinels};
@@ -10,7 +10,7 @@ pub(super) struct Answers {
     asked: usize,
     answers: Vec<Answer>,
     is_one_enough: bool,
-    /// The latest epoch that this client knows: a sentinel with an earlier one is behind.
+    /// The latest epoch that this client knows. A sentinel with a lower epoch is stale.
     newest: u64,
 }
 
@@ -32,9 +32,10 @@ impl Answers {
         self.is_one_enough = true;
     }
 
-    /// Whether no more answers are needed: a majority has named a master, so that at least one of them took
-    /// part in the last failover, or one answer is enough by now. A majority may still be behind what this
-    /// client knows from the sentinel that led the failover.
+    /// Whether no more answers are needed: a majority has named a master, so that at least one of
+    /// them took part in the last failover, or one answer is enough by now. A majority is not
+    /// enough while it is behind `newest`, which this client may have learned from the sentinel
+    /// that led the failover.
     pub(super) fn suffice(&self) -> bool {
         let named = self.masters().count();
         let up_to_date = self.masters().any(|master| master.epoch >= self.newest);

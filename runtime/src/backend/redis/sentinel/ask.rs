@@ -15,7 +15,7 @@ use crate::backend::{StoreError, StoreErrorKind};
 #[derive(Clone, Debug)]
 pub(super) enum Answer {
     Master(Master),
-    /// It does not watch such a service, only these.
+    /// The sentinel does not monitor the service. Lists the services that it does monitor.
     Unknown(Vec<String>),
     Failed(StoreError),
 }
@@ -43,12 +43,12 @@ pub(super) async fn ask_once(dialer: &Dialer, sentinel: &ConnectionInfo, service
     answer.await.unwrap_or_else(|error| Answer::Failed(explain(&error, sentinel)))
 }
 
-/// Without the time-outs of the client crate, which do not cover all that must be bounded.
+/// Connection options without the `redis` crate's timeouts, which do not cover every step.
 pub(super) fn options() -> AsyncConnectionConfig {
     AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None)
 }
 
-/// The master of `service`; nothing if the sentinel does not know the service.
+/// Asks for the master of `service`. `None` if the sentinel does not know the service.
 pub(super) async fn ask(
     connection: &mut MultiplexedConnection,
     service: &str,
@@ -64,7 +64,7 @@ pub(super) async fn ask(
     Ok(Some(Master { host, port, epoch }))
 }
 
-/// The services that a sentinel knows, where it tells.
+/// The services that a sentinel monitors. Empty if the request fails.
 async fn services(connection: &mut MultiplexedConnection) -> Vec<String> {
     let mut masters = redis::cmd("SENTINEL");
     masters.arg("MASTERS");
@@ -77,7 +77,8 @@ fn epoch(master: &Value) -> Option<u64> {
     field(master, "config-epoch")?.parse().ok()
 }
 
-/// A field of what a sentinel says of a master. Older sentinels answer with a list instead of a map.
+/// Reads a field from a sentinel's description of a master. Older sentinels answer with a list
+/// instead of a map.
 fn field(master: &Value, name: &str) -> Option<String> {
     let text = |value: &Value| redis::from_redis_value::<String>(value.clone()).ok();
     match master {

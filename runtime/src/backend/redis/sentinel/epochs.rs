@@ -1,7 +1,7 @@
-//! Numbers for the failovers of a service that never fall.
+//! Monotonic epochs for the failovers of a service.
 //!
-//! Sentinels count failovers, by which an answer that is behind can be told. But sentinels that are set up anew,
-//! as operators do, count from the beginning. So their numbers are raised to where they were.
+//! Sentinels number failovers with epochs, which reveal stale answers. But when operators recreate
+//! the sentinels, the epochs start again from zero. An offset then keeps ours from decreasing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,11 +13,11 @@ use crate::util::clock::Timestamp;
 #[derive(Debug, Default)]
 pub(super) struct Epochs {
     latest: u64,
-    /// Where the master is since then.
+    /// The address of the master of epoch `latest`.
     address: Option<Arc<str>>,
-    /// What is added to the sentinels' own numbers.
+    /// The offset added to the sentinels' own epochs.
     raised_by: u64,
-    /// Since when the sentinels name another master by an earlier number.
+    /// When the sentinels began to report a different master with a lower epoch.
     behind_since: Option<Timestamp>,
 }
 
@@ -27,7 +27,7 @@ impl Epochs {
         self.latest.saturating_sub(self.raised_by)
     }
 
-    /// Numbers what one sentinel says.
+    /// Adds the offset to the epoch that one sentinel reported, and records it if it is newer.
     pub(super) fn hear(&mut self, found: &mut FoundServer) {
         found.epoch += self.raised_by;
         if found.epoch > self.latest {
@@ -35,7 +35,8 @@ impl Epochs {
         }
     }
 
-    /// Numbers what the sentinels agree on at `now`.
+    /// Converts and records the epoch that the sentinels agree on, adjusting the offset if they
+    /// were recreated.
     pub(super) fn agree(&mut self, found: &mut FoundServer, now: Timestamp) {
         let counted = found.epoch;
         found.epoch += self.raised_by;
@@ -43,10 +44,10 @@ impl Epochs {
             return self.take(found);
         }
         if self.address.as_ref() == Some(&found.address) {
-            // The same master by an earlier number: they were set up anew.
+            // A lower epoch for the same master means that the sentinels were recreated.
             found.epoch = self.latest;
         } else {
-            // They may not have heard of the last failover yet. That takes them a second or two.
+            // The sentinels may not know of the last failover yet, which takes a second or two.
             let since = *self.behind_since.get_or_insert(now);
             if now.since(since) < HEARD_WITHIN {
                 return;
@@ -100,10 +101,10 @@ mod tests {
     fn another_master_by_an_earlier_number_counts_only_after_a_while() {
         let mut epochs = Epochs::default();
         assert_eq!(agreed(&mut epochs, "b", 5, 0), 5);
-        // Behind the last failover.
+        // The sentinels do not know of the last failover yet.
         assert_eq!(agreed(&mut epochs, "a", 4, 1), 4);
         assert_eq!(agreed(&mut epochs, "b", 5, 2), 5);
-        // Set up anew, with another master.
+        // The sentinels were recreated with another master.
         assert_eq!(agreed(&mut epochs, "c", 0, 10), 0);
         assert_eq!(agreed(&mut epochs, "c", 0, 15), 6);
         assert_eq!(agreed(&mut epochs, "c", 0, 16), 6);

@@ -1,9 +1,9 @@
-//! Sentinels: which server is the master of a service, asked anew for each connection.
+//! Finds the master of a service through Redis Sentinel, once for each new connection.
 //!
-//! The client crate's own support asks one sentinel after the other without a bound for each, and believes
-//! the first answer. Here all sentinels are asked at once, and of the answers of a majority the one with the
-//! highest epoch counts: a sentinel that was cut off knows an old one. `watch` closes connections to a master
-//! that was replaced.
+//! The `redis` crate's Sentinel support asks the sentinels in turn, without a timeout for each, and
+//! trusts the first answer. This module asks all of them at once, waits for a majority and takes
+//! the highest epoch, since a partitioned sentinel may report an old master. `watch` closes
+//! connections to a master that was replaced.
 
 mod answers;
 mod ask;

@@ -1,9 +1,9 @@
 //! Releases of the last seconds, which the next master may not know of.
 //!
-//! A master that is replaced on an operator's order, or cut off, goes on answering for a second or more after
-//! another one was promoted. A lock that was released there in that time would stay on the new master until
-//! its lease ends, with no holder. So recent releases are sent to the new master again. That can end no
-//! living hold, since an owner is never used after its release.
+//! A master that is replaced by a manual failover, or partitioned, keeps answering for a second or
+//! more after another one was promoted. A lock that was released there in that time would stay on
+//! the new master until its lease ends, with no holder. So recent releases are sent to the new
+//! master again. This cannot end a live hold, since an owner is never used after its release.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -20,16 +20,16 @@ pub(crate) struct RecentReleases(Mutex<State>);
 struct State {
     /// Oldest first.
     confirmed: VecDeque<Confirmed>,
-    /// Of the latest master that a connection was opened to.
+    /// The epoch of the latest master that a connection was opened to.
     newest: u64,
-    /// The claim lease of the releases: the same for all of a client.
+    /// The claim of the releases, which is the same for all releases of a client.
     claim: Duration,
 }
 
 #[derive(Debug)]
 struct Confirmed {
     answered_at: Timestamp,
-    /// Of the master that answered.
+    /// The epoch of the master that answered.
     epoch: u64,
     lock: Lock,
 }
@@ -52,8 +52,8 @@ impl RecentReleases {
         })
     }
 
-    /// Takes out the releases that earlier masters confirmed than that of `epoch`, to which a connection was
-    /// opened.
+    /// Removes and returns the releases confirmed before `epoch`, with their claim. Called when a
+    /// connection to the master of `epoch` has opened.
     pub(crate) fn take_before(&self, epoch: u64) -> (Vec<Lock>, Duration) {
         self.change(Clock::Boot.now(), |recent| {
             recent.newest = recent.newest.max(epoch);
@@ -76,7 +76,7 @@ impl RecentReleases {
     }
 
     fn change<R>(&self, now: Timestamp, change: impl FnOnce(&mut State) -> R) -> R {
-        // The list is as good without an entry that was lost in a panic.
+        // Poisoning is harmless: the list stays valid if a panic loses an entry.
         let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let is_old = |confirmed: &&Confirmed| now.since(confirmed.answered_at) > KEPT_FOR;
         let old = recent.confirmed.iter().take_while(is_old).count();
@@ -87,7 +87,7 @@ impl RecentReleases {
 
 /// Longer than a promotion takes to be noticed.
 const KEPT_FOR: Duration = Duration::from_secs(10);
-/// Enough for the last moments of the busiest clients: what is older was replicated.
+/// Covers the last moments of the busiest clients. Older releases have been replicated.
 const MOST: usize = 1024;
 
 #[cfg(test)]

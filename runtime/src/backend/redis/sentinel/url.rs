@@ -1,15 +1,15 @@
 //! URLs of services with sentinels:
 //! `[user:password@]host[:port],.../service[/database][?sentinel_user=..&..]`.
 //!
-//! User and password before the hosts are for the service's servers, as is the database; those of the
-//! sentinels stand in the query.
+//! The credentials before the hosts, and the database, apply to the service's servers. The
+//! sentinels' credentials are in the query.
 
 use redis::{ConnectionInfo, IntoConnectionInfo};
 
 use super::service::Sentinels;
 use crate::backend::redis::url::{over_tls, reason, with_our_settings};
 
-/// Reads what follows the scheme.
+/// Parses the part of the URL after the scheme.
 pub(crate) fn read(rest: &str, tls: bool) -> Result<Sentinels, String> {
     if rest.contains('#') {
         return Err("a # has no meaning in it".to_owned());
@@ -47,7 +47,7 @@ pub(crate) fn read(rest: &str, tls: bool) -> Result<Sentinels, String> {
 /// The settings of the sentinels, from the query.
 #[derive(Default)]
 struct Query {
-    /// As in a URL, with the `@`.
+    /// `user:password@` as in a URL, or empty.
     user: String,
     tls: Option<bool>,
 }
@@ -65,7 +65,7 @@ impl Query {
                 }
                 ("sentinel_tls", "no") => tls = Some(false),
                 ("sentinel_tls", _) => return Err("sentinel_tls is yes or no".to_owned()),
-                // The library's own.
+                // Ignored: the library chooses the protocol.
                 ("protocol", _) => {}
                 (name, _) => return Err(format!("{name:?} is no setting of it")),
             }
@@ -83,7 +83,7 @@ impl Query {
     }
 }
 
-/// The client crate's reading of one server, which decodes user and password.
+/// Parses the URL of one server with the `redis` crate, which decodes user and password.
 fn info(rest: &str, tls: bool) -> Result<ConnectionInfo, String> {
     let info = format!("redis://{rest}").into_connection_info();
     let info = with_our_settings(info.map_err(|error| reason(&error))?);

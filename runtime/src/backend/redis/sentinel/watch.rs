@@ -1,11 +1,12 @@
-//! Asks the sentinels while connections are open, and closes those to a master that was replaced.
+//! Polls the sentinels while connections are open, and closes connections to a replaced master.
 //!
-//! A master that died closes its connections. One that was replaced on an operator's order goes on for some
-//! seconds until it is made a replica, and one that was cut off from the sentinels but not from us until it is
-//! found again. Both grant locks that the new master grants too. So each sentinel is asked as soon as it
-//! announces a promotion, and once a second, since an announcement may be missed or forbidden. When one names
-//! another master of a later epoch, which only the vote of a majority can give it, connections to the earlier
-//! master are closed. Where all sentinels are out of reach, `min-replicas-to-write` on the servers helps.
+//! A master that dies closes its connections. But after a manual failover the old master keeps
+//! serving for some seconds until it is demoted, and a master that is cut off from the sentinels
+//! but not from us keeps serving until they reach it again. Both grant locks that the new master
+//! grants too. So each sentinel is asked as soon as it announces a promotion, and also once a
+//! second, since announcements may be missed or forbidden. When a sentinel reports another master
+//! with a later epoch, which takes a majority vote, connections to the old master are closed. If
+//! all sentinels are unreachable, `min-replicas-to-write` on the servers helps.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,7 +29,7 @@ use crate::util::clock::Clock;
 use crate::util::task;
 use crate::util::timeout::within;
 
-/// What a client knows of the master of its service.
+/// Tracks the master of a client's service.
 #[derive(Debug)]
 pub(crate) struct MasterWatch {
     sentinels: Sentinels,
@@ -40,11 +41,12 @@ pub(crate) struct MasterWatch {
     epochs: Mutex<Epochs>,
     /// Whether tasks on the driver's runtime, which is always polled, ask the sentinels.
     by_driver: AtomicBool,
-    /// Whether tasks on a caller's runtime do, as long as none of the driver's do.
+    /// Whether tasks on a caller's runtime ask the sentinels. They stop once the driver's tasks
+    /// run.
     by_caller: AtomicBool,
 }
 
-/// What the tasks that ask share: one for each sentinel.
+/// State shared by the polling tasks, of which there is one per sentinel.
 struct Asking {
     watch: Arc<MasterWatch>,
     by_driver: bool,
@@ -90,7 +92,7 @@ impl MasterWatch {
         if !by_driver && self.by_driver.load(Ordering::Relaxed) {
             return;
         }
-        // The flag orders nothing: it only keeps the tasks from starting twice.
+        // Relaxed: the flag guards no data, it only keeps the tasks from starting twice.
         if self.flag(by_driver).swap(true, Ordering::Relaxed) {
             return;
         }
@@ -101,7 +103,7 @@ impl MasterWatch {
     }
 
     fn epochs(&self) -> MutexGuard<'_, Epochs> {
-        // Numbers that are behind are put right by the next answer.
+        // Poisoning is harmless: the next answer corrects stale epochs.
         self.epochs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -115,7 +117,7 @@ impl MasterWatch {
     }
 
     fn connections(&self) -> MutexGuard<'_, Vec<Weak<ConnectionState>>> {
-        // Each change leaves it whole.
+        // Poisoning is harmless: every update leaves the list valid.
         self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -133,7 +135,7 @@ impl Asking {
         !superseded && !self.watch.open_connections().is_empty()
     }
 
-    /// Asks one sentinel again and again, until it does not answer or nobody needs to know.
+    /// Polls one sentinel until it fails to answer or the watch is no longer needed.
     async fn ask_on(&self, sentinel: &ConnectionInfo) -> Option<()> {
         let watch = &self.watch;
         let announced = Arc::new(Notify::new());
@@ -146,7 +148,7 @@ impl Asking {
             let Dialed { redis: mut connection, io, .. } =
                 watch.dialer.dial(sentinel, &options, None).await?;
             let io_task = IoTask::spawn(io);
-            // Where it is forbidden, the sentinel is asked once a second.
+            // If subscribing is forbidden, the sentinel is still polled once a second.
             let _ = connection.subscribe(&ANNOUNCEMENTS[..]).await;
             Ok::<_, RedisError>((connection, io_task))
         };
@@ -156,7 +158,7 @@ impl Asking {
             let asking = ask(&mut connection, &watch.sentinels.service);
             let master = within(watch.response_timeout, pin!(asking)).await?.ok()??;
             let mut found = watch.sentinels.found(&master);
-            // Before anything is closed: the next connection must not go to the former master.
+            // Record the epoch before closing, so that a reconnect does not go to the old master.
             watch.epochs().hear(&mut found);
             for connection in watch.open_connections() {
                 connection.close_if_replaced_by(&found);
@@ -177,5 +179,5 @@ impl Drop for Asking {
 }
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The sentinel that leads a failover announces the first, the others the second.
+/// The leader of a failover publishes to the first channel, the other sentinels to the second.
 const ANNOUNCEMENTS: [&str; 2] = ["+promoted-slave", "+switch-master"];
