@@ -1,4 +1,4 @@
-//! What people and tools do with locks besides taking them.
+//! Admin requests: listing and inspecting locks, and replacing their owners.
 
 use super::*;
 use crate::backend::{AdminChannel, Holder, ListPosition, Renewal, Renewed, Replaced};
@@ -23,7 +23,7 @@ on_every_store! {
     what_is_no_lock_is_not_replaced: Admin ForeignValues,
 }
 
-/// An owner as a client writes it: a list shows no others.
+/// An owner string in a real client's format, since listings skip other values.
 fn owner(number: usize) -> String {
     format!("host:1/{number:032x}")
 }
@@ -32,7 +32,7 @@ async fn admin(store: &dyn TestStore) -> Arc<dyn AdminChannel> {
     store.channel().await.into_admin().unwrap()
 }
 
-/// Three who hold a lock together, each for a little longer than the one before.
+/// Acquires a shared lock for three owners, with increasing leases.
 async fn share(admin: &dyn AdminChannel, key: &str) -> [Lock; 3] {
     let shared = [1, 2, 3].map(|number| lock(key, &format!("{}+0", owner(number))));
     for (lock, lease) in shared.iter().zip([LEASE / 2, LEASE, 2 * LEASE]) {
@@ -136,7 +136,7 @@ async fn a_long_list_has_every_lock(store: &dyn TestStore) {
     let admin = admin(store).await;
     let mut expected: Vec<_> = (0..2_500).map(|number| format!("k:{number}")).collect();
     let locks = expected.iter().enumerate().map(|(number, key)| lock(key, &owner(number)));
-    // Together, since one after the other would take some stores half a lease.
+    // Acquire concurrently: in sequence, some stores would take half a lease.
     for locks in locks.collect::<Vec<_>>().chunks(10) {
         for taken in all(locks.iter().map(|lock| admin.acquire(lock, LEASE)).collect()).await {
             assert_eq!(taken.unwrap(), Acquired::Granted);
@@ -173,7 +173,8 @@ async fn a_replacement_has_a_lease_of_its_own(store: &dyn TestStore) {
     assert!(admin.inspect(&"k".into()).await.unwrap().unwrap().remaining <= LEASE / 3);
 }
 
-/// Of two who replace it one gets the lock, and learns so even if its first answer was lost.
+/// Only the first of two replacements succeeds. Resending it after a lost reply reports success
+/// again.
 async fn an_owner_is_replaced_once(store: &dyn TestStore) {
     let admin = admin(store).await;
     let [old, new, late] = ["old", "new", "late"].map(|owner| lock("k", owner));
@@ -185,7 +186,7 @@ async fn an_owner_is_replaced_once(store: &dyn TestStore) {
     assert!(matches!(replace(&new, LEASE).await, Replaced::Done { .. }));
     assert_eq!(replace(&new, SHORT).await, Replaced::Done { remaining: Duration::MAX });
     assert_eq!(replace(&late, LEASE).await, Replaced::HeldBy("new".into()));
-    // The repeated request has taken nothing off.
+    // The repeated request has not shortened the lease.
     assert!(admin.inspect(&"k".into()).await.unwrap().unwrap().remaining > LEASE / 2);
 }
 
@@ -222,7 +223,7 @@ async fn those_who_wait_are_served_after_a_replacement(store: &dyn TestStore) {
 
 async fn a_client_hears_that_an_owner_was_replaced(store: &dyn TestStore) {
     let [first, second] = [store.contender().await, store.contender().await];
-    // In a cluster a client listens where it has a connection.
+    // In a cluster, a client only listens on nodes that it is connected to.
     for client in [&first, &second] {
         client.channel().inspect(&"k\n{}".into()).await.unwrap();
     }

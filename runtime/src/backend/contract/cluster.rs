@@ -13,12 +13,12 @@ use super::{Ability, CLAIM, TestStore};
 use crate::backend::Backend;
 use crate::backend::redis::{ClusterBackend, cluster_from_url};
 
-/// Killed when dropped.
+/// A running cluster, killed on drop.
 pub(crate) struct Cluster {
     nodes: Vec<RedisServer>,
 }
 
-/// A test's time with the shared cluster, which begins empty.
+/// One test's exclusive use of the shared cluster, which starts out empty.
 pub(crate) struct Visit {
     cluster: Arc<Cluster>,
     _turn: MutexGuard<'static, ()>,
@@ -29,7 +29,8 @@ impl Visit {
         static SHARED: Mutex<Weak<Cluster>> = Mutex::new(Weak::new());
         static TURN: Mutex<()> = Mutex::new(());
         let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
-        // Before the turn: so it lasts as long as anyone is about to use it.
+        // Take a reference before waiting for `TURN`, so that the cluster stays up for waiting
+        // tests.
         let cluster = shared.upgrade().unwrap_or_else(|| {
             let cluster = Arc::new(Cluster::start(&[]));
             *shared = Arc::downgrade(&cluster);
@@ -57,7 +58,7 @@ impl Cluster {
         for (index, node) in nodes.iter().enumerate() {
             let first = index * share;
             let last = if index + 1 == NODES { SLOTS - 1 } else { first + share - 1 };
-            // One by one: Redis 6.2 knows no command for a range.
+            // List every slot: Redis 6.2 has no command for a range.
             let slots: Vec<_> = (first..=last).map(|slot| slot.to_string()).collect();
             let words = ["CLUSTER", "ADDSLOTS"].into_iter().chain(slots.iter().map(String::as_str));
             node.run::<()>(&words.collect::<Vec<_>>());
@@ -131,7 +132,7 @@ impl TestStore for Visit {
         for node in &self.nodes {
             for kind in ["CHANNELS", "SHARDCHANNELS"] {
                 let channels: Vec<String> = node.run(&["PUBSUB", kind]);
-                // One of them is heard by all.
+                // Do not count the channel that all clients share.
                 let channels = channels.iter().filter(|name| *name != "distlock:all");
                 names.extend(channels.map(|name| name[name.rfind(':').unwrap()..].to_owned()));
             }
@@ -156,7 +157,7 @@ impl TestStore for Visit {
     }
 }
 
-/// The bus between nodes has the port above by 10 000.
+/// Starts a node on a low port, since the cluster bus uses that port plus 10 000.
 fn node(settings: &[&str]) -> RedisServer {
     let settings =
         [&["--cluster-enabled", "yes", "--cluster-node-timeout", "2000"], settings].concat();

@@ -1,4 +1,4 @@
-//! A waiting client, as the tests of the contract play it.
+//! A waiting client for the contract tests.
 
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -29,7 +29,7 @@ impl Contender {
         Self { backend, channel, ears }
     }
 
-    /// Collects events without a client, for as long as it is kept.
+    /// Creates an event recorder without a client.
     #[cfg(feature = "redis")]
     pub(crate) fn ears() -> Arc<Ears> {
         Arc::new(Ears::default())
@@ -44,7 +44,7 @@ impl Contender {
         Arc::clone(&self.channel).into_node().unwrap()
     }
 
-    /// The channel as people and tools use it.
+    /// The channel for admin requests.
     pub(super) fn admin(&self) -> Arc<dyn AdminChannel> {
         Arc::clone(&self.channel).into_admin().unwrap()
     }
@@ -57,7 +57,7 @@ impl Contender {
         self.channel.contend(lock, LEASE, keep).await
     }
 
-    /// Contends for a held lock. The number of those ahead in the queue.
+    /// Queues for a held lock. Returns the number of contenders ahead.
     pub(super) async fn queue(&self, lock: &Lock) -> usize {
         match self.contend(lock).await {
             Contended::Queued { ahead, .. } => ahead,

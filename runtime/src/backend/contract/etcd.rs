@@ -15,7 +15,7 @@ use crate::backend::Backend;
 use crate::backend::etcd::tests::Probe;
 use crate::backend::etcd::{EtcdBackend, EtcdConfig};
 
-/// Killed when dropped.
+/// A running server, killed on drop.
 pub(crate) struct EtcdServer {
     process: Child,
     url: String,
@@ -31,7 +31,7 @@ pub(crate) struct Visit {
 
 impl EtcdServer {
     pub(crate) fn start() -> Self {
-        // The ports are free now and may not be a moment later.
+        // Retry, since another process may take a free port before the server binds it.
         for _ in 0..10 {
             if let Some(server) = Self::try_start() {
                 return server;
@@ -48,7 +48,7 @@ impl EtcdServer {
         let sockets = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let [client, peer] = sockets.map(|socket| socket.local_addr().unwrap());
         let name = format!("distlock-etcd-{}-{}", std::process::id(), client.port());
-        // In memory, where the system has a place for that: each write waits for the disk.
+        // Keep the data in memory if possible, since etcd syncs every write to disk.
         let in_memory = Path::new("/dev/shm");
         let folder =
             if in_memory.is_dir() { in_memory.to_owned() } else { env::temp_dir() }.join(name);
@@ -59,7 +59,7 @@ impl EtcdServer {
             .args(["--listen-client-urls", &clients, "--advertise-client-urls", &clients])
             .args(["--listen-peer-urls", &peers, "--initial-advertise-peer-urls", &peers])
             .args(["--initial-cluster", &format!("default={peers}")])
-            // Alone it has nobody to wait for before it leads.
+            // A single node can elect itself without delay.
             .args(["--heartbeat-interval", "10", "--election-timeout", "100"])
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -116,7 +116,7 @@ impl TestStore for Visit {
     }
 
     fn backend(&self) -> Arc<dyn Backend> {
-        // On a busy machine, an answer that is late is no missing one.
+        // Use long timeouts, so that slow replies on a busy machine do not fail tests.
         let patience = Duration::from_secs(30);
         let config = EtcdConfig::from_url(&self.url).unwrap();
         Arc::new(EtcdBackend::new(config.with_timeouts(patience, patience)))

@@ -22,7 +22,7 @@ async fn tokens_grow_from_hold_to_hold(store: &dyn TestStore) {
     let mut last = 0;
     for owner in ["a", "b", "c"] {
         let ours = lock("k", owner);
-        // More than one draw a hold, and more than one a microsecond.
+        // Draw several tokens per hold, and more than one per microsecond.
         for _ in 0..20 {
             let next = token(&*channel, &ours).await;
             assert!(next > last, "{next} after {last}");

@@ -1,4 +1,4 @@
-//! Locks in files under test.
+//! The `TestStore` for the file store.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -35,7 +35,7 @@ impl TestStore for TestFolder {
     }
 }
 
-/// The files of held locks, and of those who wait for one.
+/// The files of holders and waiters.
 fn locks(folder: &Path) -> impl Iterator<Item = PathBuf> {
     let files = fs::read_dir(folder).into_iter().flatten().map(|entry| entry.unwrap().path());
     files.filter(|path| path.extension().is_some())

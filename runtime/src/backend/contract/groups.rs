@@ -18,7 +18,7 @@ on_every_store! {
     who_gets_the_whole_lock_lets_the_others_in: Groups,
 }
 
-/// An owner that holds the lock with others: with `limit - 1` of them at most, or any number for zero.
+/// A lock whose owner allows at most `limit` holders, or any number if `limit` is zero.
 fn among(number: u32, limit: u32) -> Lock {
     lock("k", &format!("host:{number}/{number:032x}+{limit}"))
 }
@@ -43,7 +43,7 @@ async fn nobody_comes_in_beside_one_who_is_alone(store: &dyn TestStore) {
     hold(&*channel, &lock("k", "alone")).await;
 }
 
-/// As during a deploy that changes the limit.
+/// Limits differ during a deployment that changes them.
 async fn limits_that_differ_are_all_kept(store: &dyn TestStore) {
     let channel = store.channel().await;
     let [first, second, third, fourth] = [(1, 3), (2, 3), (3, 3), (4, 3)].map(|(n, m)| among(n, m));
@@ -194,7 +194,7 @@ async fn nothing_of_a_group_stays_behind(store: &dyn TestStore) {
         assert_eq!(contender.channel().release(lock, CLAIM).await.unwrap(), Released::Freed);
     }
     for lock in let_in {
-        // On a busy machine its place has ended by now, since nobody confirmed it.
+        // Accept any result: on a busy machine the unconfirmed grant may have expired.
         contender.channel().release(lock, CLAIM).await.unwrap();
     }
     assert!(store.is_empty());

@@ -1,4 +1,4 @@
-//! One owner and one key: taking, renewing, releasing, looking.
+//! One owner and one key: acquire, renew, release and inspect.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -54,7 +54,7 @@ async fn a_renewal_sets_the_lease(store: &dyn TestStore) {
     assert!(remaining <= LEASE, "{remaining:?}");
 }
 
-/// They may arrive late, and in any order; what was confirmed once stays true.
+/// Renewals may arrive late or out of order, and must not undo a confirmed lease.
 async fn a_renewal_never_makes_a_lease_shorter(store: &dyn TestStore) {
     let channel = store.channel().await;
     let ours = lock("k", "ours");
@@ -65,7 +65,7 @@ async fn a_renewal_never_makes_a_lease_shorter(store: &dyn TestStore) {
     assert!(holder.remaining > LEASE / 2, "{holder:?}");
 }
 
-/// Its owner has been told that it is lost, and whoever waits may be about to take it.
+/// The owner has been told that the lock is lost, and a waiter may be about to take it.
 async fn a_renewal_never_revives_a_lock(store: &dyn TestStore) {
     let channel = store.channel().await;
     let ours = lock("k", "ours");
@@ -117,7 +117,7 @@ async fn an_inspection_tells_owner_and_time(store: &dyn TestStore) {
     hold(&*channel, &lock("k", "ours")).await;
     let holder = channel.inspect(&key).await.unwrap().unwrap();
     assert_eq!(&*holder.owner, "ours");
-    // Where a lock lasts as long as its process, it never ends by itself.
+    // A lock that lasts as long as its process has no expiry.
     let ends = store.backend().holds_end() != HoldsEnd::WithProcess;
     assert_eq!(holder.remaining <= LEASE, ends, "{holder:?}");
 }

@@ -1,4 +1,4 @@
-//! The store in memory under test, alone and as the nodes of a quorum.
+//! The `TestStore` for the memory store, and for a quorum of memory stores.
 
 use std::sync::Arc;
 use std::time::Duration;

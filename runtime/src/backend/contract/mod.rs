@@ -1,8 +1,8 @@
-//! What every store must do, tried on each of them.
+//! The contract tests, which every store must pass.
 //!
-//! A store under test is a [`TestStore`]. It says what it can do besides ([`Ability`]), and the tests that need
-//! more than that are left out for it. To test a new store, implement the trait in a file here and add a line
-//! to `on_every_store!`.
+//! A store under test is a [`TestStore`]. It lists its optional features ([`Ability`]), and tests
+//! that need others are skipped. To test a new store, implement the trait in a file here and add a
+//! line to `on_every_store!`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,15 +26,15 @@ pub(crate) mod server;
 pub(crate) mod storage;
 #[cfg(feature = "zookeeper")]
 pub(crate) mod zookeeper;
-// The tests of the workspace take it in, too, and use the rest of it.
+// The workspace's tests include this file too, and use the rest of it.
 #[allow(dead_code)]
 #[cfg(feature = "zookeeper")]
 pub(crate) mod zookeeper_server;
 
 pub(crate) use self::contender::{Contender, Heard};
 
-/// Makes a test for each store of each behaviour, a function of a [`TestStore`]. After a colon stands what a
-/// store must be able to do for it.
+/// Generates a test per store for each listed function, which takes a [`TestStore`]. The abilities
+/// that a function requires follow a colon.
 macro_rules! on_every_store {
     ($($behaviours:tt)*) => {
         on_store! { memory: crate::backend::memory::MemoryStore::new(), $($behaviours)* }
@@ -65,7 +65,7 @@ macro_rules! on_every_store {
     };
 }
 
-/// The tests of [`on_every_store`] on one of them.
+/// Generates the tests of [`on_every_store`] for one store.
 macro_rules! on_store {
     (
         $module:ident: $store:expr,
@@ -94,12 +94,12 @@ mod queue;
 #[cfg(feature = "redis")]
 mod same;
 
-/// What not every store can do.
+/// An optional feature of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ability {
-    /// People can look at locks, and change their owners.
+    /// Locks can be listed and inspected, and their owners replaced.
     Admin,
-    /// A release passes over contenders that cannot be told, and those that do not confirm the lock lose it soon.
+    /// A release skips unreachable contenders, and a grant expires soon unless it is confirmed.
     Claims,
     /// Other programs can write under the keys of locks.
     ForeignValues,
@@ -107,7 +107,7 @@ pub(crate) enum Ability {
     Groups,
     /// A lock becomes free when its lease is over, whatever its owner does.
     Leases,
-    /// Clients hear what others do with a lock that they do not hold.
+    /// Clients receive events about locks that they do not hold.
     Messages,
     /// The store can be a node of a quorum.
     Node,
@@ -117,7 +117,7 @@ pub(crate) enum Ability {
 
 /// A store under test, as other programs see it.
 pub(crate) trait TestStore {
-    /// What the store can do besides.
+    /// The store's optional features.
     fn abilities(&self) -> &'static [Ability];
 
     /// A new client.
@@ -129,7 +129,7 @@ pub(crate) trait TestStore {
     /// Whether no lock, place in a queue or foreign value is left.
     fn is_empty(&self) -> bool;
 
-    /// A lease that is as short as the store can have it, and ends within twice that time.
+    /// The shortest lease that the store supports. It expires within twice this time.
     fn short(&self) -> Duration {
         SHORT
     }
@@ -139,7 +139,7 @@ pub(crate) trait TestStore {
         false
     }
 
-    /// How many clients receive events. `None` if the store forgets those that left at once.
+    /// How many clients receive events. `None` if the store notices a disconnect immediately.
     fn listeners(&self) -> Option<usize> {
         None
     }
@@ -149,12 +149,12 @@ pub(crate) trait TestStore {
         unreachable!("no other program writes to this store");
     }
 
-    /// Sets a key to something that is no text. For [`Ability::ForeignValues`].
+    /// Sets a key to a value that is not a string. For [`Ability::ForeignValues`].
     fn put_other_type(&self, _key: &str) {
         unreachable!("no other program writes to this store");
     }
 
-    /// Removes what stands under a key. For [`Ability::ForeignValues`].
+    /// Deletes a key. For [`Ability::ForeignValues`].
     fn remove(&self, _key: &str) {
         unreachable!("no other program writes to this store");
     }
@@ -192,7 +192,7 @@ pub(crate) fn kind_of<T: std::fmt::Debug>(outcome: StoreResult<T>) -> StoreError
     outcome.unwrap_err().kind
 }
 
-/// Takes a free lock for whoever is of no interest to the test.
+/// Acquires a lock, and asserts that it was free.
 pub(crate) async fn hold(channel: &dyn Channel, lock: &Lock) {
     assert_eq!(channel.acquire(lock, LEASE).await.unwrap(), Acquired::Granted);
 }
@@ -205,7 +205,7 @@ pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) 
     }
 }
 
-// No test sees their end: on a busy machine, some hundred requests can take a minute.
+// Long enough not to expire in a test: on a busy machine, a few hundred requests can take a minute.
 pub(crate) const LEASE: Duration = Duration::from_secs(300);
 pub(crate) const KEEP: Duration = Duration::from_secs(200);
 pub(crate) const CLAIM: Duration = Duration::from_secs(100);

@@ -1,4 +1,4 @@
-//! What a store does as a node of a quorum.
+//! The contract of a store as a node of a quorum.
 
 use super::*;
 use crate::backend::{Drawn, Freed};
@@ -24,7 +24,7 @@ async fn a_node_frees_a_lock_and_tells_nobody(store: &dyn TestStore) {
     contender.queue(&waits).await;
     assert_eq!(contender.node().free(&holder).await.unwrap(), freed(true));
     assert_eq!(store.get("k"), None);
-    // Its place is still there.
+    // The waiter is still queued.
     hold(&*contender.channel, &holder).await;
     assert_eq!(contender.channel.release(&holder, CLAIM).await.unwrap(), granted_to(&waits));
     contender.hears(Heard::granted(&waits)).await;
@@ -43,7 +43,7 @@ async fn a_round_has_its_contenders_place(store: &dyn TestStore) {
     assert_eq!(contender.contend(&again).await, Contended::Granted);
     assert_eq!(store.get("k").as_deref(), Some("a~2"));
     assert_eq!(contender.queue(&other).await, 0);
-    // A delete of an earlier round does not hit a later one.
+    // The release of an earlier round does not affect a later round.
     assert_eq!(contender.channel.release(&first, CLAIM).await.unwrap(), Released::Taken);
     contender.channel.release(&other, CLAIM).await.unwrap();
     assert_eq!(contender.node().free(&again).await.unwrap(), freed(false));
@@ -96,7 +96,7 @@ async fn a_counter_is_raised_by_the_owner_only_and_never_lowered(store: &dyn Tes
     assert_eq!(next, Drawn::Token(far + 1));
 }
 
-/// A lock that its owner had, and that others wait for or not.
+/// The result of a successful `free`.
 fn freed(is_awaited: bool) -> Freed {
     Freed { released: Released::Freed, is_awaited }
 }

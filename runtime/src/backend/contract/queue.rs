@@ -24,7 +24,7 @@ on_every_store! {
     a_contender_out_of_reach_is_passed_over_and_keeps_its_place: Queue Claims,
 }
 
-/// Only an owner string counts as one: any other text without TTL is no lock.
+/// Without a TTL, only an owner string counts as a lock.
 async fn a_lock_that_lost_its_ttl_is_a_lock(store: &dyn TestStore) {
     let contender = store.contender().await;
     let id = "0123456789abcdef0123456789abcdef";
@@ -42,7 +42,7 @@ async fn a_lock_that_lost_its_ttl_is_a_lock(store: &dyn TestStore) {
     assert_eq!(kind_of(contended), StoreErrorKind::Foreign);
 }
 
-/// Somebody deleted it, or it ended: nobody else tells those who queue.
+/// If the lock was deleted or has expired, no other release will notify the waiters.
 async fn a_release_that_finds_no_lock_serves_the_queue(store: &dyn TestStore) {
     let contender = store.contender().await;
     let [holder, waits] = ["holder", "waits"].map(|owner| lock("k", owner));
@@ -61,7 +61,7 @@ async fn a_contender_takes_a_free_lock(store: &dyn TestStore) {
     assert_eq!(store.get("k").as_deref(), Some("ours"));
 }
 
-/// Without a queue it looks again by itself.
+/// Without a queue, the contender has to poll.
 async fn a_contender_that_cannot_queue_learns_of_the_holder(store: &dyn TestStore) {
     let contender = store.contender().await;
     hold(&*contender.channel, &lock("k", "holder")).await;
@@ -89,7 +89,7 @@ async fn an_owner_that_contends_again_has_the_lock(store: &dyn TestStore) {
     assert_eq!(contender.contend(&second).await, Contended::Mine);
 }
 
-/// Its first try took effect late, when it had contended since.
+/// An owner can be both holder and queued if its first acquire takes effect after it has contended.
 async fn an_owner_with_a_place_leaves_it_with_the_lock(store: &dyn TestStore) {
     let contender = store.contender().await;
     let [holder, first, last] = ["holder", "first", "last"].map(|owner| lock("k", owner));
@@ -116,7 +116,7 @@ async fn contending_needs_a_listening_channel(store: &dyn TestStore) {
 
 async fn contenders_get_the_lock_in_order(store: &dyn TestStore) {
     let holder = lock("k", "holder");
-    // Kept: some stores free what a client has that is gone.
+    // Keep the channel: some stores free the locks of a client that disconnects.
     let first = store.channel().await;
     hold(&*first, &holder).await;
     let mut last = (store.contender().await, holder);
@@ -155,7 +155,7 @@ async fn a_place_ends_with_its_time(store: &dyn TestStore) {
     contender.try_contend(&dead, store.short()).await.unwrap();
     contender.queue(&live).await;
     sleep(2 * store.short()).await;
-    // The dead one no longer counts as ahead, nor does it get the lock.
+    // The expired contender no longer counts as ahead, nor does it get the lock.
     assert_eq!(contender.queue(&live).await, 0);
     let released = contender.channel.release(&holder, CLAIM).await.unwrap();
     assert_eq!(released, granted_to(&live));
@@ -183,7 +183,7 @@ async fn a_grant_lasts_for_the_claim(store: &dyn TestStore) {
     let released = contender.channel.release(&holder, SHORT).await.unwrap();
     assert_eq!(released, granted_to(&granted));
     sleep(2 * SHORT).await;
-    // Not confirmed: whoever looks first has it.
+    // The grant expired unconfirmed, so the first contender to ask gets the lock.
     assert_eq!(contender.contend(&late).await, Contended::Granted);
 }
 
@@ -197,7 +197,7 @@ async fn a_contender_out_of_reach_is_passed_over_and_keeps_its_place(store: &dyn
     store.wait_for_listeners(1).await;
     assert_eq!(here.channel.release(&holder, CLAIM).await.unwrap(), granted_to(&second));
     here.hears(Heard::granted(&second)).await;
-    // It comes back to the place that it had.
+    // After reconnecting, the contender still has its place.
     let back = Contender::on(process).await;
     assert_eq!(back.queue(&first).await, 0);
     assert_eq!(here.channel.release(&second, CLAIM).await.unwrap(), granted_to(&first));
@@ -240,7 +240,7 @@ async fn only_the_one_concerned_is_told(store: &dyn TestStore) {
 }
 
 async fn many_contenders_all_get_their_turn(store: &dyn TestStore) {
-    // More than one run of the script looks at.
+    // Queue more contenders than one run of the release script reads.
     let contender = store.contender().await;
     let mut last = lock("k", "holder");
     hold(&*contender.channel, &last).await;

@@ -1,4 +1,4 @@
-//! Two stores, one behaviour: whatever is asked, the answers are the same.
+//! A differential test: the memory store and Redis give the same answers to random requests.
 
 use super::*;
 use crate::backend::memory::MemoryStore;
@@ -39,7 +39,7 @@ async fn random_requests_have_the_same_answers_on_every_store() {
             assert_eq!(answers[0], *other, "step {step}: action {action} on {lock:?}");
         }
     }
-    // What is said of several keys may come from several nodes.
+    // Events for different keys may come from different nodes, so compare the order per key.
     let heard = |contender: &Contender| {
         let mut heard = contender.events();
         heard.sort_by_key(|news| match news {
@@ -53,7 +53,7 @@ async fn random_requests_have_the_same_answers_on_every_store() {
     }
 }
 
-/// Some want the lock alone, some hold it with others.
+/// A mix of exclusive, shared and limited owners.
 const OWNERS: [&str; 8] = [
     "a",
     "b",
@@ -65,8 +65,8 @@ const OWNERS: [&str; 8] = [
     "d/0000000000000000000000000000000d+3",
 ];
 
-/// Of several holders the one whose place ends last is named. Where two places end in the same millisecond, stores
-/// may differ.
+/// Hides which member of a group is reported. Stores report the member that expires last, and may
+/// differ if two expire in the same millisecond.
 fn one_of_several(owner: &Arc<str>) -> Arc<str> {
     if owner.contains('+') { "several".into() } else { Arc::clone(owner) }
 }
@@ -100,7 +100,7 @@ async fn answer(store: &dyn TestStore, contender: &Contender, lock: &Lock, actio
             })
         }
         18 => {
-            // Another program's doing, and undoing at once most of the time.
+            // Simulate a write by another program. The next arm deletes the key.
             match lock.owner.as_ref() {
                 "a" => store.put(&lock.key, "theirs", None),
                 "b" => store.put_other_type(&lock.key),
@@ -115,7 +115,7 @@ async fn answer(store: &dyn TestStore, contender: &Contender, lock: &Lock, actio
     }
 }
 
-/// A small generator, the same in every run.
+/// A small deterministic random number generator.
 struct Dice(u64);
 
 impl Dice {

@@ -1,4 +1,4 @@
-//! A redis-server of a test's own.
+//! A redis-server for a single test.
 
 use std::env;
 use std::fs;
@@ -15,7 +15,7 @@ use super::{Ability, CLAIM, TestStore};
 use crate::backend::Backend;
 use crate::backend::redis::{RedisBackend, RedisConfig, config_from_url};
 
-/// Killed when dropped.
+/// A running server, killed on drop.
 pub(crate) struct RedisServer {
     process: Mutex<Child>,
     port: u16,
@@ -28,7 +28,7 @@ impl RedisServer {
     }
 
     pub(crate) fn start_with(settings: &[&str]) -> Self {
-        // The port is free now and may not be a moment later.
+        // Retry, since another process may take a free port before the server binds it.
         for _ in 0..10 {
             if let Some(server) = Self::try_start(settings) {
                 return server;
@@ -58,8 +58,8 @@ impl RedisServer {
         self.try_run(words).unwrap()
     }
 
-    /// Stops the process without ending it: connections stay, answers do not come. Waits until it stands,
-    /// since on a busy machine it goes on for some time after the signal.
+    /// Suspends the process: connections stay open, but get no replies. Waits until it has stopped,
+    /// which can take a while on a busy machine.
     pub(crate) fn freeze(&self) {
         self.signal("-STOP");
         while !self.state().starts_with('T') {
@@ -102,7 +102,7 @@ impl RedisServer {
         let server = Self { process: Mutex::new(process), port, directory };
         let deadline = Instant::now() + Duration::from_secs(30);
         while Instant::now() < deadline {
-            // Its own process id: another server may have taken the port.
+            // Check the process id, since another server may have taken the port.
             if server.try_run::<String>(&["INFO", "server"]).is_ok_and(|info| {
                 info.contains(&format!("process_id:{}\r", server.process.lock().unwrap().id()))
             }) {
@@ -127,7 +127,7 @@ impl RedisServer {
         assert!(Command::new("kill").args([signal, &self.id()]).status().unwrap().success());
     }
 
-    /// In the letters of `ps`.
+    /// The process state, as `ps` prints it.
     fn state(&self) -> String {
         let shown = Command::new("ps").args(["-o", "state=", "-p", &self.id()]).output().unwrap();
         assert!(shown.status.success(), "the server is gone");
@@ -166,7 +166,7 @@ impl TestStore for RedisServer {
     }
 
     fn listeners(&self) -> Option<usize> {
-        // One of them is heard by all.
+        // Do not count the channel that all clients share.
         let channels: Vec<String> = self.run(&["PUBSUB", "CHANNELS"]);
         Some(channels.iter().filter(|name| *name != "distlock:all").count())
     }
@@ -197,8 +197,8 @@ impl Drop for RedisServer {
     }
 }
 
-/// In memory, where the system has a place for that: a node of a cluster writes its map down before it
-/// answers, and is silent for as long as a busy disk takes, which can be seconds.
+/// Creates the data folder, in memory if possible. A cluster node saves its configuration before it
+/// replies, which can take seconds on a busy disk.
 fn folder(name: &str) -> PathBuf {
     let in_memory = Path::new("/dev/shm").join(name);
     if fs::create_dir(&in_memory).is_ok() {

@@ -9,7 +9,7 @@ use super::{Ability, LEASE, TestStore};
 use crate::backend::Backend;
 use crate::backend::zookeeper::{ZookeeperBackend, ZookeeperConfig, owners};
 
-/// A path on the shared server, which lasts as long as anybody has one.
+/// A test's root path on the shared server. The server runs as long as any `Path` exists.
 pub(crate) struct Path {
     pub(crate) server: Arc<ZookeeperServer>,
     pub(crate) root: String,
@@ -28,7 +28,7 @@ impl Path {
     }
 
     pub(crate) fn config(&self) -> ZookeeperConfig {
-        // As long as the leases of these tests, so that what is said of the time left is the same.
+        // Make the session as long as `LEASE`, so that remaining times match the other stores.
         let (address, root, session) = (self.server.address(), &self.root, LEASE.as_secs());
         let url = format!("zookeeper://{address}{root}?session={session}s");
         ZookeeperConfig::from_url(&url).unwrap()

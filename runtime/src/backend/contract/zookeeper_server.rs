@@ -1,4 +1,4 @@
-//! A ZooKeeper server of a test's own.
+//! A ZooKeeper server for tests.
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use super::storage;
 
-/// Killed when dropped.
+/// A running server, killed on drop.
 #[derive(Debug)]
 pub(crate) struct ZookeeperServer {
     process: Mutex<Child>,
@@ -21,7 +21,7 @@ pub(crate) struct ZookeeperServer {
 
 impl ZookeeperServer {
     pub(crate) fn start() -> Self {
-        // The port is free now and may not be a moment later.
+        // Retry, since another process may take a free port before the server binds it.
         for _ in 0..10 {
             let server = Self::launch(free_ports::<1>()[0], "", 1);
             if server.is_ready() {
@@ -31,7 +31,7 @@ impl ZookeeperServer {
         panic!("ZooKeeper did not start on any of ten free ports");
     }
 
-    /// Starts three servers that are one ZooKeeper.
+    /// Starts an ensemble of three servers.
     pub(crate) fn start_three() -> [Self; 3] {
         for _ in 0..10 {
             let ports = free_ports::<9>();
@@ -70,7 +70,7 @@ impl ZookeeperServer {
         format!("127.0.0.1:{}", self.port)
     }
 
-    /// Stops the server as a crash does, and starts it again with what it had on the disk.
+    /// Kills the server, and restarts it from its data on disk.
     pub(crate) fn restart(&self) {
         self.kill();
         *self.process() = launch(&self.directory);
@@ -87,17 +87,17 @@ impl ZookeeperServer {
     pub(crate) fn ephemeral_nodes(&self) -> Vec<String> {
         let answer = self.ask("dump").unwrap();
         let (_, nodes) = answer.split_once("Sessions with Ephemerals").unwrap();
-        // What has no path there is a connection.
+        // Entries that are not paths are connections.
         let nodes = nodes.lines().filter_map(|line| line.strip_prefix('\t'));
         nodes.filter(|node| node.starts_with('/')).map(str::to_owned).collect()
     }
 
-    /// Whether it leads the others.
+    /// Whether this server is the ensemble's leader.
     pub(crate) fn is_leader(&self) -> bool {
         self.ask("srvr").is_ok_and(|answer| answer.contains("Mode: leader"))
     }
 
-    /// Sends one of the commands that have four letters.
+    /// Sends a four-letter command.
     pub(crate) fn ask(&self, command: &str) -> io::Result<String> {
         self.ask_within(Duration::from_secs(20), command)
     }
@@ -111,11 +111,11 @@ impl ZookeeperServer {
         Ok(answer)
     }
 
-    /// Waits until it serves. False if it has ended, since another program has its port.
+    /// Waits until the server is ready. False on timeout, or if it exits because its port is taken.
     fn is_ready(&self) -> bool {
         let ours = format!("dataDir={}", self.directory.display());
         let deadline = Instant::now() + Duration::from_secs(120);
-        // A server that is about to begin may never answer what it was asked then.
+        // Use a short timeout: a server may never answer a command that arrives during startup.
         let ask = |command| self.ask_within(Duration::from_secs(2), command);
         while Instant::now() < deadline {
             let is_ours = ask("conf").is_ok_and(|answer| answer.contains(&ours));
@@ -152,9 +152,9 @@ fn free_ports<const COUNT: usize>() -> [u16; COUNT] {
 fn launch(directory: &Path) -> Child {
     let log = fs::File::create(directory.join("log")).unwrap();
     Command::new("java")
-        // It starts sooner that way, and leaves the processors to the tests.
+        // These flags make the JVM start faster and use less CPU.
         .args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto", "-Xmx256m"])
-        // Keys that nobody uses are removed each tenth of a second, not each minute.
+        // Remove unused container nodes every 100 ms instead of every minute.
         .args(["-Dznode.container.checkIntervalMs=100", "-cp", JAR])
         .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain")
         .arg(directory.join("zoo.cfg"))
@@ -165,5 +165,5 @@ fn launch(directory: &Path) -> Child {
         .unwrap_or_else(|error| panic!("cannot start java ({error}): install default-jre-headless"))
 }
 
-/// Debian's package has it there.
+/// The path in Debian's package.
 const JAR: &str = "/usr/share/java/zookeeper.jar";
