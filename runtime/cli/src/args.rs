@@ -1,4 +1,4 @@
-//! What can be typed. The help, the completions and the man page are made of it.
+//! The command-line arguments. The help, completions and man pages are generated from them.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -29,8 +29,8 @@ pub(crate) struct Arguments {
 pub(crate) struct StoreArguments {
     /// Read the store's URL from FILE instead of DISTLOCK_URL
     ///
-    /// DISTLOCK_URL_FILE names such a file, too. There is no option for the URL itself: its password would
-    /// stand in the list of processes.
+    /// DISTLOCK_URL_FILE names such a file, too. There is no option for the URL itself: its
+    /// password would be visible in the process list.
     #[arg(long, value_name = "FILE", global = true, display_order = 100)]
     pub(crate) url_file: Option<PathBuf>,
 }
@@ -43,7 +43,7 @@ pub(crate) enum Command {
     Watch(WatchArguments),
     Unlock(UnlockArguments),
     Doctor(DoctorArguments),
-    /// Make the tables for locks in PostgreSQL, MariaDB or MySQL, or bring them up to date
+    /// Create or update the lock tables in PostgreSQL, MariaDB or MySQL
     Migrate,
     /// Write the completions for a shell, as in: eval "$(distlock completions bash)"
     Completions {
@@ -60,11 +60,11 @@ pub(crate) enum Command {
 #[derive(Args, Debug)]
 #[command(after_long_help = RUN_HELP)]
 pub(crate) struct RunArguments {
-    /// Do not wait: if somebody else has the lock, end with 124
+    /// Do not wait: exit with 124 if the lock is held
     #[arg(short, long, conflicts_with = "wait")]
     pub(crate) nonblock: bool,
 
-    /// Wait so long at most, such as 5s or 2m; without this, wait until the lock is free
+    /// Wait at most TIME, such as 5s or 2m; by default, wait until the lock is free
     #[arg(short, long, value_name = "TIME", value_parser = duration::parse)]
     pub(crate) wait: Option<Duration>,
 
@@ -72,29 +72,30 @@ pub(crate) struct RunArguments {
     #[arg(long, value_name = "TIME", value_parser = duration::parse_lease, default_value = "10s")]
     pub(crate) lease: Duration,
 
-    /// Hold the lock together with others that say --shared, and with nobody else
+    /// Share the lock with other --shared holders, and with nobody else
     #[arg(long, conflicts_with = "max_holders")]
     pub(crate) shared: bool,
 
-    /// Let at most N hold the lock at once
+    /// Allow at most N holders at once
     #[arg(long, value_name = "N")]
     pub(crate) max_holders: Option<u32>,
 
-    /// Keep the lock for at least so long, however fast the command is; implies --nonblock without --wait
+    /// Keep the lock for at least TIME, however fast the command is; implies --nonblock without
+    /// --wait
     ///
-    /// For a job that each machine starts at the same minute, and that is to run once.
+    /// For a job that every machine starts in the same minute, but that should run only once.
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     pub(crate) min_hold: Option<Duration>,
 
-    /// End with CODE instead of 124 if the lock was not obtained
+    /// Exit with CODE instead of 124 if the lock was not obtained
     #[arg(short = 'E', long, value_name = "CODE", default_value_t = exit::BUSY)]
     pub(crate) conflict_exit_code: u8,
 
-    /// Write to FILE how it ended, in one line: "exited 0", "busy", "lost", ...
+    /// Write the outcome to FILE, as one line: "exited 0", "busy", "lost", ...
     #[arg(long, value_name = "FILE")]
     pub(crate) status: Option<PathBuf>,
 
-    /// The name of the lock, as it stands in the store
+    /// The key of the lock, exactly as it is stored
     pub(crate) key: String,
 
     /// The command and its arguments
@@ -104,14 +105,14 @@ pub(crate) struct RunArguments {
 
 /// List the locks that are held
 ///
-/// On Redis it looks at all keys of the server, which needs the right +scan.
+/// On Redis this scans all keys of the server, which needs the right +scan.
 #[derive(Args, Debug)]
 pub(crate) struct ListArguments {
     /// Only keys that begin with PREFIX
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
 
-    /// One JSON object for each holder, a line each
+    /// Print one line of JSON for each holder
     #[arg(long)]
     pub(crate) json: bool,
 }
@@ -119,17 +120,17 @@ pub(crate) struct ListArguments {
 /// Show who holds a lock, and who waits for it
 #[derive(Args, Debug)]
 pub(crate) struct InspectArguments {
-    /// The name of the lock, as it stands in the store
+    /// The key of the lock, exactly as it is stored
     pub(crate) key: String,
 
-    /// A JSON object
+    /// Print a JSON object
     #[arg(long)]
     pub(crate) json: bool,
 }
 
 /// Watch locks at the terminal: who holds them, who waits, what looks wrong
 ///
-/// The arrow keys choose a lock, x ends its hold after a question, q quits.
+/// The arrow keys select a lock, x ends its hold after a confirmation, q quits.
 #[derive(Args, Debug)]
 pub(crate) struct WatchArguments {
     /// Only keys that begin with PREFIX
@@ -139,8 +140,8 @@ pub(crate) struct WatchArguments {
 
 /// Take a lock from its holder, and give it to the next in line
 ///
-/// Only the holders lose it that are shown before. They are told first, and have half a second to stop. The work of
-/// one that does not listen goes on beside that of the next one.
+/// Only the holders that are shown lose the lock. They are notified first, and have half a second
+/// to stop. A holder that does not listen keeps working alongside the next holder.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
 Exit codes:
@@ -148,22 +149,22 @@ Exit codes:
   1    nothing was changed, or somebody else holds it by now
   125  the store could not be asked")]
 pub(crate) struct UnlockArguments {
-    /// The name of the lock, as it stands in the store
+    /// The key of the lock, exactly as it is stored
     pub(crate) key: String,
 
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     pub(crate) yes: bool,
 
-    /// Only from this holder, such as web-3:4711, where several hold the lock
+    /// Remove only this holder, such as web-3:4711, if the lock has several
     #[arg(long, value_name = "NAME")]
     pub(crate) owner: Option<String>,
 }
 
 /// Check the store: version, rights, eviction, replicas, messages, clock, round trip
 ///
-/// It shows what is right, what is not, and the line that mends it. For that it takes a lock of its own, and tries
-/// commands that change nothing.
+/// Shows the result of each check, and how to fix each problem. The checks take a lock of their
+/// own, and try commands that change nothing.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
 Exit codes:
@@ -171,7 +172,7 @@ Exit codes:
   1    something is wrong
   125  there is no store to check")]
 pub(crate) struct DoctorArguments {
-    /// One JSON object for each line
+    /// Print one line of JSON for each check
     #[arg(long)]
     pub(crate) json: bool,
 }
