@@ -1,4 +1,4 @@
-//! Durations as people type them: as everywhere in distlock, and a bare number of seconds as `flock` has it.
+//! Parses duration arguments: distlock's usual syntax, or a bare number of seconds as in `flock`.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     distlock_template::duration(text).map_err(|error| error.to_string())
 }
 
-/// A lease: long enough for a command to end before the lock does.
+/// Parses a lease, which must leave a command time to exit before the lock expires.
 pub(crate) fn parse_lease(text: &str) -> Result<Duration, String> {
     let lease = parse(text)?;
     if lease < LEAST_LEASE {

@@ -1,4 +1,4 @@
-//! What packages install beside the program, made from the same source as its help.
+//! Generates shell completions and man pages from the argument definitions.
 
 use std::fs::create_dir_all;
 use std::io::{self, Write, stdout};
@@ -10,7 +10,7 @@ use clap_mangen::Man;
 
 use crate::args::Arguments;
 
-/// Writes what has `shell` complete our arguments.
+/// Writes the completion script for `shell`.
 pub(crate) fn completions(shell: Shell) -> io::Result<()> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Arguments::command(), "distlock", &mut script);

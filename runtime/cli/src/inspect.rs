@@ -24,7 +24,7 @@ pub(crate) async fn inspect(
     Ok(0)
 }
 
-/// Says it in words.
+/// Prints the status in human-readable form.
 pub(crate) fn print(status: &LockStatus, out: &mut impl Write) -> io::Result<()> {
     let key = visible(status.key());
     let is_free = status.holders().is_empty();

@@ -1,4 +1,4 @@
-//! Locks for programs. Names are added here and never change.
+//! JSON output. Fields may be added, but are never renamed.
 
 use std::io::{self, Write, stdout};
 use std::time::Duration;
@@ -14,7 +14,7 @@ pub(crate) fn holder(holder: &LockHolder) -> Value {
     value
 }
 
-/// A lock, with all who hold it and wait for it.
+/// A lock with its holders and waiters.
 pub(crate) fn status(status: &LockStatus) -> Value {
     json!({
         "key": status.key(),
@@ -28,7 +28,7 @@ fn owner(owner: &LockOwner) -> Value {
     let max_holders = match owner.kind() {
         LockKind::Exclusive => json!(1),
         LockKind::Limited(limit) => json!(limit),
-        // Any number.
+        // No limit.
         _ => Value::Null,
     };
     json!({
@@ -40,7 +40,7 @@ fn owner(owner: &LockOwner) -> Value {
     })
 }
 
-/// `null` for what does not end by itself.
+/// Converts to milliseconds, or to `null` for a hold that never expires.
 fn milliseconds(duration: Duration) -> Value {
     u64::try_from(duration.as_millis()).map_or(Value::Null, Into::into)
 }

@@ -28,7 +28,7 @@ pub(crate) async fn list(locks: &LockClient, arguments: &ListArguments) -> Resul
     Ok(0)
 }
 
-/// Each holder of each lock under `prefix` once, in the order of the keys.
+/// Lists the holders of all locks under `prefix`, sorted by key and without duplicates.
 pub(crate) async fn all(locks: &LockClient, prefix: &str) -> Result<Vec<LockHolder>, String> {
     let mut holders = Vec::new();
     let mut pages = locks.locks(prefix);

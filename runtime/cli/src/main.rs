@@ -57,7 +57,7 @@ fn main() -> ExitCode {
     code.into()
 }
 
-/// Does something with the locks of the store.
+/// Connects to the store and runs `action`. Returns the exit code.
 fn look(store: &StoreArguments, action: impl AsyncFnOnce(&LockClient) -> Result<u8, String>) -> u8 {
     finish(async {
         let locks = store::builder(store)?.connect().await.map_err(|error| error.to_string())?;

@@ -1,4 +1,4 @@
-//! The store, by a URL that nobody sees in the list of processes.
+//! Reads the store's URL from the environment or a file, to keep it out of the process list.
 
 use std::env::{self, VarError};
 use std::fs;
@@ -8,13 +8,13 @@ use distlock::{LockClient, LockClientBuilder};
 
 use crate::args::StoreArguments;
 
-/// A client of the store that the user has named, with settings to come.
+/// A client builder for the configured store.
 pub(crate) fn builder(arguments: &StoreArguments) -> Result<LockClientBuilder, String> {
     // Services may allow longer keys than the default, and people must be able to free those, too.
     Ok(LockClient::builder().url(url(arguments)?).max_key_bytes(64 * 1024))
 }
 
-/// Refuses a URL that this program was built without, and says how to get one that has it.
+/// Rejects a URL that needs features missing from this build, and names them.
 fn built_in(url: String) -> Result<String, String> {
     let scheme = url.split(':').next().unwrap_or_default();
     let missing =
@@ -29,7 +29,7 @@ fn built_in(url: String) -> Result<String, String> {
     ))
 }
 
-/// As the user has set it.
+/// The URL that the user has configured.
 pub(crate) fn url(arguments: &StoreArguments) -> Result<String, String> {
     set_url(arguments).and_then(built_in)
 }

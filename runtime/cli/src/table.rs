@@ -1,4 +1,4 @@
-//! Rows under a heading, for people.
+//! Tables for human-readable output.
 
 use std::io::{self, IsTerminal, Write, stdout};
 
@@ -6,7 +6,7 @@ use unicode_width::UnicodeWidthStr;
 
 use crate::text::{cut, pad};
 
-/// Rows of as many cells as the heading has. The first column gives way where the terminal is too narrow.
+/// A table with a heading. The first column shrinks if the terminal is too narrow.
 #[derive(Debug)]
 pub(crate) struct Table<const COLUMNS: usize> {
     heading: [&'static str; COLUMNS],
@@ -40,7 +40,7 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
         std::iter::once(line(self.heading)).chain(rows).collect()
     }
 
-    /// Writes it. Where no person looks, nothing is cut.
+    /// Prints the table. Lines are truncated only on a terminal.
     pub(crate) fn print(&self) -> io::Result<()> {
         let mut out = stdout().lock();
         let columns = if out.is_terminal() { width() } else { usize::MAX };
@@ -55,7 +55,7 @@ pub(crate) fn width() -> usize {
 
 const GAP: &str = "  ";
 
-/// The first column is not narrower than this.
+/// The first column does not shrink below this width.
 const LEAST: usize = 16;
 
 #[cfg(test)]

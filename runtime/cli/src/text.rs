@@ -1,4 +1,4 @@
-//! Text for people: one row each, whatever stands in a key or in the name of an owner.
+//! Formats values for display on one line, whatever characters a key or an owner contains.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use distlock::{LockKind, LockOwner};
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
-/// The text with everything as an escape sequence that would move the cursor, end the row or be invisible.
+/// Escapes every character that would move the cursor, end the line or be invisible.
 pub(crate) fn visible(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for character in text.chars() {
@@ -32,7 +32,7 @@ fn is_hidden(character: char) -> bool {
         | 0xe0000..=0xe007f)
 }
 
-/// The beginning of `text` that fits into so many columns, with `…` if something is left out.
+/// Truncates `text` to a width of `columns`, ending it with `…` if it was cut.
 pub(crate) fn cut(text: &str, columns: usize) -> String {
     if text.width() <= columns {
         return text.to_owned();
@@ -51,12 +51,12 @@ pub(crate) fn cut(text: &str, columns: usize) -> String {
     cut
 }
 
-/// Adds spaces up to so many columns.
+/// Pads `text` with spaces to a width of `columns`.
 pub(crate) fn pad(text: &str, columns: usize) -> String {
     format!("{text}{}", " ".repeat(columns.saturating_sub(text.width())))
 }
 
-/// The name of the process, or whatever another program has written.
+/// The owner's instance name, or the raw value if another program wrote it.
 pub(crate) fn who(owner: &LockOwner) -> String {
     visible(owner.instance().unwrap_or(owner.as_str()))
 }
@@ -69,13 +69,13 @@ pub(crate) fn kind(owner: &LockOwner) -> String {
     }
 }
 
-/// What is left of a lease.
+/// Formats the remaining time of a lease.
 pub(crate) fn remaining(remaining: Duration) -> String {
     let has_end = remaining != Duration::MAX;
     if has_end { format!("{} left", time(remaining)) } else { "as long as it runs".to_owned() }
 }
 
-/// A duration with two units at most: a person wants to know whether it is seconds or hours.
+/// Formats a duration with at most two units, which is enough to show its magnitude.
 pub(crate) fn time(time: Duration) -> String {
     let seconds = time.as_secs();
     match seconds {

@@ -1,4 +1,4 @@
-//! `distlock unlock`: takes a lock from its holder, for an operator who knows that it must go.
+//! `distlock unlock`: lets an operator take a lock from its holder by force.
 
 use std::io::{IsTerminal, Write, stderr, stdin};
 
@@ -42,7 +42,7 @@ pub(crate) async fn unlock(locks: &LockClient, arguments: &UnlockArguments) -> R
     Ok(code)
 }
 
-/// What became of it, in words.
+/// Describes the result of a forced unlock.
 pub(crate) fn describe(holder: &LockHolder, unlocked: ForcedUnlock) -> String {
     let name = who(holder.owner());
     if !unlocked.was_held() {

@@ -1,4 +1,4 @@
-//! What was found out, and how it is shown.
+//! The results of the checks, and their output.
 
 use std::io::{self, IsTerminal, Write, stdout};
 
@@ -14,14 +14,14 @@ pub(crate) struct Finding {
     what: &'static str,
     state: State,
     text: String,
-    /// The line that mends it.
+    /// A command or instruction that fixes the problem.
     remedy: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Right,
-    /// It is good to know, and nothing is wrong.
+    /// For information only.
     Note,
     Wrong,
 }
@@ -55,7 +55,8 @@ impl Finding {
         }
     }
 
-    /// In columns. A long text goes on in the lines below, a remedy never does: it is to be copied.
+    /// Formats the finding in columns. The text wraps, but the remedy does not, so it can be
+    /// copied.
     fn lines(&self, columns: usize) -> Vec<String> {
         let mut lines = wrap(&visible(&self.text), columns.saturating_sub(TEXT_AT).max(20));
         let first = format!("{:<7}{:<13}{}", self.sign(), self.what, lines.remove(0));
@@ -85,7 +86,7 @@ pub(super) fn print(findings: &[Finding], as_json: bool) -> io::Result<()> {
     Ok(())
 }
 
-/// Breaks `text` between words, where a line would be longer.
+/// Wraps `text` between words to a width of `columns`.
 fn wrap(text: &str, columns: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split(' ') {
@@ -102,7 +103,7 @@ fn wrap(text: &str, columns: usize) -> Vec<String> {
     lines
 }
 
-/// Columns of sign and name.
+/// The column at which the text starts, after the state and the name.
 const TEXT_AT: usize = 20;
 
 #[cfg(test)]

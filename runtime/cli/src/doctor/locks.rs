@@ -1,4 +1,4 @@
-//! What shows on any store: whether a lock works, and how fast.
+//! Checks for every store: whether locking works, and how fast it is.
 
 use std::time::{Duration, Instant};
 
@@ -42,7 +42,7 @@ pub(super) async fn check(
     Ok(findings)
 }
 
-/// The one in the middle of three: a busy machine is slow now and then.
+/// The median time of three hand-overs, since a busy machine is occasionally slow.
 async fn usual_hand_over(
     locks: &LockClient,
     other: &LockClient,
@@ -65,7 +65,8 @@ async fn hand_over(
     let held = locks.lock(key).acquire().await?;
     let waiting = other.lock(key).acquire();
     tokio::pin!(waiting);
-    // It has to stand in the queue. Where the store does not say so, some time has to do.
+    // Wait until the second client is queued, or for a fixed time if the store does not list
+    // waiters.
     for _ in 0..50 {
         if timeout(Duration::from_millis(10), &mut waiting).await.is_ok() {
             break;
@@ -74,7 +75,7 @@ async fn hand_over(
             break;
         }
     }
-    // Messages have to be subscribed to first.
+    // Give the waiter time to subscribe.
     let _ = timeout(Duration::from_millis(50), &mut waiting).await;
     let start = Instant::now();
     let (released, next) = tokio::join!(held.release(), waiting);
@@ -105,9 +106,9 @@ async fn round_trip(locks: &LockClient, key: &LockKey) -> Result<Duration, LockE
     Ok(times[times.len() / 2])
 }
 
-/// Begins the keys that are used for a trial. The rights of an application include them.
+/// The prefix of the keys that the checks use. An application's ACL covers them.
 pub(super) const KEYS: &str = "distlock:doctor:";
 
-/// Without messages it takes some tenths of a second.
+/// The threshold for a slow hand-over. Without messages it takes some tenths of a second.
 const LATE: Duration = Duration::from_millis(150);
 const SLOW: Duration = Duration::from_millis(20);

@@ -1,4 +1,4 @@
-//! `distlock doctor`: what is right about a store, what is not, and what mends it.
+//! `distlock doctor`: checks a store and suggests fixes.
 
 use self::finding::Finding;
 use crate::args::{DoctorArguments, StoreArguments};

@@ -8,13 +8,13 @@ use super::finding::Finding;
 use super::redis::compare_clocks;
 
 pub(super) async fn check(url: &str) -> Vec<Finding> {
-    // The client of the locks says better why it cannot connect.
+    // `locks::check` reports a failed connection, with a better message.
     let Ok((client, connection)) = tokio_postgres::connect(&without_direct(url), NoTls).await
     else {
         return Vec::new();
     };
     tokio::spawn(connection);
-    // One value, as text.
+    // Runs a query and returns its first value as text.
     let ask = async |statement: &str| -> Option<String> {
         let answer = client.simple_query(statement).await.ok()?;
         answer.iter().find_map(|message| match message {
@@ -66,14 +66,14 @@ async fn rights(ask: impl AsyncFn(&str) -> Option<String>) -> Finding {
     Finding::right("rights", "all that are needed")
 }
 
-/// `direct` is a parameter of ours, which the server would refuse.
+/// Removes distlock's own URL parameter `direct`, which the server would refuse.
 fn without_direct(url: &str) -> String {
     let Some((address, parameters)) = url.split_once('?') else { return url.to_owned() };
     let others: Vec<_> = parameters.split('&').filter(|one| !one.starts_with("direct=")).collect();
     if others.is_empty() { address.to_owned() } else { format!("{address}?{}", others.join("&")) }
 }
 
-/// The lag is hidden from users who may not see it.
+/// Lists the standbys. Their lag is omitted if the user may not see it.
 const STANDBYS: &str = "SELECT string_agg(coalesce(nullif(application_name, ''), 'unnamed') || ' (' || sync_state || \
                         coalesce(', ' || round(extract(epoch FROM replay_lag)::numeric, 1) || ' s behind', '') || ')', \
                         ', ') FROM pg_stat_replication";

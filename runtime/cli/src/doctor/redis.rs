@@ -10,7 +10,7 @@ use super::rights;
 use super::servers::{self, Server};
 use crate::text::time;
 
-/// Looks at each Redis server of the store, if it has any.
+/// Checks each Redis server of the store, if it has any.
 pub(super) async fn check(url: &str) -> Vec<Finding> {
     let servers = match servers::find(url).await {
         Ok(servers) => servers,
@@ -24,7 +24,8 @@ pub(super) async fn check(url: &str) -> Vec<Finding> {
     findings
 }
 
-/// Looks at the server as its user may. What the user may not ask is left out, except for the missing right.
+/// Checks one server as the URL's user. Forbidden checks are skipped, and the missing right is
+/// reported.
 async fn check_server(server: &Server, url: &str) -> Vec<Finding> {
     let mut connection = match server.connect().await {
         Ok(connection) => connection,
@@ -58,7 +59,7 @@ impl Info {
     }
 
     fn version(&self) -> Option<Finding> {
-        // Valkey tells a version of Redis as well, for old clients.
+        // Valkey also reports a Redis version, for old clients.
         let valkey = self.get("valkey_version").map(|version| format!("Valkey {version}"));
         let version = self.get("redis_version")?;
         let mut numbers = version.split('.').map_while(|number| number.parse::<u32>().ok());
@@ -123,9 +124,9 @@ impl Info {
 struct Replica {
     name: String,
     state: String,
-    /// How many bytes of what was written it has.
+    /// The replication offset that the replica has acknowledged, in bytes.
     has: u64,
-    /// When it last said so.
+    /// Seconds since its last acknowledgement.
     seconds: u64,
 }
 
@@ -152,7 +153,8 @@ async fn clock(connection: &mut MultiplexedConnection) -> Option<Finding> {
     Some(compare_clocks(theirs))
 }
 
-/// Leases do not depend on it, but fencing tokens after a failover do, and whoever compares logs.
+/// Compares the server's clock with ours. Skew does not affect leases, but it does affect fencing
+/// tokens after a failover, and comparing logs.
 pub(super) fn compare_clocks(theirs: Duration) -> Finding {
     let ours = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let apart = ours.abs_diff(theirs);
@@ -164,7 +166,7 @@ pub(super) fn compare_clocks(theirs: Duration) -> Finding {
 }
 
 const OLDEST: (u32, u32) = (6, 2);
-/// Replicas tell each second how far they are.
+/// The highest acceptable lag in seconds. Replicas report their offset once a second.
 const LATE: u64 = 3;
 const MUCH: u64 = 1 << 20;
 const APART: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! What the user may do at a Redis server. Each command is tried in a way that changes nothing.
+//! Checks the user's rights on a Redis server. Each command is tried in a way that changes nothing.
 
 use redis::aio::MultiplexedConnection;
 use redis::{RedisResult, cmd};
@@ -23,7 +23,7 @@ const RIGHTS: &[(&str, &str)] = &[
     ("+zscore", "ZSCORE K x"),
     ("+zrank", "ZRANK K x"),
     ("+xadd", "XADD K NOMKSTREAM * x x"),
-    // This one writes, and the next ones remove it.
+    // `HSET` creates the key, and the following commands remove it.
     ("+hset", "HSET K x x"),
     ("+hget", "HGET K x"),
     ("+pexpire", "PEXPIRE K 1000"),
@@ -39,7 +39,7 @@ const RIGHTS: &[(&str, &str)] = &[
     ("+info", "INFO server"),
 ];
 
-/// Lists of locks need it, locks do not.
+/// Needed to list locks, but not to take them.
 const TO_LIST: (&str, &str) = ("+scan", "SCAN 0 COUNT 1");
 
 pub(super) async fn check(
@@ -58,7 +58,7 @@ pub(super) async fn check(
     missing.sort_unstable();
     missing.dedup();
     if !missing.is_empty() {
-        // A shell has its own ideas of patterns.
+        // Quote the characters that a shell would interpret.
         let quoted = |right: &&str| {
             if right.contains(['*', '|']) { format!("'{right}'") } else { (*right).to_owned() }
         };
@@ -118,7 +118,8 @@ fn needed(scheme: &str) -> Vec<(&'static str, &'static str)> {
     rights
 }
 
-/// What is to be granted, if the server has refused. Any other answer says that it would not.
+/// Returns the right to grant if the reply is `NOPERM`. Any other reply means the command is
+/// allowed.
 fn refusal<'r>(answer: &RedisResult<()>, right: &'r str) -> Option<&'r str> {
     let error = answer.as_ref().err().filter(|error| error.code() == Some("NOPERM"))?;
     let text = error.detail().unwrap_or_default();
@@ -139,7 +140,7 @@ mod tests {
 
     #[test]
     fn rights_are_those_of_the_manual() {
-        // The package alone has no manual.
+        // The published package does not include the manual.
         let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/servers.md");
         let Ok(page) = std::fs::read_to_string(page) else { return };
         let line = page.lines().find(|line| line.starts_with("ACL SETUSER app ")).unwrap();

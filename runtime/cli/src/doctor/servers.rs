@@ -1,4 +1,4 @@
-//! The Redis servers that have the locks of a store, and a connection to each.
+//! Finds the Redis servers of a store and connects to them.
 
 use std::error::Error;
 use std::time::Duration;
@@ -12,12 +12,12 @@ type Found<T> = Result<T, Box<dyn Error>>;
 pub(super) struct Server {
     /// Host and port, where the store has several servers.
     pub(super) name: Option<String>,
-    /// Its scheme is that without TLS.
+    /// The URL, with the plain scheme even if `has_tls` is set.
     url: String,
     has_tls: bool,
 }
 
-/// The masters behind a URL that the library has accepted. Other stores have none.
+/// Finds the masters for a URL that the library has accepted. Empty if the store is not Redis.
 pub(super) async fn find(url: &str) -> Found<Vec<Server>> {
     let url = url.strip_prefix("redisson+").unwrap_or(url);
     let (scheme, rest) = url.split_once("://").unwrap_or_default();
@@ -89,7 +89,7 @@ impl Server {
     }
 }
 
-/// Trusts the authorities of this machine, as the library does.
+/// Connects with TLS, trusting the system's root certificates as the library does.
 #[cfg(feature = "tls")]
 async fn connect_by_tls(
     client: &Client,
@@ -120,7 +120,7 @@ async fn connect_by_tls(
     Ok(connection)
 }
 
-/// The first of the servers that knows an answer, with that answer.
+/// Asks the servers in turn. Returns the first whose reply is not nil, with that reply.
 async fn first_answer(
     servers: impl Iterator<Item = Server>,
     question: &Cmd,
@@ -139,7 +139,7 @@ async fn first_answer(
     outcome
 }
 
-/// Of a reply that begins with a host and a port. Without a host it means that of the server that was `asked`.
+/// Reads `host:port` from the start of a reply. An empty host means the host of `asked`.
 fn address(reply: &Value, asked: &Server) -> Option<String> {
     let [host, port, ..] = reply.as_sequence()? else { return None };
     let mut host: String = redis::from_redis_value_ref(host).unwrap_or_default();

@@ -1,4 +1,5 @@
-//! The process that the user has started. It passes on what happens to it, and stops and ends as the command does.
+//! The front: the process that the user started. It forwards signals to the keeper, and stops and
+//! exits when the command does.
 
 use std::env;
 use std::io;
@@ -17,20 +18,20 @@ use crate::args::RunArguments;
 use crate::exit;
 use crate::say::say;
 
-/// How far the keeper has come, as its notices say.
+/// The keeper's progress. Each `NOTICE` from it advances one stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Waiting,
-    /// It has the lock, and may start the command.
+    /// The keeper has the lock, and may start the command.
     Starting,
     Running,
-    /// The command has ended, but not all that it has started.
+    /// The command has exited, but some of its descendants still run.
     Ended,
 }
 
 pub(super) fn stand(options: &RunArguments) -> u8 {
     let terminal = Terminal::remember();
-    // Before there is a keeper, so that no signal is missed.
+    // Listen before starting the keeper, so that no signal is missed.
     let started = signals::listen().and_then(|signals| Ok((signals, start_keeper()?)));
     let (mut signals, mut keeper) = match started {
         Ok(started) => started,
@@ -51,7 +52,7 @@ pub(super) fn stand(options: &RunArguments) -> u8 {
                         terminal.restore();
                     }
                     if is_interrupted && code == exit::BY_SIGNAL + 2 {
-                        // A shell leaves its loop only if the program that was interrupted says so in this way.
+                        // A shell only leaves its loop if the interrupted program dies of SIGINT.
                         let _ =
                             signal_hook::low_level::emulate_default_handler(Signal::SIGINT as i32);
                     }
@@ -66,8 +67,8 @@ pub(super) fn stand(options: &RunArguments) -> u8 {
                 is_interrupted |= is_typed && signal == Signal::SIGINT;
                 match stage {
                     Stage::Running | Stage::Ended if is_typed => {}
-                    // The command is just being started: if it is not there yet, it must not be. Twice the signal would
-                    // be wrong, too, so the keeper does not pass this on.
+                    // If the command has not started yet, it must not start. If it has, it must not
+                    // get the signal twice. So send `NOTICE`, which the keeper does not forward.
                     Stage::Starting if is_typed => drop(kill(id, NOTICE)),
                     _ => drop(kill(id, signal)),
                 }
@@ -77,16 +78,16 @@ pub(super) fn stand(options: &RunArguments) -> u8 {
     exit::FAILED
 }
 
-/// The next stage, once the keeper has given notice.
+/// Advances the stage after a `NOTICE` from the keeper.
 fn next(stage: Stage, keeper: Pid) -> Stage {
     match stage {
         Stage::Waiting => {
-            // Ctrl-Z reaches the command, too. That may first put the terminal in order, or not stop at all. If this
-            // process stopped at once, the shell's `fg` could come before the command has stopped, and nobody would let
-            // that go on.
+            // Ctrl-Z also reaches the command, which may restore the terminal first, or not stop at
+            // all. If the front stopped at once, `fg` could come before the command has stopped,
+            // and nothing would resume the command.
             let _ = stopping().thread_block();
-            // What has come before went to the keeper, and it sees that first. While this process is stopped, it
-            // cannot answer, and so nothing is started.
+            // Let the keeper start the command. It sees any signal forwarded earlier first. A
+            // stopped front cannot reply, so no command starts while it is stopped.
             let _ = kill(keeper, NOTICE);
             Stage::Starting
         }
@@ -103,8 +104,9 @@ fn next(stage: Stage, keeper: Pid) -> Stage {
     }
 }
 
-/// Ctrl-Z may have been typed before the command could get it. A command with a handler does not get it again: if it
-/// has got it already, it would stop a second time, right after `fg`. If it has not, the key must be typed again.
+/// Resends a Ctrl-Z that may have been typed before the command started. A command with a SIGTSTP
+/// handler is exempt: if it got the first signal, it would stop again right after `fg`. If it did
+/// not, the user must press the key again.
 fn repeat_ctrl_z(keeper: Pid) {
     let job = processes::below(&processes::all(), |one| one.parent == keeper);
     if !job.iter().any(|one| signals::is_caught_by(one.id, Signal::SIGTSTP)) {
@@ -112,30 +114,30 @@ fn repeat_ctrl_z(keeper: Pid) {
     }
 }
 
-/// Stops with the command, until the shell lets both go on. The keeper hears of that, since a command with a process
-/// group of its own, such as an interactive shell, goes on only by it.
+/// Stops the front along with the command, until the shell resumes both. Then notifies the keeper,
+/// which must resume a command that has its own process group, such as an interactive shell.
 fn stop(keeper: Pid) {
     let processes = processes::all();
     let mut commands = processes.iter().filter(|one| one.parent == keeper);
     if signals::is_pending(Signal::SIGTSTP) {
         if commands.any(|one| one.is_stopped || processes::is_held_by_child(one.id)) {
-            // By this signal a shell knows that Ctrl-Z was typed, and leaves its loop.
+            // Stopping by SIGTSTP tells the shell that Ctrl-Z was typed, so it leaves its loop.
             let typed = SigSet::from(Signal::SIGTSTP);
             let _ = typed.thread_unblock();
             let _ = typed.thread_block();
         }
     } else if commands.any(|one| one.is_stopped) {
-        // If none is stopped, the whole job was, and goes on already.
+        // If no command is stopped, the whole job was stopped and has already resumed.
         let _ = raise(Signal::SIGSTOP);
     }
     let _ = kill(keeper, Signal::SIGCONT);
 }
 
 fn start_keeper() -> io::Result<Child> {
-    // If the keeper is killed, all that it has started comes to us.
+    // If the keeper is killed, its descendants are reparented to this process.
     #[cfg(target_os = "linux")]
     nix::sys::prctl::set_child_subreaper(true)?;
-    // By this name the program is found even if an update has replaced it.
+    // `/proc/self/exe` works even if an update has replaced the binary.
     let program =
         if cfg!(target_os = "linux") { "/proc/self/exe".into() } else { env::current_exe()? };
     let mut command = Command::new(program);
@@ -144,7 +146,7 @@ fn start_keeper() -> io::Result<Child> {
         .args(env::args_os().skip(1))
         .env(keeper::FRONT, std::process::id().to_string())
         .process_group(0);
-    // Stopped on its way into its own group, the keeper would never run.
+    // If the keeper were stopped before it is in its own process group, it would never run.
     let _ = stopping().thread_block();
     let started = command.spawn();
     let _ = stopping().thread_unblock();

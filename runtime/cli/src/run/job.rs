@@ -1,4 +1,4 @@
-//! The command and all that it has started.
+//! The command and its descendants.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -22,14 +22,14 @@ use super::signals::stopping;
 use super::{keeper, terminal};
 use crate::say::say;
 
-/// What runs under the lock: the command, its descendants, and what these have left behind, unless it went into a session
-/// of its own, as daemons do.
+/// The processes that run under the lock: the command and its descendants, including orphans.
+/// Orphans in a session of their own, such as daemons, are excluded.
 #[derive(Debug)]
 pub(super) struct Job {
     command: Pid,
     end: Option<Outcome>,
     is_stopped: bool,
-    /// It has stopped since `has_stopped_again` was asked.
+    /// Whether the command has stopped since the last call of `has_stopped_again`.
     is_newly_stopped: bool,
 }
 
@@ -41,7 +41,7 @@ impl Job {
         front: Pid,
     ) -> Result<Self, Outcome> {
         let Some((program, arguments)) = words.split_first() else { return Err(Outcome::NotFound) };
-        // It is gone if the front is.
+        // This fails if the front has died.
         let Ok(group) = getpgid(Some(front)) else {
             return Err(Outcome::Interrupted(Signal::SIGKILL));
         };
@@ -66,12 +66,12 @@ impl Job {
         }
     }
 
-    /// How the command ended, once nothing runs any more that it has started.
+    /// The command's outcome, once all processes of the job have exited.
     pub(super) fn end(&self) -> Option<Outcome> {
         self.end.filter(|_| self.members().is_empty())
     }
 
-    /// Whether the command has ended, whatever it has left behind.
+    /// Whether the command itself has exited. Its descendants may still run.
     pub(super) fn has_command_ended(&self) -> bool {
         self.end.is_some()
     }
@@ -80,17 +80,17 @@ impl Job {
         self.is_stopped
     }
 
-    /// Whether the command is stopped, and was not yet when this was asked last.
+    /// Whether the command has stopped since the last call.
     pub(super) fn has_stopped_again(&mut self) -> bool {
         mem::take(&mut self.is_newly_stopped)
     }
 
-    /// Whether the command cannot stop, and does nothing either, since a child of it is stopped.
+    /// Whether the command is blocked on a stopped child, so that it can neither run nor stop.
     pub(super) fn is_held(&self) -> bool {
         processes::is_held_by_child(self.command)
     }
 
-    /// Looks at each child that has ended or stopped.
+    /// Collects the status changes of all children, without blocking.
     pub(super) fn look(&mut self) {
         while let Some(status) = next_change() {
             self.note(status);
@@ -112,27 +112,28 @@ impl Job {
         }
     }
 
-    /// Sends a signal to all.
+    /// Sends a signal to all processes of the job.
     pub(super) fn signal(&self, signal: Signal) {
         processes::signal(&self.members(), signal);
     }
 
-    /// Ends all that is left, and waits until it is dead.
+    /// Kills all processes of the job, and waits until they are dead.
     pub(super) fn kill(&mut self) {
         let command = self.command;
         kill_all(|| members(command), |status| self.note(status));
     }
 
-    /// Ends what the command has left behind stopped, as the system does with the jobs of a shell that has ended. It
-    /// does not here, since the keeper could still let them go on.
+    /// Sends SIGHUP to the stopped processes that the command left behind, as the kernel does for
+    /// an orphaned process group. The kernel does not do so here, since the keeper could still
+    /// resume them.
     pub(super) fn end_what_is_stopped(&self) {
         let stopped: Vec<_> = self.members().into_iter().filter(|one| one.is_stopped).collect();
         processes::signal(&stopped, Signal::SIGHUP);
         processes::signal(&stopped, Signal::SIGCONT);
     }
 
-    /// Lets the command go on after it was stopped, at the terminal if the front is there. An interactive shell has a
-    /// process group of its own, which the shell above does not know.
+    /// Resumes the stopped command, in the foreground if the front is there. An interactive shell
+    /// has its own process group, which the outer shell does not know.
     pub(super) fn resume(&self, front: Pid) {
         if let (Ok(group), Ok(fronts)) = (getpgid(Some(self.command)), getpgid(Some(front))) {
             terminal::pass(fronts, group);
@@ -145,11 +146,12 @@ impl Job {
     }
 }
 
-/// Starts a program, which takes until it runs. The lock is renewed meanwhile.
+/// Spawns the command on another thread. Spawning blocks until `exec`, and the lock must be renewed
+/// meanwhile.
 async fn spawn(mut command: Command) -> io::Result<Child> {
     let mut starting = spawn_blocking(move || {
-        // The keeper has them blocked, and the command would inherit that. One that was typed while the keeper had no
-        // process group of its own yet would stop it now: this discards it.
+        // Unblock the stop signals, or the command would inherit the keeper's mask. SIGCONT first
+        // discards any that is pending from before the keeper had its own process group.
         let _ = raise(Signal::SIGCONT);
         let _ = stopping().thread_unblock();
         let started = command.spawn();
@@ -160,14 +162,15 @@ async fn spawn(mut command: Command) -> io::Result<Child> {
         if let Ok(started) = timeout(TO_START, &mut starting).await {
             return started?;
         }
-        // Ctrl-Z may have come before it runs. The front has got that, too, and may repeat it.
+        // Ctrl-Z may have stopped the child before `exec`. Resume it: the front got the signal too,
+        // and may resend it.
         let is_stopped = |one: &Process| one.parent == Pid::this() && one.is_stopped;
         let stopped: Vec<_> = processes::all().into_iter().filter(is_stopped).collect();
         processes::signal(&stopped, Signal::SIGCONT);
     }
 }
 
-/// What `command` has started. All of it is below this process: what loses its parent comes to us.
+/// The processes of the job. All descend from this process, which adopts orphans as a subreaper.
 fn members(command: Pid) -> Vec<Process> {
     let session = getsid(None);
     processes::below(&processes::all(), |one| {
@@ -175,7 +178,8 @@ fn members(command: Pid) -> Vec<Process> {
     })
 }
 
-/// Kills what `left` names until it names nothing any more, and `note`s how children of ours ended.
+/// Kills the processes that `left` returns until none remain. Passes our children's statuses to
+/// `note`.
 pub(super) fn kill_all(left: impl Fn() -> Vec<Process>, mut note: impl FnMut(WaitStatus)) {
     loop {
         let processes = left();
@@ -190,7 +194,7 @@ pub(super) fn kill_all(left: impl Fn() -> Vec<Process>, mut note: impl FnMut(Wai
     }
 }
 
-/// The next child that has ended, stopped or gone on since the last look.
+/// The next pending status change of a child: exited, stopped or continued.
 fn next_change() -> Option<WaitStatus> {
     let looking = WaitPidFlag::WNOHANG | WaitPidFlag::WUNTRACED | WaitPidFlag::WCONTINUED;
     loop {
@@ -203,5 +207,5 @@ fn next_change() -> Option<WaitStatus> {
     }
 }
 
-/// Longer than a program takes that nothing stops.
+/// Longer than a spawn takes, unless the child is stopped.
 const TO_START: Duration = Duration::from_millis(100);

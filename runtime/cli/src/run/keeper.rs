@@ -1,4 +1,4 @@
-//! The process that holds the lock, and sees to it that nothing runs without it.
+//! The keeper: the process that holds the lock and ensures that the command never runs without it.
 
 use std::env;
 use std::time::{Duration, Instant};
@@ -21,23 +21,23 @@ use crate::exit;
 use crate::say::say;
 use crate::store;
 
-/// What the keeper is called in lists of processes. `killall -9 distlock` leaves it, so that it can end the command.
+/// The keeper's process name. `killall -9 distlock` misses it, so it can still end the command.
 pub(super) const NAME: &str = "lock-keeper";
 
-/// Names the process that the user has started.
+/// The environment variable with the front's process id.
 pub(super) const FRONT: &str = "DISTLOCK_FRONT";
 
 struct Keeper<'a> {
     options: &'a RunArguments,
     front: Pid,
     signals: UnboundedReceiver<Received>,
-    /// The front was told that the command has stopped, and has not said yet that it went on itself.
+    /// Whether the front was sent `STOPPED` and has not replied with SIGCONT yet.
     is_front_told: bool,
 }
 
 pub(super) fn keep(store: &StoreArguments, options: &RunArguments) -> u8 {
-    // Whoever writes to a terminal from the background may be stopped by it, and then renews no lock. Threads that are
-    // started later have it from this one.
+    // A background process that writes to the terminal may be stopped, which would halt renewals.
+    // Threads started later inherit this signal mask.
     let _ = stopping().thread_block();
     let prepared = prepare().and_then(|(front, signals)| {
         let status = StatusFile::create(options.status.as_deref())?;
@@ -61,14 +61,15 @@ pub(super) fn keep(store: &StoreArguments, options: &RunArguments) -> u8 {
     outcome.code(options.conflict_exit_code)
 }
 
-/// Sees to it that this process hears of the end of its front, and that all that the command starts stays below it.
+/// Sets up signals, including one for the front's death, and makes this process a subreaper.
 fn prepare() -> Result<(Pid, UnboundedReceiver<Received>), String> {
     let signals =
         signals::channel().map_err(|error| format!("cannot listen to signals: {error}"))?;
     #[cfg(target_os = "linux")]
     {
         use nix::sys::prctl;
-        // It comes when the thread ends that has started us: of the front that is the main one, which ends last.
+        // The death signal fires when the spawning thread exits. Here that is the front's main
+        // thread, which exits last.
         let prepared = prctl::set_child_subreaper(true)
             .and_then(|()| prctl::set_pdeathsig(NOTICE))
             .and_then(|()| prctl::set_name(c"lock-keeper"));
@@ -87,16 +88,16 @@ impl Keeper<'_> {
             Ok(locks) => locks,
             Err(outcome) => return outcome,
         };
-        // An operator who frees the lock gives us half a second.
+        // Listen for forced unlocks, which give us half a second to stop.
         locks.listen();
         let outcome = self.run_on(&locks).await;
-        // A request that was given up may still take the lock.
+        // A cancelled request may still acquire the lock, which must then be released.
         let _ = locks.shutdown(Duration::from_secs(1)).await;
         outcome
     }
 
     async fn connect(&mut self, store: &StoreArguments) -> Result<LockClient, Outcome> {
-        // By this a person finds the process that has the lock: the one that was started, not this one.
+        // Name the holder after the front, since that is the process that the user knows.
         let host = gethostname().unwrap_or_default();
         let instance = format!("{}:{}", host.to_string_lossy(), self.front);
         let wait = patience(self.options).filter(|wait| !wait.is_zero()).unwrap_or(TO_CONNECT);
@@ -140,7 +141,8 @@ impl Keeper<'_> {
     }
 
     async fn run_under(&mut self, lock: &Lock) -> Outcome {
-        // The front answers unless it has got a signal before, which then comes first, or is stopped.
+        // Ask the front whether to start. It forwards earlier signals first, and cannot reply while
+        // stopped.
         let _ = kill(self.front, NOTICE);
         if let Some(signal) = self.answer().await {
             return Outcome::Interrupted(signal);
@@ -150,7 +152,7 @@ impl Keeper<'_> {
             return Outcome::Lost;
         }
         let variables = variables(&self.options.key, lock.outer.clone());
-        // At the last moment: what is typed from here on reaches the command.
+        // Check for signals as late as possible. From here on, terminal signals reach the command.
         while let Ok(received) = self.signals.try_recv() {
             if received.is_ending() {
                 return Outcome::Interrupted(received.signal);
@@ -166,7 +168,7 @@ impl Keeper<'_> {
         self.attend(&mut job, lock.own.as_ref()).await
     }
 
-    /// Waits until the front lets the command start. The signal that came in its place.
+    /// Waits until the front allows the start. Returns the signal if one ends the run first.
     async fn answer(&mut self) -> Option<Signal> {
         loop {
             match next(&mut self.signals, self.front).await {
@@ -178,7 +180,7 @@ impl Keeper<'_> {
         }
     }
 
-    /// Stays with the command until nothing is left of it.
+    /// Supervises the job until all of its processes have exited.
     async fn attend(&mut self, job: &mut Job, lock: Option<&LockGuard>) -> Outcome {
         let lease = self.options.lease;
         let mut is_lost = false;
@@ -211,7 +213,8 @@ impl Keeper<'_> {
                     is_lost = true;
                     self.say_why(lock);
                     job.signal(Signal::SIGTERM);
-                    // What is stopped cannot end by itself, and would go on some time.
+                    // Kill a stopped job at once: it cannot handle SIGTERM, and could be resumed
+                    // later.
                     let left = if job.is_stopped() { Duration::ZERO } else { left };
                     let at = Instant::now() + left;
                     kill_at = Some(kill_at.map_or(at, |earlier| earlier.min(at)));
@@ -222,10 +225,10 @@ impl Keeper<'_> {
                     }
                     let stands_still = job.is_stopped() || job.is_held();
                     if stands_still && !self.is_front_told {
-                        // No signal tells of a command that is held.
+                        // No SIGCHLD reports a command that is blocked on a stopped child.
                         self.tell_of_stop();
                     } else if !stands_still && self.is_front_told && is_stopped(self.front) {
-                        // Somebody has let the command alone go on.
+                        // The command was resumed without the front.
                         let _ = kill(self.front, Signal::SIGCONT);
                     }
                     if job.has_command_ended() && !told_of_the_rest && kill_at.is_none() {
@@ -250,8 +253,8 @@ impl Keeper<'_> {
         }
     }
 
-    /// Has the front stop if the command has: the shell waits for the front alone. Each stop has one notice and one
-    /// answer, so that none is taken for that of an earlier stop.
+    /// Tells the front to stop along with the command, since the shell only waits for the front.
+    /// Each stop has one notice and one reply, so that a reply is never matched to the wrong stop.
     fn tell_of_stop(&mut self) {
         self.is_front_told = true;
         let _ = kill(self.front, STOPPED);
@@ -289,7 +292,7 @@ async fn next(signals: &mut UnboundedReceiver<Received>, front: Pid) -> Option<R
     }
 }
 
-/// Waits for a signal to end.
+/// Waits for a terminating signal. The front's death counts as SIGKILL.
 async fn ending(signals: &mut UnboundedReceiver<Received>, front: Pid) -> Signal {
     loop {
         match next(signals, front).await {
@@ -300,13 +303,13 @@ async fn ending(signals: &mut UnboundedReceiver<Received>, front: Pid) -> Signal
     }
 }
 
-/// Whether the front has gone, be it by SIGKILL.
+/// Whether the front has died, even by SIGKILL.
 fn is_orphaned(front: Pid) -> bool {
     Pid::parent() != front
 }
 
-/// For the first connection, which may take a moment while a machine starts.
+/// The timeout for the first connection, which may be slow while a machine boots.
 const TO_CONNECT: Duration = Duration::from_secs(3);
 
-/// What no signal tells is looked at so often.
+/// The polling interval for changes that no signal reports.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

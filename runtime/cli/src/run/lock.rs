@@ -1,4 +1,4 @@
-//! Getting the lock for a command, and seeing in time that it may be lost.
+//! Acquires the lock for a command, and detects early that it may be lost.
 
 use std::future::pending;
 use std::io::{IsTerminal, stderr};
@@ -18,7 +18,7 @@ pub(super) struct Lock {
     pub(super) outer: Outer,
 }
 
-/// The lock, or that of a command above this one.
+/// Acquires the lock, or joins the hold of an enclosing `distlock run`.
 pub(super) async fn obtain(locks: &LockClient, options: &RunArguments) -> Result<Lock, Outcome> {
     let start = Instant::now();
     match join(locks, options).await {
@@ -36,7 +36,7 @@ pub(super) async fn obtain(locks: &LockClient, options: &RunArguments) -> Result
     Ok(Lock { own: Some(guard), outer })
 }
 
-/// The fencing token. A store that has none, or does not let us draw one, is no reason not to run.
+/// Draws the fencing token. The command still runs if the store has no tokens or forbids them.
 async fn token(guard: &LockGuard) -> Result<Option<String>, Outcome> {
     match guard.fencing_token().await {
         Ok(token) => Ok(Some(token.get().to_string())),
@@ -56,7 +56,8 @@ fn refusal(error: &LockError, options: &RunArguments) -> Outcome {
         say(error);
         return Outcome::Failed;
     }
-    // Who tries once expects this, and cron would send it by mail each time.
+    // Stay quiet for a single try: a busy lock is expected, and cron would mail the message each
+    // time.
     if options.wait.is_some() || stderr().is_terminal() {
         say(error);
     }
@@ -89,7 +90,7 @@ async fn acquire(
 
 /// How long to wait. `None`: until the lock is free.
 pub(super) fn patience(options: &RunArguments) -> Option<Duration> {
-    // Who waited until the minimum is over would run the job again.
+    // With `--min-hold`, a caller that waited for the hold to end would run the job again.
     let tries_once = options.nonblock || options.min_hold.is_some();
     if tries_once { options.wait.or(Some(Duration::ZERO)) } else { options.wait }
 }
@@ -108,7 +109,7 @@ fn request(locks: &LockClient, options: &RunArguments) -> LockRequest {
     request
 }
 
-/// Who sits at a terminal wants to know why nothing happens.
+/// Tells a user at a terminal which owner the command is waiting for.
 async fn tell_who_has_it(locks: &LockClient, key: &str) {
     if !stderr().is_terminal() {
         return;
@@ -118,8 +119,8 @@ async fn tell_who_has_it(locks: &LockClient, key: &str) {
     }
 }
 
-/// Waits until the command must be told to end, since the lock is lost or was not renewed for too long. The time that
-/// is left for that.
+/// Waits until the lock is lost or its renewal is overdue. Returns how long the command has to
+/// exit.
 pub(super) async fn endangered(lock: Option<&HeldLock>, lease: Duration) -> Duration {
     let Some(lock) = lock else { return pending().await };
     loop {
@@ -140,11 +141,11 @@ pub(super) async fn endangered(lock: Option<&HeldLock>, lease: Duration) -> Dura
 
 const A_YEAR: Duration = distlock_template::MAX_DURATION;
 
-/// So long it says nothing about waiting.
+/// How long to wait before printing the holder.
 const QUIET: Duration = Duration::from_secs(1);
 
-/// What a command has to end if its lock is gone already. An operator who frees a lock gives half a second.
+/// How long a command has to exit once its lock is lost. A forced unlock allows half a second.
 const AFTER_LOSS: Duration = Duration::from_millis(250);
 
-/// A machine that sleeps does not count its sleep as time, but leases go on.
+/// Limits each sleep, since timers pause while the machine is suspended but leases do not.
 const LONGEST_SLEEP: Duration = Duration::from_secs(1);

@@ -6,14 +6,16 @@
 //! shell ── front ── keeper ── command ── its children
 //! ```
 //!
-//! - The **front** is what the user has started. It and the command are in one process group, so the terminal treats
-//!   them as one: what is typed reaches the command, and pipelines work. The shell waits for the front alone, so this
-//!   stops when the command has stopped, and tells the keeper when the shell lets it go on.
-//! - The **keeper** holds the lock. It has a process group of its own: Ctrl-Z does not stop it, so the lock of a stopped
-//!   job is still renewed. If the lock is lost, it ends the command and all that this has started.
+//! - The **front** is the process that the user started. It shares a process group with the
+//!   command, so keyboard input reaches the command and pipelines work. The shell only waits for
+//!   the front, so the front stops when the command stops, and tells the keeper when the shell
+//!   resumes it.
+//! - The **keeper** holds the lock. It has its own process group, so Ctrl-Z does not stop it and
+//!   the lock of a stopped job is still renewed. If the lock is lost, the keeper terminates the
+//!   command and its descendants.
 //!
-//! Each of them notices the other's death, also by SIGKILL, and then ends the command: so no command runs on without a
-//! lock, unless both are killed at once.
+//! If either process dies, even by SIGKILL, the other terminates the command. So no command keeps
+//! running without its lock, unless both are killed at once.
 
 use std::env;
 

@@ -7,7 +7,7 @@ use distlock::{LockClient, LockKey, LockKind};
 
 use crate::args::RunArguments;
 
-/// A lock, as a command under it finds it in its environment.
+/// A held lock, as passed to the command in environment variables.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Outer {
     owner: String,
@@ -41,7 +41,8 @@ impl Outer {
     }
 }
 
-/// The lock of a command above this one that has the same key. `Err` if it would be waited for in vain.
+/// Finds an enclosing run's hold on the same key. Fails if that hold is less strict than the
+/// requested one, since waiting would deadlock.
 pub(super) async fn join(
     locks: &LockClient,
     options: &RunArguments,
@@ -69,7 +70,7 @@ pub(super) async fn join(
     Ok(None)
 }
 
-/// What a command under `lock` finds in its environment.
+/// The environment variables for a command that runs under `lock`.
 pub(super) fn variables(key: &str, lock: Outer) -> BTreeMap<&'static str, Option<String>> {
     let mut farther = Outer::all();
     farther.retain(|outer| outer.owner != lock.owner);
@@ -82,7 +83,7 @@ pub(super) fn variables(key: &str, lock: Outer) -> BTreeMap<&'static str, Option
     ])
 }
 
-/// How many may hold such a lock: the lower, the stricter.
+/// The maximum number of holders for `kind`. Lower is stricter.
 fn at_once(kind: LockKind) -> u32 {
     match kind {
         LockKind::Exclusive => 1,
@@ -98,5 +99,5 @@ fn wanted(options: &RunArguments) -> u32 {
 const KEY: &str = "DISTLOCK_KEY";
 const OWNER: &str = "DISTLOCK_OWNER";
 const TOKEN: &str = "DISTLOCK_TOKEN";
-/// The owners of the locks around that one, each with `#` and its token if it has one.
+/// The owners of the enclosing locks, each followed by `#` and its token if it has one.
 const OUTER: &str = "DISTLOCK_OUTER";

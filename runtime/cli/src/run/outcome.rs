@@ -1,4 +1,4 @@
-//! How it ended: as an exit code, and as a line for scripts.
+//! The outcome of a run, as an exit code and as a status line for scripts.
 
 use std::fmt;
 use std::fs::File;
@@ -22,7 +22,7 @@ pub(super) enum Outcome {
     Interrupted(Signal),
     /// The lock was lost, and the command stopped.
     Lost,
-    /// The store could not be asked, or refused.
+    /// The store was unreachable or refused the request.
     Failed,
     /// The command cannot be run.
     NotExecutable,
@@ -46,7 +46,7 @@ impl Outcome {
     }
 }
 
-/// The line for scripts. Its words stay as they are from release to release.
+/// The line that `--status` writes. Its wording is stable across releases.
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -62,7 +62,7 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// The file that is told how it ended. Empty until then: a line of an earlier run would mislead.
+/// The `--status` file. It is truncated at the start, since an earlier run's line would mislead.
 #[derive(Debug, Default)]
 pub(super) struct StatusFile(Option<File>);
 

@@ -1,4 +1,4 @@
-//! The processes that run on this machine, by their parents.
+//! The process tree of this machine.
 
 use std::fs;
 
@@ -9,18 +9,18 @@ use nix::unistd::Pid;
 pub(super) struct Process {
     pub(super) id: Pid,
     pub(super) parent: Pid,
-    /// By Ctrl-Z or its like.
+    /// Stopped by a signal, such as Ctrl-Z (state `T`).
     pub(super) is_stopped: bool,
-    /// Until the system has done something for it.
+    /// In uninterruptible sleep (state `D`).
     is_blocked: bool,
 }
 
-/// All that have not ended.
+/// Lists all live processes.
 pub(super) fn all() -> Vec<Process> {
     if cfg!(target_os = "linux") { from_proc() } else { from_ps() }
 }
 
-/// Those of `processes` that `is_root` names, and all that they have started, parents first.
+/// The processes that match `is_root`, and their descendants, parents first.
 pub(super) fn below(processes: &[Process], is_root: impl Fn(&Process) -> bool) -> Vec<Process> {
     let mut found: Vec<Process> = processes.iter().copied().filter(is_root).collect();
     let mut at = 0;
@@ -48,7 +48,7 @@ pub(super) fn is_above(process: Pid) -> bool {
     false
 }
 
-/// Sends a signal to each. One that has ended meanwhile is no error.
+/// Sends a signal to each process, ignoring any that has exited meanwhile.
 pub(super) fn signal(processes: &[Process], signal: Signal) {
     for process in processes {
         let _ = kill(process.id, signal);
@@ -59,10 +59,10 @@ pub(super) fn is_stopped(id: Pid) -> bool {
     all().iter().any(|process| process.id == id && process.is_stopped)
 }
 
-/// Whether Ctrl-Z has stopped a program that `id` was just starting. Many shells stand still until it runs, and so are
-/// not stopped themselves.
+/// Whether Ctrl-Z has stopped a child that `id` was just spawning. Many shells block until the
+/// child calls `exec`, and so do not stop themselves.
 pub(super) fn is_held_by_child(id: Pid) -> bool {
-    // To look at one process is cheap.
+    // Check the one process first, which is cheaper than listing all.
     let is_blocked = || read(id.as_raw()).is_some_and(|process| process.is_blocked);
     is_blocked() && all().iter().any(|one| one.parent == id && one.is_stopped) && is_blocked()
 }
@@ -81,7 +81,7 @@ fn read(id: i32) -> Option<Process> {
     Process::new(id, parent, state)
 }
 
-/// Where there is no `/proc`.
+/// The fallback for systems without `/proc`.
 fn from_ps() -> Vec<Process> {
     let output = std::process::Command::new("ps").args(["-A", "-o", "pid=,ppid=,stat="]).output();
     let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
@@ -94,7 +94,7 @@ fn from_ps() -> Vec<Process> {
 }
 
 impl Process {
-    /// `None` if it has ended: a zombie does nothing any more, and waits for its parent to look.
+    /// Returns `None` for a zombie or dead process.
     fn new(id: i32, parent: i32, state: &str) -> Option<Self> {
         let (id, parent) = (Pid::from_raw(id), Pid::from_raw(parent));
         let (is_stopped, is_blocked) = (state.starts_with('T'), state.starts_with('D'));

@@ -1,4 +1,4 @@
-//! Signals, with who sent them.
+//! Receives signals together with their senders.
 
 use std::fs;
 use std::io;
@@ -13,26 +13,26 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::processes;
 
-/// By this the front and the keeper talk: it does nothing where nobody waits for it.
+/// The signal that the front and the keeper exchange. It is ignored by default.
 pub(super) const NOTICE: Signal = Signal::SIGURG;
 
-/// By this the keeper tells the front that the command has stopped. Nobody else sends it.
+/// The keeper's signal to the front that the command has stopped. Nothing else sends it.
 pub(super) const STOPPED: Signal = Signal::SIGIO;
 
-/// What a terminal stops programs with.
+/// The signals with which a terminal stops programs.
 pub(super) fn stopping() -> SigSet {
     SigSet::from_iter([Signal::SIGTSTP, Signal::SIGTTIN, Signal::SIGTTOU])
 }
 
-/// A signal that has come.
+/// A received signal.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Received {
     pub(super) signal: Signal,
-    /// `None`: the system itself, as when a key is typed.
+    /// `None` if the kernel sent the signal, as for a key press.
     pub(super) sender: Option<Pid>,
 }
 
-/// All that a program can be asked to end with, and that it could not survive without knowing them.
+/// The signals that ask a program to exit, and that kill it unless it handles them.
 const ENDING: [Signal; 7] = [
     Signal::SIGHUP,
     Signal::SIGINT,
@@ -49,27 +49,27 @@ impl Received {
         Some(Self { signal, sender: origin.process.map(|process| Pid::from_raw(process.pid)) })
     }
 
-    /// Whether it asks to end.
+    /// Whether the signal asks the program to exit.
     pub(super) fn is_ending(self) -> bool {
         ENDING.contains(&self.signal)
     }
 
-    /// Whether a running command has got it without us: it was typed at the terminal, or sent by the keeper of a
-    /// `distlock run` around this one, which reaches all that runs under it.
+    /// Whether a running command already got this signal: it came from the terminal, or from the
+    /// keeper of an enclosing `distlock run`, which signals all of its descendants.
     pub(super) fn has_reached_the_command(self) -> bool {
         self.sender.is_none_or(|sender| is_keeper(sender) && processes::is_above(sender))
     }
 }
 
-/// Takes the signals from now on that the front and the keeper need. What was ignored when we were started stays so, for
-/// us and for the command: by that `nohup` works.
+/// Installs the signal handlers of the front and the keeper. Terminating signals that were ignored
+/// at startup stay ignored, also for the command, so that `nohup` works.
 pub(super) fn listen() -> io::Result<SignalsInfo<WithOrigin>> {
     let ending = ENDING.into_iter().filter(|signal| !is_in("self", "SigIgn", *signal));
     let own = [Signal::SIGCHLD, Signal::SIGCONT, NOTICE, STOPPED];
     SignalsInfo::new(ending.chain(own).map(|signal| signal as i32))
 }
 
-/// The same for code that is async.
+/// Like `listen`, but delivers the signals through an async channel.
 pub(super) fn channel() -> io::Result<UnboundedReceiver<Received>> {
     let mut signals = listen()?;
     let (sender, receiver) = unbounded_channel();
@@ -83,12 +83,12 @@ pub(super) fn channel() -> io::Result<UnboundedReceiver<Received>> {
     Ok(receiver)
 }
 
-/// Each signal as it comes, for the front.
+/// A blocking iterator over received signals, for the front.
 pub(super) fn each(signals: &mut SignalsInfo<WithOrigin>) -> impl Iterator<Item = Received> {
     signals.forever().filter_map(|origin| Received::new(&origin))
 }
 
-/// Whether a signal has come that this process has blocked.
+/// Whether a signal that this process has blocked is pending.
 pub(super) fn is_pending(signal: Signal) -> bool {
     is_in("self", "ShdPnd", signal)
 }
@@ -98,7 +98,7 @@ pub(super) fn is_caught_by(process: Pid, signal: Signal) -> bool {
     is_in(&process.to_string(), "SigCgt", signal)
 }
 
-/// Whether the system names the signal in this list of the process.
+/// Whether the signal is in the mask `list` of `/proc/<process>/status`.
 fn is_in(process: &str, list: &str, signal: Signal) -> bool {
     let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix(list)?.strip_prefix(':'));

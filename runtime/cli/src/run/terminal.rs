@@ -1,4 +1,4 @@
-//! The terminal, as it was before the command.
+//! Saves the terminal's state, and restores it after the command.
 
 use std::fs::File;
 
@@ -7,7 +7,7 @@ use nix::sys::signal::{SigSet, Signal, killpg};
 use nix::sys::termios::{SetArg, Termios, tcgetattr, tcsetattr};
 use nix::unistd::{Pid, getpgrp, tcgetpgrp, tcsetpgrp};
 
-/// Gives the terminal to the group `to`, if `from` has it.
+/// Makes `to` the foreground process group, if `from` is in the foreground.
 pub(super) fn pass(from: Pid, to: Pid) {
     if let Some(device) = open()
         && tcgetpgrp(&device) == Ok(from)
@@ -27,7 +27,7 @@ pub(super) struct Terminal {
 }
 
 impl Terminal {
-    /// `None`: there is none, or it belongs to somebody else at the moment.
+    /// Saves the settings. `None` if there is no terminal, or this process is in the background.
     pub(super) fn remember() -> Option<Self> {
         let device = open()?;
         if tcgetpgrp(&device) != Ok(getpgrp()) {
@@ -37,12 +37,13 @@ impl Terminal {
         Some(Self { device, settings })
     }
 
-    /// Puts in order what a command has left that was killed: a shell, an editor or a prompt for a password.
+    /// Restores the terminal after a killed command, such as a shell, an editor or a password
+    /// prompt.
     pub(super) fn restore(&self) {
-        // Whoever changes a terminal that is another group's is stopped by this signal. It stays blocked: one that has
-        // come already would stop us now that all is done.
+        // Changing the terminal from the background raises SIGTTOU. It stays blocked, since a
+        // pending one would stop us just before we exit.
         let _ = SigSet::from(Signal::SIGTTOU).thread_block();
-        // A shell had it for one of its jobs, and all of them are dead.
+        // Take the terminal back if an inner shell gave it to a job that is dead now.
         if tcgetpgrp(&self.device).is_ok_and(|group| killpg(group, None) == Err(Errno::ESRCH)) {
             let _ = tcsetpgrp(&self.device, getpgrp());
         }

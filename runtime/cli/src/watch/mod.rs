@@ -1,4 +1,4 @@
-//! `distlock watch`: who holds what, and who waits for whom, while it happens.
+//! `distlock watch`: a live view of holders and waiters.
 
 use std::time::Duration;
 
@@ -17,7 +17,8 @@ mod search;
 mod view;
 
 pub(crate) async fn watch(locks: &LockClient, arguments: &WatchArguments) -> Result<u8, String> {
-    // A store without a list says so here, and not on a screen that is gone at once.
+    // If the store cannot list locks, fail now: an error on the alternate screen would vanish at
+    // once.
     locks.locks(&arguments.prefix).next().await.map_err(|error| error.to_string())?;
     let screen = Screen::open().map_err(|error| format!("cannot use the terminal: {error}"))?;
     let Some(mut screen) = screen else {

@@ -1,4 +1,4 @@
-//! A terminal that is drawn on as a whole, and the keys that are pressed there.
+//! Full-screen terminal output and keyboard input.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write, stdin, stdout};
@@ -14,11 +14,11 @@ pub(super) enum Key {
     Up,
     Down,
     Letter(char),
-    /// Also that somebody ends the program by a signal.
+    /// A quit key, or a terminating signal.
     Quit,
 }
 
-/// The terminal, until it is dropped: then it is as before.
+/// The terminal in full-screen mode. Dropping it restores the previous state.
 pub(super) struct Screen {
     device: File,
     before: Termios,
@@ -33,22 +33,22 @@ impl Screen {
         let device = File::options().read(true).write(true).open("/dev/tty")?;
         let before = tcgetattr(&device)?;
         let mut settings = before.clone();
-        // Each key at once, unseen, and Ctrl-C as one of them.
+        // Disable line buffering and echo, and read Ctrl-C as a key.
         settings.local_flags.remove(LocalFlags::ICANON | LocalFlags::ECHO | LocalFlags::ISIG);
         tcsetattr(&device, SetArg::TCSADRAIN, &settings)?;
         let mut screen = Self { device, before };
-        // The other screen, without a cursor.
+        // Switch to the alternate screen and hide the cursor.
         screen.device.write_all(b"\x1b[?1049h\x1b[?25l")?;
         Ok(Some(screen))
     }
 
-    /// Shows these lines and nothing else. They fit.
+    /// Replaces the screen's contents with `lines`, which must fit.
     pub(super) fn show(&mut self, lines: &[String]) -> io::Result<()> {
         let mut text = String::from("\x1b[H");
         for (number, line) in lines.iter().enumerate() {
             text.push_str(if number == 0 { "" } else { "\r\n" });
             text.push_str(line);
-            // What was there before, up to the end of the line.
+            // Reset the attributes and erase the rest of the line.
             text.push_str("\x1b[0m\x1b[K");
         }
         text.push_str("\x1b[J");
@@ -84,7 +84,7 @@ fn read(keys: &UnboundedSender<Key>) {
     }
 }
 
-/// The keys of what was read at once. A terminal sends several bytes for an arrow.
+/// Parses the bytes of one read into keys. An arrow key is several bytes.
 fn parse(bytes: &[u8]) -> Vec<Key> {
     match bytes {
         // The terminal is gone, or Ctrl-C, or the escape key alone.

@@ -1,4 +1,4 @@
-//! Finding the locks of a store again and again, without being in the way of those who use it.
+//! Scans the store for locks repeatedly, paced so that it does not slow down other clients.
 
 use std::time::Duration;
 
@@ -6,19 +6,19 @@ use distlock::{LockClient, LockError, LockHolder, LockStatus};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::sleep;
 
-/// What was found.
+/// An update for the view.
 #[derive(Debug)]
 pub(super) enum Found {
-    /// Locks, as a search comes across them.
+    /// One page of a search.
     Page(Vec<LockHolder>),
     /// A search has seen all keys of the store.
     All,
-    /// One lock, with who waits for it.
+    /// The holders and waiters of one lock.
     Status(LockStatus),
     Failed(LockError),
 }
 
-/// Searches until nobody listens any more.
+/// Spawns a task that searches until the receiver is dropped.
 pub(super) fn start(
     locks: &LockClient,
     prefix: &str,
@@ -29,7 +29,7 @@ pub(super) fn start(
     (sender, found)
 }
 
-/// One search through the whole store. Whether somebody still listens.
+/// Searches the whole store once. Returns whether the receiver is still open.
 async fn search(locks: &LockClient, prefix: &str, tell: &UnboundedSender<Found>) -> bool {
     let mut pages = locks.locks(prefix).paced();
     loop {

@@ -1,4 +1,4 @@
-//! What is known of the locks, and what it looks like.
+//! The known state of the locks, and its rendering.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -9,17 +9,17 @@ use super::screen::Key;
 use crate::table::Table;
 use crate::text::{cut, kind, pad, remaining, time, visible, who};
 
-/// All that is shown.
+/// The state behind the screen.
 #[derive(Debug, Default)]
 pub(super) struct View {
     locks: BTreeMap<String, Lock>,
     selected: Option<String>,
-    /// The search that goes on now. What an earlier one saw last is gone.
+    /// The number of the current search. Locks that it does not find are removed when it ends.
     search: u64,
     pub(super) message: String,
-    /// Why nothing new is known, until something is.
+    /// The last error of a search, cleared by the next page.
     pub(super) trouble: Option<String>,
-    /// The holder that loses its lock if the answer is yes.
+    /// The holder to unlock if the user confirms.
     asked: Option<LockHolder>,
 }
 
@@ -36,7 +36,7 @@ struct Lock {
 struct Seen {
     holder: LockHolder,
     at: Instant,
-    /// The longest lease that was seen of it: a holder at work renews it after a third.
+    /// The longest remaining lease seen for this holder. A live holder renews after a third of it.
     longest: Duration,
 }
 
@@ -52,7 +52,7 @@ impl Seen {
 }
 
 impl View {
-    /// A page of a search.
+    /// Records a page of the current search.
     pub(super) fn note_page(&mut self, page: Vec<LockHolder>) {
         self.trouble = None;
         let mut locks: BTreeMap<String, Vec<LockHolder>> = BTreeMap::new();
@@ -66,7 +66,7 @@ impl View {
         }
     }
 
-    /// A search has come to its end.
+    /// Ends the current search, and removes the locks that it did not find.
     pub(super) fn note_all(&mut self) {
         let search = self.search;
         self.locks.retain(|_, lock| lock.search == search);
@@ -83,7 +83,7 @@ impl View {
         }
     }
 
-    /// The keys whose locks are on a screen of so many lines.
+    /// The keys that are visible on a screen with a height of `lines`.
     pub(super) fn shown(&self, lines: usize) -> Vec<String> {
         let keys: Vec<_> = self.locks.keys().collect();
         let room = lines.saturating_sub(LINES_AROUND).max(1);
@@ -94,12 +94,12 @@ impl View {
 
     fn selected_at(&self) -> Option<usize> {
         let selected = self.selected.as_ref()?;
-        // If it is gone, the next one takes its place.
+        // If the selected lock is gone, select the next.
         let at = self.locks.keys().position(|key| key >= selected);
         at.or_else(|| self.locks.len().checked_sub(1))
     }
 
-    /// Does what a key is for. The holder that is to lose its lock.
+    /// Handles a key press. Returns the holder to unlock once the user has confirmed.
     pub(super) fn press(&mut self, key: Key) -> Option<LockHolder> {
         if let Some(asked) = self.asked.take() {
             let is_meant = key == Key::Letter('y');
@@ -139,7 +139,7 @@ impl View {
         self.asked = Some(holder);
     }
 
-    /// What a terminal of this size shows.
+    /// Renders the view for a terminal of this size.
     pub(super) fn lines(&self, columns: usize, lines: usize) -> Vec<String> {
         let (held, waiting) =
             (self.locks.len(), self.locks.values().map(|lock| lock.waiting_total).sum::<usize>());
@@ -160,7 +160,7 @@ impl View {
         let selected = self.selected_at().and_then(|at| self.locks.keys().nth(at));
         for (number, row) in rows.into_iter().enumerate() {
             let is_selected = number > 0 && selected == Some(&visible_keys[number - 1]);
-            // In reverse.
+            // Show the selected row in reverse video.
             shown.push(if is_selected { format!("\x1b[7m{}", pad(&row, columns)) } else { row });
         }
         let below = [self.who_waits(selected), self.wrong(), self.message.clone()];
@@ -170,7 +170,7 @@ impl View {
         shown
     }
 
-    /// Who waits for whom, of the selected lock.
+    /// The line that lists the waiters of the selected lock.
     fn who_waits(&self, selected: Option<&String>) -> String {
         let Some(lock) = selected.and_then(|key| self.locks.get(key)) else { return String::new() };
         let (Some(seen), false) = (lock.holders.first(), lock.waiting.is_empty()) else {
@@ -180,7 +180,7 @@ impl View {
         format!("for {} wait: {}", who(seen.holder.owner()), waiting.join(", "))
     }
 
-    /// The worst of what looks wrong.
+    /// The line that describes the most serious problem, if any.
     fn wrong(&self) -> String {
         if let Some(trouble) = &self.trouble {
             return trouble.clone();
@@ -198,7 +198,7 @@ impl View {
         )
     }
 
-    /// Two processes of which each has what the other one waits for.
+    /// Finds two processes that each hold a lock that the other waits for.
     fn circle(&self) -> Option<(String, String)> {
         let mut waits = Vec::new();
         for lock in self.locks.values() {
@@ -222,7 +222,7 @@ impl Lock {
             .map(|holder| {
                 let earlier = before.iter().find(|seen| seen.holder.owner() == holder.owner());
                 let longest = earlier.map_or(Duration::ZERO, |seen| seen.longest);
-                // What has no end is not renewed, either.
+                // A hold that never expires needs no renewal.
                 let longest = if holder.remaining() == Duration::MAX {
                     longest
                 } else {

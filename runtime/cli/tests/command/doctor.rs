@@ -1,4 +1,4 @@
-//! `doctor`: what it finds wrong, and that its remedies help.
+//! `doctor`: it finds problems, and its remedies fix them.
 
 use std::process::Command;
 
@@ -6,7 +6,8 @@ use crate::kit::{Place, output, text};
 use crate::support::postgres_server::{PostgresServer, query};
 use crate::support::redis_server::RedisServer;
 
-/// What `doctor` says, and whether all is well. How fast the store is depends on what else this machine does.
+/// Runs `doctor`. Returns its output and whether all checks passed, except for the timing checks,
+/// which depend on the machine's load.
 fn examine(place: &Place, url: &str) -> (String, bool) {
     let output = output(place.distlock("doctor").env("DISTLOCK_URL", url));
     let said = text(&output.stdout) + &text(&output.stderr);
@@ -17,7 +18,7 @@ fn examine(place: &Place, url: &str) -> (String, bool) {
     (said, is_well)
 }
 
-/// Does what the line says that mends it.
+/// Runs the first remedy in the output of `doctor`.
 fn mend(place: &Place, said: &str) {
     let remedy = said.lines().find_map(|line| line.trim().strip_prefix("mend it by:")).unwrap();
     let remedy =

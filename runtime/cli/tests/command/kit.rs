@@ -1,4 +1,4 @@
-//! Starting the command, and waiting for what it does.
+//! Helpers to start the command and wait for its effects.
 
 use std::fs;
 use std::path::PathBuf;
@@ -21,12 +21,12 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    /// On the server that all tests share.
+    /// Uses the server that all tests share.
     pub(crate) fn shared() -> Self {
         Self::on(RedisServer::shared())
     }
 
-    /// With a server of its own, to be stopped.
+    /// Starts a separate server, which the test may stop.
     pub(crate) fn alone() -> Self {
         Self::on(Arc::new(RedisServer::start()))
     }
@@ -37,7 +37,7 @@ impl Place {
         Self { server, folder: TempDir::new().unwrap(), key }
     }
 
-    /// `distlock` with these words. `K` stands for the key.
+    /// `distlock` with these arguments. `K` stands for the key.
     pub(crate) fn distlock(&self, words: &str) -> Command {
         let mut command = heeding_signals(PROGRAM);
         command.args(words.split_whitespace().map(|word| word.replace('K', &self.key)));
@@ -70,7 +70,7 @@ impl Place {
         [("DISTLOCK_URL", self.server.url()), ("K", self.key.clone()), ("PATH", path)]
     }
 
-    /// What a command has written to a file so far.
+    /// Reads a file in the test's folder. Empty if it does not exist yet.
     pub(crate) fn read(&self, file: &str) -> String {
         fs::read_to_string(self.folder.path().join(file)).unwrap_or_default()
     }
@@ -79,7 +79,7 @@ impl Place {
         until(&format!("{file} is there"), || !self.read(file).is_empty());
     }
 
-    /// Whether a caller stands in the queue.
+    /// Whether exactly one caller is queued.
     pub(crate) fn is_waited_for(&self) -> bool {
         let status = output(&mut self.distlock("inspect --json K"));
         text(&status.stdout).contains("\"waiting_total\":1")
@@ -91,15 +91,15 @@ impl Place {
     }
 }
 
-/// A program that heeds the signals of a terminal, also if these tests run under `nohup` or in the background of a
-/// script, where programs ignore them.
+/// Runs `program` with the default handling of terminal signals. They would be ignored if the tests
+/// run under `nohup` or in the background of a script.
 fn heeding_signals(program: &str) -> Command {
     let mut command = Command::new("env");
     command.args([HEED, program]);
     command
 }
 
-/// For `env`.
+/// The `env` option that resets the terminal signals to their defaults.
 pub(crate) const HEED: &str = "--default-signal=HUP,INT,QUIT";
 
 /// A running `distlock`, which ends with the test.
@@ -114,7 +114,7 @@ impl Running {
         kill_process(Pid::from_child(&self.0), signal).unwrap();
     }
 
-    /// Waits for its end. The exit code.
+    /// Waits for the process to exit, and returns its exit code.
     pub(crate) fn code(&mut self) -> i32 {
         until("it ends", || self.0.try_wait().unwrap().is_some());
         self.0.wait().unwrap().code().expect("no signal")

@@ -47,7 +47,7 @@ fn unlock_asks_first_and_serves_the_queue() {
     place.wait_for("up");
     let mut next = Running::start(&mut place.run("", "echo > next"));
     until("it waits", || place.is_waited_for());
-    // Nobody is there to say yes.
+    // Without a terminal, the unlock cannot be confirmed.
     assert_eq!(code(&mut place.distlock("unlock K")), 125);
     assert_eq!(code(&mut place.distlock("unlock --yes --owner somebody:1 K")), 1);
     assert!(holder.0.try_wait().unwrap().is_none() && place.read("next").is_empty());
@@ -58,7 +58,7 @@ fn unlock_asks_first_and_serves_the_queue() {
     );
     assert_eq!(code(&mut place.distlock(&owner)), 0);
     assert_eq!((holder.code(), next.code()), (123, 0));
-    // It is free.
+    // Unlocking a free lock succeeds.
     assert_eq!(code(&mut place.distlock("unlock --yes K")), 0);
 }
 

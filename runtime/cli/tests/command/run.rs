@@ -80,7 +80,7 @@ fn several_hold_a_shared_or_limited_lock() {
     let inside = |options: &str, then: &str| {
         code(&mut place.run(options, &format!("distlock run -n {then} $K -- true")))
     };
-    // Without what the command would join by.
+    // Without `DISTLOCK_OWNER`, the inner run does not join the outer hold.
     let other = "env -u DISTLOCK_OWNER distlock run -n";
     let beside = |options: &str, then: &str| {
         code(&mut place.run(options, &format!("{other} {then} $K -- true")))
@@ -89,7 +89,7 @@ fn several_hold_a_shared_or_limited_lock() {
     assert_eq!(beside("--shared", ""), 124);
     assert_eq!(beside("--max-holders 2", "--max-holders 2"), 0);
     assert_eq!(beside("--max-holders 1", "--max-holders 2"), 124);
-    // Whoever shares a lock cannot have it alone below.
+    // An exclusive run cannot nest inside a shared hold.
     assert_eq!(inside("--shared", ""), 125);
 }
 
@@ -212,12 +212,12 @@ fn daemon_goes_on_without_the_lock() {
     place.wait_for("done");
 }
 
-/// A script that writes down when it last ran, and that it was told to end. It does not.
+/// A script that records when it last ran and when it got SIGTERM, but never exits.
 const STUBBORN: &str = "trap 'date +%s%N > told' TERM
                         sh -c 'trap \"\" TERM; while :; do date +%s%N >> last; sleep 0.02; done' &
                         while :; do sleep 0.02; done";
 
-/// The last line, which a killed script may not have finished.
+/// Parses the last complete line, since a killed script may leave a partial one.
 fn time(text: &str) -> Duration {
     let (lines, _) = text.rsplit_once('\n').unwrap();
     Duration::from_nanos(lines.lines().last().unwrap().parse().unwrap())
@@ -263,7 +263,7 @@ fn killed_front_leaves_nothing_behind() {
     run.0.kill().unwrap();
     run.0.wait().unwrap();
     until("the next one gets in", || place.is_free());
-    // Whoever is in finds the other one dead.
+    // Once the lock is free, the old command must be dead.
     let (last, free) = (time(&place.read("last")), now());
     assert!(start.elapsed() < Duration::from_secs(30));
     until("some time has passed", || now() > free + Duration::from_millis(200));

@@ -6,7 +6,7 @@ use crate::kit::{Place, output, text};
 #[cfg(any(feature = "mysql", feature = "etcd", feature = "zookeeper"))]
 #[track_caller]
 fn runs_one_at_a_time(place: &Place, url: &str) {
-    // One that does not know who holds the lock.
+    // Without `DISTLOCK_OWNER`, the inner run does not join the outer hold.
     let script = "env -u DISTLOCK_OWNER distlock run -n $K -- true; echo $?";
     let output = output(place.run("", script).env("DISTLOCK_URL", url));
     assert_eq!((text(&output.stdout).as_str(), output.status.code()), ("124\n", Some(0)));

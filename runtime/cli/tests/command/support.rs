@@ -1,4 +1,4 @@
-//! Servers of the tests' own, as those of the library have them.
+//! The test servers, shared with the library's tests.
 
 #![allow(dead_code)]
 

@@ -15,7 +15,7 @@ use rustix::process::{Pid, Signal, getpgid, kill_process, kill_process_group};
 
 use crate::kit::{HEED, Place, code, until};
 
-/// A shell at a terminal of 24 lines and 80 columns, as a person has it.
+/// An interactive shell in a terminal of 24 lines and 80 columns.
 pub(crate) struct Terminal {
     keyboard: File,
     screen: Arc<Mutex<vt100::Parser>>,
@@ -41,7 +41,7 @@ impl Terminal {
         let writing = Arc::clone(&screen);
         thread::spawn(move || {
             let mut bytes = [0; 4096];
-            // It ends with an error once nobody has the terminal open.
+            // The read fails once no process has the terminal open.
             while let Ok(length @ 1..) = output.read(&mut bytes) {
                 writing.lock().unwrap().process(&bytes[..length]);
             }
@@ -60,7 +60,7 @@ impl Terminal {
         self.press(&format!("{line}\n"));
     }
 
-    /// What stands there now.
+    /// The current contents of the screen.
     pub(crate) fn text(&self) -> String {
         self.screen.lock().unwrap().screen().contents()
     }
@@ -94,7 +94,7 @@ fn command_reads_from_the_terminal_and_in_a_pipeline() {
     terminal.wait_for("\nup");
     terminal.enter("this");
     terminal.wait_for("\ngot this");
-    // The terminal belongs to all of a pipeline.
+    // All commands of a pipeline can read from the terminal.
     terminal
         .enter("distlock run $K -- echo one | sh -c 'read x; read y </dev/tty; echo $x and $y'");
     terminal.enter("two");
@@ -116,8 +116,8 @@ fn ctrl_c_counts_once_and_ends_loops() {
     terminal.wait_for("code 3");
     assert_eq!(place.read("ints"), "int\n");
 
-    // A shell that runs a script goes by how its command has ended. This one is of builtins alone: a shell that is just
-    // starting a program may miss the key.
+    // A script only aborts if its command died of SIGINT. The command uses only builtins, since a
+    // shell that is spawning a program may miss the key.
     let script =
         "for i in 1 2; do distlock run $K -- sh -c \"echo try $i; while :; do :; done\"; done";
     terminal.enter(&format!("bash -c '{script}'"));
@@ -199,17 +199,17 @@ fn stopped_job_that_lost_its_lock_does_not_go_on() {
     assert_eq!(place.read("last"), last);
 }
 
-/// Counts in the file `last`, until there is a file `end`.
+/// Writes the time to the file `last` until the file `end` exists.
 const COUNT: &str = "while [ ! -e end ]; do date +%s%N > last; sleep 0.02; done; echo ended";
 
-/// Lets the job go on that stands in the shell as stopped.
+/// Resumes the stopped job with `fg`, and waits until it runs.
 fn goes_on(place: &Place, terminal: &Terminal) {
     let last = place.read("last");
     terminal.enter("fg");
     until("it goes on", || place.read("last") != last);
 }
 
-/// Ends the job that is at the terminal.
+/// Lets the foreground job finish.
 fn ends(place: &Place, terminal: &Terminal) {
     fs::write(place.folder.path().join("end"), "").unwrap();
     terminal.wait_for("\nended");
@@ -230,7 +230,7 @@ fn command_that_stops_alone_stops_the_job() {
     kill_process(id, Signal::STOP).unwrap();
     terminal.enter("echo code $?");
     terminal.wait_for("code 147");
-    // And if it goes on alone, so does the job.
+    // Resuming only the command resumes the whole job.
     kill_process(id, Signal::CONT).unwrap();
     until("the job runs", || {
         terminal.enter("clear; jobs");
@@ -263,7 +263,8 @@ fn whole_job_is_stopped_from_elsewhere() {
 fn command_may_put_the_terminal_in_order_before_it_stops() {
     let place = Place::shared();
     let terminal = Terminal::open(&place);
-    // As programs do that edit lines. Of builtins alone, since the key stops other programs at once.
+    // The script handles SIGTSTP like a line editor. It uses only builtins, since Ctrl-Z would stop
+    // child processes at once.
     let script =
         "trap 'echo > tidying; while [ ! -e tidy ]; do :; done; kill -STOP $$; echo > back' TSTP
         echo > up; while [ ! -e end ]; do :; done; echo ended";
@@ -295,7 +296,7 @@ fn stopped_and_continued_by_turns() {
     for turn in 1..=20 {
         terminal.press(CTRL_Z);
         terminal.enter(&format!("echo code $? in turn {turn}"));
-        // By this code a shell knows that a key was typed, and leaves its loop.
+        // Code 148 tells a shell that Ctrl-Z was typed, so it leaves its loop.
         terminal.wait_for(&format!("code 148 in turn {turn}"));
         goes_on(&place, &terminal);
     }
@@ -307,7 +308,7 @@ fn interactive_shell_works_under_a_lock() {
     let place = Place::shared();
     let terminal = Terminal::open(&place);
     terminal.enter("distlock run $K -- env 'PS1=inner> ' bash --norc --noprofile --noediting -i");
-    // Of builtins alone, as above.
+    // Use only builtins, as above.
     terminal.enter("sh -c 'while :; do echo > up; done'");
     place.wait_for("up");
     terminal.press(CTRL_Z);
@@ -315,7 +316,7 @@ fn interactive_shell_works_under_a_lock() {
     terminal.enter("suspend");
     until("the outer shell is back", || terminal.text().lines().last() == Some("> "));
     terminal.enter("fg");
-    // The shell's own job goes on at the terminal, too.
+    // The inner shell's job resumes in the foreground too.
     fs::remove_file(place.folder.path().join("up")).unwrap();
     terminal.enter("fg");
     place.wait_for("up");
