@@ -1,5 +1,5 @@
-//! The options as they are written: name, value, each at most once. Parsing goes on after an error,
-//! so that the next one is found as well.
+//! Parses options: `name = value` pairs, each at most once. Parsing continues after an error, so
+//! that all errors are reported together.
 
 use proc_macro2::{Group, Ident, TokenStream, TokenTree};
 use quote::{ToTokens, quote};
@@ -9,11 +9,11 @@ use syn::{Error, Expr, ExprLit, Lit, Result, Token};
 
 use crate::diagnostics::{Errors, did_you_mean, list};
 
-/// What stands in the brackets of the attribute, in any order.
+/// The options in the attribute's parentheses, in any order.
 #[derive(Default)]
 pub(crate) struct Args {
     all: Vec<Arg>,
-    /// Names whose value could not be read. They are there all the same.
+    /// Options whose value could not be parsed. They still count as given.
     faulty: Vec<String>,
 }
 
@@ -24,7 +24,7 @@ pub(crate) struct Arg {
     pub(crate) value: Expr,
 }
 
-/// The known options, and what a word that people use elsewhere is called here.
+/// The known options, and the names that other libraries use for them, for suggestions.
 pub(crate) struct Known {
     pub(crate) options: &'static [&'static str],
     pub(crate) elsewhere: &'static [(&'static str, &'static str)],
@@ -71,11 +71,11 @@ impl Args {
         }
     }
 
-    /// The same options for a place where `self` is called `receiver`.
+    /// Renames `self` to `receiver` in all values.
     pub(crate) fn with_receiver(mut self, receiver: &Ident) -> Self {
         for arg in &mut self.all {
             let renamed = rename_self(arg.value.to_token_stream(), receiver);
-            // What was an expression is one with another name in it, too.
+            // Renaming an identifier leaves the expression valid.
             if let Ok(value) = syn::parse2(renamed) {
                 arg.value = value;
             }
@@ -87,20 +87,20 @@ impl Args {
         self.all.iter().find(|arg| arg.name == name)
     }
 
-    /// Whether the option was written, be it with a mistake.
+    /// Whether the option was given, even with an invalid value.
     pub(crate) fn mention(&self, name: &str) -> bool {
         self.get(name).is_some() || self.faulty.iter().any(|faulty| faulty == name)
     }
 }
 
 impl Arg {
-    /// The literal that the value is, if it is one.
+    /// Returns the value if it is a literal.
     pub(crate) fn literal(&self) -> Option<&Lit> {
         literal(&self.value)
     }
 }
 
-/// Renames `self`; `lock_key!`, whose literal may name it, is told the name.
+/// Renames `self`, and passes the new name to any `lock_key!`, whose template may use `self`.
 fn rename_self(tokens: TokenStream, receiver: &Ident) -> TokenStream {
     let mut before = [String::new(), String::new()];
     let rename = |token: TokenTree| {
@@ -123,7 +123,8 @@ fn rename_self(tokens: TokenStream, receiver: &Ident) -> TokenStream {
     tokens.into_iter().map(rename).collect()
 }
 
-/// Looks through the invisible group that a value from a `macro_rules!` variable stands in.
+/// Returns `value` if it is a literal, also inside the invisible group of a `macro_rules!`
+/// variable.
 pub(crate) fn literal(value: &Expr) -> Option<&Lit> {
     match value {
         Expr::Group(group) => literal(&group.expr),
@@ -134,7 +135,7 @@ pub(crate) fn literal(value: &Expr) -> Option<&Lit> {
 
 enum Parsed {
     Known(Arg),
-    /// With the name that was meant.
+    /// A malformed option, with the name that was probably intended.
     Faulty(String, Error),
     Unknown(Error),
 }

@@ -16,9 +16,9 @@ pub(crate) fn distributed_lock(tokens: &TokenStream, item: &TokenStream) -> Toke
     let mut errors = Errors::default();
     let args = Args::parse(tokens.clone(), &KNOWN, &mut errors);
     let mut function = errors.ok(Function::parse(item.clone()));
-    // `#[debug_handler]` copies the body of a method into a function without `self`, which the expanded body
-    // names: so it gets the method as it was written, and this attribute comes after it. The name of a guard
-    // it would not know.
+    // `#[debug_handler]` copies a method's body into a function without `self`, but our expanded
+    // body uses `self`. So swap the attributes and let it see the original method. This cannot work
+    // with `guard`, whose variable would be undefined in the copy.
     if args.get("guard").is_none()
         && let Some(function) =
             function.as_mut().filter(|function| function.sig.receiver().is_some())
@@ -32,7 +32,7 @@ pub(crate) fn distributed_lock(tokens: &TokenStream, item: &TokenStream) -> Toke
     let expansion = expand(args, function.as_ref(), &mut errors);
     let output = match (errors.into_tokens(), expansion) {
         (None, Some(expansion)) => expansion,
-        // The function as it was written, so that its callers and the editor still know it.
+        // Keep the original function, so that its callers and the editor still resolve it.
         (errors, _) => quote!(#errors #item),
     };
     if std::env::var_os("DISTLOCK_MACROS_DEBUG").is_some_and(|value| value == "1") {
@@ -121,8 +121,8 @@ mod tests {
         text.parse().unwrap()
     }
 
-    /// Whatever is wrong with the options, the answer is code: the function, or an error and the
-    /// function as it was.
+    /// Asserts that the output parses: the expansion, or an error plus the unchanged function.
+    /// Returns whether it is an error.
     fn answers(args: &TokenStream, item: &TokenStream) -> bool {
         let output = distributed_lock(args, item);
         let is_error = output.to_string().contains("compile_error");

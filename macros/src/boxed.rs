@@ -1,4 +1,4 @@
-//! What `#[async_trait]` makes of an async method:
+//! Support for methods that `#[async_trait]` has expanded to:
 //!
 //! ```text
 //! Box::pin(async move { …; let __self = self; let a = a; let __ret: T = { body }; __ret })
@@ -22,7 +22,7 @@ use crate::pattern;
 /// A boxed method, taken apart.
 pub(crate) struct Boxed {
     tokens: TokenStream,
-    /// The way to the statements: which token is the next group to open.
+    /// The path to the statements: the token index of the group to enter at each level.
     path: Vec<usize>,
     statements: Vec<Stmt>,
     /// Which statement has the body as its value.
@@ -82,7 +82,7 @@ pub(crate) fn is_boxed(sig: &Signature) -> bool {
 fn is_sent(output: &ReturnType) -> bool {
     struct Find(bool);
     impl VisitMut for Find {
-        // The outermost one only: the output of the future may have bounds of its own.
+        // Visit only the outermost trait object: the future's output may have bounds of its own.
         fn visit_type_trait_object_mut(&mut self, object: &mut TypeTraitObject) {
             self.0 = object.bounds.iter().any(|bound| match bound {
                 TypeParamBound::Trait(bound) => {
@@ -121,7 +121,7 @@ fn locate(tokens: &TokenStream) -> Option<(Vec<usize>, Vec<Stmt>, usize)> {
     })
 }
 
-/// The tokens with other ones inside the group at `path`.
+/// Replaces the contents of the group at `path` with `inside`.
 fn replace(tokens: &TokenStream, path: &[usize], inside: &TokenStream) -> TokenStream {
     let Some((next, rest)) = path.split_first() else { return inside.clone() };
     tokens
@@ -156,8 +156,8 @@ fn body_statement(statements: &[Stmt]) -> Option<usize> {
     (is_block && pat.to_token_stream().to_string() == name).then_some(at)
 }
 
-/// What is in scope before the body: what the statements bind, and the parameters that they leave
-/// where they are.
+/// Collects the variables in scope before the body: the bindings of `statements`, and the
+/// parameters that they do not rebind.
 fn params(sig: &Signature, statements: &[Stmt]) -> Params {
     let mut params = Params::default();
     for statement in statements {
@@ -182,7 +182,7 @@ fn params(sig: &Signature, statements: &[Stmt]) -> Params {
     params
 }
 
-/// `__arg1`: what `#[async_trait]` calls a parameter that has a pattern.
+/// Whether the name is like `__arg1`, which `#[async_trait]` gives to a parameter with a pattern.
 fn is_positional(name: &Ident) -> bool {
     name.to_string().strip_prefix("__arg").is_some_and(|rest| rest.parse::<usize>().is_ok())
 }

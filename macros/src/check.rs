@@ -1,4 +1,4 @@
-//! Options against each other and against the function. What passes here, expands.
+//! Validates the options against each other and the function. Expansion cannot fail afterwards.
 
 use proc_macro2::{Ident, TokenStream};
 use quote::ToTokens;
@@ -28,7 +28,7 @@ pub(crate) struct Plan {
     pub(crate) guard: Option<Ident>,
 }
 
-/// What is locked.
+/// The key or keys to lock.
 pub(crate) enum Keys {
     /// An expression of type `LockKey`.
     One(TokenStream),
@@ -40,9 +40,9 @@ pub(crate) enum Keys {
 pub(crate) enum Fallback {
     /// An error, if the return type can carry one.
     Error,
-    /// This, if the body never started.
+    /// `fallback`: this value, if the body never started.
     Value(Expr),
-    /// What this makes of the error.
+    /// `fallback_with`: the result of calling this function with the error.
     With(Expr),
 }
 
@@ -104,7 +104,7 @@ pub(crate) fn settings(args: &Args, errors: &mut Errors) -> Settings {
     Settings::read(args, has_template.then_some(DEFAULT_LEASE), errors)
 }
 
-/// Checks everything.
+/// Validates all options and builds the `Plan`.
 pub(crate) fn plan(args: &Args, params: &Params, kind: Kind, errors: &mut Errors) -> Option<Plan> {
     let private = private_module(args.get("crate").and_then(|arg| crate_path::read(arg, errors)));
     let scope = Scope::Function { names: &params.names, receiver: params.receiver.as_ref() };
@@ -134,7 +134,7 @@ pub(crate) fn plan(args: &Args, params: &Params, kind: Kind, errors: &mut Errors
 }
 
 impl Plan {
-    /// Whether the body may run without a lock, so that there is none to look at.
+    /// Whether the body may run without a lock, which makes the guard optional.
     pub(crate) fn may_run_unlocked(&self) -> bool {
         self.when.is_some() || self.on_unavailable == OnUnavailable::RunUnlocked
     }
@@ -147,7 +147,7 @@ impl Plan {
     }
 }
 
-/// What a function does about a lost lock that cannot be stopped.
+/// Forces `OnLost::Signal` for a sync function, which cannot be cancelled.
 fn signal_only(args: &Args, on_lost: Option<OnLost>, errors: &mut Errors) -> Option<OnLost> {
     if let (Some(OnLost::Cancel), Some(arg)) = (on_lost, args.get("on_lost")) {
         errors.at(

@@ -1,4 +1,4 @@
-//! Where an expansion finds distlock: under that name, or where `crate = path` says.
+//! The path of distlock in generated code: `::distlock`, or the value of `crate = path`.
 
 use proc_macro2::{Span, TokenStream};
 use quote::{ToTokens, quote, quote_spanned};
@@ -31,7 +31,7 @@ pub(crate) fn read<'a>(arg: &'a Arg, errors: &mut Errors) -> Option<&'a Path> {
     }
 }
 
-/// `crate = path,` in front of what the user wrote.
+/// Parses an optional `crate = path,` before the user's input.
 pub(crate) fn parse_crate(input: ParseStream<'_>) -> Result<Option<Path>> {
     if !input.peek(Token![crate]) || !input.peek2(Token![=]) {
         return Ok(None);

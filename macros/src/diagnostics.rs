@@ -1,4 +1,4 @@
-//! Errors: collected, so that all of one use are reported at once, and worded alike.
+//! Collects errors so that they are reported together, and has helpers for consistent wording.
 
 use std::fmt::Display;
 
@@ -7,7 +7,7 @@ use proc_macro2::{Span, TokenStream};
 use quote::ToTokens;
 use syn::{Error, Result};
 
-/// All that is wrong with one use of a macro.
+/// All errors of one macro invocation.
 #[derive(Default)]
 pub(crate) struct Errors(Option<Error>);
 
@@ -29,7 +29,7 @@ impl Errors {
         self.push(Error::new(span, message));
     }
 
-    /// Takes the error out of a result.
+    /// Records the error of `result`, or returns its value.
     pub(crate) fn ok<T>(&mut self, result: Result<T>) -> Option<T> {
         result.map_err(|error| self.push(error)).ok()
     }

@@ -1,4 +1,4 @@
-//! What the function becomes. Nothing here can fail.
+//! Generates the new body of the function. Nothing here can fail.
 //!
 //! ```text
 //! let __locked = start(move || {
@@ -28,7 +28,7 @@ use crate::placeholder::generated_at;
 /// The code to be locked.
 pub(crate) struct Site<'a> {
     pub(crate) params: &'a Params,
-    /// `None`: the unit type, not written.
+    /// The return type, or `None` for an implicit `()`.
     pub(crate) output: Option<&'a Type>,
     /// Whether the future of the call has to be `Send`, although the value may not be.
     pub(crate) is_sent: bool,
@@ -48,8 +48,8 @@ pub(crate) fn output(sig: &Signature) -> Option<&Type> {
 
 /// Expands to the statements that replace the body.
 ///
-/// The body is a future from the start, and has the parameters from then on: so they are stored only
-/// once more than without a lock.
+/// The body becomes a future right away and captures the parameters, so they are stored only once
+/// more than without a lock.
 pub(crate) fn lock(plan: &Plan, site: &Site<'_>) -> TokenStream {
     let private = &plan.private;
     let output = inferable(site.output, site.at);
@@ -77,8 +77,8 @@ pub(crate) fn lock(plan: &Plan, site: &Site<'_>) -> TokenStream {
         #refusal
         #run
     };
-    // What is borrowed for the key would count as in use for the whole wait, if it were not moved
-    // into a closure first. Out of a closure there is no `?` and no `await`.
+    // Without the closure, variables borrowed for the key would count as live for the whole wait.
+    // But options that use `?` or `await` cannot be evaluated in a closure.
     let locked = if plan.kind == Kind::Sync || plan.leaves_expressions() {
         quote_spanned!(Span::mixed_site()=> { #locked })
     } else {
@@ -96,8 +96,8 @@ pub(crate) fn lock(plan: &Plan, site: &Site<'_>) -> TokenStream {
     }
 }
 
-/// The attempt to get the lock. It is a value of its own, so that no temporary of the user's
-/// expressions lives while we wait or while the body runs.
+/// Generates the `Acquire`. It has its own block, so that no temporary of the user's expressions
+/// lives while we wait or while the body runs.
 fn acquire(plan: &Plan, params: &Params) -> TokenStream {
     let private = &plan.private;
     let (function, key) = match &plan.keys {
@@ -148,10 +148,11 @@ fn acquire(plan: &Plan, params: &Params) -> TokenStream {
     }
 }
 
-/// The future that is the body.
+/// Generates the async block, or the closure, that runs the user's body.
 fn body(plan: &Plan, site: &Site<'_>, output: &TokenStream, takes_refusal: bool) -> TokenStream {
     let private = &plan.private;
-    // Makes the compiler expect the return type in the body, and point at it.
+    // An unreachable `return` fixes the block's type, and makes type errors point at the return
+    // type.
     let at = output.clone().into_iter().next().map_or_else(Span::call_site, |token| token.span());
     let edge = quote_spanned! {generated_at(at)=>
         if let #private::Some(__value) = #private::None::<#output> {
@@ -168,11 +169,11 @@ fn body(plan: &Plan, site: &Site<'_>, output: &TokenStream, takes_refusal: bool)
     let held = Ident::new("__held", Span::mixed_site());
     let guard = plan.guard.as_ref().map(|guard| quote!(let #guard = #held.#method();));
     let refused = if takes_refusal { refused_inside(plan) } else { None };
-    // Items stay where they stood, in front of all statements: clippy wants them there.
+    // Keep leading items before all statements, as clippy requires.
     let (items, body) = split_items(&site.body);
     let mut block = Group::new(Delimiter::Brace, quote!(#items #edge #hold #refused #guard #body));
-    // Variables of ours in the same block must outlive the temporaries of the body's last expression,
-    // as parameters do. They do by the rules of our edition, and a block's edition is its span's.
+    // Our variables in this block must outlive the temporaries of the body's tail expression, as
+    // parameters do. Our edition guarantees this, and a block takes its edition from its span.
     let has_variables = guard.is_some() || site.params.opens_any();
     block.set_span(if has_variables { generated_at(site.body_span) } else { site.body_span });
     match plan.kind {
@@ -193,12 +194,12 @@ fn split_items(body: &TokenStream) -> (TokenStream, TokenStream) {
         }
         Ok((items, input.parse()?))
     };
-    // What cannot be parsed is for the compiler to judge.
+    // Leave syntax errors for the compiler to report.
     parser.parse2(body.clone()).unwrap_or_else(|_| (TokenStream::new(), body.clone()))
 }
 
-/// Has the compiler refuse a future that a function returns which is not async. Without a fallback
-/// it must return a `Result` anyway.
+/// Generates a compile-time check that a sync function does not return a future. Only needed with a
+/// fallback: otherwise the function must return a `Result` anyway.
 fn returns_future(plan: &Plan, site: &Site<'_>, output: &TokenStream) -> Option<TokenStream> {
     if plan.kind == Kind::Async
         || matches!(plan.fallback, Fallback::Error)
@@ -213,8 +214,8 @@ fn returns_future(plan: &Plan, site: &Site<'_>, output: &TokenStream) -> Option<
     })
 }
 
-/// Where a fallback names what the body has: there it is told of a refusal, and answers in place of
-/// the user's statements.
+/// Generates an early return for a fallback that uses parameters captured by the body. If the lock
+/// is refused, the body evaluates the fallback instead of the user's statements.
 fn refused_inside(plan: &Plan) -> Option<TokenStream> {
     let private = &plan.private;
     match &plan.fallback {
@@ -235,7 +236,7 @@ fn refused_inside(plan: &Plan) -> Option<TokenStream> {
     }
 }
 
-/// The arms for a call that has no value of its body.
+/// Generates the match arms for a call that failed to get or to keep its lock.
 fn failed(plan: &Plan, output: &TokenStream, takes_refusal: bool) -> TokenStream {
     let private = &plan.private;
     match &plan.fallback {
@@ -274,7 +275,7 @@ fn failed(plan: &Plan, output: &TokenStream, takes_refusal: bool) -> TokenStream
     }
 }
 
-/// `fallback_with(with, __error)`, as if `with` were called where it stands.
+/// Generates `fallback_with(with, __error)`, spanned so that errors point at `with`.
 fn fallback_with(private: &TokenStream, with: &Expr) -> TokenStream {
     let error = Ident::new("__error", Span::mixed_site());
     let arguments = call(quote!(#with, #error), with);
@@ -283,14 +284,14 @@ fn fallback_with(private: &TokenStream, with: &Expr) -> TokenStream {
     quote_spanned!(first=> #private::fallback_with #arguments)
 }
 
-/// `(arguments)`, which ends where `expr` ends.
+/// Generates `(arguments)` with the span of the last token of `expr`.
 fn call(arguments: TokenStream, expr: &Expr) -> Group {
     let mut group = Group::new(Delimiter::Parenthesis, arguments);
     group.set_span(around(expr).1);
     group
 }
 
-/// Where `expr` begins and ends, for code of ours that an error should point at it for.
+/// The first and last span of `expr`, for generated code whose errors should point at it.
 fn around(expr: &Expr) -> (Span, Span) {
     let mut tokens = expr.to_token_stream().into_iter().map(|token| token.span());
     let first = tokens.next().unwrap_or_else(Span::call_site);
@@ -298,7 +299,7 @@ fn around(expr: &Expr) -> (Span, Span) {
     (generated_at(first), generated_at(last))
 }
 
-/// The same tokens, meaning the same, at another place.
+/// Moves the tokens' spans to `at` without changing their hygiene.
 fn located(tokens: &TokenStream, at: Span) -> TokenStream {
     let located = tokens.clone().into_iter().map(|mut token| {
         token.set_span(at.resolved_at(token.span()));
@@ -307,7 +308,7 @@ fn located(tokens: &TokenStream, at: Span) -> TokenStream {
     located.collect()
 }
 
-/// The return type where only a type that can be inferred may stand.
+/// The return type with each `impl Trait` replaced by `_`, for use inside the body.
 fn inferable(output: Option<&Type>, at: &Ident) -> TokenStream {
     struct Infer;
     impl VisitMut for Infer {
@@ -330,7 +331,7 @@ fn inferable(output: Option<&Type>, at: &Ident) -> TokenStream {
 }
 
 impl Plan {
-    /// Whether the fallback uses what the body would have taken away.
+    /// Whether the fallback uses a parameter that moves into the body.
     fn fallback_needs(&self, params: &Params) -> bool {
         let (Fallback::Value(fallback) | Fallback::With(fallback)) = &self.fallback else {
             return false;
@@ -352,7 +353,7 @@ impl Plan {
         tokens
     }
 
-    /// Whether one of them leaves the function or waits.
+    /// Whether any of the `early_expressions` contains `return`, `await` or `?`.
     fn leaves_expressions(&self) -> bool {
         fn leaves(tokens: TokenStream) -> bool {
             tokens.into_iter().any(|token| match token {

@@ -31,7 +31,7 @@ pub(crate) struct Function {
 }
 
 impl Function {
-    /// Parses `item`, and refuses what cannot be locked at all.
+    /// Parses `item`, which must be a function with a body.
     pub(crate) fn parse(item: TokenStream) -> Result<Self> {
         let parser = |input: ParseStream<'_>| {
             let mut attrs = input.call(Attribute::parse_outer)?;
@@ -57,8 +57,8 @@ impl Function {
         parser.parse2(item)
     }
 
-    /// Tells how the function runs, and refuses what cannot be locked. What `#[async_trait]` made of
-    /// an async function counts as one.
+    /// Returns the function's `Kind`, and reports an error if it cannot be locked. A method
+    /// expanded by `#[async_trait]` counts as async.
     pub(crate) fn check(&self, is_boxed: bool, errors: &mut Errors) -> Kind {
         let sig = &self.sig;
         let is_async = sig.asyncness.is_some() || is_boxed;
@@ -82,8 +82,8 @@ impl Function {
     /// Why a function that is not async cannot be locked.
     fn refuse_sync(&self) -> Option<(TokenStream, &'static str)> {
         let fn_token = self.sig.fn_token.to_token_stream();
-        // Others may start a runtime as well; what tokio's attributes make of a function also has
-        // this text, or this variable.
+        // User code may start a runtime too. The output of tokio's attributes is recognised by the
+        // message or the variable in `by_tokio`.
         let starts_runtime =
             contains_all(&self.body, &mut vec!["Builder", "enable_all", "block_on"]);
         let by_tokio = ["\"Failed building the Runtime\"", "body"];
@@ -139,7 +139,7 @@ impl Function {
         self.attrs.iter().any(|attr| is_named(attr, name))
     }
 
-    /// Where the body stands.
+    /// The span of the body's braces.
     pub(crate) fn body_span(&self) -> Span {
         self.brace.span.join()
     }
@@ -149,8 +149,8 @@ fn is_named(attr: &Attribute, name: &str) -> bool {
     attr.path().segments.last().is_some_and(|segment| segment.ident == name)
 }
 
-/// Makes `#[expect(..)]` an `#[allow(..)]`. Some lints have nothing to say of the expanded function, and an
-/// expectation that is not met is a warning.
+/// Turns `#[expect(..)]` into `#[allow(..)]`. Some lints no longer fire on the expanded function,
+/// and an unfulfilled expectation is a warning.
 pub(crate) fn allow_expected(attr: &mut Attribute) {
     if let Meta::List(list) = &mut attr.meta
         && list.path.is_ident("expect")
@@ -160,7 +160,7 @@ pub(crate) fn allow_expected(attr: &mut Attribute) {
     }
 }
 
-/// Names the item that the attribute was put on by mistake.
+/// Fails with a specific message if the item is not a function.
 fn refuse_other_item(input: ParseStream<'_>) -> Result<()> {
     let ahead = input.fork();
     // Of the keywords that may come before `fn`, only `unsafe` starts other items as well.
@@ -192,8 +192,8 @@ fn boxes_async(body: &TokenStream) -> bool {
     name == "Box" && matches!(first, Some(TokenTree::Ident(word)) if word == "async")
 }
 
-/// Whether the type says that it is a future, boxed or not. What does not say so, a trait bound
-/// judges.
+/// Whether the type is written as a future, boxed or not. A trait bound in the expansion catches
+/// other futures.
 fn is_future(output: &Type) -> bool {
     let bounds = match output {
         Type::ImplTrait(opaque) => &opaque.bounds,

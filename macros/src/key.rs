@@ -1,4 +1,4 @@
-//! A key template in Rust code, as an expression that fills it in.
+//! Expands a key template to an expression that builds the key.
 
 use distlock_template::{Segment, Template};
 use proc_macro2::TokenStream;

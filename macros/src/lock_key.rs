@@ -27,13 +27,13 @@ pub(crate) fn lock_key(input: TokenStream) -> TokenStream {
 
 struct Input {
     path: Option<Path>,
-    /// What `self` is called here.
+    /// The name to use for `self`, if `#[async_trait]` has renamed it.
     receiver: Option<Ident>,
     template: LitStr,
 }
 
 /// `crate = path, self = name, "template"`: the path comes from the wrapper in `distlock`, the name
-/// from the attribute, and what the user writes is the template.
+/// from the attribute, and the template from the user.
 fn parse(input: ParseStream<'_>) -> Result<Input> {
     let path = parse_crate(input)?;
     let receiver = parse_receiver(input)?;

@@ -157,13 +157,13 @@ impl Declaration {
 /// One argument of `key`.
 struct Argument {
     name: Ident,
-    /// What a route reads it as.
+    /// The type after `as`, to which a route parses the value.
     read_as: Option<String>,
 }
 
 impl Argument {
-    /// Prints the argument. What a route reads as a type is taken as exactly that: by any other type
-    /// the same value could have another spelling, and so another lock.
+    /// Generates the parameter. A typed placeholder accepts exactly that type: another type could
+    /// format the same value differently, which would give a different lock.
     fn expand(&self, private: &TokenStream) -> TokenStream {
         let name = &self.name;
         match self.read_as.as_deref() {
@@ -181,7 +181,7 @@ impl Argument {
     }
 }
 
-/// The arguments of `key`, one for each name, and what fills them in.
+/// Returns the arguments of `key`, one per name, and the `KeyBuilder` calls that build the key.
 fn fill(
     template: &Template<'_>,
     text: &str,
@@ -247,7 +247,7 @@ fn argument(
     Ok(Argument { name, read_as: read_as.map(str::to_owned) })
 }
 
-/// The comma between the template and its settings.
+/// Strips the comma between the template and its settings.
 fn without_comma(tokens: TokenStream, errors: &mut Errors) -> TokenStream {
     let mut tokens = tokens.into_iter();
     match tokens.next() {

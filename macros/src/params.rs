@@ -1,5 +1,5 @@
-//! The parameters of a function: which names they bind, and how all of them get into the inner
-//! block, used there or not. What stays outside of it would be dropped after the release.
+//! The parameters of a function: the names that they bind, and how they move into the inner block.
+//! Unused parameters move too, or they would be dropped after the release.
 
 use std::collections::HashSet;
 
@@ -12,19 +12,20 @@ use syn::{Attribute, FnArg, Pat, PatIdent, PatType, Receiver, ReceiverKind, Sign
 use crate::function::allow_expected;
 use crate::pattern;
 
-/// What the signature brings into scope.
+/// The variables that the signature brings into scope.
 #[derive(Default)]
 pub(crate) struct Params {
     /// Everything that a placeholder may name.
     pub(crate) names: Vec<Ident>,
     pub(crate) receiver: Option<Ident>,
-    /// Those of the names that are still there when the inner block has them: shared references.
+    /// Shared references, which remain usable after the inner block has captured them.
     pub(crate) shared: Vec<Ident>,
-    /// What the inner block has to take in, in order of declaration.
+    /// The variables that the inner block must capture, in declaration order.
     pub(crate) owned: Vec<Owned>,
-    /// Parameters that the signature now gives a name of ours.
+    /// Parameters renamed to `__argN`, whose patterns are destructured in the inner block.
     opened: Vec<Opened>,
-    /// Those that another lock on the same function gave such a name; its body opens them.
+    /// Parameters that another lock attribute on this function has renamed, and destructures
+    /// itself.
     opened_inside: Vec<Opened>,
 }
 
@@ -41,8 +42,7 @@ struct Opened {
 }
 
 impl Params {
-    /// Reads the parameters. Those whose pattern leaves part of the value behind are renamed in
-    /// the signature; all else stays as it is.
+    /// Reads the parameters, and renames any in `sig` whose pattern binds only part of its value.
     pub(crate) fn take(sig: &mut Signature, body: &TokenStream) -> Self {
         let mut params = Self::default();
         params.names.extend(sig.generics.const_params().map(|param| param.ident.clone()));
@@ -97,14 +97,15 @@ impl Params {
         params
     }
 
-    /// Leaves a receiver that `body` does not use outside of the inner block, where nothing names it then.
+    /// Does not capture `self` if `body` does not use it, so that the inner block never mentions
+    /// it.
     pub(crate) fn leave_unused_receiver(&mut self, body: &TokenStream) {
         if !Words::of(body.clone()).contain("self") {
             self.owned.retain(|owned| owned.name != "self");
         }
     }
 
-    /// The first statements of the inner block.
+    /// Generates the first statements of the inner block, which capture the parameters.
     pub(crate) fn hold(&self, used: &Words) -> TokenStream {
         // Captured variables are dropped in the order in which they are first named, parameters in
         // the reverse of their declaration.
@@ -124,12 +125,12 @@ impl Params {
         quote!(#(#captures)* #(#opened)* #(#unused)*)
     }
 
-    /// Whether the inner block has variables that are parameters elsewhere.
+    /// Whether the inner block destructures any parameter into local variables.
     pub(crate) fn opens_any(&self) -> bool {
         self.opened.iter().any(|opened| !matches!(opened.pat, Pat::Wild(_)))
     }
 
-    /// A name that `used` names and that only a pattern brings into the inner block.
+    /// Finds a name in `used` that is only bound by destructuring in the inner block.
     pub(crate) fn opened_in(&self, used: &Words) -> Option<Ident> {
         let mut names = self.all_opened().flat_map(|opened| pattern::bindings(&opened.pat));
         names.find(|name| used.name(&name.to_string()))
@@ -139,13 +140,13 @@ impl Params {
         self.opened.iter().chain(&self.opened_inside)
     }
 
-    /// What a statement of ours needs to be attributed with to use what `used` names.
+    /// The `#[allow]` that generated code needs if `used` contains an underscored parameter.
     pub(crate) fn allow(&self, used: &Words) -> Option<TokenStream> {
         let mut names = self.names.iter().filter(|name| is_underscored(name));
         names.any(|name| used.contain(&name.to_string())).then(allow_underscored)
     }
 
-    /// Statements that make what `used` names visible outside of the inner block, by reference.
+    /// Generates statements that borrow the destructured names in `used` outside the inner block.
     pub(crate) fn peek(&self, used: &Words) -> TokenStream {
         let uses = |name: &Ident| used.contain(&name.to_string());
         self.all_opened()
@@ -160,13 +161,13 @@ impl Params {
     }
 }
 
-/// The name that a parameter gets whose pattern is opened in the inner block.
+/// The generated name of a parameter that is destructured in the inner block.
 fn argument(index: usize, at: Span) -> Ident {
     Ident::new(&format!("__arg{index}"), Span::mixed_site().located_at(at))
 }
 
-/// Finds the pattern that `pat` had before another lock on this function made it `argument`: as
-/// `let PATTERN = argument;` in the body.
+/// Recovers the pattern of a parameter that another lock attribute has renamed to `argument`, by
+/// finding `let PATTERN = argument;` in the body.
 fn opened_by_another(pat: &Pat, argument: &Ident, body: &TokenStream) -> Option<Pat> {
     let Pat::Ident(name) = pat else { return None };
     if name.ident != *argument {
@@ -193,7 +194,7 @@ fn is_underscored(name: &Ident) -> bool {
     name.to_string().starts_with('_')
 }
 
-/// For code of ours that uses a variable all the same.
+/// The `#[allow]` for generated code that uses an underscored variable.
 fn allow_underscored() -> TokenStream {
     quote!(#[allow(clippy::used_underscore_binding)])
 }
@@ -250,13 +251,14 @@ impl Words {
             || self.literals.split(|c| !part_of_word(c)).any(|word| word == name)
     }
 
-    /// Whether the code names the variable, as far as that can be told without doubt.
+    /// Whether the code certainly uses the variable: as an identifier, or as `{name}` in a literal.
     fn name(&self, name: &str) -> bool {
         let in_format = |end| self.literals.contains(&format!("{{{name}{end}"));
         self.identifiers.contains(name) || in_format("}") || in_format(":")
     }
 
-    /// For code that uses some of `names`, if that is only guessed from a literal.
+    /// Returns `#[allow(unused_variables)]` if a use of one of `names` is only guessed from a
+    /// literal.
     fn allow_unused(&self, names: &[Ident]) -> Option<TokenStream> {
         let guessed = |name: &Ident| {
             let name = name.to_string();

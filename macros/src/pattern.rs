@@ -1,11 +1,11 @@
-//! What a parameter's pattern binds, and what it leaves behind.
+//! Analyses and rewrites the patterns of parameters.
 
 use proc_macro2::{Ident, Span};
 use syn::visit_mut::{self, VisitMut};
 use syn::{FieldPat, Pat, PatIdent, PatWild, Token};
 
-/// Whether the bindings take the whole value. What a pattern leaves (`_`, `..`, behind a `ref`)
-/// lives on outside of them, and would be dropped after the lock is released.
+/// Whether the pattern moves the whole value into its bindings. Any rest (`_`, `..`, `ref`) stays
+/// in the parameter, and would be dropped after the lock is released.
 pub(crate) fn takes_all(pat: &Pat) -> bool {
     match pat {
         Pat::Ident(name) => name.by_ref.is_none(),
@@ -40,10 +40,10 @@ pub(crate) fn bindings(pat: &Pat) -> Vec<Ident> {
     collect.0
 }
 
-/// The pattern to take a value apart in place, binding only what is `used`, by reference; and
-/// whether it goes against a reference to the value. Nothing is moved.
+/// Rewrites a pattern to bind only the `used` names, by reference, so that nothing moves. Also
+/// returns whether it must be matched against a reference to the value.
 pub(crate) fn by_reference(pat: &Pat, used: &dyn Fn(&Ident) -> bool) -> (Pat, bool) {
-    // `&` in a pattern and bindings that are references by themselves exclude each other.
+    // A pattern with `&` cannot use default binding modes, so it needs an explicit `ref`.
     let explicit = has_reference(pat);
     let binding = if explicit { Binding::Ref } else { Binding::Plain };
     (rebound(pat, used, binding), !explicit)

@@ -1,5 +1,5 @@
-//! What may stand between the brackets of a template in Rust code: a variable or `self`, then
-//! fields, tuple indices, method calls and indexing; or a constant `Self::NAME`.
+//! Placeholders of templates in Rust code. A placeholder is a variable or `self`, then fields,
+//! tuple indices, method calls and indexing; or a constant `Self::NAME`.
 
 use distlock_template::{Placeholder, TemplateError};
 use proc_macro2::{Group, Ident, Span, TokenStream, TokenTree};
@@ -10,9 +10,9 @@ use crate::diagnostics::{did_you_mean, list};
 
 /// The names that placeholders may use.
 pub(crate) enum Scope<'a> {
-    /// Those of a function: its bindings, and its `self` if it has one.
+    /// A function's parameters, and its `self` if it has one.
     Function { names: &'a [Ident], receiver: Option<&'a Ident> },
-    /// Whatever the compiler finds where the literal stands.
+    /// Any name in scope at the literal, resolved by the compiler.
     Open { receiver: Option<&'a Ident> },
 }
 
@@ -41,7 +41,7 @@ pub(crate) fn name(text: &str) -> Option<Ident> {
     syn::parse2(with_raw_names(text.parse().ok()?)).ok()
 }
 
-/// Lets a template name what only `r#type` names in Rust: `<type>`, `<self.match>`.
+/// Turns keywords into raw identifiers, so that `<type>` and `<self.match>` work.
 fn with_raw_names(tokens: TokenStream) -> TokenStream {
     let raw = |token| match token {
         TokenTree::Ident(name) if is_keyword(&name) => {
@@ -56,14 +56,14 @@ fn with_raw_names(tokens: TokenStream) -> TokenStream {
     tokens.into_iter().map(raw).collect()
 }
 
-/// Whether the word is kept for the language, and means nothing in a placeholder.
+/// Whether the word is a Rust keyword that has no meaning in a placeholder.
 fn is_keyword(name: &Ident) -> bool {
     const MEANT: &[&str] = &["self", "Self", "super", "crate", "true", "false", "await", "as", "_"];
     !MEANT.iter().any(|word| name == word)
         && syn::parse2::<Ident>(name.into_token_stream()).is_err()
 }
 
-/// What is wrong, and what to write.
+/// An error message and a suggested fix.
 type Refusal = (String, String);
 
 fn check(expr: &Expr, written: &str, scope: &Scope<'_>) -> Result<(), Refusal> {
@@ -146,7 +146,7 @@ fn not_a_value(written: &str, scope: &Scope<'_>) -> Refusal {
 }
 
 impl Scope<'_> {
-    /// The names that are known here: none where the compiler looks for them.
+    /// The names that the macro knows. Empty for `Scope::Open`.
     pub(crate) fn known_names(&self) -> Vec<String> {
         match self {
             Scope::Function { names, receiver } => receiver
@@ -158,10 +158,10 @@ impl Scope<'_> {
         }
     }
 
-    /// Makes the names mean the bindings, even where a `macro_rules!` supplies the literal, and
-    /// lets every error point at the literal.
+    /// Sets the spans so that names resolve to their bindings, even if a `macro_rules!` supplies
+    /// the literal, and so that errors point at the literal.
     fn resolve(&self, tokens: TokenStream, literal: Span) -> TokenStream {
-        // After `.` and `::` stands a member; after `..` a name again.
+        // An identifier after `.` or `::` is a member, but after `..` it is a variable.
         let mut before = String::new();
         tokens
             .into_iter()
@@ -208,12 +208,12 @@ impl Scope<'_> {
     }
 }
 
-/// Where `literal` stands, but code of the macro's own: no lint of the user's applies to it.
+/// A span located at `literal` but marked as macro-generated, so that the user's lints skip it.
 pub(crate) fn generated_at(literal: Span) -> Span {
     Span::mixed_site().located_at(literal)
 }
 
-/// `&value`, at the literal.
+/// Generates `&value`, located at the literal.
 pub(crate) fn reference(value: &TokenStream, literal: Span) -> TokenStream {
     let and = syn::Token![&](generated_at(literal));
     quote!(#and #value)

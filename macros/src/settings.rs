@@ -11,7 +11,7 @@ use crate::args::{Args, literal};
 use crate::diagnostics::Errors;
 use crate::values::{Time, choice, count, switch, text, time};
 
-/// What fills a `LockOptions`.
+/// The parsed settings for a `LockOptions`.
 pub(crate) struct Settings {
     wait: Option<Time>,
     lease: Option<Time>,
@@ -42,7 +42,7 @@ enum Release {
 }
 
 impl Settings {
-    /// Reads the settings. Without a `lease`, `default_lease` is what `max_hold` must reach.
+    /// Reads the settings. Without a `lease`, `max_hold` must be at least `default_lease`.
     pub(crate) fn read(args: &Args, default_lease: Option<Duration>, errors: &mut Errors) -> Self {
         let settings = Self {
             wait: args.get("wait").and_then(|arg| time(arg, errors)),
@@ -150,7 +150,7 @@ impl Settings {
         }
     }
 
-    /// Prints the `LockOptions`. `strict` overrides what was read.
+    /// Generates the `LockOptions` expression. `strict` overrides the parsed setting.
     pub(crate) fn expand(&self, private: &TokenStream, strict: Option<bool>) -> TokenStream {
         let span = Span::mixed_site();
         let times = self.times().into_iter().filter_map(|(name, time)| {
@@ -229,8 +229,8 @@ fn is_one(value: &Expr) -> bool {
 
 const MIN_LEASE: Duration = Duration::from_millis(100);
 
-/// What the runtime uses when nothing sets a lease.
+/// The runtime's default lease.
 pub(crate) const DEFAULT_LEASE: Duration = Duration::from_secs(10);
 
-/// As the runtime has it.
+/// Must match the runtime's limit.
 const MAX_HOLDERS: u32 = 10_000;

@@ -1,4 +1,4 @@
-//! The values of settings: read, and refused with the words to write instead.
+//! Parses the values of settings. Errors suggest a fix.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use syn::{Expr, Lit, LitBool, LitInt, LitStr};
 use crate::args::{Arg, source};
 use crate::diagnostics::{Errors, did_you_mean};
 
-/// A duration: known here, or only when the program runs.
+/// A duration: a literal, or an expression that is evaluated at run time.
 pub(crate) enum Time {
     Known { value: Duration, literal: LitStr },
     Later(Expr),
 }
 
 impl Time {
-    /// Whether it is zero, if that is known here.
+    /// Whether the duration is zero. `None` if it is only known at run time.
     pub(crate) fn is_zero(&self) -> Option<bool> {
         match self {
             Self::Known { value, .. } => Some(value.is_zero()),
@@ -25,7 +25,7 @@ impl Time {
         }
     }
 
-    /// Prints it as an expression.
+    /// Generates a `Duration` expression.
     pub(crate) fn expand(&self, private: &TokenStream) -> TokenStream {
         match self {
             Self::Known { value, .. } => {
@@ -73,7 +73,7 @@ fn no_unit(arg: &Arg, digits: &str, suffix: &str) -> String {
     }
 }
 
-/// Reads one of some words.
+/// Reads a string that must be one of `choices`.
 pub(crate) fn choice<T: Copy>(arg: &Arg, choices: &[(&str, T)], errors: &mut Errors) -> Option<T> {
     let name = &arg.name;
     let words = || choices.iter().map(|(word, _)| *word);
@@ -102,7 +102,7 @@ pub(crate) fn switch(arg: &Arg, errors: &mut Errors) -> Option<bool> {
     None
 }
 
-/// Reads a number. One that is known here goes through `check`, which returns what is wrong with it.
+/// Reads a number. A literal is validated by `check`, which returns the error message.
 pub(crate) fn count(
     arg: &Arg,
     example: &str,
