@@ -1,4 +1,4 @@
-//! How a duration is spelled: `500ms`, `2s`, `1m30s`, `1.5s`, `2h`. The unit is part of it, always.
+//! Parses durations such as `500ms`, `2s`, `1m30s`, `1.5s` and `2h`. The unit is required.
 
 use std::borrow::Cow;
 use std::error::Error;
@@ -61,7 +61,7 @@ pub fn duration(text: &str) -> Result<Duration, DurationError> {
 /// The longest duration that [`duration`] reads.
 pub const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// What is wrong with a duration, and what to write.
+/// An invalid duration. The message suggests a fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DurationError(Cow<'static, str>);
 
@@ -81,7 +81,7 @@ impl Error for DurationError {}
 
 /// A number and its unit, from the front of a duration.
 struct Part<'t> {
-    /// `None`: too long to count.
+    /// `None` on overflow.
     value: Option<Duration>,
     unit: &'static Unit,
     has_fraction: bool,
@@ -113,7 +113,7 @@ impl<'t> Part<'t> {
     }
 }
 
-/// Says what is wrong with `unit`, which stands in `text` after `before` and `number`.
+/// Builds the error for an invalid `unit`, which follows `before` and `number` in `text`.
 fn no_unit(text: &str, before: &str, number: &str, unit: &str) -> DurationError {
     let is_last = text.len() == before.len() + number.len() + unit.len();
     let bare = unit.trim().trim_end_matches('.').to_lowercase();
@@ -135,7 +135,7 @@ fn no_unit(text: &str, before: &str, number: &str, unit: &str) -> DurationError 
     })
 }
 
-/// The unit that is missing in `1m30`: the one below the last that is there.
+/// Guesses the missing unit in a text like `1m30`: the next smaller than the last unit in `before`.
 fn previous_unit_below(before: &str) -> Option<&'static str> {
     let at = UNITS.iter().position(|unit| {
         before
@@ -166,7 +166,7 @@ fn split_at_first(text: &str, stop: impl Fn(char) -> bool) -> (&str, &str) {
 struct Unit {
     name: &'static str,
     nanos: u128,
-    /// What people write for it elsewhere.
+    /// Other common spellings, used for suggestions.
     spellings: &'static [&'static str],
 }
 

@@ -35,7 +35,7 @@ impl<'a> Escaped<'a> {
 
 impl fmt::Write for Escaped<'_> {
     fn write_str(&mut self, value: &str) -> fmt::Result {
-        // As numbers and most names are.
+        // Fast path for numbers and most names.
         if value.bytes().all(is_plain) {
             self.blank = self.blank && value.is_empty();
             self.key.push_str(value);
@@ -59,7 +59,7 @@ impl fmt::Write for Escaped<'_> {
     }
 }
 
-/// Whether a byte is a character that stays.
+/// Whether a byte is an ASCII character that needs no encoding.
 fn is_plain(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.')
 }

@@ -1,8 +1,8 @@
-//! What a key template is: literal text and placeholders.
+//! The grammar of key templates: literal text and placeholders.
 //!
-//! Decides where a placeholder begins and ends, and that different values always give different
-//! keys. What may stand inside the brackets is left to the user of the template: the attribute
-//! takes Rust expressions there, the tower layer parts of a request.
+//! Finds the placeholders, and ensures that different values always give different keys. The caller
+//! interprets the text inside the brackets: the attribute as a Rust expression, the tower layer as
+//! a part of a request.
 
 use std::borrow::Cow;
 use std::error::Error;
@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use crate::escape::is_encoded;
 
-/// A key template, taken apart.
+/// A parsed key template.
 ///
 /// Text outside `<...>` is literal; `<<` and `>>` stand for the brackets themselves.
 ///
@@ -34,11 +34,11 @@ pub struct Template<'t> {
 
 /// A piece of a template.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// Exhaustive: whoever fills a template in has to handle all there is.
+// Exhaustive on purpose: code that fills in a template must handle every variant.
 pub enum Segment<'t> {
     /// Text that is in every key of the template, brackets already unescaped.
     Literal(Cow<'t, str>),
-    /// What is replaced by a value.
+    /// A placeholder, which is replaced by a value.
     Placeholder(Placeholder<'t>),
 }
 
@@ -49,9 +49,9 @@ pub struct Placeholder<'t> {
     span: Range<usize>,
 }
 
-/// What is wrong with a template, where, and what to write.
+/// An error in a template, with its position and a suggested fix.
 ///
-/// Its text quotes the template with a caret line, for whoever cannot point into the literal.
+/// `Display` quotes the template with a caret line, since callers cannot point into a literal.
 ///
 /// ```
 /// let error = distlock_template::Template::parse("stock:<>:lock").unwrap_err();
@@ -71,12 +71,12 @@ pub struct TemplateError {
 }
 
 impl<'t> Template<'t> {
-    /// Takes `template` apart.
+    /// Parses `template`.
     ///
     /// # Errors
     ///
-    /// The first thing that is wrong: an empty template, brackets that are unmatched, nested or
-    /// empty, or two placeholders whose values could run into each other.
+    /// Returns the first error: an empty template, brackets that are unmatched, nested or empty, or
+    /// two placeholders whose values could run into each other.
     pub fn parse(template: &'t str) -> Result<Self, TemplateError> {
         if template.trim().is_empty() {
             return Err(TemplateError::new(
@@ -114,13 +114,13 @@ impl<'t> Template<'t> {
 }
 
 impl<'t> Placeholder<'t> {
-    /// What stands between the brackets, without white space around it.
+    /// The text between the brackets, trimmed.
     #[must_use]
     pub fn text(&self) -> &'t str {
         self.text
     }
 
-    /// Where it stands in the template, in bytes, brackets included.
+    /// The byte range in the template, including the brackets.
     #[must_use]
     pub fn span(&self) -> Range<usize> {
         self.span.clone()
@@ -128,7 +128,7 @@ impl<'t> Placeholder<'t> {
 }
 
 impl TemplateError {
-    /// Says what is wrong at `span` (bytes of `template`) and how to mend it.
+    /// Creates an error for the byte range `span` of `template`.
     pub fn new(
         template: &str,
         span: Range<usize>,
@@ -138,19 +138,19 @@ impl TemplateError {
         Self { template: template.to_owned(), span, message: message.into(), remedy: remedy.into() }
     }
 
-    /// Where in the template, in bytes.
+    /// The byte range of the error in the template.
     #[must_use]
     pub fn span(&self) -> Range<usize> {
         self.span.clone()
     }
 
-    /// What is wrong, in one line.
+    /// A one-line description of the error.
     #[must_use]
     pub fn message(&self) -> &str {
         &self.message
     }
 
-    /// What to write instead, in one line.
+    /// A one-line suggestion for a fix.
     #[must_use]
     pub fn remedy(&self) -> &str {
         &self.remedy
@@ -271,8 +271,8 @@ fn check_separators(template: &str, segments: &[Segment<'_>]) -> Result<(), Temp
     Ok(())
 }
 
-/// Whether a character of the template cannot come from a value. `%` can: it starts what an
-/// encoded character becomes, and `x%3A%3A` would be ("x:", "3A") as well as ("x", "3A:").
+/// Whether a character of the template cannot come from a value. `%` can: it starts an escape
+/// sequence, and `x%3A%3A` would be ("x:", "3A") as well as ("x", "3A:").
 fn separates(character: char) -> bool {
     is_encoded(character) && character != '%'
 }

@@ -7,8 +7,8 @@
 use crate::grammar::{Template, TemplateError};
 
 impl Template<'_> {
-    /// Refuses literal text that was meant as a placeholder. `names` are the values that there are, as far
-    /// as they are known: the parameters of a function, or of a route's path.
+    /// Refuses literal text that was meant as a placeholder. `names` are the known value names: the
+    /// parameters of a function, or of a route's path.
     ///
     /// `{}` and `{x:?}` are refused whatever the names are. Other braces are refused only if they name one
     /// of them.
@@ -72,7 +72,7 @@ impl Template<'_> {
         Ok(())
     }
 
-    /// Judges `{…}` at the start of `text`.
+    /// Checks whether `{…}` at the start of `text` was meant as a placeholder.
     fn in_braces(&self, text: &str, names: &[&str]) -> Option<Mistake> {
         let length = text.find('}')? + 1;
         let inside = text[1..length - 1].trim();
@@ -104,7 +104,7 @@ impl Template<'_> {
         })
     }
 
-    /// Judges a name at the start of `text`, behind a mark of so many bytes.
+    /// Checks the name that follows a prefix of `mark` bytes, such as `$`, at the start of `text`.
     fn after_mark(&self, text: &str, mark: usize, names: &[&str]) -> Option<Mistake> {
         let name = leading_name(&text[mark..]);
         self.lacks(name, names).then(|| Mistake {
@@ -113,15 +113,15 @@ impl Template<'_> {
         })
     }
 
-    /// Whether `name` is one of `names`, and no placeholder uses it. Where one does, the same word may well
-    /// stand in the text, too.
+    /// Whether `name` is one of `names`, and no placeholder uses it. If a placeholder does, the
+    /// same word in the literal text is probably intended.
     fn lacks(&self, name: &str, names: &[&str]) -> bool {
         names.contains(&name) && self.placeholders().all(|used| leading_name(used.text()) != name)
     }
 }
 
 struct Mistake {
-    /// How many bytes it takes.
+    /// The length of the mistaken text in bytes.
     length: usize,
     remedy: String,
 }
@@ -132,7 +132,7 @@ fn leading_name(text: &str) -> &str {
     &text[..end]
 }
 
-/// Whether `format!` writes a number in this way: `08`, `x`, `#010b`.
+/// Whether `format` is a `format!` specifier for numbers, such as `08`, `x` or `#010b`.
 fn is_number_format(format: &str) -> bool {
     let width = format.trim_start_matches('#').trim_end_matches(['x', 'X', 'o', 'b']);
     let has_base = width.len() < format.len();

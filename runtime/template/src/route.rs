@@ -1,12 +1,11 @@
-//! What a placeholder means in a template for routes: a part of the request.
+//! Placeholders in route templates, each of which names a part of the request.
 //!
-//! Decides which parts there are and as what type a part is read. Reading a request, and writing the
-//! value, is left to the layer.
+//! Defines the parts and their types. The layer reads the request and formats the values.
 
 use crate::grammar::{Placeholder, TemplateError};
 use crate::suggest::nearest;
 
-/// A part of a request, and as what it is read.
+/// A part of a request, and the type that it is parsed as.
 ///
 /// ```
 /// use distlock_template::{RoutePart, RouteSource, Template, ValueType};
@@ -21,11 +20,11 @@ use crate::suggest::nearest;
 /// # Ok::<(), distlock_template::TemplateError>(())
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// Exhaustive, as the enums below: whoever fills a template in has to handle all there is.
+// Exhaustive, like the enums below: code that fills in a template must handle every case.
 pub struct RoutePart<'t> {
     /// Where the value comes from.
     pub source: RouteSource<'t>,
-    /// What it must be, so that each value has one spelling.
+    /// The type to parse the value as, so that each value has one spelling.
     pub value_type: ValueType,
 }
 
@@ -44,19 +43,20 @@ pub enum RouteSource<'t> {
     Query(&'t str),
 }
 
-/// As what a value is read; then it is written again, so that `7`, `007` and `+7` are one.
+/// The type that a value is parsed as and reformatted from, so that `7`, `007` and `+7` give one
+/// key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValueType {
     /// `i8` to `i128`, `isize`
     Signed {
-        /// How many bits it has.
+        /// The width in bits.
         bits: u32,
     },
     /// `str`, or no type: the text as it is.
     Text,
     /// `u8` to `u128`, `usize`
     Unsigned {
-        /// How many bits it has.
+        /// The width in bits.
         bits: u32,
     },
     /// `uuid`, in any of its spellings.
@@ -68,7 +68,7 @@ impl<'t> RoutePart<'t> {
     ///
     /// # Errors
     ///
-    /// It names no part of a request, or no known type. The text says what to write.
+    /// The placeholder names an unknown request part or type. The message suggests a fix.
     pub fn parse(template: &str, placeholder: &Placeholder<'t>) -> Result<Self, TemplateError> {
         read(placeholder.text()).map_err(|(message, remedy)| {
             TemplateError::new(template, placeholder.span(), message, remedy)
@@ -76,7 +76,7 @@ impl<'t> RoutePart<'t> {
     }
 }
 
-/// What is wrong, and what to write.
+/// An error message and a suggested fix.
 type Refusal = (String, String);
 
 fn read(text: &str) -> Result<RoutePart<'_>, Refusal> {
@@ -103,7 +103,7 @@ fn read(text: &str) -> Result<RoutePart<'_>, Refusal> {
     Ok(RoutePart { source, value_type })
 }
 
-/// Takes the text of a placeholder apart: `sku_id` and `u64` of `sku_id as u64`.
+/// Splits a placeholder such as `sku_id as u64` into its name and its type.
 ///
 /// ```
 /// assert_eq!(distlock_template::split_type("sku_id as u64"), ("sku_id", Some("u64")));

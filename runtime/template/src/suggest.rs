@@ -1,4 +1,4 @@
-//! "Did you mean": the known word that a wrong one is nearest to.
+//! "Did you mean" suggestions for misspelled words.
 
 /// Finds the candidate that `word` most likely is a misspelling of.
 ///

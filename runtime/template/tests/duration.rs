@@ -1,4 +1,4 @@
-//! How durations are spelled, and what each misspelling is answered.
+//! The syntax of durations, and the error for each kind of mistake.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! Whatever text comes in: templates, values, durations are read or refused, and never mixed up.
+//! Property tests: any template, value or duration is parsed or rejected, and keys never collide.
 //!
-//! `PROPTEST_CASES=1000000 cargo test fuzz` looks longer. What it finds is kept beside this file.
+//! `PROPTEST_CASES=1000000 cargo test fuzz` runs more cases. Failures are saved beside this file.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use distlock_template::{
 };
 use proptest::prelude::*;
 
-/// Text in which what matters to the grammar is frequent.
+/// Generates text that is rich in the grammar's special characters.
 fn template() -> impl Strategy<Value = String> {
     let piece = prop_oneof![
         4 => "[<>]{1,3}",

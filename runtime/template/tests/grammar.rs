@@ -1,4 +1,4 @@
-//! The grammar of templates: what is taken apart, and what is refused with which words.
+//! The grammar of templates: parsed segments and error messages.
 
 use std::collections::HashMap;
 use std::fmt::Write;

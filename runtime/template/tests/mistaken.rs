@@ -2,7 +2,7 @@
 
 use distlock_template::Template;
 
-/// What is refused in `template` for a function with the parameters `sku_id` and `order`.
+/// The rejected part of `template` for a function with the parameters `sku_id` and `order`.
 fn refused(template: &str) -> Option<&str> {
     let parsed = Template::parse(template).unwrap();
     let error = parsed.check_literals(["order", "sku_id"]).err()?;
