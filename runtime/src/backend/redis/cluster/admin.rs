@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::router::{ClusterRouter, Trouble};
+use super::router::{ClusterRouter, RouteError};
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::slot::slot;
@@ -15,7 +15,7 @@ pub(super) async fn look(
     router: &ClusterRouter,
     key: &str,
     most: usize,
-) -> Result<Occupancy, Trouble> {
+) -> Result<Occupancy, RouteError> {
     let turn = router.nodes.order.turn("", Role::Harmless);
     let request = Request::look(key, most);
     let (reply, address) = router.request(slot(key.as_bytes()), &request, turn).await?;
@@ -28,7 +28,7 @@ pub(super) async fn list(
     router: &ClusterRouter,
     prefix: &str,
     from: ListPosition,
-) -> Result<ListPage, Trouble> {
+) -> Result<ListPage, RouteError> {
     let primaries = router.connections.topology().primaries().iter();
     let mut nodes: Vec<_> = primaries.map(|address| (address.to_string(), address)).collect();
     nodes.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
@@ -50,14 +50,14 @@ pub(super) async fn roll(
     router: &ClusterRouter,
     id: &str,
     request: &Request,
-) -> Result<Vec<Arc<str>>, Trouble> {
+) -> Result<Vec<Arc<str>>, RouteError> {
     let turn = router.nodes.order.turn("", request.role);
     let (reply, _) = router.request(slot(messages::roll_key(id).as_bytes()), request, turn).await?;
     Ok(admin_reply::roll(&reply))
 }
 
 /// Returns the traffic of the node whose `ListPosition::part` is `name`, or 0 if it is gone.
-pub(super) async fn traffic(router: &ClusterRouter, name: &str) -> Result<u64, Trouble> {
+pub(super) async fn traffic(router: &ClusterRouter, name: &str) -> Result<u64, RouteError> {
     let mut primaries = router.connections.topology().primaries().iter();
     let Some(address) = primaries.find(|address| address.to_string() == name) else { return Ok(0) };
     let read = |reply, address: &str| admin_reply::traffic(&reply, address);
@@ -69,7 +69,7 @@ pub(super) async fn replace(
     former: Option<&str>,
     lock: &Lock,
     lease: Duration,
-) -> Result<Replaced, Trouble> {
+) -> Result<Replaced, RouteError> {
     let request = Request::replace(former, lock, lease);
     let turn = router.nodes.order.turn(&lock.owner, request.role);
     let (reply, address) = router.request(slot(lock.key.as_bytes()), &request, turn).await?;
@@ -77,7 +77,7 @@ pub(super) async fn replace(
 }
 
 /// Announces a replaced owner. One node is enough: it forwards the message to the others.
-pub(super) async fn announce(router: &ClusterRouter, key: &str) -> Result<(), Trouble> {
+pub(super) async fn announce(router: &ClusterRouter, key: &str) -> Result<(), RouteError> {
     let request = Request::announce(key);
     let turn = router.nodes.order.turn("", request.role);
     router.request(slot(key.as_bytes()), &request, turn).await?;

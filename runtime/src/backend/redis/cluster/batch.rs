@@ -52,7 +52,7 @@ impl Batched for NodeAcquire {
 
     async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Answer> {
         let request = Request::acquire(&self.lock, self.lease, connection.server.acquire_mode());
-        let reply = unless_left(connection.send(&request, SendMode::Plain).await)?;
+        let reply = if_executed(connection.send(&request, SendMode::Plain).await)?;
         reply.map(|reply| reply::acquired(reply, connection.address())).transpose()
     }
 
@@ -69,8 +69,9 @@ impl Batched for NodeAcquire {
                 return reply::acquired(reply, connection.address()).map(Some);
             };
             let refusal = refusal.into();
-            let is_left = error::redirect(&refusal).is_some() || error::is_syntax_error(&refusal);
-            if is_left { Ok(None) } else { Err(connection.failed(&refusal)) }
+            let must_resend =
+                error::redirect(&refusal).is_some() || error::is_syntax_error(&refusal);
+            if must_resend { Ok(None) } else { Err(connection.failed(&refusal)) }
         };
         match connection.send_all(&pipeline, Role::Takes).await {
             Ok(replies) => replies.into_iter().map(read).collect(),
@@ -95,7 +96,7 @@ impl Batched for NodeRelease {
 
     async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Answer> {
         let request = Request::release(slice::from_ref(&self.lock), self.claim);
-        let reply = unless_left(connection.send(&request, SendMode::Plain).await)?;
+        let reply = if_executed(connection.send(&request, SendMode::Plain).await)?;
         reply.map(|reply| reply::released_one(&reply, connection.address())).transpose()
     }
 
@@ -123,7 +124,7 @@ impl Batched for NodeRelease {
 }
 
 /// `None` if the node did not execute the request, since it does not serve all of the slot.
-fn unless_left(reply: Result<Value, Failure>) -> StoreResult<Option<Value>> {
+fn if_executed(reply: Result<Value, Failure>) -> StoreResult<Option<Value>> {
     match reply {
         Ok(reply) => Ok(Some(reply)),
         Err(failure) if failure.redirect.is_some() || failure.is_split => Ok(None),

@@ -39,7 +39,7 @@ struct State {
     /// The number of attempts so far. Rotates the node that is asked first, since it may be stale.
     count: usize,
     /// When the topology was last found to be wrong, or a node out of reach.
-    trouble_at: Timestamp,
+    failed_at: Timestamp,
     /// When a contender last subscribed.
     subscribed_at: Timestamp,
     /// The task that polls the topology while contenders are subscribed. It stops on its own.
@@ -68,7 +68,7 @@ impl State {
     /// although a request has failed recently.
     fn ended(&mut self, found: &StoreResult<Found>) -> bool {
         let now = CLOCK.now();
-        let is_first = now.since(self.ended_at) > CALM;
+        let is_first = now.since(self.ended_at) > RESET_BACKOFF_AFTER;
         self.pause = match found {
             Ok(Found::Nothing) | Err(_) if !is_first => {
                 (2 * self.pause).clamp(FIRST_PAUSE, LONGEST_PAUSE)
@@ -76,7 +76,7 @@ impl State {
             _ => FIRST_PAUSE,
         };
         self.ended_at = now;
-        !matches!(found, Ok(Found::Changes)) && now.since(self.trouble_at) < TROUBLE
+        !matches!(found, Ok(Found::Changes)) && now.since(self.failed_at) < POLL_AFTER_FAILURE
     }
 }
 
@@ -87,7 +87,7 @@ impl Discovery {
             ended_at: Timestamp::ZERO,
             pause: Duration::ZERO,
             count: 0,
-            trouble_at: Timestamp::ZERO,
+            failed_at: Timestamp::ZERO,
             subscribed_at: Timestamp::ZERO,
             timer: None,
         };
@@ -110,7 +110,7 @@ impl Discovery {
         // Without a runtime there are no requests that need the topology.
         if let Ok(handle) = Handle::try_current() {
             let urgency = if hint.is_some() { Urgency::Soon } else { Urgency::InTurn };
-            self.state().trouble_at = CLOCK.now();
+            self.state().failed_at = CLOCK.now();
             drop(self.begin(&handle, hint, urgency));
         }
     }
@@ -252,11 +252,11 @@ const FIRST_PAUSE: Duration = Duration::from_millis(100);
 /// The maximum backoff: a fraction of the time that a cluster needs to replace a dead node.
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 /// How long discovery keeps polling after a failure. Longer than the retry delay of a request.
-const TROUBLE: Duration = Duration::from_secs(2);
+const POLL_AFTER_FAILURE: Duration = Duration::from_secs(2);
 /// The polling interval, which bounds how late a waiter learns that its primary was replaced.
 const SUBSCRIBED_INTERVAL: Duration = Duration::from_secs(1);
 /// How long polling continues after a subscribe. Longer than any contender waits between requests.
 const SUBSCRIBED_FOR: Duration = Duration::from_secs(6);
 /// The backoff resets after this long without an attempt.
-const CALM: Duration = Duration::from_secs(5);
+const RESET_BACKOFF_AFTER: Duration = Duration::from_secs(5);
 const CLOCK: Clock = Clock::Boot;

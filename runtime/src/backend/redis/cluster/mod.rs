@@ -126,7 +126,7 @@ impl Backend for ClusterBackend {
             if let Some(subscriptions) = &nodes.subscriptions
                 && !nodes.cluster().messages_tried()
             {
-                subscriptions.try_out().await;
+                subscriptions.probe().await;
             }
             channel_of(nodes).ok_or_else(no_topology)
         })

@@ -7,7 +7,7 @@ use std::time::Duration;
 use redis::Value;
 
 use super::channel::ClusterChannel;
-use super::router::{ClusterRouter, Reply, Trouble};
+use super::router::{ClusterRouter, Reply, RouteError};
 use super::send_order::Turn;
 use crate::backend::redis::channel::not_listening;
 use crate::backend::redis::command::reply::drawn;
@@ -104,10 +104,10 @@ impl Channel for RedissonClusterChannel {
             let turn = router.nodes.order.turn(&lock.owner, request.role);
             match send(&router, &lock.key, &request, turn).await {
                 Ok((reply, node)) => drawn(reply, &node),
-                Err(Trouble::Split(_)) => {
+                Err(RouteError::Split(_)) => {
                     Ok(router.in_time(draw_in_steps(&router, &lock, take, turn.late())).await?)
                 }
-                Err(trouble) => Err(trouble.into()),
+                Err(error) => Err(error.into()),
             }
         })
     }
@@ -157,7 +157,7 @@ async fn draw_in_steps(
     lock: &Lock,
     take: Option<Duration>,
     turn: Turn<'_>,
-) -> Result<Drawn, Trouble> {
+) -> Result<Drawn, RouteError> {
     let key = &lock.key;
     if let Some(lease) = take {
         let (reply, node) =
@@ -181,10 +181,10 @@ async fn send(
     key: &str,
     request: &Request,
     turn: Turn<'_>,
-) -> Result<Reply, Trouble> {
+) -> Result<Reply, RouteError> {
     let slot = slot(key.as_bytes());
     match router.request(slot, request, turn).await {
-        Err(Trouble::Refused(error)) => {
+        Err(RouteError::Refused(error)) => {
             Err(reply::explained(error, &router.server(slot)?.name).into())
         }
         answer => answer,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use redis::Value;
 
-use super::router::{ClusterRouter, Trouble};
+use super::router::{ClusterRouter, RouteError};
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::slot::slot;
@@ -57,7 +57,7 @@ pub(super) async fn renew_on_node(
     batch: &[Renewal],
 ) -> StoreResult<(Vec<Renewed>, Vec<Arc<str>>)> {
     let Some(first) = batch.first() else { return Ok(Default::default()) };
-    if batch.iter().any(is_place) {
+    if batch.iter().any(is_group_hold) {
         return Box::pin(renew_each_kind(router, batch)).await;
     }
     let slot_of = |renewal: &Renewal| slot(renewal.lock.key.as_bytes());
@@ -74,8 +74,8 @@ pub(super) async fn renew_on_node(
                 renewed = answers;
                 nodes.push(node);
             }
-            Err(Trouble::Refused(error)) => refusal = Some(error),
-            Err(trouble) => return Err(trouble.into()),
+            Err(RouteError::Refused(error)) => refusal = Some(error),
+            Err(error) => return Err(error.into()),
         }
     }
     let left = (0..batch.len()).filter(|index| renewed[*index] == Renewed::Unanswered);
@@ -97,14 +97,14 @@ pub(super) async fn renew_on_node(
                     nodes.push(node);
                 }
             }
-            Some(Err(trouble)) => failure = Some(trouble),
+            Some(Err(error)) => failure = Some(error),
             None => {}
         }
     }
     match (refusal, failure) {
         // The per-slot scripts failed too, so undeclared keys were not the cause of the refusal.
         (Some(error), _) if nodes.is_empty() => return Err(error),
-        (None, Some(trouble)) if nodes.is_empty() => return Err(trouble.into()),
+        (None, Some(error)) if nodes.is_empty() => return Err(error.into()),
         (Some(_), _) => server.mark_declares_keys(),
         _ => {}
     }
@@ -116,8 +116,10 @@ async fn renew_each_kind(
     router: &ClusterRouter,
     batch: &[Renewal],
 ) -> StoreResult<(Vec<Renewed>, Vec<Arc<str>>)> {
-    let (places, others): (Vec<_>, Vec<_>) = (0..batch.len()).partition(|at| is_place(&batch[*at]));
-    let requests = places.iter().map(|at| Box::pin(renew_place(router, &batch[*at]))).collect();
+    let (places, others): (Vec<_>, Vec<_>) =
+        (0..batch.len()).partition(|at| is_group_hold(&batch[*at]));
+    let requests =
+        places.iter().map(|at| Box::pin(renew_group_hold(router, &batch[*at]))).collect();
     let alone = pick(batch, &others);
     let (of_places, of_others) = tokio::join!(all(requests), renew_on_node(router, &alone));
     let (mut renewed, mut nodes) = (vec![Renewed::Unanswered; batch.len()], Vec::new());
@@ -128,7 +130,7 @@ async fn renew_each_kind(
                 renewed[at] = answer;
                 nodes.push(node);
             }
-            Err(trouble) => failure = Some(trouble.into()),
+            Err(error) => failure = Some(error.into()),
         }
     }
     match of_others {
@@ -147,14 +149,14 @@ async fn renew_each_kind(
 }
 
 /// Whether the renewal is for a member of a group of holders.
-fn is_place(renewal: &Renewal) -> bool {
+fn is_group_hold(renewal: &Renewal) -> bool {
     limit_of(&renewal.lock.owner).is_some()
 }
 
-async fn renew_place(
+async fn renew_group_hold(
     router: &ClusterRouter,
     renewal: &Renewal,
-) -> Result<(Renewed, Arc<str>), Trouble> {
+) -> Result<(Renewed, Arc<str>), RouteError> {
     let request = Request::stay(renewal, router.claim());
     let turn = router.nodes.order.turn("", request.role);
     let slot = slot(renewal.lock.key.as_bytes());
@@ -167,7 +169,7 @@ async fn renew_place(
 async fn renew_together(
     router: &ClusterRouter,
     batch: &[Renewal],
-) -> Result<(Vec<Renewed>, Arc<str>), Trouble> {
+) -> Result<(Vec<Renewed>, Arc<str>), RouteError> {
     let request = Request::renew_together(batch);
     let turn = router.nodes.order.turn("", request.role);
     let slot = slot(batch[0].lock.key.as_bytes());
@@ -187,7 +189,7 @@ async fn renew_together(
 async fn renew_in_slot(
     router: &ClusterRouter,
     batch: &[Renewal],
-) -> Result<(Vec<Renewed>, Arc<str>), Trouble> {
+) -> Result<(Vec<Renewed>, Arc<str>), RouteError> {
     let request = Request::renew(batch, router.nodes.cluster().format());
     let turn = router.nodes.order.turn("", request.role);
     let slot = slot(batch[0].lock.key.as_bytes());

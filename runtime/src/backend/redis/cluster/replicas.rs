@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::first_success::first_success;
 use super::node_connections::Purpose;
 use super::renew::renew_on_node;
-use super::router::{Answer, ClusterRouter, Trouble};
+use super::router::{Answer, ClusterRouter, RouteError};
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::connection::{Connection, SendMode};
@@ -20,7 +20,7 @@ pub(super) async fn renew_on_replicas(
     batch: &[Renewal],
     replicas: u32,
     within: Duration,
-) -> Result<(Vec<Renewed>, u32), Trouble> {
+) -> Result<(Vec<Renewed>, u32), RouteError> {
     let (renewed, nodes) = renew_on_node(router, batch).await?;
     if !renewed.iter().any(|renewed| renewed.is_renewed()) {
         return Ok((renewed, 0));
@@ -31,7 +31,7 @@ pub(super) async fn renew_on_replicas(
             wait(router, &connection, replicas, within).await
         })
     });
-    let counts: Result<Vec<u32>, Trouble> = all(counts.collect()).await.into_iter().collect();
+    let counts: Result<Vec<u32>, RouteError> = all(counts.collect()).await.into_iter().collect();
     Ok((renewed, counts?.into_iter().min().unwrap_or(0)))
 }
 
@@ -56,7 +56,7 @@ async fn wait(
     connection: &Connection,
     replicas: u32,
     within: Duration,
-) -> Result<u32, Trouble> {
+) -> Result<u32, RouteError> {
     let request = Request::wait(replicas, within);
     let turn = router.nodes.order.turn("", request.role);
     match router.send(connection, &request, SendMode::Plain, turn).await? {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::batch::{NodeAcquire, NodeBatches, NodeRelease};
-use super::router::{ClusterRouter, Trouble};
+use super::router::{ClusterRouter, RouteError};
 use super::send_order::Turn;
 use crate::backend::redis::command::fence::FenceKey;
 use crate::backend::redis::command::reply;
@@ -23,7 +23,7 @@ impl ClusterRouter {
         &self,
         lock: &Lock,
         lease: Duration,
-    ) -> Result<Acquired, Trouble> {
+    ) -> Result<Acquired, RouteError> {
         let mut turn = self.nodes.order.turn(&lock.owner, Role::Takes);
         if let Some((connection, batches)) = self.batches_for(lock) {
             let acquire = NodeAcquire { lock: lock.clone(), lease };
@@ -42,7 +42,7 @@ impl ClusterRouter {
         &self,
         lock: &Lock,
         claim: Duration,
-    ) -> Result<Freed, Trouble> {
+    ) -> Result<Freed, RouteError> {
         if let Some((connection, batches)) = self.batches_for(lock) {
             let turn = self.nodes.order.turn(&lock.owner, Role::Ends);
             let release = NodeRelease { lock: lock.clone(), claim };
@@ -68,7 +68,7 @@ impl ClusterRouter {
         lock: &Lock,
         lease: Duration,
         turn: Turn<'_>,
-    ) -> Result<Acquired, Trouble> {
+    ) -> Result<Acquired, RouteError> {
         let slot = slot(lock.key.as_bytes());
         if limit_of(&lock.owner).is_some() {
             let request = Request::enter(lock, lease, None, self.claim());
@@ -85,7 +85,7 @@ impl ClusterRouter {
         lock: &Lock,
         lease: Duration,
         keep: Duration,
-    ) -> Result<Contended, Trouble> {
+    ) -> Result<Contended, RouteError> {
         let slot = slot(lock.key.as_bytes());
         let turn = self.nodes.order.turn(&lock.owner, Role::Takes).late();
         let subscription = self.subscribe(slot, None).await?;
@@ -108,10 +108,10 @@ impl ClusterRouter {
                 })
             }
             // Groups have no such fallback: they need all keys of the lock on one node.
-            Err(Trouble::Split(_)) if is_alone => {
+            Err(RouteError::Split(_)) if is_alone => {
                 self.in_time(self.contend_alone(lock, lease, turn)).await
             }
-            Err(trouble) => Err(trouble),
+            Err(error) => Err(error),
         }
     }
 
@@ -122,7 +122,7 @@ impl ClusterRouter {
         lock: &Lock,
         lease: Duration,
         turn: Turn<'_>,
-    ) -> Result<Contended, Trouble> {
+    ) -> Result<Contended, RouteError> {
         let holder = match self.acquire(lock, lease, turn).await? {
             Acquired::Granted => return Ok(Contended::Granted),
             Acquired::HeldBy(owner) if owner == lock.owner => return Ok(Contended::Mine),
@@ -135,16 +135,20 @@ impl ClusterRouter {
         }
     }
 
-    pub(super) async fn draw(&self, lock: &Lock, take: Option<Duration>) -> Result<Drawn, Trouble> {
+    pub(super) async fn draw(
+        &self,
+        lock: &Lock,
+        take: Option<Duration>,
+    ) -> Result<Drawn, RouteError> {
         let request = Request::draw(lock, FenceKey::in_slot_of(&lock.key), take);
         let turn = self.nodes.order.turn(&lock.owner, request.role);
         match self.request(slot(lock.key.as_bytes()), &request, turn).await {
             Ok((reply, address)) => Ok(reply::drawn(reply, &address)?),
-            Err(Trouble::Split(_)) => {
+            Err(RouteError::Split(_)) => {
                 let turn = turn.late();
                 self.in_time(self.draw_alone(lock, take, turn)).await
             }
-            Err(trouble) => Err(trouble),
+            Err(error) => Err(error),
         }
     }
 
@@ -156,7 +160,7 @@ impl ClusterRouter {
         lock: &Lock,
         take: Option<Duration>,
         turn: Turn<'_>,
-    ) -> Result<Drawn, Trouble> {
+    ) -> Result<Drawn, RouteError> {
         if let Some(lease) = take
             && let Acquired::HeldBy(owner) = self.acquire(lock, lease, turn).await?
             && owner != lock.owner
@@ -174,7 +178,7 @@ impl ClusterRouter {
         })
     }
 
-    pub(super) async fn release(&self, lock: &Lock, claim: Duration) -> Result<Freed, Trouble> {
+    pub(super) async fn release(&self, lock: &Lock, claim: Duration) -> Result<Freed, RouteError> {
         let slot = slot(lock.key.as_bytes());
         let request = Request::release(std::slice::from_ref(lock), claim);
         let mut turn = self.nodes.order.turn(&lock.owner, request.role);
@@ -190,7 +194,7 @@ impl ClusterRouter {
                 self.let_others_in(lock, &freed, turn).await;
                 Ok(freed)
             }
-            Err(Trouble::Split(_)) => {
+            Err(RouteError::Split(_)) => {
                 let turn = turn.late();
                 let request = Request::release_alone(lock);
                 let (reply, address) = self.request(slot, &request, turn).await?;
@@ -200,7 +204,7 @@ impl ClusterRouter {
                 }
                 Ok(freed)
             }
-            Err(trouble) => Err(trouble),
+            Err(error) => Err(error),
         }
     }
 
@@ -213,7 +217,7 @@ impl ClusterRouter {
     }
 
     /// Removes an owner from a group of holders. `None` if an ordinary release must follow.
-    async fn leave(&self, lock: &Lock, turn: Turn<'_>) -> Result<Option<Released>, Trouble> {
+    async fn leave(&self, lock: &Lock, turn: Turn<'_>) -> Result<Option<Released>, RouteError> {
         let request = Request::leave(lock, self.claim());
         let (reply, address) = self.request(slot(lock.key.as_bytes()), &request, turn).await?;
         Ok(reply::left(&reply, &address)?)
@@ -228,11 +232,11 @@ impl ClusterRouter {
         drop(within(WAKE_WITHIN, pin!(asked)).await);
     }
 
-    pub(super) async fn inspect(&self, key: &Arc<str>) -> Result<Option<Holder>, Trouble> {
+    pub(super) async fn inspect(&self, key: &Arc<str>) -> Result<Option<Holder>, RouteError> {
         let (slot, request) = (slot(key.as_bytes()), Request::inspect(key));
         let turn = self.nodes.order.turn("", request.role);
         let (reply, address) = match self.request(slot, &request, turn).await {
-            Err(Trouble::Split(_)) => {
+            Err(RouteError::Split(_)) => {
                 self.request(slot, &Request::inspect_alone(key), turn.late()).await?
             }
             answer => answer?,

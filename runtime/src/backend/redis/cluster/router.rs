@@ -33,7 +33,7 @@ pub(super) type Reply = (Value, Arc<str>);
 
 /// Why a routed request failed.
 #[derive(Debug)]
-pub(super) enum Trouble {
+pub(super) enum RouteError {
     /// The node refused the request.
     Refused(StoreError),
     /// The keys of the request are on two nodes for the moment. It was not executed.
@@ -55,7 +55,7 @@ impl ClusterRouter {
         slot: u16,
         request: &Request,
         turn: Turn<'_>,
-    ) -> Result<Reply, Trouble> {
+    ) -> Result<Reply, RouteError> {
         let primary = self.primary_of(slot)?;
         let address = &self.connections.topology().primaries()[primary];
         // Almost always the connection is open, and the node serves the slot.
@@ -85,7 +85,7 @@ impl ClusterRouter {
         mut redirect: Option<Redirect>,
         request: &Request,
         turn: Turn<'_>,
-    ) -> Result<Reply, Trouble> {
+    ) -> Result<Reply, RouteError> {
         let mut address = address.clone();
         for _ in 0..MOST_REDIRECTS {
             let mode = match redirect {
@@ -117,7 +117,7 @@ impl ClusterRouter {
         request: &Request,
         mode: SendMode,
         turn: Turn<'_>,
-    ) -> Result<Answer, Trouble> {
+    ) -> Result<Answer, RouteError> {
         let sent = turn.send(connection.send(request, mode)).await;
         let failure = match sent.unwrap_or_else(|| Err(overtaken().into())) {
             Ok(reply) => {
@@ -127,13 +127,13 @@ impl ClusterRouter {
         };
         match failure.redirect {
             Some(redirect) => Ok(Answer::Redirect(redirect)),
-            None if failure.is_split => Err(Trouble::Split(failure.error)),
+            None if failure.is_split => Err(RouteError::Split(failure.error)),
             None => {
                 self.note_failure(&failure.error);
                 Err(if failure.is_refusal {
-                    Trouble::Refused(failure.error)
+                    RouteError::Refused(failure.error)
                 } else {
-                    Trouble::Store(failure.error)
+                    RouteError::Store(failure.error)
                 })
             }
         }
@@ -152,7 +152,7 @@ impl ClusterRouter {
         &self,
         slot: u16,
         named: Option<&str>,
-    ) -> Result<Option<Subscription>, Trouble> {
+    ) -> Result<Option<Subscription>, RouteError> {
         let address = &self.connections.topology().primaries()[self.primary_of(slot)?];
         let Some(subscriptions) = &self.nodes.subscriptions else { return Ok(None) };
         self.in_time(async { Ok(subscriptions.subscribe(address, slot, named).await?) }).await
@@ -178,8 +178,8 @@ impl ClusterRouter {
     /// Runs several steps under the timeout of a single request.
     pub(super) async fn in_time<T>(
         &self,
-        steps: impl Future<Output = Result<T, Trouble>>,
-    ) -> Result<T, Trouble> {
+        steps: impl Future<Output = Result<T, RouteError>>,
+    ) -> Result<T, RouteError> {
         let limit = self.limit();
         // Boxed, so that this rare path does not enlarge every request's future.
         let mut steps = Box::pin(steps);
@@ -190,7 +190,10 @@ impl ClusterRouter {
     }
 
     /// Returns this channel's connection to a node, and opens it if necessary.
-    pub(super) async fn connection(&self, address: &Address) -> Result<Arc<Connection>, Trouble> {
+    pub(super) async fn connection(
+        &self,
+        address: &Address,
+    ) -> Result<Arc<Connection>, RouteError> {
         if let Some(connection) = self.connections.get(address) {
             return Ok(connection);
         }
@@ -202,7 +205,7 @@ impl ClusterRouter {
     }
 
     /// The node that serves `slot`, by its index among the primaries.
-    pub(super) fn primary_of(&self, slot: u16) -> Result<usize, Trouble> {
+    pub(super) fn primary_of(&self, slot: u16) -> Result<usize, RouteError> {
         self.connections.topology().owner(slot).ok_or_else(|| {
             self.nodes.discovery.refresh(None);
             let text = format!("no node of the cluster serves slot {slot}");
@@ -211,7 +214,7 @@ impl ClusterRouter {
     }
 
     /// The `Server` of the node that serves `slot`.
-    pub(super) fn server(&self, slot: u16) -> Result<Arc<Server>, Trouble> {
+    pub(super) fn server(&self, slot: u16) -> Result<Arc<Server>, RouteError> {
         let primary = self.primary_of(slot)?;
         if let Some(connection) = self.connections.primary(primary) {
             return Ok(Arc::clone(&connection.server));
@@ -221,16 +224,18 @@ impl ClusterRouter {
     }
 }
 
-impl From<StoreError> for Trouble {
+impl From<StoreError> for RouteError {
     fn from(error: StoreError) -> Self {
         Self::Store(error)
     }
 }
 
-impl From<Trouble> for StoreError {
-    fn from(trouble: Trouble) -> Self {
-        match trouble {
-            Trouble::Refused(error) | Trouble::Split(error) | Trouble::Store(error) => error,
+impl From<RouteError> for StoreError {
+    fn from(error: RouteError) -> Self {
+        match error {
+            RouteError::Refused(error) | RouteError::Split(error) | RouteError::Store(error) => {
+                error
+            }
         }
     }
 }

@@ -79,7 +79,7 @@ enum Refusal {
     Elsewhere(Address),
     /// The server does not know such channels, or the user has no right to them.
     Forbidden,
-    Trouble(StoreError),
+    Store(StoreError),
 }
 
 impl Subscriptions {
@@ -99,7 +99,7 @@ impl Subscriptions {
 
     /// Probes which kind of `Messages` the cluster allows. If no node is reachable, the first
     /// contender finds out instead.
-    pub(super) async fn try_out(self: &Arc<Self>) {
+    pub(super) async fn probe(self: &Arc<Self>) {
         let Some(topology) = self.connections.cluster().topology() else { return };
         let primaries = topology.primaries().to_vec();
         let attempt = |address: Address| {
@@ -147,13 +147,13 @@ impl Subscriptions {
                     address = other;
                 }
                 Err(Refusal::Forbidden) => cluster.give_up(messages),
-                Err(Refusal::Trouble(error)) => {
+                Err(Refusal::Store(error)) => {
                     self.discovery.refresh(None);
                     return Err(error);
                 }
             }
         }
-        let text = format!("no node of the cluster owns up to slot {slot}");
+        let text = format!("no node of the cluster accepted a subscription for slot {slot}");
         Err(StoreError::new(StoreErrorKind::Unavailable, text))
     }
 
@@ -164,7 +164,7 @@ impl Subscriptions {
         channel: &Arc<str>,
     ) -> Result<Arc<Connection>, Refusal> {
         let connection = self.connections.get(address, Purpose::Subscriptions).await;
-        let node = self.node(address, connection.map_err(Refusal::Trouble)?);
+        let node = self.node(address, connection.map_err(Refusal::Store)?);
         let subscription = node.subscription(channel);
         // One contender sends the command, the others wait for it.
         subscription.get_or_try_init(|| node.subscribe(address, messages, channel)).await?;
@@ -252,7 +252,7 @@ impl Node {
         channel: &Arc<str>,
     ) -> Result<(), Refusal> {
         let state = self.connection.state();
-        state.check().map_err(Refusal::Trouble)?;
+        state.check().map_err(Refusal::Store)?;
         let (word, confirmation) = match messages {
             Messages::Sharded => ("SSUBSCRIBE", PushKind::SSubscribe),
             Messages::Ordinary | Messages::None => ("SUBSCRIBE", PushKind::Subscribe),
@@ -265,24 +265,24 @@ impl Node {
             state.close("the server did not confirm a subscription in time");
             let text =
                 format!("redis at {address} did not confirm a subscription within {limit:?}");
-            return Err(Refusal::Trouble(StoreError::new(StoreErrorKind::Unavailable, text)));
+            return Err(Refusal::Store(StoreError::new(StoreErrorKind::Unavailable, text)));
         };
         let error = match reply.and_then(Value::extract_error) {
             Ok(Value::Push { kind, data }) => {
                 let is_ours = |name: &Value| matches!(name, Value::BulkString(name) if **name == *channel.as_bytes());
                 if kind == confirmation && data.first().is_some_and(is_ours) {
                     // The connection may have closed meanwhile, which ends its subscriptions.
-                    return state.check().map_err(Refusal::Trouble);
+                    return state.check().map_err(Refusal::Store);
                 }
-                return Err(Refusal::Trouble(self.confused(address)));
+                return Err(Refusal::Store(self.close_out_of_sync(address)));
             }
-            Ok(_) => return Err(Refusal::Trouble(self.confused(address))),
+            Ok(_) => return Err(Refusal::Store(self.close_out_of_sync(address))),
             Err(error) => error,
         };
         if let Some(Redirect::Ask(other) | Redirect::Moved(other)) = error::redirect(&error) {
             return Err(match Address::of_redirection(&other, address) {
                 Some(other) => Refusal::Elsewhere(other),
-                None => Refusal::Trouble(self.connection.failed(&error)),
+                None => Refusal::Store(self.connection.failed(&error)),
             });
         }
         let explained = self.connection.failed(&error);
@@ -290,12 +290,12 @@ impl Node {
         if explained.kind == StoreErrorKind::Refused {
             return Err(Refusal::Forbidden);
         }
-        Err(Refusal::Trouble(explained))
+        Err(Refusal::Store(explained))
     }
 
     /// Closes the connection after the `redis` crate mistook another message for the confirmation,
     /// which leaves the state of its subscriptions unknown.
-    fn confused(&self, address: &Address) -> StoreError {
+    fn close_out_of_sync(&self, address: &Address) -> StoreError {
         let text = format!("redis at {address} ended subscriptions while others were made");
         self.connection.state().close(&text);
         StoreError::new(StoreErrorKind::Unavailable, text)

@@ -124,7 +124,7 @@ async fn a_silent_node_spoils_no_renewal_of_the_others() {
 }
 
 #[tokio::test]
-async fn a_lost_line_ends_the_channel_but_not_the_other_lines() {
+async fn a_lost_connection_ends_the_channel_but_not_the_other_connections() {
     let cluster = Visit::begin();
     let backend = cluster.backend();
     let channel = backend.open().await.unwrap();
@@ -297,7 +297,7 @@ async fn any_one_of_the_named_nodes_is_enough() {
 }
 
 #[test]
-fn each_runtime_has_lines_of_its_own_until_it_ends() {
+fn each_runtime_has_connections_of_its_own_until_it_ends() {
     let cluster = Visit::begin();
     let backend = cluster.backend();
     let (first, second) = (runtime(), runtime());
