@@ -138,8 +138,8 @@ impl<C: Clone> Releases<C> {
             pending.due = Timestamp::NEVER;
             pending.sent_at = now;
             let lock = pending.release.lock.clone();
-            if self.postponed.get(&lock.key) == Some(&id) {
-                self.postponed.remove(&lock.key);
+            if self.postponed.get(&*lock.key) == Some(&id) {
+                self.postponed.remove(&*lock.key);
             }
             let channel = match &pending.release.settled_by {
                 SettledBy::AnswerOn(channel) => Some(channel.clone()),

@@ -79,18 +79,18 @@ impl<E: Environment> QueueContext<E> {
             state.contention().contender = Some(contender.into());
         }
         if state.is_idle() {
-            self.look_at(queue, state, Timestamp::NEVER);
+            self.schedule(queue, state, Timestamp::NEVER);
             return KeyUse::Idle;
         }
         let at = state.next_step(wanted);
-        self.look_at(queue, state, at);
+        self.schedule(queue, state, at);
         state.tidy();
         KeyUse::Needed
     }
 
     /// Has the driver look at a queue at that time. An earlier look stays: it finds what is to be
     /// done then, and a busy key is not moved in the schedule with each change.
-    pub(super) fn look_at(&mut self, queue: &QueueId, state: &mut KeyState, at: Timestamp) {
+    pub(super) fn schedule(&mut self, queue: &QueueId, state: &mut KeyState, at: Timestamp) {
         // Without contention nothing is due, nor will it be.
         let Some(contention) = &mut state.contention else { return };
         let moves = at < contention.due || at == Timestamp::NEVER;

@@ -68,6 +68,10 @@ impl Contention {
         }
     }
 
+    fn earlier_hold_of(&self, owner: &str) -> Option<usize> {
+        self.earlier_holds.iter().position(|hold| *hold.owner == *owner)
+    }
+
     fn is_idle(&self) -> bool {
         let nothing_there = self.offer.is_none() && self.contender.is_none();
         nothing_there && self.waiters.is_empty() && self.earlier_holds.is_empty()
@@ -83,6 +87,15 @@ impl KeyState {
     /// The contention, which is made if there is none.
     pub(super) fn contention(&mut self) -> &mut Contention {
         self.contention.get_or_insert_with(|| Box::new(Contention::new()))
+    }
+
+    pub(super) fn contender(&mut self) -> Option<&mut Contender> {
+        self.contention.as_mut()?.contender.as_deref_mut()
+    }
+
+    /// The contender, if it has this `owner`.
+    pub(super) fn contender_of(&mut self, owner: &str) -> Option<&mut Contender> {
+        self.contender().filter(|contender| **contender.owner() == *owner)
     }
 
     /// Drops the contention if nothing of it is needed any more.
@@ -132,15 +145,20 @@ impl KeyState {
             return true;
         }
         let Some(contention) = contention else { return false };
-        let at = contention.earlier_holds.iter().position(|hold| *hold.owner == *owner);
-        at.map(|at| contention.earlier_holds.remove(at)).is_some()
+        let Some(at) = contention.earlier_hold_of(owner) else { return false };
+        contention.earlier_holds.remove(at);
+        true
     }
 
     /// The turn of a hold.
     pub(super) fn turn_of(&self, owner: &str) -> Option<Turn> {
-        let is_it = |hold: &&HoldRecord| *hold.owner == *owner;
-        let earlier = || self.contention.as_ref()?.earlier_holds.iter().find(is_it);
-        self.hold.as_ref().filter(is_it).or_else(earlier).map(|hold| hold.turn)
+        if let Some(hold) = &self.hold
+            && *hold.owner == *owner
+        {
+            return Some(hold.turn);
+        }
+        let contention = self.contention.as_ref()?;
+        Some(contention.earlier_holds[contention.earlier_hold_of(owner)?].turn)
     }
 
     #[cfg(test)]
@@ -183,21 +201,25 @@ impl KeyState {
     /// The waiter for whom the contender asks the store: the first one to whom no lock is offered.
     pub(super) fn wanted(&self) -> Option<&Waiter> {
         let contention = self.contention.as_ref()?;
-        contention.waiters.awake().nth(usize::from(contention.offer.is_some()))
+        let mut awake = contention.waiters.awake();
+        if contention.offer.is_some() {
+            awake.next();
+        }
+        awake.next()
     }
 
     /// When the driver has something to do for the offer, or for the contender if the lock is
     /// `wanted`.
     pub(super) fn next_step(&self, wanted: bool) -> Timestamp {
         let Some(contention) = &self.contention else { return Timestamp::NEVER };
-        let contender = contention.contender.as_ref();
-        let contender = contender.map_or(Timestamp::NEVER, |it| it.next_step(wanted));
-        let offer = contention.offer.as_ref().map_or(Timestamp::NEVER, |offer| {
+        let next =
+            contention.contender.as_ref().map_or(Timestamp::NEVER, |it| it.next_step(wanted));
+        match &contention.offer {
+            None => next,
             // An offer that nobody can take is given back at once.
-            let is_awaited = contention.waiters.awake().next().is_some();
-            if is_awaited { offer.until() } else { Timestamp::ZERO }
-        });
-        contender.min(offer)
+            Some(_) if contention.waiters.awake().next().is_none() => Timestamp::ZERO,
+            Some(offer) => next.min(offer.until()),
+        }
     }
 
     /// The waker of the waiter to whom the lock is offered, if it was not called yet.
@@ -209,25 +231,30 @@ impl KeyState {
     /// Refuses all waiters.
     pub(super) fn refuse(&mut self, error: WaitError, wakers: &mut Wakers) {
         if let Some(contention) = &mut self.contention {
-            wakers.wake.extend(contention.waiters.refuse(error));
+            contention.waiters.refuse(error, wakers);
         }
     }
 
     /// What is known to a caller that came at `since`.
     pub(super) fn report(&self, since: Timestamp) -> ContentionReport {
-        let contention = self.contention.as_deref();
-        let contender = contention.and_then(|contention| contention.contender.as_deref());
-        let holder = contender.and_then(Contender::holder);
-        let last_seen = || {
-            let last_seen = contention?.last_seen.as_ref();
-            last_seen.filter(|(_, at)| *at >= since).map(|(owner, _)| owner)
-        };
-        let ours = || self.hold.as_ref().map(|hold| &hold.owner).or_else(last_seen);
-        ContentionReport {
-            owner: holder.map(|holder| &holder.owner).or_else(ours).cloned(),
-            expected_end: holder.map(|holder| holder.expected_end),
-            trouble: contender.and_then(Contender::trouble).cloned(),
-            held_here: self.is_held(),
+        let mut report = ContentionReport::default();
+        if let Some(hold) = &self.hold {
+            report.owner = Some(Arc::clone(&hold.owner));
+            report.held_here = true;
         }
+        let Some(contention) = &self.contention else { return report };
+        if !report.held_here
+            && let Some((owner, at)) = &contention.last_seen
+            && *at >= since
+        {
+            report.owner = Some(Arc::clone(owner));
+        }
+        let Some(contender) = &contention.contender else { return report };
+        if let Some(holder) = contender.holder() {
+            report.owner = Some(Arc::clone(&holder.owner));
+            report.expected_end = Some(holder.expected_end);
+        }
+        report.trouble = contender.trouble().cloned();
+        report
     }
 }

@@ -122,7 +122,7 @@ impl<E: Environment> Waiters<E> {
         self.next_ticket += 1;
         state.join(ticket, (settings.lease, settings.now, until), Some(waker.clone()));
         // The lock may be on offer to waiters that are not polled any more: then it is this one's.
-        self.context.wakers.wake.extend(state.offered_to());
+        self.context.wakers.wake.add(state.offered_to());
         // It is not idle now.
         let _ = self.context.settle(queue, state);
         Admission::Wait(ticket, known)
@@ -144,7 +144,10 @@ impl<E: Environment> Waiters<E> {
         (holder, unknown): (Option<Arc<str>>, Option<(Timestamp, StoreError)>),
     ) -> bool {
         if queue.owner.is_some() {
-            *self.waiting_alone.entry(Arc::clone(&queue.key)).or_default() += 1;
+            match self.waiting_alone.get_mut(&*queue.key) {
+                Some(waiting) => *waiting += 1,
+                None => drop(self.waiting_alone.insert(Arc::clone(&queue.key), 1)),
+            }
         }
         let adopted = self.change(queue, |state, context| {
             state.trying -= 1;
@@ -228,7 +231,7 @@ impl<E: Environment> Waiters<E> {
         let is_first = contention.waiters.first_awake().is_some_and(|first| first.ticket == ticket);
         if let Some(offer) = contention.offer.take_if(|offer| is_first && offer.stands(now)) {
             let Offer { owner, granted, turn, .. } = offer;
-            context.wakers.spent.extend(contention.waiters.leave(ticket));
+            context.wakers.spent.add(contention.waiters.leave(ticket));
             state.add_hold(Arc::clone(&owner), turn);
             // It is not idle now.
             let _ = context.settle(queue, state);
@@ -238,7 +241,7 @@ impl<E: Environment> Waiters<E> {
         if let Some(waiter) = contention.waiters.get_mut(ticket)
             && !waiter.waker.as_ref().is_some_and(|known| known.will_wake(waker))
         {
-            context.wakers.spent.extend(waiter.waker.replace(waker.clone()));
+            context.wakers.spent.add(waiter.waker.replace(waker.clone()));
         }
         if woke_up {
             // It is not idle now.
@@ -252,20 +255,19 @@ impl<E: Environment> Waiters<E> {
         self.note_departure(queue);
         self.change(queue, |state, context| {
             let spent = state.contention.as_mut().and_then(|it| it.waiters.leave(ticket));
-            context.wakers.spent.extend(spent);
-            context.wakers.wake.extend(state.offered_to());
+            context.wakers.spent.add(spent);
+            context.wakers.wake.add(state.offered_to());
         });
     }
 
     /// A caller waits no more, which had a queue of its own if it is `queue`.
     fn note_departure(&mut self, queue: &QueueId) {
         if queue.owner.is_some()
-            && let hash_map::Entry::Occupied(mut waiting) =
-                self.waiting_alone.entry(Arc::clone(&queue.key))
+            && let Some(waiting) = self.waiting_alone.get_mut(&*queue.key)
         {
-            *waiting.get_mut() -= 1;
-            if *waiting.get() == 0 {
-                waiting.remove();
+            *waiting -= 1;
+            if *waiting == 0 {
+                self.waiting_alone.remove(&*queue.key);
             }
         }
     }
@@ -306,7 +308,7 @@ impl<E: Environment> Waiters<E> {
         state.remove_hold(&lock.owner);
         state.note_owner(&lock.owner, now);
         state.contention().offer = Some(offer);
-        context.wakers.wake.extend(state.offered_to());
+        context.wakers.wake.add(state.offered_to());
         // It is not idle now.
         let _ = context.settle(&queue, state);
         true
@@ -325,9 +327,7 @@ impl<E: Environment> Waiters<E> {
     pub(crate) fn withdraw(&mut self, lock: &Lock) -> bool {
         let withdrawn = self.change(&QueueId::of(lock), |state, _| {
             let is_wanted = state.wanted().is_some();
-            let contention = state.contention.as_mut();
-            let contender = contention.and_then(|contention| contention.contender.as_mut());
-            let contender = contender.filter(|contender| *contender.owner() == lock.owner);
+            let contender = state.contender_of(&lock.owner);
             contender.is_none_or(|contender| !is_wanted && contender.withdraw())
         });
         withdrawn.unwrap_or(true)

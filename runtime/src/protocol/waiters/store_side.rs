@@ -9,11 +9,10 @@ use super::environment::Environment;
 use super::key_state::KeyState;
 use super::queue_id::QueueId;
 use super::waiter_queue::{WaitError, Waiter, WaiterState};
-use crate::backend::{Contended, Lock, Renewed, StoreError, StoreResult};
+use crate::backend::{Contended, Lock, Renewed, StoreResult};
 use crate::protocol::contender::{Contender, Leftovers, Step};
 use crate::protocol::hold::Granted;
 use crate::protocol::offer::{Offer, Turn};
-use crate::util::backoff::Chance;
 use crate::util::clock::Timestamp;
 
 impl<E: Environment> Waiters<E> {
@@ -21,31 +20,30 @@ impl<E: Environment> Waiters<E> {
     /// the first contender opens.
     pub(crate) fn set_announced(&mut self, announced: bool) {
         self.context.pace.announced = announced;
-        let contentions = self.keys.values_mut().filter_map(|state| state.contention.as_mut());
-        for contender in contentions.filter_map(|contention| contention.contender.as_mut()) {
-            contender.set_announced(announced);
+        for state in self.keys.values_mut() {
+            if let Some(contender) = state.contender() {
+                contender.set_announced(announced);
+            }
         }
     }
 
     /// The store says, in a message or an answer, that `owner` has the lock by claim.
     pub(crate) fn granted(&mut self, key: &str, owner: &str) {
-        self.tell(key, owner, |contender, _| contender.announced());
+        self.tell(key, owner, &|contender, _| contender.announced());
     }
 
     /// The store says that the contender before `owner` has the lock for `claim`.
     pub(crate) fn next_in_line(&mut self, key: &str, owner: &str, claim: Duration) {
-        self.tell(key, owner, |contender, now| contender.next_in_line(claim, now));
+        self.tell(key, owner, &|contender, now| contender.next_in_line(claim, now));
     }
 
     /// Messages may have been missed.
     pub(crate) fn interrupted(&mut self) {
         let (now, context) = (self.context.environment.now(), &mut self.context);
         for (queue, state) in &mut self.keys {
-            let contention = state.contention.as_mut();
-            let contender = contention.and_then(|contention| contention.contender.as_mut());
-            if let Some(contender) = contender {
+            if let Some(contender) = state.contender() {
                 contender.interrupted(now, context.environment.roll());
-                context.look_at(queue, state, Timestamp::ZERO);
+                context.schedule(queue, state, Timestamp::ZERO);
             }
         }
     }
@@ -57,16 +55,12 @@ impl<E: Environment> Waiters<E> {
         reply: StoreResult<Contended>,
         granted: Granted,
     ) {
-        self.answered(lock, |contender, now, chance| {
-            contender.contended(reply, granted, now, chance)
-        });
+        self.answered(lock, Reply::Contended(reply), granted);
     }
 
     /// The store answered a [`Command::Confirm`], or did not.
     pub(crate) fn confirmed(&mut self, lock: &Lock, reply: StoreResult<Renewed>, granted: Granted) {
-        self.answered(lock, |contender, now, chance| {
-            contender.confirmed(reply, granted, now, chance)
-        });
+        self.answered(lock, Reply::Confirmed(reply), granted);
     }
 
     /// Collects the commands that are due at `now`.
@@ -91,31 +85,25 @@ impl<E: Environment> Waiters<E> {
         for (queue, state) in &mut self.keys {
             let Some(contention) = &mut state.contention else { continue };
             // The next caller that is polled starts another driver.
-            self.context.wakers.wake.extend(contention.waiters.wakers());
+            contention.waiters.wake_all(&mut self.context.wakers);
             if let Some(contender) = &mut contention.contender {
                 contender.abandoned(now);
-                self.context.look_at(queue, state, Timestamp::ZERO);
+                self.context.schedule(queue, state, Timestamp::ZERO);
             }
         }
     }
 
-    fn tell(&mut self, key: &str, owner: &str, what: impl FnOnce(&mut Contender, Timestamp)) {
+    fn tell(&mut self, key: &str, owner: &str, event: &dyn Fn(&mut Contender, Timestamp)) {
         let queue = QueueId::of(&Lock { key: key.into(), owner: owner.into() });
         self.change(&queue, |state, context| {
             // News of an owner that was given up needs nothing: its release is under way.
-            let contention = state.contention.as_mut();
-            let contender = contention.and_then(|contention| contention.contender.as_mut());
-            if let Some(contender) = contender.filter(|contender| **contender.owner() == *owner) {
-                what(contender, context.environment.now());
+            if let Some(contender) = state.contender_of(owner) {
+                event(contender, context.environment.now());
             }
         });
     }
 
-    fn answered(
-        &mut self,
-        lock: &Lock,
-        tell: impl FnOnce(&mut Contender, Timestamp, Chance) -> Result<Option<Granted>, StoreError>,
-    ) {
+    fn answered(&mut self, lock: &Lock, reply: Reply, granted: Granted) {
         self.change(&QueueId::of(lock), |state, context| {
             let (now, chance) = (context.environment.now(), context.environment.roll());
             let Some(contention) = &mut state.contention else { return };
@@ -124,7 +112,11 @@ impl<E: Environment> Waiters<E> {
             else {
                 return;
             };
-            match tell(contender, now, chance) {
+            let outcome = match reply {
+                Reply::Contended(reply) => contender.contended(reply, granted, now, chance),
+                Reply::Confirmed(reply) => contender.confirmed(reply, granted, now, chance),
+            };
+            match outcome {
                 Ok(None) => {
                     for waiter in contention.waiters.awake() {
                         contender.ask_before(waiter.until);
@@ -136,9 +128,15 @@ impl<E: Environment> Waiters<E> {
                 }
                 Err(error) => state.refuse(WaitError::Store(error), &mut context.wakers),
             }
-            context.wakers.wake.extend(state.offered_to());
+            context.wakers.wake.add(state.offered_to());
         });
     }
+}
+
+/// The store's reply to a contender's `Command`.
+enum Reply {
+    Contended(StoreResult<Contended>),
+    Confirmed(StoreResult<Renewed>),
 }
 
 /// What the driver's step did for a key.
@@ -163,7 +161,9 @@ impl<E: Environment> QueueContext<E> {
             state.note_owner(&lock.owner, now);
             std::mem::swap(&mut state.contention().offer, &mut spare);
         }
-        self.commands.extend(spare.map(|spare| spare.give_back(&lock.key, now)));
+        if let Some(spare) = spare {
+            self.commands.push(spare.give_back(&lock.key, now));
+        }
     }
 
     /// What the driver does for a queue at `now`.
@@ -194,7 +194,7 @@ impl<E: Environment> QueueContext<E> {
                 Step::Wait(contender_until) => until = until.min(contender_until),
             }
         }
-        self.look_at(queue, state, until);
+        self.schedule(queue, state, until);
         StepResult::Scheduled
     }
 
@@ -215,21 +215,23 @@ impl<E: Environment> QueueContext<E> {
             }
             if queue.owner.is_some() {
                 // The owner cannot be used again: the caller begins anew.
-                self.wakers.wake.extend(contention.waiters.refuse(WaitError::Missed));
+                contention.waiters.refuse(WaitError::Missed, &mut self.wakers);
             } else {
                 waiter.state = WaiterState::Asleep;
                 // It may have been polled just after the offer ended. Woken now, it is polled again,
                 // and awake.
-                self.wakers.wake.extend(waiter.waker.take());
+                self.wakers.wake.add(waiter.waker.take());
             }
         }
         let renewed = offer.renew(now, self.pace.claim);
         let until = offer.until();
         if renewed && contention.waiters.first_awake().is_some() {
-            self.wakers.wake.extend(state.offered_to());
+            self.wakers.wake.add(state.offered_to());
             return Some(until);
         }
-        commands.extend(contention.offer.take().map(|offer| offer.give_back(&queue.key, now)));
+        if let Some(offer) = contention.offer.take() {
+            commands.push(offer.give_back(&queue.key, now));
+        }
         None
     }
 }

@@ -9,6 +9,7 @@ use std::hash::{Hash, Hasher};
 use std::task::Waker;
 use std::time::Duration;
 
+use super::wakers::Wakers;
 use crate::backend::StoreError;
 use crate::util::clock::{Timestamp, nanos};
 
@@ -76,15 +77,13 @@ impl WaiterQueue {
         (lease, since, until): (Duration, Timestamp, Timestamp),
         waker: Option<Waker>,
     ) {
-        let waiters = &mut self.waiters;
-        let at = match waiters.back() {
+        let at = match self.waiters.back() {
             // A caller that asked the store first has an earlier ticket than those who came
             // meanwhile.
-            Some(last) if last.ticket > ticket => {
-                waiters.partition_point(|other| other.ticket < ticket)
-            }
-            _ => waiters.len(),
+            Some(last) if last.ticket > ticket => self.position(ticket),
+            _ => self.waiters.len(),
         };
+        let waiters = &mut self.waiters;
         if waiters.len() == waiters.capacity() {
             // By a half, where `VecDeque` would double: with many waiters the unused part would
             // count.
@@ -108,15 +107,20 @@ impl WaiterQueue {
     pub(super) fn get_mut(&mut self, ticket: Ticket) -> Option<&mut Waiter> {
         let at = match self.waiters.front() {
             Some(first) if first.ticket == ticket => 0,
-            _ => self.waiters.binary_search_by_key(&ticket, |waiter| waiter.ticket).ok()?,
+            _ => self.position(ticket),
         };
-        Some(&mut self.waiters[at]).filter(|waiter| !waiter.has_left())
+        self.waiters.get_mut(at).filter(|waiter| waiter.ticket == ticket && !waiter.has_left())
     }
 
     /// Since when the first of them waits.
     pub(super) fn since(&self) -> Option<Timestamp> {
-        let present = self.waiters.iter().filter(|waiter| !waiter.has_left());
-        present.map(|waiter| waiter.since).min()
+        let mut since = Timestamp::NEVER;
+        for waiter in &self.waiters {
+            if !waiter.has_left() {
+                since = since.min(waiter.since);
+            }
+        }
+        (!self.is_empty()).then_some(since)
     }
 
     /// The waiters that would take an offer.
@@ -129,14 +133,15 @@ impl WaiterQueue {
         self.waiters.iter_mut().find(|waiter| waiter.is_awake())
     }
 
-    /// Refuses all waiters with `error`. Returns their wakers.
-    pub(super) fn refuse(&mut self, error: WaitError) -> impl Iterator<Item = Waker> {
+    /// Refuses all waiters with `error`, and moves their wakers to `wakers`.
+    pub(super) fn refuse(&mut self, error: WaitError, wakers: &mut Wakers) {
         self.error = Some(error.into());
-        let present = self.waiters.iter_mut().filter(|waiter| !waiter.has_left());
-        present.filter_map(|waiter| {
-            waiter.state = WaiterState::Refused;
-            waiter.waker.take()
-        })
+        for waiter in &mut self.waiters {
+            if !waiter.has_left() {
+                waiter.state = WaiterState::Refused;
+            }
+        }
+        self.wake_all(wakers);
     }
 
     /// The error of the refused waiters.
@@ -144,9 +149,16 @@ impl WaiterQueue {
         self.error.as_deref().cloned()
     }
 
-    /// The wakers of all waiters.
-    pub(super) fn wakers(&mut self) -> impl Iterator<Item = Waker> {
-        self.waiters.iter_mut().filter_map(|waiter| waiter.waker.take())
+    /// Moves the wakers of all waiters to `wakers`.
+    pub(super) fn wake_all(&mut self, wakers: &mut Wakers) {
+        for waiter in &mut self.waiters {
+            wakers.wake.add(waiter.waker.take());
+        }
+    }
+
+    /// The index at which `ticket` is, or belongs.
+    fn position(&self, ticket: Ticket) -> usize {
+        self.waiters.partition_point(|other| other.ticket < ticket)
     }
 
     fn close_gaps(&mut self) {

@@ -30,18 +30,19 @@ impl Wakers {
         if let Some(first) = first {
             first.wake();
         }
-        more.into_iter().for_each(Waker::wake);
+        for waker in more {
+            waker.wake();
+        }
     }
 }
 
-impl Extend<Waker> for WakerList {
-    fn extend<I: IntoIterator<Item = Waker>>(&mut self, wakers: I) {
-        for waker in wakers {
-            if self.first.is_none() {
-                self.first = Some(waker);
-            } else {
-                self.more.push(waker);
-            }
+impl WakerList {
+    pub(super) fn add(&mut self, waker: Option<Waker>) {
+        let Some(waker) = waker else { return };
+        if self.first.is_none() {
+            self.first = Some(waker);
+        } else {
+            self.more.push(waker);
         }
     }
 }
