@@ -34,7 +34,7 @@ impl Core {
     /// Has the driver send a release.
     fn release_later(&self, release: Release) {
         if self.has_driver_thread() || !self.release_here(&release) {
-            self.change(|state| state.releases.add(release));
+            self.edit().releases.add(release);
         }
     }
 
@@ -55,11 +55,7 @@ impl Core {
         let (lock, valid_until) = (release.lock.clone(), release.valid_until.take());
         let sent_at = self.now();
         let left = release.stays_until.since(sent_at);
-        let mut request = if left.is_zero() {
-            channel.release_in_order(&lock, self.tuning().claim)
-        } else {
-            leave_for(&*channel, &lock, left, self.tuning().claim)
-        };
+        let mut request = self.request_release_in_order(&*channel, &lock, left);
         let waker =
             Arc::new(AnswerWaker { here: here.clone(), state: Mutex::new(AnswerState::Sending) });
         match request.as_mut().poll(&mut Context::from_waker(&Waker::from(Arc::clone(&waker)))) {
@@ -70,7 +66,7 @@ impl Core {
                 }
             }
             Poll::Pending => {
-                let id = self.change(|state| state.releases.add_sent(release, sent_at));
+                let id = self.edit().releases.add_sent(release, sent_at);
                 let core = Arc::clone(self);
                 waker.wait_for(
                     SentRelease { core, lock, valid_until, id, answered: false },
@@ -114,7 +110,7 @@ impl Core {
     /// does.
     pub(crate) fn note_release(&self, lock: &Lock, reply: &StoreResult<Released>) {
         if let Ok(Released::Granted { owner }) = reply {
-            self.change(|state| state.waiters.granted(&lock.key, owner));
+            self.edit().waiters.granted(&lock.key, owner);
         }
     }
 
@@ -139,15 +135,41 @@ impl Core {
         }
     }
 
+    /// The request that releases `lock`, or lets it expire if some of its `min_hold` is `left`.
+    pub(crate) fn request_release(
+        &self,
+        channel: &dyn Channel,
+        lock: &Lock,
+        left: Duration,
+    ) -> BoxFuture<StoreResult<Released>> {
+        let claim = self.tuning().claim;
+        if left.is_zero() {
+            channel.release(lock, claim)
+        } else {
+            expire_after(channel, lock, left, claim)
+        }
+    }
+
+    /// Like `request_release`, but with `Channel::release_in_order`.
+    pub(super) fn request_release_in_order(
+        &self,
+        channel: &dyn Channel,
+        lock: &Lock,
+        left: Duration,
+    ) -> BoxFuture<StoreResult<Released>> {
+        let claim = self.tuning().claim;
+        if left.is_zero() {
+            channel.release_in_order(lock, claim)
+        } else {
+            expire_after(channel, lock, left, claim)
+        }
+    }
+
     /// Releases at once, on a store that answers at the first poll. False if there was no answer.
     fn release_here(&self, release: &Release) -> bool {
         let Some(channel) = self.open_channel() else { return false };
         let left = release.stays_until.since(self.now());
-        let mut request = if left.is_zero() {
-            channel.release(&release.lock, self.tuning().claim)
-        } else {
-            leave_for(&*channel, &release.lock, left, self.tuning().claim)
-        };
+        let mut request = self.request_release(&*channel, &release.lock, left);
         let Poll::Ready(reply) = request.as_mut().poll(&mut Context::from_waker(Waker::noop()))
         else {
             return false;
@@ -161,7 +183,7 @@ impl Core {
 
 /// Ends a hold whose key stays in the store for what is `left` of its minimum. Sent at the first poll; the answer
 /// is that to a release.
-pub(crate) fn leave_for(
+fn expire_after(
     channel: &dyn Channel,
     lock: &Lock,
     left: Duration,
@@ -210,7 +232,7 @@ impl SentRelease {
     fn answered(&mut self, reply: &StoreResult<Released>) {
         self.answered = true;
         let now = self.core.now();
-        let is_first = self.core.change(|state| state.releases.answered_there(self.id, reply, now));
+        let is_first = self.core.edit().releases.answered_there(self.id, reply, now);
         // A later answer finds what the first one left, which says nothing about the hold.
         let valid_until = self.valid_until.map(|at| if is_first { at } else { Timestamp::ZERO });
         self.core.note_background_release(&self.lock, valid_until, reply);
@@ -224,7 +246,7 @@ impl Drop for SentRelease {
             let text = "the runtime that sent it has ended";
             let silence = Err(StoreError::new(StoreErrorKind::Unavailable, text));
             let now = self.core.now();
-            self.core.change(|state| state.releases.answered_there(self.id, &silence, now));
+            self.core.edit().releases.answered_there(self.id, &silence, now);
         }
     }
 }

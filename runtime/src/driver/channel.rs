@@ -22,7 +22,7 @@ impl DriverChannel {
     /// not. If a caller gives up early, as a renewal does, the attempt goes on for the next one.
     pub(super) async fn get(self: &Arc<Self>, core: &Arc<Core>) -> StoreResult<Arc<dyn Channel>> {
         let (this, core) = (Arc::clone(self), Arc::clone(core));
-        let open = || Box::pin(async move { this.open(&core).await }) as _;
+        let open = || Box::pin(this.open(core)) as _;
         self.pool.get_or_open((), open).await.unwrap_or_else(|| {
             let text = "the attempt to connect ended with its runtime";
             Err(StoreError::new(StoreErrorKind::Unavailable, text))
@@ -34,8 +34,8 @@ impl DriverChannel {
         self.pool.get(&())
     }
 
-    async fn open(&self, core: &Arc<Core>) -> StoreResult<Arc<dyn Channel>> {
-        let weak = Arc::downgrade(core);
+    async fn open(self: Arc<Self>, core: Arc<Core>) -> StoreResult<Arc<dyn Channel>> {
+        let weak = Arc::downgrade(&core);
         let events: Weak<dyn Events> = weak;
         let opened = core.backend.open_listening(events).await;
         core.log_warnings();
@@ -45,7 +45,7 @@ impl DriverChannel {
         {
             telemetry::unannounced();
         }
-        core.change(|state| state.waiters.set_announced(announced));
+        core.edit().waiters.set_announced(announced);
         Ok(channel)
     }
 }

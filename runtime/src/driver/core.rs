@@ -5,6 +5,7 @@
 //! neither a wake-up nor a start gets lost.
 
 use std::fmt;
+use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -65,6 +66,15 @@ pub(crate) struct Tuning {
     pub(crate) leave_free: Duration,
 }
 
+/// The locked state. Dropping the guard unlocks it and makes the driver act on the change.
+pub(crate) struct StateGuard<'a> {
+    core: &'a Core,
+    /// `None` only during the drop.
+    state: Option<MutexGuard<'a, State>>,
+    /// Where to start a driver if one is needed.
+    location: Option<DriverLocation>,
+}
+
 impl Core {
     pub(crate) fn new(backend: Arc<dyn Backend>, instance: Instance, tuning: Tuning) -> Arc<Self> {
         let (clock, driver_home, holds_end) =
@@ -107,6 +117,13 @@ impl Core {
         result
     }
 
+    /// Like `change`, for a single statement: `core.edit().waiters.tried(..);`. It takes no
+    /// closure, so it is compiled only once.
+    pub(crate) fn edit(&self) -> StateGuard<'_> {
+        let location = self.location();
+        StateGuard { core: self, state: Some(self.lock()), location }
+    }
+
     /// Changes the state where that may leave nothing to do for the driver: the second value says whether it has to
     /// look.
     pub(crate) fn change_and_tell<R>(&self, change: impl FnOnce(&mut State) -> (R, bool)) -> R {
@@ -120,10 +137,8 @@ impl Core {
 
     /// Changes the state by news from the store. They may come on a runtime of another client,
     /// which may end at any time: no driver is started there.
-    fn note_news(&self, change: impl FnOnce(&mut State)) {
-        let mut state = self.lock();
-        change(&mut state);
-        self.act_on(state, None);
+    fn edit_on_event(&self) -> StateGuard<'_> {
+        StateGuard { core: self, state: Some(self.lock()), location: None }
     }
 
     /// Does what follows from a change. A function of its own, so that its code is there once and
@@ -222,8 +237,10 @@ impl Core {
 
     /// Ends every hold. The bodies notice, and release.
     pub(crate) fn end_holds(&self) {
-        let ended = self.change(|state| state.watchdog.shut_down());
-        ended.iter().for_each(|lock| telemetry::ended(lock, End::ShutDown));
+        let ended = self.edit().watchdog.shut_down();
+        for lock in &ended {
+            telemetry::ended(lock, End::ShutDown);
+        }
     }
 
     /// Waits until no hold, no contender and no release is left, of a client that takes no more
@@ -353,34 +370,55 @@ impl Core {
 
 impl Events for Core {
     fn granted(&self, key: &str, owner: &str) {
-        self.note_news(|state| state.waiters.granted(key, owner));
+        self.edit_on_event().waiters.granted(key, owner);
     }
 
     fn next_in_line(&self, key: &str, owner: &str, claim: Duration) {
         let after = claim.max(self.tuning().leave_free);
-        self.note_news(|state| state.waiters.next_in_line(key, owner, after));
+        self.edit_on_event().waiters.next_in_line(key, owner, after);
     }
 
     fn replaced(&self, key: &str) {
         let now = self.now();
-        self.note_news(|state| state.watchdog.verify(key, now));
+        self.edit_on_event().watchdog.verify(key, now);
     }
 
     #[cfg(feature = "redis")]
     fn roll_called(&self, id: &str, prefix: &str) {
         let call = super::state::RollCall { id: id.to_owned(), prefix: prefix.to_owned() };
         let now = self.now();
-        self.note_news(|state| state.note_roll_call(call, now));
+        self.edit_on_event().note_roll_call(call, now);
     }
 
     fn interrupted(&self) {
         let now = self.now();
-        self.note_news(|state| {
-            state.connection = DriverConnection::Unknown { retry_from: now };
-            state.waiters.interrupted();
-            state.watchdog.interrupted(now);
-            state.releases.interrupted(now, Chance::roll());
-        });
+        let mut state = self.edit_on_event();
+        state.connection = DriverConnection::Unknown { retry_from: now };
+        state.waiters.interrupted();
+        state.watchdog.interrupted(now);
+        state.releases.interrupted(now, Chance::roll());
+    }
+}
+
+impl Deref for StateGuard<'_> {
+    type Target = State;
+
+    fn deref(&self) -> &State {
+        self.state.as_ref().expect("locked until the guard is dropped")
+    }
+}
+
+impl DerefMut for StateGuard<'_> {
+    fn deref_mut(&mut self) -> &mut State {
+        self.state.as_mut().expect("locked until the guard is dropped")
+    }
+}
+
+impl Drop for StateGuard<'_> {
+    fn drop(&mut self) {
+        if let Some(state) = self.state.take() {
+            self.core.act_on(state, self.location);
+        }
     }
 }
 

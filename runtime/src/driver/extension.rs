@@ -30,7 +30,7 @@ impl Core {
         // There is one answer for each renewal.
         let reply = replies[0];
         if reply.is_renewed() {
-            self.change(|state| state.watchdog.extended(id, sent_at, wanted));
+            self.edit().watchdog.extended(id, sent_at, wanted);
         }
         Ok(reply)
     }
@@ -44,13 +44,13 @@ struct Extension {
 
 impl Extension {
     fn begin(core: &Arc<Core>, id: HoldId) -> Self {
-        core.change(|state| state.watchdog.extension_begins(id));
+        core.edit().watchdog.extension_begins(id);
         Self { core: Arc::clone(core), id }
     }
 }
 
 impl Drop for Extension {
     fn drop(&mut self) {
-        self.core.change(|state| state.watchdog.extension_ended(self.id));
+        self.core.edit().watchdog.extension_ended(self.id);
     }
 }

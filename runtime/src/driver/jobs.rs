@@ -1,12 +1,12 @@
 //! What a driver sends: contends, confirmations, renewals and releases, each kind in jobs of its
 //! own.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::background_release::leave_for;
 use super::channel::DriverChannel;
 use super::core::Core;
 use super::renewals::{LARGEST_BATCH, renew};
@@ -55,10 +55,9 @@ pub(super) fn jobs(core: &Arc<Core>, shared: &Arc<Shared>, turn: Turn) -> Vec<Bo
         let shard = shard_of(&key);
         if shared.renewals.add(shard, hold) {
             let (core, shared) = both();
-            jobs.push(Box::pin(async move {
-                let channel = Arc::clone(&shared.channel);
-                renew(core, channel, || shared.renewals.next(shard, LARGEST_BATCH)).await;
-            }));
+            let channel = Arc::clone(&shared.channel);
+            let next = move || shared.renewals.next(shard, LARGEST_BATCH);
+            jobs.push(Box::pin(renew(core, channel, next)));
         }
     }
     for command in turn.commands {
@@ -67,12 +66,12 @@ pub(super) fn jobs(core: &Arc<Core>, shared: &Arc<Shared>, turn: Turn) -> Vec<Bo
             Command::Contend { lock, lease } => {
                 let shard = shard_of(&lock.key);
                 if shared.contends.add(shard, (lock, lease)) {
-                    jobs.push(Box::pin(async move { contend(&core, &shared, shard).await }));
+                    jobs.push(Box::pin(contend(core, shared, shard)));
                 }
             }
             Command::Confirm { lock, lease } => {
                 let renewal = Renewal::new(lock, lease);
-                jobs.push(Box::pin(async move { confirm(&core, &shared.channel, renewal).await }));
+                jobs.push(Box::pin(confirm(core, shared, renewal)));
             }
             Command::GiveUp { .. } => unreachable!("the turn has made a release of it"),
         }
@@ -90,53 +89,49 @@ pub(super) fn jobs(core: &Arc<Core>, shared: &Arc<Shared>, turn: Turn) -> Vec<Bo
         let (core, shared) = both();
         jobs.push(Box::pin(async move {
             let opened = shared.channel.get(&core).await;
-            core.change(|state| state.note_connection(opened.is_ok(), core.now()));
+            core.edit().note_connection(opened.is_ok(), core.now());
         }));
     }
-    for release in turn.releases {
-        let (core, shared) = both();
-        jobs.push(Box::pin(async move {
-            let DueRelease { id, lock, stays_until, channel } = release;
-            let release = SendRelease { core, id, lock, stays_until };
-            match channel {
-                Some(channel) => release.on_callers(&*channel).await,
-                None => release.on_drivers(&shared.channel).await,
-            }
-        }));
+    for DueRelease { id, lock, stays_until, channel } in turn.releases {
+        let release = SendRelease { core: Arc::clone(core), id, lock, stays_until };
+        jobs.push(match channel {
+            Some(channel) => Box::pin(release.on_callers_channel(channel)),
+            None => Box::pin(release.on_drivers_channel(Arc::clone(&shared.channel))),
+        });
     }
     jobs
 }
 
 /// Asks for places in queues, one after the other, as long as any are wanted of this part of the
 /// store.
-async fn contend(core: &Arc<Core>, shared: &Shared, shard: usize) {
+async fn contend(core: Arc<Core>, shared: Arc<Shared>, shard: usize) {
     // After a failed attempt to connect all others in line hear of it at once, and not one with
     // each attempt.
     let mut unreachable = None;
     while let Some((lock, lease)) = shared.contends.next(shard, 1).pop() {
-        if core.change(|state| state.waiters.withdraw(&lock)) {
+        if core.edit().waiters.withdraw(&lock) {
             continue;
         }
         let mut sent_at = core.now();
         let channel = match unreachable.clone() {
             Some(error) => Err(error),
-            None => shared.channel.get(core).await,
+            None => shared.channel.get(&core).await,
         };
         let reply = match channel {
             Ok(channel) => {
                 sent_at = core.now();
                 let reply = channel.contend(&lock, lease, Pace::KEEP_PLACE).await;
-                if core.has_queue() { reply.map(polling_behind_strangers) } else { reply }
+                if core.has_queue() { reply.map(poll_if_holder_is_foreign) } else { reply }
             }
             Err(error) => Err(unreachable.insert(error).clone()),
         };
-        core.change(|state| state.waiters.contended(&lock, reply, Granted::new(sent_at, lease)));
+        core.edit().waiters.contended(&lock, reply, Granted::new(sent_at, lease));
     }
 }
 
 /// Another library that holds the lock knows nothing of the queue, and tells nobody of its release. So the contender
 /// looks by itself, as if it had no place.
-fn polling_behind_strangers(contended: Contended) -> Contended {
+fn poll_if_holder_is_foreign(contended: Contended) -> Contended {
     match contended {
         Contended::Queued { holder, remaining, .. } if !is_owner(contender_of(&holder)) => {
             Contended::Held { holder, remaining }
@@ -146,9 +141,9 @@ fn polling_behind_strangers(contended: Contended) -> Contended {
 }
 
 /// Confirms a claim by a renewal.
-async fn confirm(core: &Arc<Core>, channel: &Arc<DriverChannel>, renewal: Renewal) {
+async fn confirm(core: Arc<Core>, shared: Arc<Shared>, renewal: Renewal) {
     let mut sent_at = core.now();
-    let replies = match channel.get(core).await {
+    let replies = match shared.channel.get(&core).await {
         Ok(channel) => {
             sent_at = core.now();
             channel.renew(std::slice::from_ref(&renewal)).await
@@ -158,7 +153,7 @@ async fn confirm(core: &Arc<Core>, channel: &Arc<DriverChannel>, renewal: Renewa
     let Renewal { lock, lease, .. } = renewal;
     // There is one answer for each renewal.
     let reply = replies.map(|replies| replies[0]);
-    core.change(|state| state.waiters.confirmed(&lock, reply, Granted::new(sent_at, lease)));
+    core.edit().waiters.confirmed(&lock, reply, Granted::new(sent_at, lease));
 }
 
 /// Sends one release of the background.
@@ -170,40 +165,33 @@ struct SendRelease {
 }
 
 impl SendRelease {
-    async fn on_drivers(self, channel: &Arc<DriverChannel>) {
+    async fn on_drivers_channel(self, channel: Arc<DriverChannel>) {
         let core = &self.core;
-        let mut request = Box::pin(async {
+        let mut request: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(async {
             let channel = channel.get(core).await?;
             let left = self.stays_until.since(core.now());
-            if left.is_zero() {
-                return channel.release(&self.lock, core.tuning().claim).await;
-            }
-            leave_for(&*channel, &self.lock, left, core.tuning().claim).await
+            core.request_release(&*channel, &self.lock, left).await
         });
         let reply = match timeout(ANSWERED_WITHIN, &mut request).await {
             Ok(reply) => reply,
             Err(_) => {
                 // Perhaps only this connection is dead. No more releases are postponed for it
                 // meanwhile.
-                core.change(|state| state.note_connection(false, core.now()));
+                core.edit().note_connection(false, core.now());
                 request.await
             }
         };
         // The connection may have ended right after its answer.
         let is_open = reply.is_ok() && channel.get_open().is_some();
-        core.change(|state| state.note_connection(is_open, core.now()));
+        core.edit().note_connection(is_open, core.now());
         self.answered(&reply);
     }
 
     /// On the channel of a caller, where the answer proves that earlier requests have taken effect.
-    async fn on_callers(self, channel: &dyn Channel) {
+    async fn on_callers_channel(self, channel: Arc<dyn Channel>) {
         // In a command of its own: with others it would be sent only when that runtime is polled.
         let left = self.stays_until.since(self.core.now());
-        let mut request = if left.is_zero() {
-            channel.release_in_order(&self.lock, self.core.tuning().claim)
-        } else {
-            leave_for(channel, &self.lock, left, self.core.tuning().claim)
-        };
+        let mut request = self.core.request_release_in_order(&*channel, &self.lock, left);
         if let Ok(reply) = timeout(ANSWERED_WITHIN, &mut request).await {
             return self.answered(&reply);
         }
@@ -212,9 +200,9 @@ impl SendRelease {
         let text = "the channel is blocked";
         self.answered(&Err(StoreError::new(StoreErrorKind::Unavailable, text)));
         // If the channel is only slow, its answer still settles the release for good.
-        let reply = timeout(channel.answers_within(), request).await;
+        let reply = timeout(channel.answers_within(), &mut request).await;
         if let Ok(reply @ Ok(_)) = reply {
-            self.core.change(|state| state.releases.settle(self.id, self.core.now()));
+            self.core.edit().releases.settle(self.id, self.core.now());
             self.core.note_release(&self.lock, &reply);
         }
     }

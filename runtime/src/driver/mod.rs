@@ -24,6 +24,6 @@ mod turn;
 pub(crate) mod watchdog;
 mod window;
 
-pub(crate) use self::background_release::{found_gone, leave_for};
+pub(crate) use self::background_release::found_gone;
 pub(crate) use self::core::{Core, Tuning};
 pub(crate) use self::state::State;

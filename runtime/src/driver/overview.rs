@@ -15,7 +15,11 @@ use crate::util::sort::sort_by;
 impl Core {
     /// What is held by this client.
     pub(crate) fn leases(&self) -> Vec<Arc<Lease>> {
-        self.lock().watchdog.leases().map(Arc::clone).collect()
+        let mut leases = Vec::new();
+        for (_, lease) in self.lock().watchdog.named_leases() {
+            leases.push(Arc::clone(lease));
+        }
+        leases
     }
 
     /// What is held by this client, with the names of the locks.
@@ -67,13 +71,13 @@ impl Core {
     /// Whether a call of this client holds a lock as `owner`.
     pub(crate) fn holds_as(&self, owner: &str) -> bool {
         self.instance.made(owner)
-            && self.lock().watchdog.leases().any(|lease| *lease.lock().owner == *owner)
+            && self.lock().watchdog.named_leases().any(|(_, lease)| *lease.lock().owner == *owner)
     }
 
     /// Another owner may have the lock of `key`: has what this client holds of it renewed at once.
     pub(crate) fn verify(&self, key: &str) {
         let now = self.now();
-        self.change(|state| state.watchdog.verify(key, now));
+        self.edit().watchdog.verify(key, now);
     }
 
     /// The keys for which callers of this client wait, in order: how many, and since when the first of them.

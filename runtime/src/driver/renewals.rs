@@ -21,7 +21,7 @@ use crate::util::clock::Timestamp;
 use crate::util::join::all;
 use crate::util::task::Work;
 
-/// Renews the holds that `next` returns, command after command, until there are none.
+/// Renews the holds that `next` returns, one command at a time, until none is left.
 ///
 /// If a command is not answered in a moment, the next one is sent all the same: the network may be
 /// slow or the connection dead, and the next hold's lease much shorter.
@@ -36,12 +36,12 @@ pub(super) async fn renew(
         if due.is_empty() {
             break;
         }
-        let batch = core.change(|state| state.watchdog.batch(due, core.now()));
+        let batch = core.edit().watchdog.batch(due, core.now());
         if batch.ids.is_empty() {
             continue;
         }
         let (core, channel) = (Arc::clone(&core), Arc::clone(&channel));
-        let mut request: Work = Box::pin(async move { send(&core, &channel, batch).await });
+        let mut request: Work = Box::pin(send(core, channel, batch));
         if timeout(PATIENCE, &mut request).await.is_err() {
             unanswered.spawn(request);
         }
@@ -64,7 +64,8 @@ fn propagate_panic(ended: Result<(), JoinError>) {
 }
 
 /// Sends a batch, and notes the answers.
-async fn send(core: &Arc<Core>, channel: &Arc<DriverChannel>, batch: Batch) {
+async fn send(core: Arc<Core>, channel: Arc<DriverChannel>, batch: Batch) {
+    let core = &core;
     let opened = timeout(batch.patience(core.now()), channel.get(core)).await;
     let channel = match opened.unwrap_or_else(|_| Err(late())) {
         Ok(channel) => channel,
@@ -99,7 +100,10 @@ fn renewed(
 ) {
     match outcome {
         Ok(replies) => {
-            let left = replies.iter().filter(|reply| **reply == Renewed::Unanswered).count();
+            let mut left = 0;
+            for reply in replies {
+                left += usize::from(*reply == Renewed::Unanswered);
+            }
             if left > 0 {
                 let text = "a part of the store did not answer";
                 let error = StoreError::new(StoreErrorKind::Unavailable, text);
@@ -113,7 +117,10 @@ fn renewed(
     core.change(|state| {
         for (index, id) in batch.ids.iter().enumerate() {
             // There is one answer for each renewal, in order.
-            let reply = outcome.as_ref().map(|replies| replies[index]).map_err(|_| ());
+            let reply = match outcome {
+                Ok(replies) => Ok(replies[index]),
+                Err(_) => Err(()),
+            };
             let Renewal { lock, lease, .. } = &batch.renewals[index];
             if state.watchdog.renewed(*id, reply, (sent_at, *lease), now) {
                 state.waiters.hold_ended(lock);

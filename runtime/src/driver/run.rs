@@ -67,7 +67,7 @@ impl Drop for Driver {
         // renewed all the same, so another driver is started. Before the wakers are called, one of
         // which may panic again.
         if self.began && self.location == DriverLocation::OwnThread {
-            self.core.change(|_| ());
+            drop(self.core.edit());
         }
         wakers.wake();
     }

@@ -66,8 +66,9 @@ impl Core {
                 // Under the same mutex: whoever finds this lock in the store finds its release
                 // here.
                 Command::GiveUp { lock, lease, leftovers } => {
-                    let release = Release::of_leftovers(lock, lease, leftovers, now);
-                    release.into_iter().for_each(|release| state.releases.add(release));
+                    if let Some(release) = Release::of_leftovers(lock, lease, leftovers, now) {
+                        state.releases.add(release);
+                    }
                 }
                 asked => turn.commands.push(asked),
             }

@@ -85,10 +85,10 @@ impl Watchdog {
         let name = self.by_name.id(name);
         let counts = self.by_name.get_mut(name);
         counts.acquired += 1;
-        let overlong_after = if ARE_OVERLONG_TOLD { counts.overlong_after() } else { None };
+        let overlong_after = if LOGS_OVERLONG_HOLDS { counts.overlong_after() } else { None };
         let overlong_at = overlong_after.map_or(Timestamp::NEVER, |after| lease.begun_at() + after);
         let mut watched = Watched { hold, lease, name, overlong_at, due: Timestamp::NEVER };
-        watched.plan_look(id, &mut self.due);
+        watched.schedule(id, &mut self.due);
         self.holds.insert(id, watched);
         id
     }
@@ -133,10 +133,10 @@ impl Watchdog {
                     counts.lost += 1;
                     self.holds.remove(&id);
                 }
-                Step::Wait(_) => watched.plan_look(id, &mut self.due),
+                Step::Wait(_) => watched.schedule(id, &mut self.due),
                 Step::Renew => {
                     renewals.push((id, Arc::clone(watched.lease.key())));
-                    watched.plan_look(id, &mut self.due);
+                    watched.schedule(id, &mut self.due);
                 }
             }
         }
@@ -189,7 +189,7 @@ impl Watchdog {
                 watched.hold.failed(now);
             }
         }
-        watched.plan_look(id, &mut self.due);
+        watched.schedule(id, &mut self.due);
         false
     }
 
@@ -213,7 +213,7 @@ impl Watchdog {
         watched.hold.set_lease(lease);
         watched.hold.renewed(sent_at, lease);
         watched.lease.extend_to(watched.hold.deadline());
-        watched.plan_look(id, &mut self.due);
+        watched.schedule(id, &mut self.due);
     }
 
     /// The connection to the store ended. The next one may lead to a server that does not know
@@ -221,7 +221,7 @@ impl Watchdog {
     pub(crate) fn interrupted(&mut self, now: Timestamp) {
         for (id, watched) in &mut self.holds {
             watched.hold.doubt(now);
-            watched.plan_look(*id, &mut self.due);
+            watched.schedule(*id, &mut self.due);
         }
     }
 
@@ -230,14 +230,9 @@ impl Watchdog {
         for (id, watched) in &mut self.holds {
             if **watched.lease.key() == *key {
                 watched.hold.doubt(now);
-                watched.plan_look(*id, &mut self.due);
+                watched.schedule(*id, &mut self.due);
             }
         }
-    }
-
-    /// What is held.
-    pub(crate) fn leases(&self) -> impl Iterator<Item = &Arc<Lease>> {
-        self.holds.values().map(|watched| &watched.lease)
     }
 
     /// What is held, each with the name of its lock.
@@ -272,7 +267,7 @@ impl Watchdog {
 
 impl Watched {
     /// Notes in `due` when to look at this hold again.
-    fn plan_look(&mut self, id: HoldId, due: &mut Schedule<HoldId>) {
+    fn schedule(&mut self, id: HoldId, due: &mut Schedule<HoldId>) {
         due.set(&mut self.due, id, self.hold.next_look().min(self.overlong_at));
     }
 }
@@ -307,7 +302,7 @@ impl Batch {
 }
 
 /// Whether anybody hears of holds that last for too long.
-const ARE_OVERLONG_TOLD: bool = cfg!(feature = "tracing");
+const LOGS_OVERLONG_HOLDS: bool = cfg!(feature = "tracing");
 
 #[cfg(test)]
 mod tests {

@@ -22,40 +22,40 @@ struct Part<T> {
 }
 
 impl<T> Window<T> {
-    /// At most `jobs_for(n)` jobs are at work on a part where `n` things wait.
+    /// At most `jobs_for(n)` jobs work on a shard with `n` queued items.
     pub(super) fn new(jobs_for: fn(usize) -> usize) -> Self {
         Self { parts: Mutex::default(), jobs_for }
     }
 
-    /// Adds a thing. Returns whether the caller must begin one more job, which takes the
-    /// [`next`](Self::next) things until there are none.
+    /// Adds an item. Returns whether the caller must begin one more job, which takes the
+    /// [`next`](Self::next) items until there are none.
     #[must_use]
-    pub(super) fn add(&self, shard: usize, thing: T) -> bool {
+    pub(super) fn add(&self, shard: usize, item: T) -> bool {
         let mut parts = self.parts();
-        let known = parts.iter().position(|part| part.shard == shard);
+        let known = Self::position(&parts, shard);
         let at = known.unwrap_or_else(|| {
             parts.push(Part { shard, waiting: VecDeque::new(), jobs: 0 });
             parts.len() - 1
         });
         let part = &mut parts[at];
-        part.waiting.push_back(thing);
+        part.waiting.push_back(item);
         let begins = part.jobs < (self.jobs_for)(part.waiting.len());
         part.jobs += usize::from(begins);
         begins
     }
 
-    /// Takes the next things for a job, `most` at most. If there are none, the job must end.
+    /// Takes the next items for a job, `most` at most. If there are none, the job must end.
     pub(super) fn next(&self, shard: usize, most: usize) -> Vec<T> {
         let mut parts = self.parts();
-        let Some(at) = parts.iter().position(|part| part.shard == shard) else {
+        let Some(at) = Self::position(&parts, shard) else {
             return Vec::new();
         };
         let part = &mut parts[at];
         let mut next = Vec::new();
         while next.len() < most
-            && let Some(thing) = part.waiting.pop_front()
+            && let Some(item) = part.waiting.pop_front()
         {
-            next.push(thing);
+            next.push(item);
         }
         if next.is_empty() {
             part.jobs -= 1;
@@ -64,6 +64,10 @@ impl<T> Window<T> {
             }
         }
         next
+    }
+
+    fn position(parts: &[Part<T>], shard: usize) -> Option<usize> {
+        parts.iter().position(|part| part.shard == shard)
     }
 
     fn parts(&self) -> MutexGuard<'_, Vec<Part<T>>> {
@@ -80,7 +84,7 @@ mod tests {
     fn jobs_are_limited_for_each_part() {
         let window = Window::new(|_| 64);
 
-        let jobs = (0..100).filter(|thing| window.add(0, *thing)).count();
+        let jobs = (0..100).filter(|item| window.add(0, *item)).count();
 
         assert_eq!(jobs, 64);
         assert!(window.add(1, 100));
@@ -95,7 +99,7 @@ mod tests {
     fn more_jobs_begin_where_more_waits() {
         let window = Window::new(|waiting| 1 + waiting / 10);
 
-        let begun = Vec::from_iter((0..25).filter(|thing| window.add(0, *thing)));
+        let begun = Vec::from_iter((0..25).filter(|item| window.add(0, *item)));
 
         assert_eq!(begun, [0, 9, 19]);
     }

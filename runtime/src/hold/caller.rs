@@ -90,7 +90,7 @@ impl Caller {
         &self.settings
     }
 
-    /// Obtains a hold of the key within `settings.wait()`.
+    /// Obtains a hold of the key within `settings.wait()`. Retries if a grant comes too late.
     ///
     /// Awaits: other tasks, the channel, the direct try, the turn in the queue, the confirmation of
     /// a grant that came late. If the caller is dropped at any of them, it leaves the local queue
@@ -102,25 +102,20 @@ impl Caller {
         // The rest may never suspend. A caller that tries again and again would then keep the
         // holder from running, if that is a task of the same thread.
         consume_budget().await;
-        // The error is made while the caller is still in the queue, which knows the holder.
-        self.obtain_in_time().await.map_err(|refusal| self.error(refusal))
-    }
-
-    /// Tries again as long as grants come too late to be used and `wait` is not over.
-    async fn obtain_in_time(&mut self) -> Result<Arc<Hold>, Refusal> {
         if Handle::try_current().is_err() {
-            return Err(Refusal::NoRuntime);
+            return Err(self.error(Refusal::NoRuntime));
         }
         let (mut failures, mut now) = (0, self.begun_at);
-        loop {
+        let refusal = loop {
             match self.obtain_once(now).await {
+                Ok(hold) => return Ok(hold),
                 Err(refusal)
                     if refusal.is_late_grant() && self.left().is_some_and(is_some_time) =>
                 {
                     self.late_grant = Some(refusal.into());
                 }
                 Err(Refusal::TimedOut) => {
-                    return Err(self.late_grant.take().map_or(Refusal::TimedOut, |late| *late));
+                    break self.late_grant.take().map_or(Refusal::TimedOut, |late| *late);
                 }
                 Err(refusal) if self.may_retry(&refusal) => {
                     self.leave_queue();
@@ -128,10 +123,12 @@ impl Caller {
                         .await;
                     failures += 1;
                 }
-                outcome => return outcome,
+                Err(refusal) => break refusal,
             }
             now = self.core.now();
-        }
+        };
+        // The error is made while the caller is still in the queue, which knows the holder.
+        Err(self.error(refusal))
     }
 
     /// Tries once, from `now` on.
@@ -245,7 +242,7 @@ impl Caller {
         if matches!(tried, Err(Refusal::Store(_))) && self.silent.take_if(has_ended).is_some() {
             let left = self.left();
             // Boxed since it is rare, so that its space is not in every call.
-            tried = bounded(left, Box::pin(self.try_directly(ticket, lease, None))).await;
+            tried = bounded(left, Box::pin(self.try_directly(ticket, lease, None)).as_mut()).await;
         }
         let Some(claim) = tried? else { return Ok(None) };
         // From here on the claim stands for the caller, in the store and in the queue.
@@ -354,7 +351,7 @@ impl Caller {
         match mem::replace(&mut self.place, QueuePlace::None) {
             QueuePlace::None => {}
             QueuePlace::Trying(_) => {
-                self.core.change(|state| state.waiters.tried(&self.queue, None));
+                self.core.edit().waiters.tried(&self.queue, None);
             }
             QueuePlace::Joined(ticket) | QueuePlace::Waiting(ticket) => {
                 self.core.change(|state| {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::backend::{HoldsEnd, Lock, Released, StoreResult};
 use crate::driver::watchdog::HoldId;
-use crate::driver::{Core, State, found_gone, leave_for};
+use crate::driver::{Core, State, found_gone};
 use crate::error::LockError;
 use crate::lease::{Ended, Lease};
 use crate::observe::name::Name;
@@ -60,6 +60,14 @@ enum PendingRelease {
     Repeat,
     /// As `Repeat`, but that there was no answer is logged already.
     RepeatLogged,
+}
+
+/// The sender of the release, if the lock does not pass to a local waiter.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReleaseBy {
+    Caller,
+    /// The driver, if `State::postpone_release` accepts the release.
+    DriverIfPossible,
 }
 
 /// How a release went.
@@ -158,14 +166,10 @@ impl Hold {
     /// Releases the lock without waiting for the answer. The driver sends the release within a
     /// moment, or this sends it now if others may wait for the lock.
     pub(crate) fn release_in_background(mut self) {
-        let (core, lease) = (Arc::clone(&self.core), Arc::clone(&self.lease));
-        let end_state = self.end_or(|state, granted| {
-            core.has_driver_thread()
-                && state.postpone_release(release_of(&core, &lease, granted), core.now())
-        });
+        let end_state = self.end_with(ReleaseBy::DriverIfPossible);
         if matches!(end_state, EndState::NotBegun | EndState::Begun(None)) {
             self.pending = PendingRelease::None;
-            core.send_release(release_of(&core, &lease, self.granted));
+            self.core.send_release(release_of(&self.core, &self.lease, self.granted));
         }
     }
 
@@ -176,26 +180,28 @@ impl Hold {
     async fn send_release(&self) -> StoreResult<Released> {
         let channel = self.core.channel().await?;
         let left = self.lease.stays_for();
-        if left.is_zero() {
-            return channel.release(self.lease.lock(), self.core.tuning().claim).await;
-        }
-        leave_for(&*channel, self.lease.lock(), left, self.core.tuning().claim).await
+        self.core.request_release(&*channel, self.lease.lock(), left).await
     }
 
     /// Ends validity and renewal, and passes the lock on to a local waiter if it can.
     fn end(&mut self) -> EndState {
-        self.end_or(|_, _| false)
+        self.end_with(ReleaseBy::Caller)
     }
 
-    /// As [`end`](Self::end). If no waiter gets the valid lock, `release` may see to its release.
+    /// As [`end`](Self::end). If no waiter gets the valid lock, `release_by` applies.
     ///
     /// All in one change of the state, so that two holds of one grant are never valid at the same
     /// time. Unless the lock goes on here, the driver has nothing to do before the hold is dropped.
-    fn end_or(&mut self, release: impl FnOnce(&mut State, Granted) -> bool) -> EndState {
+    fn end_with(&mut self, release_by: ReleaseBy) -> EndState {
         if self.end_state != EndState::NotBegun {
             return self.end_state;
         }
-        let (lease, id) = (&self.lease, self.id);
+        let (core, lease, id) = (&self.core, &self.lease, self.id);
+        let postpone = |state: &mut State, granted| {
+            release_by == ReleaseBy::DriverIfPossible
+                && core.has_driver_thread()
+                && state.postpone_release(release_of(core, lease, granted), core.now())
+        };
         let (end_state, confirmed) = self.core.change_and_tell(|state| {
             let now = lease.now();
             let ended = lease.over_at(now);
@@ -206,7 +212,7 @@ impl Hold {
             let valid = confirmed.filter(|it| ended.is_none() && it.is_sure && is_free);
             if let Some(valid) = valid
                 && (state.waiters.pass_on(lease.lock(), valid.granted, now)
-                    || release(state, valid.granted))
+                    || postpone(state, valid.granted))
             {
                 state.hold_is_gone();
                 return ((EndState::Done, confirmed), true);

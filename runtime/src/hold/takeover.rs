@@ -122,7 +122,7 @@ impl Takeover {
     /// The lock as one that this process has, and whose hold has not begun.
     pub(crate) fn into_claim(mut self) -> Claim {
         self.is_settled = true;
-        self.core.change(|state| state.waiters.taken_over(&self.lock));
+        self.core.edit().waiters.taken_over(&self.lock);
         Claim::of_queue(&self.core, self.lock.clone(), self.granted)
     }
 
