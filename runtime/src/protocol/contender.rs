@@ -1,8 +1,8 @@
-//! How a process gets a lock that others have: by one contender for each key.
+//! The contender: waits in the store for a held lock, on behalf of all local waiters of a key.
 //!
-//! The contender takes a place in the store's queue, and from then on waits for a message. A
-//! release grants it the lock for a short claim, which it confirms by one renewal. With that its
-//! work is done: the confirmed lock goes to the local waiters as an [`Offer`](super::offer::Offer).
+//! The contender joins the store's queue and waits for a message. A release grants it the lock for
+//! a short time, the claim, and it confirms the grant with one renewal. Its work is then done: the
+//! lock goes to the local waiters as an [`Offer`](super::offer::Offer).
 //!
 //! Invariant: no wake-up is needed for progress. Messages only make it faster. A queued contender
 //! always has a time at which it asks the store again: when the holder's TTL ends, at the latest
@@ -12,8 +12,8 @@
 //! waiter gets the lock if its `wait` lasts at least one claim and two answers of the store longer
 //! than the moment at which the lock became free.
 //!
-//! The owner string stays the same for the whole contention, whatever is sent again, until it
-//! becomes a hold's or is given up. An owner that was given up is never used again.
+//! The owner string stays the same across retries, until a hold takes it over or the contender
+//! gives up. An owner that was given up is never used again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub(crate) struct Contender {
     pace: Pace,
     state: State,
     leftovers: Leftovers,
-    /// The longest lease that any send asked for.
+    /// The longest lease that any request asked for.
     lease: Duration,
     failures: u32,
     /// When the last `contend` was sent, and how long its answer took.
@@ -39,7 +39,7 @@ pub(crate) struct Contender {
     answered_in: Duration,
     /// The holder, for the error of a waiter whose time runs out.
     holder: Option<SeenHolder>,
-    /// Why the store could not be asked the last time.
+    /// The error of the last request, if it got no reply.
     trouble: Option<StoreError>,
 }
 
@@ -47,12 +47,12 @@ pub(crate) struct Contender {
 enum State {
     /// About to ask the store.
     Start,
-    /// A `contend` is under way. Messages may overtake its answer: `announced` says whether one
-    /// announced a grant, `look_at` when to ask again by the messages so far.
+    /// A `contend` is in flight, and messages may overtake its reply. `announced` records a message
+    /// about a grant; `look_at` is the earliest retry that `next_in_line` asked for.
     Asking { announced: bool, look_at: Timestamp },
     /// In the store's queue. Asks again at `verify_at` if no message comes before.
     Queued { verify_at: Timestamp },
-    /// The lock is ours by claim: about to confirm it.
+    /// The lock was granted for a claim, and must be confirmed next.
     Claimed,
     /// A confirming renewal is under way.
     Confirming,
@@ -60,13 +60,13 @@ enum State {
     Pausing { until: Timestamp },
 }
 
-/// What a contender's requests may have left in the store, a place in the queue or a grant, so that
+/// Whether a contender's requests may have left a queue entry or a grant in the store, so that
 /// giving up needs a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Leftovers {
     /// Nothing was sent.
     None,
-    /// Every request was answered: a release that is sent now finds all there is.
+    /// Every request was answered, so one release cleans up everything.
     Certain,
     /// A request was never answered: it may still take effect, at the latest at `until`.
     Uncertain { until: Timestamp },
@@ -79,7 +79,7 @@ pub(crate) struct SeenHolder {
     pub(crate) expected_end: Timestamp,
 }
 
-/// What to do now.
+/// The contender's next action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Send a `contend` for this lease, and pass the answer to [`Contender::contended`].
@@ -88,14 +88,14 @@ pub(crate) enum Step {
     Confirm(Duration),
     /// Nobody waits any more: drop the contender, and release what it may have left in the store.
     GiveUp(Leftovers),
-    /// Do nothing before this.
+    /// Do nothing until this time.
     Wait(Timestamp),
 }
 
-/// How fast a contender moves.
+/// The timing of a contender.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct Pace {
-    /// How long a grant stands before it is confirmed, and an offer before it is taken.
+    /// The time allowed to confirm a grant, or to take an offer.
     pub(crate) claim: Duration,
     /// Whether the store announces grants. If not, the contender asks more often.
     pub(crate) announced: bool,
@@ -110,7 +110,7 @@ impl Pace {
 }
 
 impl Leftovers {
-    /// What a grant that is given back leaves in the store.
+    /// The leftovers of a grant that is given back unused.
     pub(crate) fn of(granted: Granted, now: Timestamp) -> Self {
         if granted.is_certain(now) {
             Self::Certain
@@ -137,8 +137,8 @@ impl Contender {
         }
     }
 
-    /// A contender that goes on with the owner of an acquire that got no answer: if it took effect,
-    /// the lock that it left ends at `until`.
+    /// A contender that reuses the owner of an unanswered acquire. If that acquire took effect, its
+    /// lock expires at `until`.
     pub(crate) fn after_unknown(
         owner: Arc<str>,
         until: Timestamp,
@@ -153,11 +153,11 @@ impl Contender {
         }
     }
 
-    /// The store answered a `contend`, or did not. Returns `granted` if the lock is ours now.
+    /// Handles the outcome of a `contend`. Returns `granted` if the lock is ours now.
     ///
     /// # Errors
     ///
-    /// The store refused, and asking again does not help: the error of every waiter.
+    /// The store refused and a retry would not help. Every waiter gets this error.
     pub(crate) fn contended(
         &mut self,
         reply: StoreResult<Contended>,
@@ -206,11 +206,11 @@ impl Contender {
         Ok(None)
     }
 
-    /// The store answered a confirming renewal, or did not. Returns `granted` if it is confirmed.
+    /// Handles the outcome of a confirming renewal. Returns `granted` if it succeeded.
     ///
     /// # Errors
     ///
-    /// The store refused, and asking again does not help: the error of every waiter.
+    /// The store refused and a retry would not help. Every waiter gets this error.
     pub(crate) fn confirmed(
         &mut self,
         reply: StoreResult<Renewed>,
@@ -220,7 +220,7 @@ impl Contender {
     ) -> Result<Option<Granted>, StoreError> {
         match reply {
             Ok(Renewed::Renewed | Renewed::RenewedForLonger) => return Ok(Some(self.won(granted))),
-            // The claim had ended, or the message was of an earlier grant: ask the store.
+            // The claim has expired, or the message was about an earlier grant: contend again.
             Ok(Renewed::Gone | Renewed::Taken | Renewed::Unanswered) => self.state = State::Start,
             Ok(Renewed::Foreign) => {
                 let text = "the key holds a value that is no lock";
@@ -232,14 +232,13 @@ impl Contender {
         Ok(None)
     }
 
-    /// A local waiter gives up at `until`. Has the contender ask half-way to that time, and a last
-    /// time just before it. That last request leaves time for two answers, since a claim must be
-    /// confirmed.
+    /// Schedules retries for a local waiter that times out at `until`: half-way there, and just
+    /// before. The last retry leaves time for two round trips, since a claim must be confirmed.
     pub(crate) fn ask_before(&mut self, until: Timestamp) {
         let last = until - self.answered_in - self.answered_in - SCHEDULING;
         if until == Timestamp::NEVER || last < self.asked_at + BETWEEN_REQUESTS {
-            // The last request was early enough. With thousands of waiters that give up one after
-            // the other, one request must do for many of them.
+            // The previous request is recent enough. When thousands of waiters time out one after
+            // another, one request must serve many of them.
             return;
         }
         let half = last.since(self.asked_at) / 2;
@@ -251,13 +250,13 @@ impl Contender {
         }
     }
 
-    /// Whether nothing was sent for its owner yet, so that another contender can take its place.
+    /// Whether no request was sent for this owner yet, so that the contender can be replaced.
     pub(crate) fn has_sent_nothing(&self) -> bool {
         self.leftovers == Leftovers::None
             && matches!(self.state, State::Pausing { .. } | State::Start)
     }
 
-    /// Whether the store announces grants from now on.
+    /// Sets whether the store announces grants.
     pub(crate) fn set_announced(&mut self, announced: bool) {
         self.pace.announced = announced;
     }
@@ -271,8 +270,8 @@ impl Contender {
         }
     }
 
-    /// A message says that the lock was granted to the contender before this one, for `claim`. If
-    /// that one is dead, the lock is free afterwards.
+    /// Handles a message that the contender ahead was granted the lock for `claim`. If that
+    /// contender is dead, the lock is free afterwards.
     pub(crate) fn next_in_line(&mut self, claim: Duration, now: Timestamp) {
         if let State::Queued { verify_at: at } | State::Asking { look_at: at, .. } = &mut self.state
         {
@@ -282,14 +281,14 @@ impl Contender {
         }
     }
 
-    /// Messages may have been missed, or the store may be reachable again: asks soon.
+    /// Schedules a retry soon: messages may have been missed, or the store may be reachable again.
     pub(crate) fn interrupted(&mut self, now: Timestamp, chance: Chance) {
         if let State::Queued { verify_at: at } | State::Pausing { until: at } = &mut self.state {
             *at = (*at).min(now + chance.part_of(REJOIN_SPREAD));
         }
     }
 
-    /// The `contend` that it asked for was not sent. False if it had not asked for one.
+    /// Takes back a `Step::Contend` that was not sent. Returns `false` if none is outstanding.
     pub(crate) fn withdraw(&mut self) -> bool {
         let is_asking = matches!(self.state, State::Asking { .. });
         if is_asking {
@@ -298,7 +297,7 @@ impl Contender {
         is_asking
     }
 
-    /// The request under way will never be answered.
+    /// Records that the request in flight will never be answered.
     pub(crate) fn abandoned(&mut self, now: Timestamp) {
         if matches!(self.state, State::Asking { .. } | State::Confirming) {
             self.doubt(now);
@@ -306,7 +305,7 @@ impl Contender {
         }
     }
 
-    /// When there is something to do. `wanted` says whether a local waiter is there.
+    /// When `step` next has work to do. `wanted` says whether there is a local waiter.
     pub(crate) fn next_step(&self, wanted: bool) -> Timestamp {
         match self.state {
             State::Asking { .. } | State::Confirming => Timestamp::NEVER,
@@ -315,7 +314,7 @@ impl Contender {
         }
     }
 
-    /// What to do at `now`. `wanted` is the lease of the first local waiter, if there is one.
+    /// The action to take at `now`. `wanted` is the lease of the first local waiter, if any.
     pub(crate) fn step(&mut self, now: Timestamp, wanted: Option<Duration>) -> Step {
         let at = self.next_step(wanted.is_some());
         if now < at {
@@ -332,7 +331,7 @@ impl Contender {
         }
     }
 
-    /// The longest lease that a request asked for: whatever is left in the store ends within it.
+    /// The longest lease that a request asked for. Any leftover lock expires within this time.
     pub(crate) fn lease(&self) -> Duration {
         self.lease
     }
@@ -357,7 +356,7 @@ impl Contender {
         granted
     }
 
-    /// A request got no answer: it may still take effect, and then for a lease.
+    /// Records an unanswered request, which may still take the lock for a lease.
     fn doubt(&mut self, now: Timestamp) {
         self.leftovers = Leftovers::Uncertain { until: now + self.lease };
     }
@@ -398,8 +397,8 @@ impl Contender {
     }
 }
 
-/// Where several may hold a lock, a contender looks again within this: one may get in as soon as those
-/// before it have given up, and contenders of distlock 0.1.0 tell nobody of that.
+/// The longest pause between retries for a lock with several holders. A contender may be admitted
+/// as soon as those ahead of it give up, and contenders of distlock 0.1.0 do not announce that.
 const LOOKS_AGAIN: Duration = Duration::from_secs(1);
 
 /// A TTL in a store ends up to a millisecond late.
@@ -410,11 +409,11 @@ const LONGEST_STAGGER: Duration = Duration::from_millis(200);
 /// How late a timer may be on a busy machine.
 const SCHEDULING: Duration = Duration::from_millis(10);
 
-/// The shortest time between two requests for the sake of waiters that give up. Shorter than a
-/// claim, so that a lock that is free for that long is found.
+/// The shortest interval between requests that `ask_before` schedules. Shorter than a claim, so
+/// that a lock that stays free for that long is found.
 const BETWEEN_REQUESTS: Duration = Duration::from_millis(40);
 
-/// A shorter rest of a `wait` is not halved again.
+/// `ask_before` skips the half-way retry if the half is shorter than this.
 const SHORTEST_HALF: Duration = Duration::from_millis(500);
 const REJOIN_SPREAD: Duration = Duration::from_millis(20);
 const FIRST_PAUSE: Duration = Duration::from_millis(10);

@@ -16,8 +16,8 @@ pub(crate) struct Granted {
     /// In nanoseconds, which take half the space of a `Duration`: a process may hold very many
     /// locks.
     lease: u64,
-    /// Until when an earlier request for this owner, which was never answered, may still take
-    /// effect and leave a lock behind that nobody knows of. [`Timestamp::ZERO`] if there is none.
+    /// Until this time, an earlier unanswered request for this owner may still take effect and
+    /// leave an orphaned lock. [`Timestamp::ZERO`] if there is no such request.
     pub(crate) uncertain_until: Timestamp,
 }
 
@@ -48,7 +48,7 @@ impl Granted {
         local_deadline(self.sent_at, self.lease)
     }
 
-    /// Whether a body may begin under it: it is a grant of `lease`, at least half of which is left.
+    /// Whether a body may start under this grant: it is for `lease`, and at least half is left.
     pub(crate) fn is_fresh(&self, lease: Duration, now: Timestamp) -> bool {
         let lease = nanos(lease);
         let last_start = now.as_nanos().saturating_add(lease / 2);
@@ -59,13 +59,13 @@ impl Granted {
 /// When to renew a hold, and when it is over.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct HoldState {
-    /// The confirmed grant or renewal that reaches furthest.
+    /// The confirmed grant or renewal with the latest deadline.
     granted: Granted,
     /// The lease that the next renewal asks for, in nanoseconds.
     lease: u64,
     /// When `max_hold` ends. No renewal reaches past it.
     last_end: Timestamp,
-    /// When `min_hold` ends. Each renewal reaches as far.
+    /// When `min_hold` ends. Every renewal lasts at least until then.
     first_end: Timestamp,
     /// When the body is stopped for `max_hold`: `last_end` less the clocks' drift, so that the TTL
     /// in the store ends later.
@@ -76,17 +76,17 @@ pub(crate) struct HoldState {
     /// Whether the TTL in the store is much longer than the lease, as after the store's clock was
     /// set back. If this process died, the lock would stay for that long.
     lasts_too_long: bool,
-    /// How many calls of `extend` are under way, which must not find their longer lease cut.
+    /// How many `extend` calls are in flight. No renewal may shorten the TTL meanwhile.
     extensions: u32,
     /// Whether a renewal is under way that may shorten the TTL.
     shortening: bool,
-    /// Until when such a renewal may have taken effect, or may still do so if it was not answered.
+    /// The latest time at which a shortening renewal can take effect.
     shortened_until: Timestamp,
-    /// The shortest lease, in nanoseconds, that one of them asked for. Renewals that were sent before it
-    /// took effect count for no more.
+    /// The shortest lease, in nanoseconds, that a shortening renewal asked for. Renewals sent up to
+    /// `shortened_until` count for at most this long.
     shortened_to: u64,
-    /// When the connection to the store last ended. The next one may lead to another server, which
-    /// confirmed only what was sent later.
+    /// When `doubt` was last called, as after a lost connection. The next connection may lead to
+    /// another server, which has confirmed only requests sent later.
     doubted_at: Timestamp,
 }
 
@@ -103,19 +103,19 @@ pub(crate) enum End {
     Taken,
 }
 
-/// What to do now.
+/// The next action for a hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     End(End),
     /// Send a renewal to [`HoldState::wanted`], then call [`HoldState::renewed`] or
     /// [`HoldState::failed`].
     Renew,
-    /// Do nothing before this.
+    /// Do nothing until this time.
     Wait(Timestamp),
 }
 
 impl HoldState {
-    /// A hold of what was granted, which begins at `now`.
+    /// A hold that begins at `now` under `granted`.
     pub(crate) fn new(granted: Granted, now: Timestamp, max_hold: Option<Duration>) -> Self {
         let last_end = max_hold.map_or(Timestamp::NEVER, |max_hold| now + max_hold);
         let mut hold = Self {
@@ -135,8 +135,8 @@ impl HoldState {
             doubted_at: Timestamp::ZERO,
         };
         hold.plan_renewal(granted);
-        // An old grant was another hold's before, in this process. If somebody deleted the key
-        // meanwhile, that is found out soon. Most bodies are shorter, and cost no command for it.
+        // An old grant was passed on by another hold in this process. Renew it soon, in case the
+        // key was deleted meanwhile. Most bodies finish earlier, and so cost no extra command.
         let soon = Duration::from_nanos(granted.lease / 100);
         if now.since(granted.sent_at) > soon {
             hold.renew_at = hold.renew_at.min(now + soon);
@@ -144,8 +144,8 @@ impl HoldState {
         hold
     }
 
-    /// The same hold of a key that stays for `min_hold` from `now` on. What was granted reaches as far, and is
-    /// renewed to `lease` afterwards.
+    /// Makes the key stay for `min_hold` from `now`. The grant already lasts that long; afterwards
+    /// renewals ask for `lease`.
     #[must_use]
     pub(crate) fn keep(mut self, min_hold: Duration, lease: Duration, now: Timestamp) -> Self {
         self.first_end = now + min_hold;
@@ -155,8 +155,8 @@ impl HoldState {
         self
     }
 
-    /// The same hold where no lease ends in the store, whose clock could be ahead of ours: it may last for the
-    /// whole of `max_hold`.
+    /// Lets the hold last for the whole of `max_hold`, without a margin for clock drift. For stores
+    /// in which locks do not expire.
     #[must_use]
     pub(crate) fn by_our_clock_alone(self) -> Self {
         Self { limit: self.last_end, ..self }
@@ -187,7 +187,7 @@ impl HoldState {
         };
     }
 
-    /// A renewal of the watchdog was answered at `now`.
+    /// Records that the store answered a renewal by the watchdog at `now`.
     pub(crate) fn answered(&mut self, now: Timestamp) {
         if mem::take(&mut self.shortening) {
             self.shortened_until = self.shortened_until.max(now);
@@ -195,8 +195,8 @@ impl HoldState {
         }
     }
 
-    /// The store says that the TTL is much longer than `lease`, which a renewal asked for: the next
-    /// one, which is sent at once, shortens it.
+    /// Handles a reply that the TTL is much longer than the requested `lease`: schedules an
+    /// immediate renewal to shorten it.
     pub(crate) fn lasts_too_long(&mut self, lease: Duration, now: Timestamp) {
         // A late answer to a renewal from before an extension says nothing about the present lease.
         if nanos(lease) >= self.lease {
@@ -214,16 +214,16 @@ impl HoldState {
         self.extensions -= 1;
     }
 
-    /// Has each renewal ask for `lease` from now on.
+    /// Sets the lease for future renewals.
     pub(crate) fn set_lease(&mut self, lease: Duration) {
         self.lease = nanos(lease);
     }
 
-    /// A renewal got no answer: it is tried again soon.
+    /// Schedules a retry after an unanswered renewal.
     pub(crate) fn failed(&mut self, now: Timestamp) {
         self.renewing = false;
         if mem::take(&mut self.shortening) {
-            // It may still take effect, as long as any request that was not answered.
+            // Like any unanswered request, the renewal may take effect for up to a lease.
             let end = now + Duration::from_nanos(self.shortened_to);
             self.shortened_until = self.shortened_until.max(end);
         }
@@ -237,17 +237,17 @@ impl HoldState {
         self.renew_at = now + pause;
     }
 
-    /// The store may be another server now, which does not know this hold: renews at once.
+    /// Renews at once, because the store may now be another server that does not know this hold.
     pub(crate) fn doubt(&mut self, now: Timestamp) {
         self.doubted_at = now;
-        // A renewal that is under way, or has failed, is tried again after its pause: a store that
-        // comes and goes must not be asked all the time.
+        // A renewal that is in flight or has failed keeps its backoff, so that a flapping store is
+        // not flooded.
         if !self.renewing && self.failures == 0 {
             self.renew_at = self.renew_at.min(now);
         }
     }
 
-    /// What to do at `now`.
+    /// The action to take at `now`.
     pub(crate) fn step(&mut self, now: Timestamp) -> Step {
         if now >= self.limit {
             Step::End(End::Limit)
@@ -269,7 +269,7 @@ impl HoldState {
         }
         let lease = Duration::from_nanos(self.lease).min(self.last_end.since(now));
         let lease = lease.max(self.first_end.since(now));
-        // Never below what was confirmed, nor beside an extension.
+        // Never shorten below the confirmed deadline, or while an extension is in flight.
         let covers_all = self.deadline() <= local_deadline(now, nanos(lease));
         let shortens = self.lasts_too_long && self.extensions == 0 && covers_all;
         if shortens {
@@ -290,7 +290,7 @@ impl HoldState {
         self.granted
     }
 
-    /// Whether the store that is reached now has confirmed the hold, as far as is known.
+    /// Whether the current server has confirmed the hold, as far as is known.
     pub(crate) fn is_sure(&self) -> bool {
         self.doubted_at <= self.granted.sent_at
     }
@@ -483,8 +483,8 @@ mod tests {
         assert_eq!(hold.step(at(5_000)), Step::Wait(hold.deadline()));
     }
 
-    /// With a job of four hours that must not run again within one, a process that dies in the last one leaves
-    /// the key for a lease.
+    /// Take a four-hour job with a `min_hold` of one hour. If its process dies in the last hour,
+    /// the key must stay for only one more lease.
     #[test]
     fn key_stays_for_its_minimum_and_then_for_the_lease() {
         let min_hold = millis(60_000);

@@ -1,6 +1,6 @@
-//! What a hold, a waiter and a contender do next: plain state machines that are told of replies,
-//! messages and the time, and say what to send. Without I/O, async code or shared state, so that
-//! the same code runs over Redis, over memory, under paused time and in a model checker.
+//! The state machines of holds, waiters and contenders. They take replies, messages and the time as
+//! input, and return the requests to send. They have no I/O, async code or shared state, so the
+//! same code runs over Redis, over memory, under paused time and in a model checker.
 
 pub(crate) mod contender;
 pub(crate) mod hold;

@@ -20,7 +20,7 @@ pub(crate) struct Offer {
     until: Timestamp,
 }
 
-/// The time in which a process has a lock and passes it on among its waiters.
+/// The period during which a process keeps a lock and passes it among its own waiters.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct Turn {
     began_at: Timestamp,
@@ -36,7 +36,7 @@ pub(crate) struct HandOff {
 }
 
 impl Offer {
-    /// Offers what was granted, to be taken within `claim`.
+    /// Offers a granted lock, to be taken within `claim`.
     pub(crate) fn new(
         owner: Arc<str>,
         granted: Granted,
@@ -49,7 +49,7 @@ impl Offer {
         offer
     }
 
-    /// Offers the lock to the next waiter, if there is time. False if it is to be given back.
+    /// Restarts the offer for the next waiter. Returns `false` if the grant has expired.
     pub(crate) fn renew(&mut self, now: Timestamp, claim: Duration) -> bool {
         self.until = (now + claim).min(self.granted.deadline());
         now < self.until
@@ -66,12 +66,12 @@ impl Offer {
 }
 
 impl Turn {
-    /// The process got a lock from the store that was free.
+    /// Begins a turn with a lock that was free.
     pub(crate) const fn begin(now: Timestamp) -> Self {
         Self { began_at: now, passes: 0, was_awaited: false }
     }
 
-    /// The process got a lock from the store that it had waited for.
+    /// Begins a turn with a lock that the process waited for.
     pub(crate) const fn begin_awaited(now: Timestamp) -> Self {
         Self { was_awaited: true, ..Self::begin(now) }
     }

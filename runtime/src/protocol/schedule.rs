@@ -1,11 +1,11 @@
-//! When things are due: a set ordered by time.
+//! A set of keys, ordered by the time at which they are due.
 
 use std::collections::BTreeSet;
 
 use crate::util::clock::Timestamp;
 
-/// Knows which of many things is due next. Each thing has a [`Timestamp`] of its own, its slot,
-/// which this keeps in step: so an entry is found by its key and slot.
+/// Tracks which key is due next. The caller stores a [`Timestamp`] for each key, its slot, which
+/// `set` keeps up to date and uses to find the key's entry.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Schedule<K> {
     entries: BTreeSet<(Timestamp, K)>,
@@ -16,8 +16,7 @@ impl<K: Ord> Schedule<K> {
         Self { entries: BTreeSet::new() }
     }
 
-    /// Moves `key` from `slot`, its present time, to `at`. Things that are never due are not
-    /// stored.
+    /// Moves `key` from `slot`, its current time, to `at`. Keys that are never due are not stored.
     pub(crate) fn set(&mut self, slot: &mut Timestamp, key: K, at: Timestamp) {
         if *slot == at {
             return;
@@ -33,8 +32,7 @@ impl<K: Ord> Schedule<K> {
         }
     }
 
-    /// Takes out one thing that is due at `now`. The caller must set its slot to
-    /// [`Timestamp::NEVER`].
+    /// Removes one key that is due at `now`. The caller must set its slot to [`Timestamp::NEVER`].
     pub(crate) fn pop(&mut self, now: Timestamp) -> Option<K> {
         if self.next() > now {
             return None;

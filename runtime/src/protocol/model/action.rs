@@ -1,4 +1,4 @@
-//! All that may happen next, and what it does.
+//! The actions that are possible in a state, and their effects.
 
 use stateright::{Model, Property};
 
@@ -11,7 +11,7 @@ use super::world::World;
 use super::{Explored, rules};
 use crate::util::clock::Timestamp;
 
-/// One step. Processes, callers and messages by their numbers.
+/// One step. The fields are indices: a process, then a caller, route or message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     /// A caller comes.
@@ -30,7 +30,7 @@ pub(super) enum Action {
     Fault(usize, Fault),
     /// The `wait` of a caller ends.
     GiveUp(usize, usize),
-    /// Time goes on to the next thing that is due.
+    /// Time advances to the next due event.
     GoOn,
     HearAnswer(usize, usize),
     HearNews(usize, usize),
@@ -96,8 +96,8 @@ impl Model for Explored {
 }
 
 impl Explored {
-    /// Callers come in their order. Of two processes alike the first one has the first caller: the
-    /// other way round is the same in mirror image.
+    /// Callers arrive in index order. If both processes are alike, the first caller arrives in
+    /// process 0, since the other order is symmetric.
     fn arrivals(&self, world: &World, process: &Process, actions: &mut Vec<Action>) {
         let is_away = |caller: &Caller| matches!(caller, Caller::Away);
         let next = process.callers.iter().position(is_away);

@@ -7,12 +7,12 @@ use crate::options::Release;
 use crate::protocol::offer::HandOff;
 use crate::util::clock::Timestamp;
 
-/// The bounds of one run: all that may happen within them is tried, in every order.
+/// The bounds of one run. The checker tries every action within them, in every order.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
     /// How many callers come in each of the two processes.
     pub(super) callers: [usize; 2],
-    /// What those of each process want.
+    /// The kind of lock that the callers of each process want.
     pub(super) kinds: [Kind; 2],
     /// How long a body runs at most; it may end at any time before.
     pub(super) body: Duration,
@@ -27,7 +27,7 @@ pub(super) struct Bounds {
     pub(super) budget: Budget,
 }
 
-/// How many may hold the lock at once, as a caller wants it.
+/// How many holders a caller allows at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Kind {
     Exclusive,
@@ -44,16 +44,16 @@ pub(super) enum Driver {
     AtOnce,
 }
 
-/// What may go wrong.
+/// The kinds of fault that a run injects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Faults {
-    /// Anything on the network, and the processes.
+    /// All network and process faults.
     Any,
     /// Only wake-ups: a message is lost, the queue's keys are deleted, a process dies.
     WakeUps,
 }
 
-/// What the checker may spend at points of its choice.
+/// How many disruptions of each kind the checker may inject, at any point.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(super) struct Budget {
     /// Messages that are lost, late or doubled, and frozen or dead processes.
@@ -99,24 +99,24 @@ pub(super) const LEASE: Duration = Duration::from_secs(3);
 pub(super) const CLAIM: Duration = Duration::from_millis(500);
 pub(super) const HAND_OFF: HandOff = HandOff { passes: 1, within: Duration::from_secs(2) };
 
-/// What a holder extends its lease to.
+/// The lease that an extension asks for.
 pub(super) const EXTENDED: Duration = Duration::from_secs(6);
 
 /// How far the clock of the store is set back.
 pub(super) const SET_BACK: Duration = Duration::from_secs(20);
 
-/// A lock that is free or on offer gets to whoever waits within this, if nothing goes wrong.
+/// Without faults, a free or offered lock reaches a waiter within this time.
 pub(super) const PROMPT: Duration = Duration::from_millis(5);
 
 /// A late message comes within this, which is longer than a lease.
 pub(super) const LATE: Duration = Duration::from_secs(4);
 
-/// A request that its sender gave up on takes effect within this: less than a lease, after which
-/// nobody looks for it any more, and what it takes lapses.
+/// An abandoned request takes effect within this time. It is less than a lease: after a lease,
+/// releases stop and any lock that the request takes is left to expire.
 pub(super) const STRAY: Duration = Duration::from_millis(1_600);
 
-/// A frozen process goes on within this, which is longer than a lease.
+/// A frozen process resumes within this time, which is longer than a lease.
 pub(super) const FROZEN: Duration = Duration::from_millis(3_500);
 
-/// Whoever waits is served by then, whatever the faults.
+/// Every waiter is served by this time, whatever the faults.
 pub(super) const SERVED_BY: Timestamp = Timestamp::from_nanos(40_000_000_000);

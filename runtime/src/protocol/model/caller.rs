@@ -13,7 +13,7 @@ use crate::protocol::releases::{Release, ReleaseProgress, SettledBy};
 use crate::protocol::waiters::{Admission, Ticket, WaitError, WaitSettings};
 use crate::util::clock::Timestamp;
 
-/// Where a caller is.
+/// The state of a caller.
 #[derive(Clone, Debug, Hash)]
 pub(super) enum Caller {
     /// Not there yet.
@@ -28,19 +28,19 @@ pub(super) enum Caller {
         deadline: Timestamp,
         asked_at: Timestamp,
     },
-    /// It has the lock, and renews it first.
+    /// The caller has a stale grant, and renews it before its body starts.
     Settling {
         lock: Lock,
         granted: Granted,
     },
-    /// It asks the store itself.
+    /// The caller is asking the store directly.
     Trying {
         ticket: Ticket,
         until: Timestamp,
         lock: Lock,
         sent_at: Timestamp,
         channel: Channel,
-        /// The owner of its own process that had the lock, and whose release is under way.
+        /// The local owner that the try found holding the lock, and whose release is in flight.
         met: Option<Arc<str>>,
         tries: u8,
     },
@@ -65,9 +65,9 @@ pub(super) enum Attention {
 pub(super) struct Holding {
     pub(super) lock: Lock,
     pub(super) hold: HoldState,
-    /// What it began with.
+    /// The grant that the hold began with.
     granted: Granted,
-    /// Whether the watchdog has it; not after it is lost.
+    /// Whether the watchdog tracks the hold. False once the hold is lost.
     pub(super) watched: bool,
     lost: bool,
     pub(super) body_ends_by: Timestamp,
@@ -82,7 +82,7 @@ pub(super) enum BodyEnd {
 }
 
 impl Caller {
-    /// Whether it is to get the lock.
+    /// Whether the caller still expects to get the lock.
     pub(super) fn hopes(&self) -> bool {
         match self {
             Self::Trying { .. } | Self::Settling { .. } => true,
@@ -91,7 +91,7 @@ impl Caller {
         }
     }
 
-    /// The owner under which it has the lock, or may have it.
+    /// The lock that the caller has, or may have.
     pub(super) fn lock(&self) -> Option<&Lock> {
         match self {
             Self::Away | Self::Gone | Self::Waiting { .. } => None,
@@ -109,7 +109,7 @@ impl Holding {
         !self.lost && now < self.hold.deadline()
     }
 
-    /// The watchdog found it lost.
+    /// Marks the hold as lost.
     pub(super) fn lose(&mut self) {
         self.lost = true;
         self.watched = false;
@@ -173,7 +173,7 @@ impl Process {
         }
     }
 
-    /// The store answered a direct try that was sent at `sent_at`, or did not.
+    /// Handles the outcome of a direct try.
     pub(super) fn tried(&mut self, at: usize, reply: Option<&Reply>) {
         let Caller::Trying { ticket, until: wait_until, lock, sent_at, channel, tries, .. } =
             self.callers[at].clone()
@@ -222,8 +222,7 @@ impl Process {
         self.poll(at, ticket, wait_until);
     }
 
-    /// Who met a lock of this process's, whose release is answered by now, asks the store once
-    /// more.
+    /// Retries the direct tries that found a local owner whose release is no longer in flight.
     pub(super) fn try_again(&mut self) {
         let now = self.now();
         for at in 0..self.callers.len() {
@@ -264,7 +263,7 @@ impl Process {
         }
     }
 
-    /// The store answered an extension, or did not.
+    /// Handles the outcome of an extension.
     pub(super) fn extended(&mut self, at: usize, reply: Option<&Reply>, sent_at: Timestamp) {
         let Caller::Holding(holding) = &mut self.callers[at] else { return };
         if !holding.watched {
@@ -323,7 +322,7 @@ impl Process {
         }
     }
 
-    /// What remained of a hold is dropped, with the answer to its release if there was one.
+    /// Drops an ended hold. `reply` is the reply to its release, if one came.
     pub(super) fn leave(&mut self, at: usize, reply: Option<&Reply>) {
         match std::mem::replace(&mut self.callers[at], Caller::Gone) {
             Caller::Releasing { lock, granted, deadline, asked_at } => {
@@ -368,14 +367,14 @@ impl Process {
         }
     }
 
-    /// A release that granted the lock to our own contender tells it here, before the message does.
+    /// If a release granted the lock to our own contender, tells it ahead of the store's message.
     pub(super) fn note_release(&mut self, reply: Option<&Reply>) {
         if let Some(Reply::Released(Released::Granted { owner })) = reply {
             self.waiters.granted(super::KEY, owner);
         }
     }
 
-    /// Makes a lock that is ours a hold, or renews it first.
+    /// Begins a hold of a granted lock, or renews a stale grant first.
     fn settle(&mut self, at: usize, lock: Lock, granted: Granted) {
         if granted.is_fresh(LEASE, self.now()) {
             return self.begin(at, lock, granted);

@@ -1,5 +1,5 @@
-//! What stands in for the outside of a process: its clock, its dice, its names, its wakers, and the
-//! ear with which it listens to the store.
+//! The simulated environment of a process: its clock, random numbers, owner strings, wakers, and
+//! its listener for the store's messages.
 
 use std::cell::{Cell, RefCell};
 use std::sync::{Arc, LazyLock, Weak};
@@ -11,7 +11,7 @@ use crate::protocol::waiters::Environment;
 use crate::util::backoff::Chance;
 use crate::util::clock::Timestamp;
 
-/// Time stands where the model has put it, and the dice always fall the same way.
+/// An environment whose time the model sets, and whose random numbers are fixed.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct ModelEnvironment {
     pub(super) now: Timestamp,
@@ -19,12 +19,12 @@ pub(super) struct ModelEnvironment {
     minted: u32,
 }
 
-/// What the store says unasked.
+/// A message that the store pushes to a process.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct News {
     pub(super) process: usize,
     pub(super) owner: Arc<str>,
-    /// How long the claim is of the contender before `owner`; none if the lock is `owner`'s.
+    /// The claim of the contender ahead of `owner`. `None` if the lock was granted to `owner`.
     pub(super) claim: Option<Duration>,
 }
 
@@ -59,12 +59,12 @@ pub(super) fn take_woken() -> [bool; CALLERS] {
     WOKEN.take()
 }
 
-/// Where the store tells `process` something.
+/// The listener through which `process` gets the store's messages.
 pub(super) fn listener(process: usize) -> Weak<dyn Events> {
     Arc::downgrade(&LISTENERS[process])
 }
 
-/// What was said since the last call.
+/// The messages sent since the last call.
 pub(super) fn take_heard() -> Vec<News> {
     HEARD.take()
 }

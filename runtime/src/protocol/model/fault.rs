@@ -1,4 +1,4 @@
-//! What may go wrong, once or twice in a run, at any point.
+//! The faults that the checker injects, once or twice in a run, at any point.
 
 use super::bounds::{Bounds, FROZEN, Faults, LATE, STRAY};
 use super::messages::{Answer, Messages, Route};
@@ -6,28 +6,27 @@ use super::process::{Life, Process};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// The process is gone, with all that it knew.
+    /// The process dies and loses all its state.
     Die,
     /// A message arrives twice, the second time late.
     DoubleNews(usize),
-    /// Nothing of the process runs, for longer than a lease if the checker wants.
+    /// The process is suspended, possibly for longer than a lease.
     Freeze,
-    /// The store did what was asked, and the sender never learns.
+    /// The store executes a request, but the reply is lost.
     LoseAnswer(usize),
-    /// The channel is lost, and what is under way on it with it; but its next request takes effect
-    /// late.
+    /// The channel is lost with all its requests, but the first of them still takes effect late.
     LoseChannel(usize),
     LoseNews(usize),
-    /// The store is never asked.
+    /// A request never reaches the store.
     LoseRequest(usize),
     SlowAnswer(usize),
     SlowNews(usize),
-    /// The store is asked late, and later requests with it.
+    /// A request is delayed, and holds up the requests behind it.
     SlowRequest(usize),
 }
 
 impl Fault {
-    /// What may go wrong for `process` now, of the kind of `faults`.
+    /// The faults of the given kind that can hit `process` now.
     pub(super) fn all(process: &Process, faults: Faults) -> impl Iterator<Item = Self> {
         let is_wake_up = |fault: &Self| matches!(fault, Self::Die | Self::LoseNews(_));
         Self::any(process).filter(move |fault| faults == Faults::Any || is_wake_up(fault))
@@ -51,7 +50,7 @@ impl Fault {
             )
     }
 
-    /// Makes it go wrong.
+    /// Injects the fault.
     pub(super) fn strike(self, process: &mut Process, bounds: &Bounds) {
         let now = process.now();
         let late = Some(now + LATE);

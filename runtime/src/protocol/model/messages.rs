@@ -1,4 +1,4 @@
-//! What is under way between one process and the store.
+//! The messages in flight between one process and the store.
 //!
 //! As on a connection, requests of one route take effect in their order. A message that is not
 //! marked as late arrives before time goes on.
@@ -14,7 +14,7 @@ use crate::util::clock::Timestamp;
 /// The messages of one process.
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Messages {
-    /// The requests of each [`Route`], first come first.
+    /// The requests of each [`Route`], oldest first.
     pub(super) routes: [VecDeque<Request>; 2],
     /// The channel that is open for [`Route::Callers`].
     pub(super) channel: Channel,
@@ -31,10 +31,10 @@ pub(super) enum Route {
     Driver = 1,
 }
 
-/// Tells a channel from the one that was opened when it was lost.
+/// The number of a channel, which grows with each reconnect.
 pub(super) type Channel = u8;
 
-/// Until when a late message arrives; none for one that is in time.
+/// The latest arrival of a delayed message. `None` if the message is not delayed.
 pub(super) type Delay = Option<Timestamp>;
 
 #[derive(Clone, Debug, Hash)]
@@ -49,12 +49,12 @@ pub(super) struct Request {
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Answer {
     pub(super) request: Request,
-    /// What the store said; nothing if the sender gave up waiting for it.
+    /// The store's reply. `None` if the sender timed out.
     pub(super) reply: Option<Reply>,
     pub(super) delay: Delay,
 }
 
-/// Who sent a request, and gets the answer. Callers by their number.
+/// The sender of a request, which also gets the reply. A `usize` is the index of a caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Sender {
     /// A caller that left without waiting for the answer to its release.
@@ -93,7 +93,7 @@ pub(super) enum Reply {
 }
 
 impl Messages {
-    /// Whether anything must arrive before time goes on; of what goes to the process only if it
+    /// Whether a message must arrive before time advances. Messages to the process count only if it
     /// `listens`.
     pub(super) fn is_urgent(&self, listens: bool) -> bool {
         let head =
@@ -111,7 +111,7 @@ impl Messages {
             && self.news.is_empty()
     }
 
-    /// The delays of what is late.
+    /// The latest arrival times of the delayed messages.
     pub(super) fn delays(&self, listens: bool) -> impl Iterator<Item = Timestamp> {
         let heads = self.routes.iter().filter_map(VecDeque::front).chain(&self.strays);
         let requests = heads.filter_map(|request| request.delay);

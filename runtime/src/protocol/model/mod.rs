@@ -20,22 +20,22 @@
 //!
 //! # Time
 //!
-//! Time goes on only when nothing is due, and then to the next thing that is: a timer, the end of a
-//! TTL or of a deadline, the last moment of a late message. So a path without faults takes no
-//! longer than its bodies do, and latency is a fault like others. Every path ends, since callers
-//! come once; so "eventually" is judged as "by then", in [`bounds`], on every path.
+//! Time advances only when nothing is due, and then jumps to the next event: a timer, the end of a
+//! TTL, a deadline, or the latest arrival of a delayed message. So a path without faults takes no
+//! longer than its bodies do, and latency is one more kind of fault. Every path ends, since each
+//! caller arrives once. So "eventually" is checked on every path as a time limit from [`bounds`].
 //!
 //! # What it found, and what it would find
 //!
-//! Real faults, each now held by a unit test or by a rule here: a waiter that looked just after its
-//! offer had ended was never told again (`waiters`); the end of a hold that was passed on made the
-//! queue forget the next one's (`hold`); the late answer to a contender displaced an offer that was
-//! newer, which nobody released then (`waiters`); a release of what an answered request had left
-//! was taken for that of an unanswered one, which took effect later (`releases`); the last release
-//! was sent before the end of the lease, or not at all, or judged by when its answer came
-//! (`releases`, `hold`).
+//! The model found these bugs, each now covered by a unit test or a rule. A waiter polled just
+//! after its offer expired was never woken again (`waiters`). Ending a hold that was passed on
+//! removed the next hold from the queue (`hold`). A contender's late reply displaced a newer offer,
+//! which was then never released (`waiters`). Releasing the lock of an answered request also
+//! settled an unanswered request, which took effect later (`releases`). The last release was sent
+//! before the lease ended, or not at all, or was judged by the time of its reply (`releases`,
+//! `hold`).
 //!
-//! Mistakes made on purpose, and the rule that turned red:
+//! Deliberate mistakes, and the rules that caught them:
 //!
 //! | mistake | broken rule |
 //! |---|---|
@@ -56,18 +56,17 @@
 //! | a waiter is passed over and not told | every waiter is served in time |
 //! | a hold that was passed on takes the next one out of the queue | each hold is known to its queue |
 //!
-//! A lock that is passed on or taken after its deadline breaks no rule, as long as the body is not
-//! polled then and whoever takes it renews it first: two more looks stand behind each.
+//! Passing on or taking a lock after its deadline breaks no rule, because two later checks catch
+//! it: the body is not polled past the deadline, and the next holder renews a stale grant first.
 //!
 //! # What is not modelled
 //!
-//! Several keys; other programs' values; `max_hold`, `max_waiters`, `extend`, fencing tokens,
-//! reentrancy and shut-down; callers that try once; leases of different length; a store that loses
-//! data or does not announce grants; clocks that drift apart (the margin for it is tested in
-//! `protocol/hold.rs`); the death of a driver alone; re-subscription, which only makes contenders
-//! look earlier; a release that waits behind a blocked channel; dice (jitter is none). A request
-//! that nobody waits for takes effect within half a lease: later, what it takes is left to lapse,
-//! as the promise says.
+//! Several keys; other programs' values; `max_hold`, `max_waiters`, fencing tokens, reentrancy and
+//! shutdown; callers that try once; callers with different leases; a store that loses locks or does
+//! not announce grants; clock drift (its margin is tested in `protocol/hold.rs`); the death of a
+//! driver alone; re-subscription, which only makes contenders retry earlier; a release that waits
+//! behind a blocked channel; jitter. An abandoned request takes effect within about half a lease; a
+//! lock that it takes later is left to expire, as documented.
 
 use std::sync::{Arc, LazyLock};
 
@@ -87,7 +86,7 @@ mod runs;
 mod store;
 mod world;
 
-/// What the checker explores: the world within bounds.
+/// The model that the checker explores: a `World` within these bounds.
 struct Explored(Bounds);
 
 const KEY: &str = "stock:lock:7";
@@ -97,7 +96,7 @@ fn key() -> Arc<str> {
     Arc::clone(&SHARED)
 }
 
-/// The dice always fall the same way.
+/// The model has no randomness.
 const fn chance() -> Chance {
     Chance::fixed(0.0)
 }

@@ -45,7 +45,7 @@ pub(super) struct Process {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Life {
     Dead,
-    /// Nothing of it runs, at the latest until then.
+    /// Suspended, at most until this time.
     Frozen(Timestamp),
     Running,
 }
@@ -84,13 +84,13 @@ impl Process {
         self.waiters.environment_mut().now = now;
     }
 
-    /// Dies with all that it knows.
+    /// Kills the process, which loses all its state.
     pub(super) fn die(&mut self, bounds: &Bounds) {
         let messages = std::mem::take(&mut self.messages);
         *self = Self::new(self.index, bounds);
         self.life = Life::Dead;
         self.callers.fill(Caller::Gone);
-        // What was sent still takes effect.
+        // Requests already sent still take effect.
         self.messages = Messages { answers: Vec::new(), news: Vec::new(), ..messages };
     }
 
@@ -122,7 +122,7 @@ impl Process {
         }
     }
 
-    /// When the driver looks next.
+    /// When the driver's next turn is due.
     pub(super) fn next_due(&self) -> Timestamp {
         let watched = self.holdings().filter(|holding| holding.watched);
         let due = watched.map(|holding| match holding.hold.clone().step(self.now()) {
@@ -174,7 +174,7 @@ impl Process {
         }
     }
 
-    /// Notes who was woken by what was done just now.
+    /// Marks the callers that the last action woke.
     pub(super) fn note_woken(&mut self) {
         self.waiters.take_wakers().into_iter().for_each(Wakers::wake);
         for (caller, woken) in self.callers.iter_mut().zip(environment::take_woken()) {
@@ -208,7 +208,7 @@ impl Process {
         }
     }
 
-    /// Whether somebody here will use the lock of `owner`, release it, or learn of it by an answer.
+    /// Whether this process will use the lock of `owner`, release it, or learn of it from a reply.
     pub(super) fn answers_for(&self, owner: &str) -> bool {
         let mut locks = self.callers.iter().filter_map(Caller::lock);
         locks.any(|lock| *lock.owner == *owner)
@@ -250,7 +250,7 @@ impl Process {
         }
     }
 
-    /// The store answered a renewal of the watchdog, or did not.
+    /// Handles the outcome of a renewal by the watchdog.
     fn renewed(
         &mut self,
         caller: usize,

@@ -1,4 +1,4 @@
-//! What must hold in every state.
+//! The invariants that are checked in every state.
 
 use super::Explored;
 use super::bounds::{Kind, SERVED_BY};
@@ -59,9 +59,9 @@ pub(super) fn all() -> Vec<Property<Explored>> {
             |_, world: &World| !world.left_free,
         ),
         Property::always("everything comes to rest", |_, world: &World| world.now <= SERVED_BY),
-        // That the runs do reach what they are about.
+        // These properties check that the runs reach the cases that they are meant to test.
         Property::sometimes("a lock is passed on inside a process", |explored, world: &World| {
-            // Only a lock of one's own is passed on.
+            // Only exclusive locks are passed on.
             let [kind, _] = explored.0.kinds;
             explored.0.callers[0] < 2
                 || kind != Kind::Exclusive
@@ -122,7 +122,7 @@ impl World {
         self.store.places.iter().all(|(owner, _)| self.is_known(owner))
     }
 
-    /// Whether some process knows of the owner; what a dead one left behind lapses.
+    /// Whether some process accounts for `owner`. The owners of a dead process are left to expire.
     fn is_known(&self, owner: &str) -> bool {
         self.processes.iter().any(|process| {
             process.made(owner) && process.life == Life::Dead || process.answers_for(owner)

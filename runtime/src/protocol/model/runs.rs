@@ -1,4 +1,4 @@
-//! The runs: bounds that are explored whole, small ones in every test run, larger ones on demand.
+//! The runs of the checker, each exhaustive: small bounds in every test run, larger ones on demand.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ const NO_BODY: Duration = Duration::ZERO;
 /// Long enough for a renewal.
 const BODY: Duration = Duration::from_millis(1_200);
 
-/// Nothing goes wrong, but a waiter may be dropped, or left alone by whoever polls it.
+/// No faults, but a waiter may be dropped or no longer polled.
 #[test]
 fn waiters_take_turns() {
     let two_and_two = Bounds { callers: [2, 2], body: NO_BODY, ..bounds(0) };
@@ -67,7 +67,7 @@ fn two_things_go_wrong() {
     );
 }
 
-/// Nobody waits for the release of what he held, and the next one comes right behind.
+/// Holders do not await their releases, and the next caller follows immediately.
 #[test]
 fn releases_go_on_in_the_background() {
     let release = Release::Background;
@@ -101,7 +101,7 @@ fn no_wake_up_is_needed_for_progress() {
     explore(one_and_one, &[two_and_one, Bounds { driver: Driver::AnyOrder, ..one_and_one }]);
 }
 
-/// Two who read, and one who writes: a wake-up is lost at any point.
+/// Two readers and one writer, with a wake-up lost at any point.
 #[test]
 fn several_hold_the_lock_beside_one_who_wants_it_alone() {
     let kinds = [Kind::Shared, Kind::Exclusive];
@@ -140,7 +140,7 @@ fn bounds(faults: u8) -> Bounds {
     }
 }
 
-/// Explores what is small; with `DISTLOCK_MODEL=long` also what is not.
+/// Explores the `small` bounds, and with `DISTLOCK_MODEL=long` the `large` ones too.
 fn explore(small: Bounds, large: &[Bounds]) {
     explore_one(small);
     if std::env::var("DISTLOCK_MODEL").is_ok_and(|form| form == "long") {

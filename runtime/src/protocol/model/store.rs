@@ -19,10 +19,10 @@ use crate::util::clock::Timestamp;
 #[derive(Clone)]
 pub(super) struct Store {
     state: State,
-    /// Who holds the lock and until when, and who queues for it and until when.
+    /// The owners that hold the lock, and those that queue for it, each with its expiry.
     pub(super) holders: Vec<(Arc<str>, Timestamp)>,
     pub(super) places: Vec<(Arc<str>, Timestamp)>,
-    /// Whom the last release granted the lock, until the grant is confirmed.
+    /// The owner that the last release granted the lock to, until the grant is confirmed.
     claimed_by: Option<Arc<str>>,
 }
 
@@ -35,7 +35,7 @@ impl Store {
         Self { state, holders: Vec::new(), places: Vec::new(), claimed_by: None }
     }
 
-    /// Carries a request of `process` out: the answer, and what is said besides.
+    /// Executes a request of `process`. Returns the reply and the messages that it triggers.
     pub(super) fn carry_out(
         &mut self,
         process: usize,
@@ -91,7 +91,7 @@ impl Store {
         self.claimed_by.is_some() && self.claimed_by.as_ref() == owners.next()
     }
 
-    /// Time goes on. Whether a lock lapsed.
+    /// Advances to `now`. Returns whether a lock expired.
     pub(super) fn go_on(&mut self, now: Timestamp) -> bool {
         let lapses = self.holders.iter().any(|(_, expires)| *expires <= now);
         self.look(now);
@@ -111,7 +111,7 @@ impl Store {
     }
 }
 
-// What has expired, and when it is swept away, makes no difference to any answer.
+// Expired entries affect no reply, whenever they are swept, so `state` is not hashed.
 impl Hash for Store {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         (&self.holders, &self.places, &self.claimed_by).hash(hasher);
@@ -127,7 +127,7 @@ impl std::fmt::Debug for Store {
     }
 }
 
-/// Nobody here puts anything else than a lock under the key.
+/// Requests cannot fail, since the model stores only locks under the key.
 fn answered<T>(result: StoreResult<T>) -> T {
     result.unwrap()
 }

@@ -19,7 +19,7 @@ pub(super) struct World {
     pub(super) left: Budget,
     /// Whether a lock ended by its TTL.
     pub(super) lapsed: bool,
-    /// Since when nobody holds the lock. A claim that is not confirmed is no hold.
+    /// When the lock became free. An unconfirmed claim counts as free.
     free_since: Option<Timestamp>,
     /// Whether a waiter gave up on a lock that had been free for longer than a claim.
     pub(super) left_free: bool,
@@ -41,7 +41,7 @@ impl World {
         }
     }
 
-    /// Whether nothing will happen any more, save that what is left in the store lapses.
+    /// Whether nothing more will happen, except that leftovers in the store expire.
     pub(super) fn is_at_rest(&self) -> bool {
         let is_at_rest = |process: &Process| match process.life {
             Life::Dead => process.messages.is_idle(),
@@ -67,7 +67,7 @@ impl World {
         self.free_since.map_or(Duration::ZERO, |since| self.now.since(since))
     }
 
-    /// To be called after each step.
+    /// Updates `free_since`. Call this after each step.
     pub(super) fn note_freedom(&mut self) {
         let is_held = !self.store.holders.is_empty() && !self.store.is_claimed();
         self.free_since = (!is_held).then(|| self.free_since.unwrap_or(self.now));
@@ -128,7 +128,7 @@ impl World {
         next
     }
 
-    /// Time goes on to the next thing that is due.
+    /// Advances time to the next due event.
     pub(super) fn go_on(&mut self) {
         let next = self.next_due();
         let held = self.processes.iter().any(|process| process.holdings().next().is_some());

@@ -1,8 +1,8 @@
-//! Releases in the background: of dropped guards and abandoned attempts, of calls that do not wait,
-//! and of releases that got no answer.
+//! Background releases: for dropped guards, abandoned attempts and calls that do not await their
+//! release, and retries of unanswered releases.
 //!
-//! A release stays in here until an answer settles it, or until the lease that it is about has
-//! ended by itself. So there are never more than what was begun within one lease.
+//! A release stays pending until a reply settles it or its lease expires. So their number is
+//! bounded by the attempts begun within one lease.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub(crate) struct Releases<C = Arc<dyn Channel>> {
     next_id: ReleaseId,
     /// By key, the releases that were [postponed](Self::postpone) and not sent yet.
     postponed: NumbersByText,
-    /// When the last answer came that settled a release.
+    /// When a reply last settled a release.
     settled_at: Timestamp,
 }
 
@@ -40,20 +40,20 @@ struct Pending<C> {
     /// When it was last sent, or [`Timestamp::ZERO`].
     sent_at: Timestamp,
     failures: u32,
-    /// Whether the store said last that there is nothing to release. It is sent again all the same,
-    /// in case that an earlier request takes effect late.
+    /// Whether the store's last reply leaves nothing to release. The release is still repeated, in
+    /// case an earlier request takes effect late.
     nothing_left: bool,
     due: Timestamp,
 }
 
-/// How far the release of an owner is whose lock another request found.
+/// The progress of an owner's release, as seen by a request that found this owner holding the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReleaseProgress {
-    /// There was none.
+    /// No release is worth waiting for.
     None,
-    /// It was not answered yet, nor sent in vain.
+    /// The first attempt has neither been answered nor failed.
     UnderWay,
-    /// Some release was answered since then, perhaps this one.
+    /// A release was settled since the request was sent, perhaps this owner's.
     MaybeDone,
 }
 
@@ -89,10 +89,9 @@ impl<C: Clone> Releases<C> {
         self.insert(release, Timestamp::ZERO, due);
     }
 
-    /// Adds a release that is sent within [two moments](MOMENT), together with others that end at
-    /// the same time: one command for all of them costs callers less than one in front of each next
-    /// request. A caller of the same key must [take it back](Self::take_postponed) and send it
-    /// first.
+    /// Adds a release to be sent within [two moments](MOMENT), batched with others: one command for
+    /// all of them costs callers less than a release ahead of each next acquire. The next caller of
+    /// the same key must [take it back](Self::take_postponed) and send it first.
     pub(crate) fn postpone(&mut self, release: Release<C>, now: Timestamp) {
         let key = Arc::clone(&release.lock.key);
         let id = self.insert(release, Timestamp::ZERO, (now + MOMENT).rounded_up(MOMENT));
@@ -101,7 +100,7 @@ impl<C: Clone> Releases<C> {
 
     /// Removes the postponed release of `key`, if there is one, for the caller to send.
     pub(crate) fn take_postponed(&mut self, key: &str) -> Option<Release<C>> {
-        // Nothing to look up, as a rule.
+        // The map is usually empty, so skip hashing the key.
         if self.postponed.is_empty() {
             return None;
         }
@@ -109,8 +108,8 @@ impl<C: Clone> Releases<C> {
         self.remove(id).map(|pending| pending.release)
     }
 
-    /// Adds a release that its caller sent at `now` on a channel of its own. If no
-    /// [answer](Self::answered_there) comes in the usual time, it is sent from here, too.
+    /// Adds a release that its caller sent at `now` on its own channel. If no
+    /// [reply](Self::answered_there) comes in time, the driver sends it too.
     pub(crate) fn add_sent(&mut self, release: Release<C>, now: Timestamp) -> ReleaseId {
         self.insert(release, now, now + ANSWERED_THERE_WITHIN)
     }
@@ -131,7 +130,7 @@ impl<C: Clone> Releases<C> {
         Some(pending)
     }
 
-    /// Collects what is due at `now`.
+    /// Collects the releases that are due at `now`.
     pub(crate) fn step(&mut self, now: Timestamp, due: &mut Vec<DueRelease<C>>) {
         while let Some(id) = self.due.pop(now) {
             let Some(pending) = self.pending.get_mut(&id) else { continue };
@@ -156,7 +155,7 @@ impl<C: Clone> Releases<C> {
         self.pending.get_mut(&id)?.release.valid_until.take()
     }
 
-    /// The store answered a release that was sent from here, or did not.
+    /// Records the outcome of a release that the driver sent, and schedules a retry if needed.
     pub(crate) fn answered(
         &mut self,
         id: ReleaseId,
@@ -174,18 +173,18 @@ impl<C: Clone> Releases<C> {
         }
         pending.nothing_left |= reply.is_ok();
         if matches!(settled_by, SettledBy::AnswerOn(_)) {
-            // That channel gave no answer: from now on by the driver's own.
+            // The caller's channel did not reply: use the driver's from now on.
             *settled_by = SettledBy::Finding;
         }
         let pause = backoff::pause(pending.failures, FIRST_PAUSE, LONGEST_PAUSE, chance);
         pending.failures = pending.failures.saturating_add(1);
-        // The last one is sent when the lease has ended, after all that was sent before.
+        // The last retry is sent when the lease ends, after all earlier requests have taken effect.
         self.due.set(&mut pending.due, id, (now + pause).min(until.max(now)));
     }
 
-    /// The store answered a release that its caller had sent, or never will: then it is sent from
-    /// here at once. Returns whether this is the first answer. Only that one tells whether the hold
-    /// was still ours before.
+    /// Records the outcome of a release that its caller sent. If that does not settle it, the
+    /// driver resends it at once. Returns whether the driver has not sent it yet: only then does
+    /// the reply show whether the lock was still ours.
     pub(crate) fn answered_there(
         &mut self,
         id: ReleaseId,
@@ -193,7 +192,7 @@ impl<C: Clone> Releases<C> {
         now: Timestamp,
     ) -> bool {
         let Some(pending) = self.pending.get_mut(&id) else { return false };
-        // Otherwise it was sent from here, too, and that answer decides what comes next.
+        // If the driver has sent the release too, the driver's reply decides on retries.
         let is_first = pending.failures == 0 && pending.due != Timestamp::NEVER;
         if pending.release.settled_by.settles(reply) {
             self.settle(id, now);
@@ -203,14 +202,13 @@ impl<C: Clone> Releases<C> {
         is_first
     }
 
-    /// An answer came after all on a channel that had seemed blocked.
+    /// Removes a release that a reply on its caller's channel has settled.
     pub(crate) fn settle(&mut self, id: ReleaseId, now: Timestamp) {
         self.settled_at = now;
         self.remove(id);
     }
 
-    /// The store may be reachable again, or be another server: what was not settled is sent again
-    /// soon.
+    /// Retries pending releases soon: the store may be reachable again, or be another server.
     pub(crate) fn interrupted(&mut self, now: Timestamp, chance: Chance) {
         let soon = now + chance.part_of(FIRST_PAUSE);
         for (id, pending) in &mut self.pending {
@@ -222,7 +220,7 @@ impl<C: Clone> Releases<C> {
         }
     }
 
-    /// The driver died, and the answers to its requests with it: everything is sent again.
+    /// Resends all releases after the driver died and their replies were lost.
     pub(crate) fn restart(&mut self) {
         for (id, pending) in &mut self.pending {
             self.due.set(&mut pending.due, *id, Timestamp::ZERO);
@@ -233,7 +231,7 @@ impl<C: Clone> Releases<C> {
         self.due.next()
     }
 
-    /// How far the release of `owner` is, whose lock a request found that was sent at `since`.
+    /// The progress of the release of `owner`, which a request sent at `since` found as the holder.
     pub(crate) fn progress(&self, owner: &str, since: Timestamp) -> ReleaseProgress {
         let mut pending = self.pending.values();
         if pending.any(|pending| pending.failures == 0 && *pending.release.lock.owner == *owner) {
@@ -245,7 +243,7 @@ impl<C: Clone> Releases<C> {
         }
     }
 
-    /// Whether no lock of these is left in the store, by its last answers.
+    /// Whether the store's last replies show that none of these locks is left.
     pub(crate) fn is_quiet(&self) -> bool {
         self.pending.values().all(|pending| pending.nothing_left)
     }
@@ -265,7 +263,7 @@ impl<C: Clone> Releases<C> {
     }
 }
 
-// The model checker tells states apart by it.
+// The model checker tells states apart by their hashes.
 #[cfg(test)]
 impl<C: std::hash::Hash> std::hash::Hash for Releases<C> {
     fn hash<H: std::hash::Hasher>(&self, hasher: &mut H) {
@@ -283,8 +281,8 @@ impl<C: std::hash::Hash> std::hash::Hash for Releases<C> {
 /// too: the runtime of that channel may be blocked, or not be polled any more.
 const ANSWERED_THERE_WITHIN: Duration = Duration::from_millis(100);
 
-/// How long a release is postponed at least, and half of the most: long enough for a busy process
-/// to have several that go together, and short enough for others who want the lock.
+/// A release is postponed for one to two times this: long enough for a busy process to batch
+/// several, and short enough for other processes that want the lock.
 const MOMENT: Duration = Duration::from_millis(1);
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);

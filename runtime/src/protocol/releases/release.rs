@@ -13,28 +13,27 @@ use crate::util::clock::Timestamp;
 pub(crate) struct Release<C = Arc<dyn Channel>> {
     pub(crate) lock: Lock,
     pub(crate) settled_by: SettledBy<C>,
-    /// When the lock's lease has ended at the latest, whatever was sent for it.
+    /// The latest time at which the lock can expire, whichever requests took effect.
     pub(crate) until: Timestamp,
-    /// Until when the key stays in the store all the same. [`Timestamp::ZERO`] to free the lock.
+    /// The end of `min_hold`, until which the key must stay. [`Timestamp::ZERO`] to free the lock.
     pub(crate) stays_until: Timestamp,
     /// The deadline of a hold whose caller does not wait for the release: the first answer is
     /// logged, and compared with this. `None` if there is nothing to log.
     pub(crate) valid_until: Option<Timestamp>,
 }
 
-/// After which answer a release need not be repeated.
+/// The kind of reply that settles a release, so that it need not be repeated.
 #[derive(Clone, Debug, Hash)]
 pub(crate) enum SettledBy<C = Arc<dyn Channel>> {
     /// Any answer: all earlier requests for the owner were answered.
     AnyAnswer,
-    /// Any answer on this channel, since it comes after whatever was sent there. On another channel
-    /// only an answer that there was something to release.
+    /// Any reply on this channel, where the release follows all earlier requests. On another
+    /// channel, the rule of `Finding` applies.
     AnswerOn(C),
-    /// Only an answer that there was something to release: an earlier request may still take
-    /// effect.
+    /// Only a reply that the release found the lock: an earlier request may still take effect.
     Finding,
-    /// No answer, only the end of the lease: an earlier request may still take effect, besides the
-    /// one whose lock the release finds.
+    /// No reply, only the end of the lease: even if the release finds the lock, an earlier request
+    /// may take it again.
     Time,
 }
 
@@ -56,8 +55,7 @@ impl<C> Release<C> {
         Self { lock, settled_by, until, stays_until: Timestamp::ZERO, valid_until: None }
     }
 
-    /// The release of a grant whose requests were answered, but for those that it names as
-    /// uncertain.
+    /// The release of a grant. If the grant is uncertain, it is repeated until the lease ends.
     pub(crate) fn of_grant(lock: Lock, granted: Granted, now: Timestamp) -> Self {
         // Renewals that were never answered may have moved the end.
         let until = now + granted.lease();
@@ -67,7 +65,7 @@ impl<C> Release<C> {
         Self::new(lock, SettledBy::Time, granted.uncertain_until.max(until))
     }
 
-    /// The release of what a contender's requests for `lease` may have left, if any were sent.
+    /// The release of a contender's `leftovers`. `None` if the contender sent nothing.
     pub(crate) fn of_leftovers(
         lock: Lock,
         lease: Duration,
@@ -77,7 +75,7 @@ impl<C> Release<C> {
         let (settled_by, until) = match leftovers {
             Leftovers::None => return None,
             Leftovers::Certain => (SettledBy::AnyAnswer, now + lease),
-            // The lock that a release finds may be of another request than the unanswered one.
+            // A release may find the lock of an answered request, with the unanswered one to come.
             Leftovers::Uncertain { until } => (SettledBy::Time, until),
         };
         Some(Self::new(lock, settled_by, until))

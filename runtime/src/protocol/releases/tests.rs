@@ -6,7 +6,7 @@ use crate::protocol::hold::Granted;
 const LEASE: Duration = Duration::from_secs(3);
 const END: Timestamp = Timestamp::from_nanos(LEASE.as_nanos() as u64);
 
-/// Releases with one of a contender that got no answer to one of its sends.
+/// One pending release, of a contender with an unanswered request.
 fn uncertain() -> Releases<()> {
     let lock = Lock { key: "stock:lock:7".into(), owner: "test/1".into() };
     let leftovers = Leftovers::Uncertain { until: END };
@@ -105,7 +105,7 @@ fn release_that_got_no_answer_is_sent_again_when_the_store_is_back() {
     let mut now = Timestamp::ZERO;
     for _ in 0..8 {
         let id = sent(&mut releases, now).unwrap();
-        // Nothing is due earlier for what is under way.
+        // This must not reschedule a release that is in flight.
         releases.interrupted(now, Chance::fixed(1.0));
         let failed = StoreError::new(StoreErrorKind::Unavailable, "gone");
         releases.answered(id, &Err(failed), now, Chance::fixed(1.0));
@@ -129,8 +129,8 @@ fn late_answer_tells_nothing_of_the_time_after_its_send() {
     assert_eq!(sent(&mut releases, END + LEASE), Some(id));
 }
 
-/// A shut-down does not wait for a release that found nothing and is only repeated; but another
-/// server may have the lock that this one had not.
+/// Shutdown does not wait for a release that found nothing and is only being repeated. After a
+/// reconnect it waits again, since another server may have the lock.
 #[test]
 fn nothing_is_left_only_by_an_answer_of_the_store_that_is_reached_now() {
     let mut releases = uncertain();

@@ -1,5 +1,4 @@
-//! State shared by the queues of all keys: the time, when the driver looks at which key, and whom
-//! to wake.
+//! State shared by the queues of all keys: the clock, the driver's schedule, and pending wakers.
 
 use std::time::Duration;
 
@@ -18,7 +17,7 @@ pub(super) struct QueueContext<E> {
     pub(super) environment: E,
     pub(super) pace: Pace,
     pub(super) hand_off: HandOff,
-    /// When the driver looks at which key.
+    /// When the driver next checks each queue.
     pub(super) due: Schedule<QueueId>,
     /// Commands for the driver's next step.
     pub(super) commands: Vec<Command>,
@@ -59,15 +58,15 @@ impl<E: Environment> QueueContext<E> {
         Self { environment, pace, hand_off, due, commands, wakers }
     }
 
-    /// To be called after each change of a key: makes a contender if a waiter needs one, and has
-    /// the driver look when there is something to do.
+    /// Call this after each change of a key. Creates a contender if a waiter needs one, and
+    /// schedules the driver's next check.
     pub(super) fn settle(&mut self, queue: &QueueId, state: &mut KeyState) -> KeyUse {
         let wanted = state.wanted().is_some();
-        // Who is alone in its queue brings its contender along, which has the queue's owner.
+        // A caller with its own queue gets its contender in `queue_up`, under the queue's owner.
         if wanted && queue.owner.is_none() && state.contention().contender.is_none() {
             let owner = self.environment.new_owner();
             let start_at = if state.trying > 0 {
-                // The answer to the direct try is near, unless nothing polls that caller any more.
+                // The direct try should finish soon, unless its caller is no longer polled.
                 self.environment.now() + PATIENCE_WITH_A_TRY
             } else if state.is_held() {
                 // The hold is likely passed on before the store could answer.
@@ -88,8 +87,8 @@ impl<E: Environment> QueueContext<E> {
         KeyUse::Needed
     }
 
-    /// Has the driver look at a queue at that time. An earlier look stays: it finds what is to be
-    /// done then, and a busy key is not moved in the schedule with each change.
+    /// Schedules a check of the queue for `at`; `NEVER` cancels it. An earlier check is kept, and
+    /// reschedules itself, so that a busy key does not move in the schedule with every change.
     pub(super) fn schedule(&mut self, queue: &QueueId, state: &mut KeyState, at: Timestamp) {
         // Without contention nothing is due, nor will it be.
         let Some(contention) = &mut state.contention else { return };
@@ -106,9 +105,8 @@ impl KeyUse {
     }
 }
 
-/// How long a waiter counts on a hold of its own process before the contender asks the store for a
-/// place.
+/// How long a new contender waits for a local hold to be passed on before it asks the store.
 const PATIENCE: Duration = Duration::from_millis(1);
 
-/// How long a waiter counts on a direct try of its own process: a round trip on a usual network.
+/// How long a new contender waits for a local direct try: a round trip on a typical network.
 pub(super) const PATIENCE_WITH_A_TRY: Duration = Duration::from_millis(50);

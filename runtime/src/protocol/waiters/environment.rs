@@ -1,4 +1,4 @@
-//! What the waiters need from outside: the time, random numbers, and new owner strings.
+//! The outside inputs of the waiters: the time, random numbers, and new owner strings.
 
 use std::fmt;
 use std::sync::Arc;

@@ -16,11 +16,10 @@ use crate::util::clock::Timestamp;
 pub(super) struct KeyState {
     /// This process's latest hold.
     hold: Option<HoldRecord>,
-    /// How many callers ask the store directly. A contender gives them some time before it asks,
-    /// too.
+    /// How many direct tries are in progress. A new contender waits briefly for their outcome.
     pub(super) trying: u32,
-    /// All that a key needs besides one hold or a first try. Boxed, since a process may hold very
-    /// many keys and most have none of this.
+    /// The state needed beyond a single hold or direct try. Boxed, since a process may hold very
+    /// many keys and most are uncontended.
     pub(super) contention: Option<Box<Contention>>,
 }
 
@@ -36,7 +35,7 @@ pub(super) struct Contention {
     /// The owner that was last seen to hold the lock, and when. Errors name it when a caller's time
     /// runs out before the contender has an answer.
     last_seen: Option<(Arc<str>, Timestamp)>,
-    /// When the driver looks at this key.
+    /// When the driver next checks this key.
     pub(super) due: Timestamp,
 }
 
@@ -46,12 +45,12 @@ struct HoldRecord {
     turn: Turn,
 }
 
-/// What is known of a contended key, for an error.
+/// Details of a contended key, for an error message.
 #[derive(Debug, Default)]
 pub(crate) struct ContentionReport {
     pub(crate) owner: Option<Arc<str>>,
     pub(crate) expected_end: Option<Timestamp>,
-    /// Why the store gave no answer the last time, if it gave none.
+    /// The error of the contender's last request, if it got no reply.
     pub(crate) trouble: Option<StoreError>,
     pub(crate) held_here: bool,
 }
@@ -84,7 +83,7 @@ impl KeyState {
         Self { hold: None, trying: 1, contention: None }
     }
 
-    /// The contention, which is made if there is none.
+    /// Returns the contention, creating it if needed.
     pub(super) fn contention(&mut self) -> &mut Contention {
         self.contention.get_or_insert_with(|| Box::new(Contention::new()))
     }
@@ -100,7 +99,7 @@ impl KeyState {
 
     /// Drops the contention if nothing of it is needed any more.
     pub(super) fn tidy(&mut self) {
-        // The error of a caller that tries may name the owner that was seen last.
+        // Keep `last_seen` during a direct try, whose error may name that owner.
         self.contention.take_if(|contention| {
             contention.is_idle()
                 && contention.due == Timestamp::NEVER
@@ -122,8 +121,8 @@ impl KeyState {
         }
     }
 
-    /// Notes that `owner` has the lock at `now`, or had it until now. A hold of this process is
-    /// known as long as it lasts, so it is noted at its end only.
+    /// Records that `owner` held the lock at `now`. A local hold is recorded only when it ends,
+    /// since `hold` names it until then.
     pub(super) fn note_owner(&mut self, owner: &Arc<str>, now: Timestamp) {
         match &mut self.contention().last_seen {
             Some((seen, at)) if Arc::ptr_eq(seen, owner) => *at = now,
@@ -181,8 +180,8 @@ impl KeyState {
         self.is_quiet() && self.waiting() == 0
     }
 
-    /// Whether a caller that tries once would find the lock with this process, or behind a waiter
-    /// of it. Callers that are about to leave, or that are not polled any more, do not count.
+    /// Whether this process has the lock or is waiting for it, so that a single try would fail.
+    /// Waiters that are about to leave, or are no longer polled, do not count.
     pub(super) fn is_busy(&self) -> bool {
         let busy = |it: &Contention| it.offer.is_some() || it.waiters.awake().next().is_some();
         self.is_held() || self.contention.as_deref().is_some_and(busy)
@@ -193,12 +192,12 @@ impl KeyState {
         self.contention.as_ref().map_or(0, |contention| contention.waiters.len())
     }
 
-    /// Since when the first of them waits.
+    /// When the longest wait began.
     pub(super) fn waiting_since(&self) -> Option<Timestamp> {
         self.contention.as_ref()?.waiters.since()
     }
 
-    /// The waiter for whom the contender asks the store: the first one to whom no lock is offered.
+    /// The waiter that the contender works for: the first awake waiter without an offer.
     pub(super) fn wanted(&self) -> Option<&Waiter> {
         let contention = self.contention.as_ref()?;
         let mut awake = contention.waiters.awake();
@@ -235,7 +234,7 @@ impl KeyState {
         }
     }
 
-    /// What is known to a caller that came at `since`.
+    /// The report for a caller that arrived at `since`.
     pub(super) fn report(&self, since: Timestamp) -> ContentionReport {
         let mut report = ContentionReport::default();
         if let Some(hold) = &self.hold {

@@ -1,10 +1,9 @@
 //! The callers of this process that wait for a lock, per key in the order in which they came.
 //!
-//! A key is in here while a caller of this process tries, holds or awaits it, and no longer. The
-//! first caller asks the store directly; callers that come while the key is busy queue here without
-//! a command, and one contender asks the store for all of them. Callers that want a lock which several
-//! may hold do not share a queue ([`QueueId`]). This file has what callers do, `store_side` what the
-//! store says and what the driver makes of it.
+//! A key has an entry only while a local caller tries, holds or awaits it. The first caller asks
+//! the store directly. Callers that arrive while the key is busy queue here without a command, and
+//! one contender asks the store for all of them. Callers of a lock with several holders do not
+//! share a queue ([`QueueId`]). This file is the callers' side; `store_side` is the driver's.
 
 use std::collections::{HashMap, hash_map};
 use std::sync::Arc;
@@ -52,26 +51,26 @@ pub(crate) struct Waiters<E = Process> {
     next_ticket: Ticket,
 }
 
-/// What a new caller asks for.
+/// The settings of a new caller.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WaitSettings {
     pub(crate) now: Timestamp,
     pub(crate) lease: Duration,
-    /// Until when it waits if the lock is not free. `None` if it does not wait.
+    /// When the caller's `wait` ends. `None` if it does not wait.
     pub(crate) until: Option<Timestamp>,
     pub(crate) max_waiters: usize,
 }
 
-/// What a new caller does first.
+/// The result of `Waiters::enter`.
 #[derive(Debug)]
 pub(crate) enum Admission {
     /// The key is busy in this process, and the caller does not wait.
     Busy,
-    /// `max_waiters` are there already.
+    /// The queue already has `max_waiters` waiters.
     Full,
-    /// It asks the store itself.
+    /// The caller asks the store directly.
     Try(Ticket),
-    /// It waits. With the queue's name, whose text all waiters share.
+    /// The caller waits. It keeps this `QueueId`, so that all waiters share one copy of the key.
     Wait(Ticket, QueueId),
 }
 
@@ -86,7 +85,7 @@ impl<E: Environment> Waiters<E> {
         }
     }
 
-    /// A caller wants the lock of a `queue`. If it waits, `waker` is called when it is to poll.
+    /// Registers a caller for `queue`. If it has to wait, `waker` is called when it should poll.
     pub(crate) fn enter(
         &mut self,
         queue: &QueueId,
@@ -121,19 +120,19 @@ impl<E: Environment> Waiters<E> {
         }
         self.next_ticket += 1;
         state.join(ticket, (settings.lease, settings.now, until), Some(waker.clone()));
-        // The lock may be on offer to waiters that are not polled any more: then it is this one's.
+        // If the waiters ahead are no longer polled, an open offer goes to this caller.
         self.context.wakers.wake.add(state.offered_to());
-        // It is not idle now.
+        // The key cannot be idle here.
         let _ = self.context.settle(queue, state);
         Admission::Wait(ticket, known)
     }
 
-    /// A caller that tried directly goes on as a waiter. `holder` is the owner that it met, if any;
-    /// `unknown` is there if a command for `owner` got no answer, with the time until which it may
-    /// take effect.
+    /// Turns a caller into a waiter after its direct try. `holder` is the owner that the try found.
+    /// If the try got no reply, `unknown` has the time until which it may take effect, and the
+    /// error.
     ///
-    /// Whether the contender goes on with this `owner`. If not, one is at work for other waiters
-    /// already, and the caller must release what `owner` may have.
+    /// Returns whether the contender adopts `owner`. If not, a contender is already working for
+    /// other waiters, and the caller must release any lock that `owner` may have.
     #[must_use]
     pub(crate) fn queue_up(
         &mut self,
@@ -170,8 +169,8 @@ impl<E: Environment> Waiters<E> {
         adopted.unwrap_or(false)
     }
 
-    /// Whether so many callers wait for the key of `queue` that no other one may, for a caller that tried
-    /// directly. [`enter`](Self::enter) has looked at the others of the same queue.
+    /// Whether the key already has `max_waiters` callers in queues of their own. For a shared
+    /// queue, [`enter`](Self::enter) checks the limit.
     pub(crate) fn is_full(&self, queue: &QueueId, max_waiters: usize) -> bool {
         queue.owner.is_some()
             && self
@@ -184,7 +183,7 @@ impl<E: Environment> Waiters<E> {
     pub(crate) fn tried(&mut self, queue: &QueueId, granted: Option<(Arc<str>, Timestamp)>) {
         self.change(queue, |state, _| {
             state.trying -= 1;
-            // A contender that gave the try time begins anew, by what is known now.
+            // Drop a contender that was waiting for this try. `settle` creates a new one if needed.
             if let Some(contention) = &mut state.contention {
                 contention.contender.take_if(|contender| contender.has_sent_nothing());
             }
@@ -194,7 +193,7 @@ impl<E: Environment> Waiters<E> {
         });
     }
 
-    /// A caller got a lock that was another owner's, without a try for a free one.
+    /// Records a hold that was obtained by a `Takeover`.
     pub(crate) fn taken_over(&mut self, lock: &Lock) {
         let queue = QueueId::of(lock);
         match self.keys.entry(queue.clone()) {
@@ -204,7 +203,7 @@ impl<E: Environment> Waiters<E> {
         self.tried(&queue, Some((Arc::clone(&lock.owner), self.context.environment.now())));
     }
 
-    /// A waiter looks for its lock. Once this is ready, the caller is no waiter any more.
+    /// Polls for a waiter's lock. On `Ready`, the waiter has left the queue.
     pub(crate) fn poll(
         &mut self,
         queue: &QueueId,
@@ -212,7 +211,7 @@ impl<E: Environment> Waiters<E> {
         now: Timestamp,
         waker: &Waker,
     ) -> Poll<Result<(Lock, Granted), WaitError>> {
-        // A waiter is in the queue from `enter` to `leave` or to this function's answer.
+        // A waiter stays in the queue from `enter` until `leave`, or until this returns `Ready`.
         let Some(state) = self.keys.get_mut(queue) else { return Poll::Pending };
         let Some(contention) = &mut state.contention else { return Poll::Pending };
         let Some(waiter) = contention.waiters.get_mut(ticket) else { return Poll::Pending };
@@ -233,7 +232,7 @@ impl<E: Environment> Waiters<E> {
             let Offer { owner, granted, turn, .. } = offer;
             context.wakers.spent.add(contention.waiters.leave(ticket));
             state.add_hold(Arc::clone(&owner), turn);
-            // It is not idle now.
+            // The key cannot be idle here.
             let _ = context.settle(queue, state);
             self.note_departure(queue);
             return Poll::Ready(Ok((Lock { key: Arc::clone(&queue.key), owner }, granted)));
@@ -244,13 +243,13 @@ impl<E: Environment> Waiters<E> {
             context.wakers.spent.add(waiter.waker.replace(waker.clone()));
         }
         if woke_up {
-            // It is not idle now.
+            // The key cannot be idle here.
             let _ = context.settle(queue, state);
         }
         Poll::Pending
     }
 
-    /// A waiter goes away.
+    /// Removes a waiter.
     pub(crate) fn leave(&mut self, queue: &QueueId, ticket: Ticket) {
         self.note_departure(queue);
         self.change(queue, |state, context| {
@@ -260,7 +259,7 @@ impl<E: Environment> Waiters<E> {
         });
     }
 
-    /// A caller waits no more, which had a queue of its own if it is `queue`.
+    /// Updates `waiting_alone` when a waiter leaves `queue`.
     fn note_departure(&mut self, queue: &QueueId) {
         if queue.owner.is_some()
             && let Some(waiting) = self.waiting_alone.get_mut(&*queue.key)
@@ -272,8 +271,8 @@ impl<E: Environment> Waiters<E> {
         }
     }
 
-    /// A hold of this process was released or lost. Either way it is in nobody's way any more, even
-    /// if the code that had it is still at work.
+    /// Removes a hold that was released or lost. It no longer blocks local callers, even if its
+    /// code is still running.
     pub(crate) fn hold_ended(&mut self, lock: &Lock) {
         self.change(&QueueId::of(lock), |state, context| {
             if state.remove_hold(&lock.owner) && !state.is_idle() {
@@ -282,8 +281,8 @@ impl<E: Environment> Waiters<E> {
         });
     }
 
-    /// A valid hold of this process ends: passes the lock on to the next waiter here, without a
-    /// command, if there is one and the process's turn is not over.
+    /// Passes the lock of a valid hold to the next local waiter, without a command, if there is
+    /// such a waiter and the process's turn is not over.
     ///
     /// If this returns true the lock must not be released: the next hold has the same owner.
     pub(crate) fn pass_on(&mut self, lock: &Lock, granted: Granted, now: Timestamp) -> bool {
@@ -309,13 +308,13 @@ impl<E: Environment> Waiters<E> {
         state.note_owner(&lock.owner, now);
         state.contention().offer = Some(offer);
         context.wakers.wake.add(state.offered_to());
-        // It is not idle now.
+        // The key cannot be idle here.
         let _ = context.settle(&queue, state);
         true
     }
 
-    /// Whether the release of a hold may be late by a moment. Not if the lock had to be waited for:
-    /// then other processes may wait for it, too.
+    /// Whether a hold's release may be postponed. It may not if this process had to wait for the
+    /// lock, since other processes may be waiting too.
     pub(crate) fn may_postpone_release(&self, lock: &Lock) -> bool {
         let turn = self.keys.get(&QueueId::of(lock)).and_then(|state| state.turn_of(&lock.owner));
         self.context.hand_off.passes > 0 && turn.is_some_and(|turn| !turn.was_awaited())
@@ -345,8 +344,8 @@ impl<E: Environment> Waiters<E> {
         self.context.commands.is_empty() && self.keys.values().all(KeyState::is_quiet)
     }
 
-    /// Adds the keys whose locks are held to `held`, also by code that has not noticed yet that they are lost, and
-    /// those for which something is under way to `left`.
+    /// Adds held keys to `held`, including those whose holder has not noticed a loss yet, and keys
+    /// with a try, offer or contender to `left`.
     pub(crate) fn unsettled(&self, held: &mut Vec<Arc<str>>, left: &mut Vec<Arc<str>>) {
         for (queue, state) in &self.keys {
             if state.is_held() {
@@ -357,7 +356,8 @@ impl<E: Environment> Waiters<E> {
         }
     }
 
-    /// The keys for which callers wait: how many, and since when the first of them. A key may come several times.
+    /// The key of each queue with waiters, with their number and the start of the longest wait. A
+    /// key may appear several times.
     pub(crate) fn awaited(&self) -> Vec<(Arc<str>, usize, Timestamp)> {
         let mut awaited = Vec::new();
         for (queue, state) in &self.keys {
@@ -368,7 +368,7 @@ impl<E: Environment> Waiters<E> {
         awaited
     }
 
-    /// What is known of a lock to a caller that came at `since`.
+    /// The report for a caller that arrived at `since`.
     pub(crate) fn report(&self, queue: &QueueId, since: Timestamp) -> ContentionReport {
         self.keys.get(queue).map(|state| state.report(since)).unwrap_or_default()
     }
@@ -383,7 +383,7 @@ impl<E: Environment> Waiters<E> {
         self.context.wakers.take()
     }
 
-    /// Changes what is known of a queue, if anything is, and forgets it if it is not needed any more.
+    /// Changes the state of a queue, if it exists, and removes the queue if it is idle afterwards.
     fn change<R>(
         &mut self,
         queue: &QueueId,

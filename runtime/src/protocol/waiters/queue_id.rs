@@ -5,18 +5,18 @@ use std::sync::Arc;
 use crate::backend::Lock;
 use crate::util::instance::limit_of;
 
-/// Names a queue of callers. Those who each want a lock for themselves alone share one for its key. Who wants
-/// one that several may hold is alone in its queue, and has a place of its own in the store: so all of them can
-/// get in at the same time.
+/// Identifies a local queue. Callers that want an exclusive lock share one queue per key. For a
+/// lock with several holders, each caller has its own queue and its own place in the store, so that
+/// all of them can be admitted at once.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct QueueId {
     pub(crate) key: Arc<str>,
-    /// The owner of the only caller, as long as the queue lasts.
+    /// The caller's owner string, fixed for the life of the queue. `None` for an exclusive lock.
     pub(crate) owner: Option<Arc<str>>,
 }
 
 impl QueueId {
-    /// The queue of those who want the lock of `key` for themselves.
+    /// The queue for the exclusive lock of `key`.
     pub(crate) const fn of_key(key: Arc<str>) -> Self {
         Self { key, owner: None }
     }

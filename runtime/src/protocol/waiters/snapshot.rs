@@ -1,4 +1,4 @@
-//! What the model checker needs of the waiters: to tell states apart, and to look inside.
+//! Hashing and accessors of `Waiters` for the model checker.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ impl<E> Waiters<E> {
         queues.flat_map(|(_, state)| state.owners()).collect()
     }
 
-    /// Whether it is known here that a lock is held.
+    /// Whether the queue has a record of this hold.
     pub(crate) fn knows_hold(&self, lock: &Lock) -> bool {
         let state = self.keys.get(&QueueId::of(lock));
         state.is_some_and(|state| state.turn_of(&lock.owner).is_some())

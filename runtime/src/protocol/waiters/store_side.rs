@@ -1,4 +1,5 @@
-//! What the store says to the waiters of this process, and what the driver does for them.
+//! The driver's side of `Waiters`: handles replies and messages from the store, and issues
+//! commands.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +17,8 @@ use crate::protocol::offer::{Offer, Turn};
 use crate::util::clock::Timestamp;
 
 impl<E: Environment> Waiters<E> {
-    /// Whether the store announces grants. That is known once the driver's channel is open, which
-    /// the first contender opens.
+    /// Sets whether the store announces grants. This is known once the first contender has opened
+    /// the driver's channel.
     pub(crate) fn set_announced(&mut self, announced: bool) {
         self.context.pace.announced = announced;
         for state in self.keys.values_mut() {
@@ -27,7 +28,7 @@ impl<E: Environment> Waiters<E> {
         }
     }
 
-    /// The store says, in a message or an answer, that `owner` has the lock by claim.
+    /// Handles a message or reply that the lock was granted to `owner` for a claim.
     pub(crate) fn granted(&mut self, key: &str, owner: &str) {
         self.tell(key, owner, &|contender, _| contender.announced());
     }
@@ -37,7 +38,7 @@ impl<E: Environment> Waiters<E> {
         self.tell(key, owner, &|contender, now| contender.next_in_line(claim, now));
     }
 
-    /// Messages may have been missed.
+    /// Makes all contenders retry soon, because messages may have been missed.
     pub(crate) fn interrupted(&mut self) {
         let (now, context) = (self.context.environment.now(), &mut self.context);
         for (queue, state) in &mut self.keys {
@@ -48,7 +49,7 @@ impl<E: Environment> Waiters<E> {
         }
     }
 
-    /// The store answered a [`Command::Contend`], or did not.
+    /// Handles the outcome of a [`Command::Contend`].
     pub(crate) fn contended(
         &mut self,
         lock: &Lock,
@@ -58,7 +59,7 @@ impl<E: Environment> Waiters<E> {
         self.answered(lock, Reply::Contended(reply), granted);
     }
 
-    /// The store answered a [`Command::Confirm`], or did not.
+    /// Handles the outcome of a [`Command::Confirm`].
     pub(crate) fn confirmed(&mut self, lock: &Lock, reply: StoreResult<Renewed>, granted: Granted) {
         self.answered(lock, Reply::Confirmed(reply), granted);
     }
@@ -79,7 +80,7 @@ impl<E: Environment> Waiters<E> {
         }
     }
 
-    /// The driver died, and the answers to its requests with it: the contenders ask again.
+    /// Makes the contenders retry after the driver died and their replies were lost.
     pub(crate) fn restart(&mut self) {
         let now = self.context.environment.now();
         for (queue, state) in &mut self.keys {
@@ -96,7 +97,7 @@ impl<E: Environment> Waiters<E> {
     fn tell(&mut self, key: &str, owner: &str, event: &dyn Fn(&mut Contender, Timestamp)) {
         let queue = QueueId::of(&Lock { key: key.into(), owner: owner.into() });
         self.change(&queue, |state, context| {
-            // News of an owner that was given up needs nothing: its release is under way.
+            // Ignore events for an owner that was given up: its release is already pending.
             if let Some(contender) = state.contender_of(owner) {
                 event(contender, context.environment.now());
             }
@@ -139,20 +140,20 @@ enum Reply {
     Confirmed(StoreResult<Renewed>),
 }
 
-/// What the driver's step did for a key.
+/// The result of the driver's step for a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum StepResult {
     /// The contender or the offer is gone, so the key must be settled again.
     Changed,
-    /// The driver will look again in time.
+    /// The driver's next check is scheduled.
     Scheduled,
 }
 
 impl<E: Environment> QueueContext<E> {
     /// Offers a grant to the waiters.
     ///
-    /// If there is an offer already, the grant that reaches further counts, since an answer may be
-    /// late. The other one is given back, in case it still stands in the store.
+    /// Replies may be late, so if there is an offer already, the grant with the later deadline
+    /// wins. The other grant is released, in case it is still in the store.
     fn offer(&mut self, lock: &Lock, state: &mut KeyState, granted: Granted, now: Timestamp) {
         let (owner, turn) = (Arc::clone(&lock.owner), Turn::begin_awaited(now));
         let mut spare = Some(Offer::new(owner, granted, turn, now, self.pace.claim));
@@ -166,7 +167,7 @@ impl<E: Environment> QueueContext<E> {
         }
     }
 
-    /// What the driver does for a queue at `now`.
+    /// Advances a queue's offer and contender at `now`.
     fn step(
         &mut self,
         queue: &QueueId,
@@ -198,8 +199,8 @@ impl<E: Environment> QueueContext<E> {
         StepResult::Scheduled
     }
 
-    /// Offers the lock to the next waiter if the first one did not take it in time. Returns how
-    /// long the offer stands, or nothing if the lock was given back.
+    /// Offers the lock to the next waiter if the first did not take it in time. Returns when the
+    /// offer expires, or `None` if the lock was given back.
     fn step_offer(
         &mut self,
         queue: &QueueId,
@@ -218,8 +219,8 @@ impl<E: Environment> QueueContext<E> {
                 contention.waiters.refuse(WaitError::Missed, &mut self.wakers);
             } else {
                 waiter.state = WaiterState::Asleep;
-                // It may have been polled just after the offer ended. Woken now, it is polled again,
-                // and awake.
+                // The waiter may have been polled just after the offer expired. Wake it, so that
+                // its next poll makes it `Awake` again.
                 self.wakers.wake.add(waiter.waker.take());
             }
         }

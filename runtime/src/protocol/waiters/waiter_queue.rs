@@ -19,7 +19,7 @@ pub(crate) type Ticket = u64;
 /// Why a waiter gets no lock.
 #[derive(Clone, Debug, Hash)]
 pub(crate) enum WaitError {
-    /// It did not take the lock in time.
+    /// The waiter did not take its offer in time.
     Missed,
     ShutDown,
     Store(StoreError),
@@ -43,21 +43,21 @@ pub(super) struct Waiter {
     since: Timestamp,
     /// When its `wait` ends.
     pub(super) until: Timestamp,
-    /// Taken when it is called; there again after the next poll.
+    /// Taken to wake the waiter, and stored again by its next poll.
     pub(super) waker: Option<Waker>,
     pub(super) state: WaiterState,
 }
 
-/// What a waiter does when the lock is offered to it.
+/// Whether a waiter can take an offer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum WaiterState {
-    /// It takes the lock by its next poll.
+    /// Takes an offered lock on its next poll.
     Awake,
-    /// It did not take an offer in time, and gets no other one until it is polled again.
+    /// Missed an offer, and gets no other until it is polled again.
     Asleep,
-    /// It gets the queue's error by its next poll.
+    /// Gets the queue's error on its next poll.
     Refused,
-    /// It has left the queue: this is a gap.
+    /// Has left the queue: this entry is a gap.
     Gone,
 }
 
@@ -70,7 +70,7 @@ impl WaiterQueue {
         self.len() == 0
     }
 
-    /// Adds a caller that wants the lock for `lease`, from `since` to `until`, at the place that its ticket says.
+    /// Inserts a waiter in ticket order. It wants `lease`, and waits from `since` to `until`.
     pub(super) fn join(
         &mut self,
         ticket: Ticket,
@@ -85,8 +85,7 @@ impl WaiterQueue {
         };
         let waiters = &mut self.waiters;
         if waiters.len() == waiters.capacity() {
-            // By a half, where `VecDeque` would double: with many waiters the unused part would
-            // count.
+            // Grow by half instead of doubling: with many waiters, the unused capacity matters.
             waiters.reserve_exact((waiters.len() / 2).max(2));
         }
         let lease = nanos(lease);
@@ -112,7 +111,7 @@ impl WaiterQueue {
         self.waiters.get_mut(at).filter(|waiter| waiter.ticket == ticket && !waiter.has_left())
     }
 
-    /// Since when the first of them waits.
+    /// When the longest wait began.
     pub(super) fn since(&self) -> Option<Timestamp> {
         let mut since = Timestamp::NEVER;
         for waiter in &self.waiters {
@@ -203,15 +202,14 @@ impl Hash for WaiterQueue {
     }
 }
 
-// Which task a waker wakes, and since when a caller waits, makes no difference to what happens next; whether there is
-// a waker does.
+// Only the presence of a waker affects later steps, so its identity and `since` are not hashed.
 impl Hash for Waiter {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         (self.ticket, self.lease, self.until, self.waker.is_some(), self.state).hash(hasher);
     }
 }
 
-/// Queues of fewer places keep their space.
+/// Queues up to this capacity never shrink.
 const MANY: usize = 64;
 
 #[cfg(test)]
