@@ -1,15 +1,15 @@
-//! Releases whose answer nobody waits for.
+//! Releases whose caller does not wait for the reply.
 //!
-//! A release is sent on the caller's own channel if that is open, and written before the caller goes
-//! on: the program may end then. First polled before anybody can hear that the hold has ended, it
-//! comes before any later acquire there. From then on it is among the driver's
-//! [`Releases`](crate::protocol::releases::Releases), too, and is sent again by the driver's
-//! channel unless an answer comes soon: the caller's runtime may be blocked, or not be polled any
-//! more, or end.
+//! A release is sent on the caller's own channel if that is open. It is written before the caller
+//! continues, because the program may exit right afterwards. The request is first polled before any
+//! other caller can see that the hold has ended, so it precedes every later acquire on that
+//! channel. It is also added to the driver's [`Releases`](crate::protocol::releases::Releases), and
+//! the driver resends it unless a reply comes soon: the caller's runtime may block, stop being
+//! polled, or shut down.
 //!
-//! The answer is taken within the call that would wake a task for it: another task would wake up a
-//! second thread to share the work, which costs the caller's next call a good part of a round trip.
-//! A task is made only where more than one answer is needed.
+//! The reply is handled inside the waker, without a task. A task would wake a second worker thread,
+//! which costs the caller's next call a good part of a round trip. A task is spawned only if the
+//! request is still pending after the wake-up, or if the reply must be logged.
 
 use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -31,15 +31,15 @@ use crate::util::clock::Timestamp;
 use crate::util::task;
 
 impl Core {
-    /// Has the driver send a release.
+    /// Leaves a release to the driver, unless a store without a driver thread answers it at once.
     fn release_later(&self, release: Release) {
         if self.has_driver_thread() || !self.release_here(&release) {
             self.edit().releases.add(release);
         }
     }
 
-    /// Sends a release, and leaves its answer to the background. Outside of any runtime it takes the
-    /// channel of the one that was connected last. The driver sends it if no channel is open.
+    /// Sends a release without waiting for the reply. Outside a runtime, uses the channel of the
+    /// runtime that connected last. If no channel is open, the driver sends the release.
     pub(crate) fn send_release(self: &Arc<Self>, mut release: Release) {
         let here = Handle::try_current().ok().or_else(|| self.home.connected_runtime());
         let Some(here) = here else { return self.release_later(release) };
@@ -76,8 +76,8 @@ impl Core {
         }
     }
 
-    /// Waits until the release of `owner` is answered, or was sent in vain, which the store's
-    /// time-outs bound.
+    /// Waits until the first attempt to release `owner` is answered or fails. The store's timeouts
+    /// bound the wait.
     pub(crate) async fn wait_until_released(&self, owner: &str, since: Timestamp) {
         loop {
             let answered = self.release_answered.notified();
@@ -88,35 +88,34 @@ impl Core {
         }
     }
 
-    /// Whether a request sent at `since` found the lock with an `owner` of this process whose
-    /// release is under way, or was then: it is worth asking again [after the
+    /// Whether `owner`, which a request sent at `since` found holding the lock, belongs to this
+    /// client and is or was being released. If so, the request is worth retrying [after the
     /// release](Self::wait_until_released).
     pub(crate) fn is_being_released(&self, owner: &str, since: Timestamp) -> bool {
         self.instance.made(owner)
             && self.lock().releases.progress(owner, since) != ReleaseProgress::None
     }
 
-    /// Whether the lock of `owner` is one that this process has given up, and could not release yet.
+    /// Whether this client has given up the lock of `owner` but has not managed to release it yet.
     pub(crate) fn owes_release(&self, owner: &str) -> bool {
         self.instance.made(owner) && self.lock().releases.owes(owner)
     }
 
-    /// Whether the driver has a thread of its own, and not the runtimes of its callers.
+    /// Whether the driver runs on its own thread rather than on its callers' runtimes.
     pub(crate) fn has_driver_thread(&self) -> bool {
         self.backend.driver_home() == DriverHome::OwnThread
     }
 
-    /// If a release granted the lock to this process's own contender, tells it before the message
-    /// does.
+    /// If a release granted the lock to this process's own contender, tells the contender without
+    /// waiting for the store's message.
     pub(crate) fn note_release(&self, lock: &Lock, reply: &StoreResult<Released>) {
         if let Ok(Released::Granted { owner }) = reply {
             self.edit().waiters.granted(&lock.key, owner);
         }
     }
 
-    /// Notes an answer to a release in the background. With `valid_until`, the deadline of its
-    /// hold, logs what nobody else would hear of: that there was no answer, or that the lock was
-    /// lost before.
+    /// Handles the reply to a background release. Given `valid_until`, the hold's deadline, also
+    /// logs a failed request or a lock that was already lost, since no caller will see either.
     pub(super) fn note_background_release(
         &self,
         lock: &Lock,
@@ -181,8 +180,8 @@ impl Core {
     }
 }
 
-/// Ends a hold whose key stays in the store for what is `left` of its minimum. Sent at the first poll; the answer
-/// is that to a release.
+/// Ends a hold by shortening its TTL to `left`, the rest of its `min_hold`. The request is sent on
+/// the first poll, and its reply is mapped to that of a release.
 fn expire_after(
     channel: &dyn Channel,
     lock: &Lock,
@@ -194,7 +193,7 @@ fn expire_after(
     Box::pin(async move {
         match renewing.await?.first() {
             Some(Renewed::Renewed | Renewed::RenewedForLonger) => {
-                // Those who wait expect the end of the whole lease. If this fails, they look then.
+                // Waiters still expect the old TTL. If waking them fails, they retry when it ends.
                 drop(waking.await);
                 Ok(Released::Freed)
             }
@@ -217,8 +216,8 @@ pub(crate) fn found_gone(reply: &Released, valid_until: Timestamp, now: Timestam
     matches!(reply, Released::Foreign | Released::Gone | Released::Taken) && now < valid_until
 }
 
-/// A release that was sent on its caller's channel. If it is dropped without an answer, with its
-/// runtime, the driver sends the release at once.
+/// A release that was sent on its caller's channel. If the runtime shuts down and drops this before
+/// the reply, the driver resends the release at once.
 struct SentRelease {
     core: Arc<Core>,
     lock: Lock,
@@ -233,7 +232,7 @@ impl SentRelease {
         self.answered = true;
         let now = self.core.now();
         let is_first = self.core.edit().releases.answered_there(self.id, reply, now);
-        // A later answer finds what the first one left, which says nothing about the hold.
+        // If the driver has sent the release too, `Gone` does not prove that the lock was lost.
         let valid_until = self.valid_until.map(|at| if is_first { at } else { Timestamp::ZERO });
         self.core.note_background_release(&self.lock, valid_until, reply);
         self.core.release_answered.notify_waiters();
@@ -251,15 +250,14 @@ impl Drop for SentRelease {
     }
 }
 
-/// The waker of a release's request. It owns the request, which in turn has this waker: that circle
-/// ends with the answer, or with the connection if none comes.
+/// The waker of a release request. It owns the request, which in turn holds this waker. The reply
+/// breaks the cycle, or else the end of the connection does.
 ///
-/// Answers on a channel come in order. So there are never more of these than there were holds at
-/// one time, and one for each release that the driver knows to be under way.
+/// Replies on a channel come in order, so these wakers never outnumber the peak number of holds.
+/// There is one for each release that the driver knows to be in flight.
 ///
-/// It may be woken anywhere, from within the store's own code. So no mutex of the driver is held
-/// while a request is polled, none is needed by code that wakes, and nothing in here may run code
-/// of the user's.
+/// The store's own code may call this waker from anywhere. So no driver mutex may be held while a
+/// request is polled, the waking code must not need one, and nothing here may run user code.
 struct AnswerWaker {
     /// The runtime where the request was first polled, which has its timers.
     here: Handle,
@@ -270,12 +268,12 @@ enum AnswerState {
     /// The request is polled for the first time.
     Sending,
     Waiting(SentRelease, BoxFuture<StoreResult<Released>>),
-    /// The request has woken this, and was taken out.
+    /// The waker was called, and has taken the request out if it was stored.
     Woken,
 }
 
 impl AnswerWaker {
-    /// Has the request polled when it wakes this, or now if it did so already.
+    /// Stores the request until the waker is called, or polls it now if that has already happened.
     fn wait_for(&self, sent: SentRelease, request: BoxFuture<StoreResult<Released>>) {
         let mut state = self.state();
         if matches!(*state, AnswerState::Sending) {
@@ -296,11 +294,11 @@ impl AnswerWaker {
         };
         match reply {
             Poll::Ready(reply) if is_as_expected(&reply) => sent.answered(&reply),
-            // This is logged, which runs code of the user's: in a task.
+            // This reply is logged, which runs user code and so needs a task.
             Poll::Ready(reply) => {
                 task::spawn_on(&self.here, Box::pin(async move { sent.answered(&reply) }));
             }
-            // Ends with the request, and so within the store's response time-out.
+            // The task ends with the request, so within the store's response timeout.
             Poll::Pending => {
                 let answer = async move {
                     let reply = request.await;
@@ -312,7 +310,7 @@ impl AnswerWaker {
     }
 
     fn state(&self) -> MutexGuard<'_, AnswerState> {
-        // Each change is one assignment, so a poisoned state is a whole one.
+        // Each change is one assignment, so a poisoned state is still consistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

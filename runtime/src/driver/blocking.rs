@@ -13,18 +13,19 @@ impl Core {
     ///
     /// # Errors
     ///
-    /// There is no thread to be had, or it ends meanwhile.
+    /// The thread cannot be started or ends early, or the process has forked since it started.
     pub(crate) fn block_on<T: Send + 'static>(
         &self,
         future: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, LockError> {
-        // First: after a fork the mutex of the state may be locked by a thread that is not here.
+        // Check this first: after a fork, a thread that no longer exists may hold the state's
+        // mutex.
         self.home.check().map_err(|text| LockError::new(LockErrorKind::Config, text))?;
         let _blocked = Blocked::begin(self);
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
         let thread = self.thread.wait().ok_or_else(no_thread)?;
         let work = async move {
-            // The caller waits for it, unless the thread ends before.
+            // The caller blocks on `receiver`, so the send cannot fail.
             let _ = sender.send(future.await);
         };
         task::spawn_on(&thread, Box::pin(work));
@@ -38,8 +39,7 @@ fn no_thread() -> LockError {
     LockError::new(LockErrorKind::ShutDown, text)
 }
 
-/// A caller that blocks. As long as it does, the driver's thread stays, even if the client's last
-/// handle is gone.
+/// Keeps the driver's thread alive while a caller blocks, even if the client's last handle is gone.
 struct Blocked<'a> {
     core: &'a Core,
 }

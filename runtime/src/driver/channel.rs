@@ -8,18 +8,18 @@ use crate::backend::{Channel, Events, StoreError, StoreErrorKind, StoreResult};
 use crate::observe::telemetry;
 use crate::util::pool::{Pool, Pooled};
 
-/// One channel for all that the driver sends.
+/// The channel for the driver's requests.
 #[derive(Debug, Default)]
 pub(super) struct DriverChannel {
-    /// Has room for one.
+    /// Holds at most one channel.
     pool: Arc<Pool<(), Arc<dyn Channel>, StoreError>>,
-    /// Whether it was logged that the store announces no grants: once is enough.
+    /// Whether the warning that the store announces no grants has been logged.
     logged_unannounced: AtomicBool,
 }
 
 impl DriverChannel {
-    /// The open channel. Many may ask at once: one attempt serves them all, whether it succeeds or
-    /// not. If a caller gives up early, as a renewal does, the attempt goes on for the next one.
+    /// Returns the channel, opening it if needed. Concurrent callers share one attempt and its
+    /// result. If a caller gives up early, as a renewal may, the attempt continues for the next.
     pub(super) async fn get(self: &Arc<Self>, core: &Arc<Core>) -> StoreResult<Arc<dyn Channel>> {
         let (this, core) = (Arc::clone(self), Arc::clone(core));
         let open = || Box::pin(this.open(core)) as _;

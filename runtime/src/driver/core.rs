@@ -1,7 +1,7 @@
-//! What a client, its driver and everything that it handed out share.
+//! `Core`: the state shared by a client, its driver, its callers and its holds.
 //!
-//! Invariant: whoever changes the state wakes the driver if something is due before it would look
-//! by itself, and starts one if none runs here. Both are decided under the mutex of the state, so
+//! Invariant: every change of the state wakes the driver if work is due before its next wake-up,
+//! and starts a driver if none is running here. Both are decided under the state's mutex, so
 //! neither a wake-up nor a start gets lost.
 
 use std::fmt;
@@ -49,20 +49,20 @@ pub(crate) struct Core {
     pub(super) home: Home,
     #[cfg(feature = "blocking")]
     pub(super) thread: Thread,
-    /// Wakes those who wait until all holds and releases are over.
+    /// Wakes the tasks in `quiet`, which wait for all holds and releases to finish.
     pub(super) quiet: Notify,
-    /// Wakes those who wait for the answer to a release in the background.
+    /// Wakes the tasks in `wait_until_released`.
     pub(super) release_answered: Notify,
     pub(super) this: Weak<Self>,
 }
 
-/// What a client sets for all of its locks.
+/// Settings that apply to all locks of a client.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tuning {
-    /// How long a grant stands before it is confirmed, and an offer before it is taken.
+    /// The time allowed to confirm a grant, or to take an offer.
     pub(crate) claim: Duration,
     pub(crate) hand_off: HandOff,
-    /// How long a lock that is told to be free is left to other programs.
+    /// How long a contender leaves a lock to other programs after hearing that it is free.
     pub(crate) leave_free: Duration,
 }
 
@@ -108,7 +108,7 @@ impl Core {
         core
     }
 
-    /// Changes the state, and sees to it that the driver acts on it.
+    /// Changes the state, then wakes or starts the driver if needed.
     pub(crate) fn change<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
         let location = self.location();
         let mut state = self.lock();
@@ -124,8 +124,8 @@ impl Core {
         StateGuard { core: self, state: Some(self.lock()), location }
     }
 
-    /// Changes the state where that may leave nothing to do for the driver: the second value says whether it has to
-    /// look.
+    /// Like `change`, but involves the driver only if the closure returns `true` as its second
+    /// value.
     pub(crate) fn change_and_tell<R>(&self, change: impl FnOnce(&mut State) -> (R, bool)) -> R {
         let mut state = self.lock();
         let (result, is_work_left) = change(&mut state);
@@ -135,15 +135,14 @@ impl Core {
         result
     }
 
-    /// Changes the state by news from the store. They may come on a runtime of another client,
-    /// which may end at any time: no driver is started there.
+    /// Like `edit`, for events from the store. Starts no driver, because an event may arrive on
+    /// another client's runtime, which can shut down at any time.
     fn edit_on_event(&self) -> StateGuard<'_> {
         StateGuard { core: self, state: Some(self.lock()), location: None }
     }
 
-    /// Does what follows from a change. A function of its own, so that its code is there once and
-    /// not in each caller: a call makes several changes, and finds little of its code in the
-    /// processor's cache.
+    /// Unlocks the state after a change, wakes waiters, and wakes or starts the driver. Not
+    /// inlined, to spare the instruction cache: one locked call makes several changes.
     #[inline(never)]
     fn act_on(&self, mut state: MutexGuard<'_, State>, location: Option<DriverLocation>) {
         let next = state.next_due();
@@ -192,17 +191,17 @@ impl Core {
         }
     }
 
-    /// Whether the store keeps a queue of those who wait.
+    /// Whether the store keeps a queue of waiters.
     pub(crate) fn has_queue(&self) -> bool {
         self.backend.has_queue()
     }
 
-    /// Makes what the store needs before it can have locks.
+    /// Creates whatever the store needs to keep locks, such as tables.
     pub(crate) async fn migrate(&self) -> StoreResult<()> {
         self.backend.migrate().await
     }
 
-    /// Logs what the store warned of when a channel was opened.
+    /// Logs the warnings that the backend collected while opening a channel.
     pub(super) fn log_warnings(&self) {
         self.backend.take_warnings().iter().for_each(telemetry::store_warning);
     }
@@ -243,8 +242,8 @@ impl Core {
         }
     }
 
-    /// Waits until no hold, no contender and no release is left, of a client that takes no more
-    /// callers.
+    /// Waits until no hold, contender or release is left. The client must be closing, or nothing
+    /// wakes this.
     pub(crate) async fn quiet(&self) {
         loop {
             let changed = self.quiet.notified();
@@ -255,8 +254,8 @@ impl Core {
         }
     }
 
-    /// The keys that keep a client from being [quiet](Self::quiet): of locks that are held, and of locks
-    /// that may be left in the store. Each key once, in order.
+    /// The keys that keep a client from being [quiet](Self::quiet): first the held locks, then the
+    /// locks that may be left in the store. Both lists are sorted, and each key appears once.
     pub(crate) fn unsettled(&self) -> [Vec<Arc<str>>; 2] {
         let (mut held, mut left) = (Vec::new(), Vec::new());
         let state = self.lock();
@@ -275,7 +274,7 @@ impl Core {
         self.clock.now()
     }
 
-    /// The settings as this store keeps to them. Refuses those that it cannot keep to.
+    /// Adapts the settings to this store. Fails if the store cannot honour them.
     pub(crate) fn adapt(&self, settings: Settings) -> Result<Settings, LockError> {
         if settings.lease() < self.shortest_lease {
             return Err(self.too_short(settings.lease()));
@@ -306,17 +305,17 @@ impl Core {
         ))
     }
 
-    /// Why this store has no locks of that kind.
+    /// The reason why this store does not support locks of this `kind`, if it does not.
     pub(crate) fn refuses(&self, kind: SpecialKind) -> Option<&'static str> {
         self.backend.refuses(kind)
     }
 
-    /// Why nobody can look at locks here or change their owners, if so.
+    /// The reason why this store cannot show locks or change their owners, if it cannot.
     pub(crate) fn lacks_admin(&self) -> Option<&'static str> {
         self.backend.lacks_admin()
     }
 
-    /// What ends a hold that nobody releases.
+    /// How a hold ends in this store if it is never released.
     pub(crate) fn holds_end(&self) -> HoldsEnd {
         self.holds_end
     }
@@ -326,8 +325,8 @@ impl Core {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
-        // A panic under the mutex would be a bug of this library. Going on is better than to end
-        // the user's process for it.
+        // A panic under the mutex would be a bug in this library. Carrying on is better than taking
+        // the user's process down.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -341,10 +340,10 @@ impl Core {
         }
     }
 
-    /// There is no driver at `location` any more.
+    /// Unregisters the driver at `location`.
     pub(super) fn remove_driver(&self, state: &mut State, location: DriverLocation) {
         state.drivers.retain(|driver| *driver != location);
-        // Under the mutex of the state, so that it does not hit a driver that is started next.
+        // Done under the state's mutex, so that it cannot affect the next driver.
         if location == DriverLocation::OwnThread {
             self.home.driver_ended();
             #[cfg(feature = "blocking")]
@@ -352,8 +351,8 @@ impl Core {
         }
     }
 
-    /// The driver at `location` died, and the answers to its requests with it. The callers that
-    /// these wakers wake start another one, on their own runtime.
+    /// Resets the state after the driver at `location` died and its pending replies were lost.
+    /// Returns the wakers of all waiters, whose next poll starts a new driver.
     #[must_use]
     pub(super) fn driver_died(&self, location: DriverLocation) -> Wakers {
         let mut state = self.lock();

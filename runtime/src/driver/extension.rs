@@ -1,4 +1,4 @@
-//! Renewals that the owner of a hold asks for itself, to another lease.
+//! Extensions: renewals to a different lease, requested by the holder.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ impl Core {
             HoldsEnd::WithSession(lease) => lease,
             HoldsEnd::WithLease | HoldsEnd::WithProcess => wanted,
         };
-        // Only now, since connecting may have taken its time.
+        // Capped only now, since connecting may have been slow.
         let wanted = wanted.min(lease.limit().since(sent_at));
         let replies = channel.renew(&[Renewal::new(lease.lock().clone(), wanted)]).await?;
         // There is one answer for each renewal.
@@ -36,7 +36,7 @@ impl Core {
     }
 }
 
-/// An extension under way, until it is dropped.
+/// Marks an extension as in flight until it is dropped.
 struct Extension {
     core: Arc<Core>,
     id: HoldId,

@@ -1,5 +1,5 @@
-//! Where a client has its connections and its thread, for callers that come from elsewhere: from outside of
-//! any runtime, or from a process that was forked.
+//! Records the runtime and the process that a client's connections and thread belong to, for calls
+//! from outside a runtime or from a forked process.
 
 use std::process;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -9,24 +9,24 @@ use tokio::runtime::Handle;
 
 #[derive(Debug, Default)]
 pub(super) struct Home {
-    /// The runtime that was connected last, with its process.
+    /// The runtime that connected last, and its process id.
     connected: Mutex<Option<(Handle, u32)>>,
     /// The process that has the driver's thread; 0 if there is no such thread.
     ///
-    /// Relaxed: a process that was forked has all memory as it was at that moment.
+    /// Relaxed: a forked process gets a copy of all memory as it was at the fork.
     driver: AtomicU32,
 }
 
 impl Home {
-    /// The calling runtime has a connection now.
+    /// Records that the calling runtime has connected.
     pub(super) fn note_connected(&self) {
         if let Ok(here) = Handle::try_current() {
             *self.connected() = Some((here, process::id()));
         }
     }
 
-    /// The runtime that was connected last. Not in a process that was forked since then, which must not write
-    /// to the connections of the other one.
+    /// The runtime that connected last. `None` after a fork: the child must not write to its
+    /// parent's connections.
     pub(super) fn connected_runtime(&self) -> Option<Handle> {
         let connected = self.connected().clone();
         connected.filter(|(_, process)| *process == process::id()).map(|(runtime, _)| runtime)
@@ -40,7 +40,7 @@ impl Home {
         self.driver.store(0, Ordering::Relaxed);
     }
 
-    /// Why nothing works here, if the driver's thread stayed behind in the process that forked this one.
+    /// Fails if this process was forked from the one that runs the driver's thread.
     pub(super) fn check(&self) -> Result<(), &'static str> {
         match self.driver.load(Ordering::Relaxed) {
             0 => Ok(()),

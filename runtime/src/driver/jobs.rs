@@ -1,5 +1,4 @@
-//! What a driver sends: contends, confirmations, renewals and releases, each kind in jobs of its
-//! own.
+//! The jobs that send the driver's requests: contends, confirmations, renewals and releases.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -25,7 +24,7 @@ use crate::util::backoff::Chance;
 use crate::util::clock::Timestamp;
 use crate::util::instance::is_owner;
 
-/// What the jobs of a driver share.
+/// State shared by the jobs of one driver.
 #[derive(Debug)]
 pub(super) struct Shared {
     channel: Arc<DriverChannel>,
@@ -38,17 +37,17 @@ impl Shared {
         Self {
             channel: Arc::default(),
             contends: Window::new(|_| CONTENDS_AT_ONCE),
-            // So that no renewal waits for more than a few answers.
+            // Jobs grow with the backlog, so that no renewal waits for more than a few replies.
             renewals: Window::new(|waiting| 1 + waiting / (2 * LARGEST_BATCH)),
         }
     }
 }
 
-/// What a turn asks for, ready to be polled.
+/// Builds the futures that carry out a `turn`.
 pub(super) fn jobs(core: &Arc<Core>, shared: &Arc<Shared>, turn: Turn) -> Vec<BoxFuture<()>> {
     let mut jobs: Vec<BoxFuture<()>> = Vec::new();
     let both = || (Arc::clone(core), Arc::clone(shared));
-    // Before a channel is open the parts of the store are not known, and count as one.
+    // Until a channel is open the shards are unknown, so all keys count as shard 0.
     let channel = shared.channel.get_open();
     let shard_of = |key: &str| channel.as_ref().map_or(0, |channel| channel.shard(key));
     for (hold, key) in turn.renewals {
@@ -81,7 +80,7 @@ pub(super) fn jobs(core: &Arc<Core>, shared: &Arc<Shared>, turn: Turn) -> Vec<Bo
         let admin = channel.clone().and_then(Channel::into_admin);
         if let Some(admin) = admin.filter(|_| !keys.is_empty()) {
             let answering = admin.roll(&call.id, RollStep::Answer(&keys));
-            // If this fails, the viewer finds the locks by its next call, or by its search.
+            // If this fails, the viewer finds the locks by its next roll call, or by its search.
             jobs.push(Box::pin(async { drop(answering.await) }));
         }
     }
@@ -102,11 +101,10 @@ pub(super) fn jobs(core: &Arc<Core>, shared: &Arc<Shared>, turn: Turn) -> Vec<Bo
     jobs
 }
 
-/// Asks for places in queues, one after the other, as long as any are wanted of this part of the
-/// store.
+/// Sends the queued `contend` requests of `shard`, one at a time, until none is left.
 async fn contend(core: Arc<Core>, shared: Arc<Shared>, shard: usize) {
-    // After a failed attempt to connect all others in line hear of it at once, and not one with
-    // each attempt.
+    // Once connecting has failed, the remaining requests get the same error without another
+    // attempt.
     let mut unreachable = None;
     while let Some((lock, lease)) = shared.contends.next(shard, 1).pop() {
         if core.edit().waiters.withdraw(&lock) {
@@ -129,8 +127,8 @@ async fn contend(core: Arc<Core>, shared: Arc<Shared>, shard: usize) {
     }
 }
 
-/// Another library that holds the lock knows nothing of the queue, and tells nobody of its release. So the contender
-/// looks by itself, as if it had no place.
+/// Turns `Queued` into `Held` if another library holds the lock. Such a holder ignores the queue
+/// and does not announce its release, so the contender must poll.
 fn poll_if_holder_is_foreign(contended: Contended) -> Contended {
     match contended {
         Contended::Queued { holder, remaining, .. } if !is_owner(contender_of(&holder)) => {
@@ -156,7 +154,7 @@ async fn confirm(core: Arc<Core>, shared: Arc<Shared>, renewal: Renewal) {
     core.edit().waiters.confirmed(&lock, reply, Granted::new(sent_at, lease));
 }
 
-/// Sends one release of the background.
+/// The job that sends one background release.
 struct SendRelease {
     core: Arc<Core>,
     id: ReleaseId,
@@ -175,8 +173,7 @@ impl SendRelease {
         let reply = match timeout(ANSWERED_WITHIN, &mut request).await {
             Ok(reply) => reply,
             Err(_) => {
-                // Perhaps only this connection is dead. No more releases are postponed for it
-                // meanwhile.
+                // This connection alone may be dead. Stop postponing releases until it answers.
                 core.edit().note_connection(false, core.now());
                 request.await
             }
@@ -187,16 +184,15 @@ impl SendRelease {
         self.answered(&reply);
     }
 
-    /// On the channel of a caller, where the answer proves that earlier requests have taken effect.
+    /// Sends on a caller's channel, where the reply proves that earlier requests have taken effect.
     async fn on_callers_channel(self, channel: Arc<dyn Channel>) {
-        // In a command of its own: with others it would be sent only when that runtime is polled.
+        // Not batched: a batch is sent only when the caller's runtime is polled.
         let left = self.stays_until.since(self.core.now());
         let mut request = self.core.request_release_in_order(&*channel, &self.lock, left);
         if let Ok(reply) = timeout(ANSWERED_WITHIN, &mut request).await {
             return self.answered(&reply);
         }
-        // The channel of a runtime that is not polled never answers. The release goes on by the
-        // driver's own.
+        // The channel of a runtime that is not polled never answers. Retry on the driver's channel.
         let text = "the channel is blocked";
         self.answered(&Err(StoreError::new(StoreErrorKind::Unavailable, text)));
         // If the channel is only slow, its answer still settles the release for good.
@@ -219,9 +215,9 @@ impl SendRelease {
     }
 }
 
-/// How long a channel has to answer a release until the driver goes on without it.
+/// How long the driver waits for the reply to a release before it stops relying on the channel.
 const ANSWERED_WITHIN: Duration = Duration::from_millis(100);
 
-/// As many contends as a round trip on a usual network has room for: each takes some kilobytes
-/// until it is answered, which the allocator then keeps.
+/// The most contends in flight per shard, enough to fill a round trip on a typical network. Each
+/// takes a few kilobytes until its reply, and the allocator then keeps that memory.
 const CONTENDS_AT_ONCE: usize = 64;

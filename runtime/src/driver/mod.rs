@@ -1,10 +1,10 @@
-//! What a client does besides its callers: renewals, contention, releases in the background.
+//! The driver does a client's background work: renewing, contending and releasing.
 //!
-//! Callers change the shared [`State`] under one short mutex and go on; the driver does what
-//! follows from it. On Redis it runs on a thread of its own, so that user code that blocks every
-//! worker of its runtime cannot starve it. On the memory store there is one on each runtime that
-//! changes something, which ends with the last piece of work, so that paused time works and a
-//! runtime that is not polled any more holds nothing up.
+//! Callers change the shared [`State`] under one briefly held mutex, and the driver does the
+//! resulting work. On Redis it runs on its own thread, so that user code cannot starve it by
+//! blocking every worker of a runtime. On the memory store, each runtime that changes the state
+//! gets a driver, which exits when no work is left. That way paused time works, and a runtime that
+//! is no longer polled holds nothing up.
 
 mod background_release;
 #[cfg(feature = "blocking")]

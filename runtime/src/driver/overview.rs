@@ -1,4 +1,4 @@
-//! What a client holds and waits for, for people who look.
+//! Snapshots of a client's holds and waiters, for metrics and operators.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::util::clock::Timestamp;
 use crate::util::sort::sort_by;
 
 impl Core {
-    /// What is held by this client.
+    /// The leases of this client's holds.
     pub(crate) fn leases(&self) -> Vec<Arc<Lease>> {
         let mut leases = Vec::new();
         for (_, lease) in self.lock().watchdog.named_leases() {
@@ -22,7 +22,7 @@ impl Core {
         leases
     }
 
-    /// What is held by this client, with the names of the locks.
+    /// The leases of this client's holds, with the names of their locks.
     #[cfg(feature = "page")]
     pub(crate) fn named_leases(&self) -> Vec<(Name, Arc<Lease>)> {
         let state = self.lock();
@@ -31,7 +31,7 @@ impl Core {
         leases.map(|(id, lease)| (names[id.index()].name.clone(), Arc::clone(lease))).collect()
     }
 
-    /// What is known of this client's locks by name, in an order that stays.
+    /// This client's statistics per lock name, in a stable order.
     pub(crate) fn by_name(&self) -> Vec<Snapshot> {
         let state = self.lock();
         let mut snapshots = Vec::new();
@@ -74,13 +74,14 @@ impl Core {
             && self.lock().watchdog.named_leases().any(|(_, lease)| *lease.lock().owner == *owner)
     }
 
-    /// Another owner may have the lock of `key`: has what this client holds of it renewed at once.
+    /// Renews this client's holds of `key` at once, to find out whether another owner has the lock.
     pub(crate) fn verify(&self, key: &str) {
         let now = self.now();
         self.edit().watchdog.verify(key, now);
     }
 
-    /// The keys for which callers of this client wait, in order: how many, and since when the first of them.
+    /// The keys with waiters in this client, sorted, each with the number of waiters and the start
+    /// of the longest wait.
     pub(crate) fn awaited(&self) -> Vec<(Arc<str>, usize, Timestamp)> {
         let mut awaited = self.lock().waiters.awaited();
         sort_by(&mut awaited, |(one, ..), (other, ..)| one.cmp(other));

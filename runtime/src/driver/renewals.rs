@@ -1,8 +1,8 @@
 //! Sends renewals: one command for many holds, and one command after the other.
 //!
-//! Very many may be due at the same time. Sent at once they would keep Redis from its other
-//! clients. And where client and server share a processor, the client would interrupt the next
-//! command to read the last answer.
+//! Very many renewals may be due together. Sending them all at once would keep Redis from serving
+//! its other clients. Also, if client and server share a processor, the client would interrupt each
+//! command to read the previous reply.
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -23,8 +23,8 @@ use crate::util::task::Work;
 
 /// Renews the holds that `next` returns, one command at a time, until none is left.
 ///
-/// If a command is not answered in a moment, the next one is sent all the same: the network may be
-/// slow or the connection dead, and the next hold's lease much shorter.
+/// If a command gets no reply within `PATIENCE`, the next one is sent anyway: the network may be
+/// slow or the connection dead, and the next hold's lease may be much shorter.
 pub(super) async fn renew(
     core: Arc<Core>,
     channel: Arc<DriverChannel>,
@@ -54,7 +54,7 @@ pub(super) async fn renew(
     }
 }
 
-/// Panics as its task did, so that the driver hears of it.
+/// Resumes a task's panic, so that the driver notices it.
 fn propagate_panic(ended: Result<(), JoinError>) {
     if let Err(error) = ended
         && let Ok(panic) = error.try_into_panic()
@@ -63,7 +63,7 @@ fn propagate_panic(ended: Result<(), JoinError>) {
     }
 }
 
-/// Sends a batch, and notes the answers.
+/// Sends a batch and records the replies.
 async fn send(core: Arc<Core>, channel: Arc<DriverChannel>, batch: Batch) {
     let core = &core;
     let opened = timeout(batch.patience(core.now()), channel.get(core)).await;
@@ -71,7 +71,7 @@ async fn send(core: Arc<Core>, channel: Arc<DriverChannel>, batch: Batch) {
         Ok(channel) => channel,
         Err(error) => return renewed(core, &batch, &Err(error), core.now()),
     };
-    // One request for each part of the store: the answer of one must not wait for that of another.
+    // One request per shard, so that a slow shard does not delay the others.
     let mut requests = Vec::new();
     for part in batch.split(|key| channel.shard(key)) {
         let channel = &channel;
@@ -91,7 +91,7 @@ async fn send(core: Arc<Core>, channel: Arc<DriverChannel>, batch: Batch) {
     all(requests).await;
 }
 
-/// The store answered renewals that were sent at `sent_at`, or did not.
+/// Records the outcome of renewals sent at `sent_at`, and logs failures and lost holds.
 fn renewed(
     core: &Arc<Core>,
     batch: &Batch,

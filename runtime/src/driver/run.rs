@@ -14,7 +14,7 @@ use crate::util::task;
 impl Core {
     /// Starts a driver.
     pub(super) fn start(&self, location: DriverLocation) {
-        // Whoever calls a method holds an Arc.
+        // The caller holds an `Arc`, so the upgrade succeeds.
         let Some(core) = self.this.upgrade() else { return };
         let mut driver = Driver { core, location, armed: true, began: false };
         match location {
@@ -51,9 +51,9 @@ fn spawn_thread(mut driver: Driver) {
 struct Driver {
     core: Arc<Core>,
     location: DriverLocation,
-    /// Whether the core is still to be told.
+    /// Whether the drop must call `driver_died`.
     armed: bool,
-    /// Whether there was a thread or a task for it at all.
+    /// Whether `run` was ever polled.
     began: bool,
 }
 
@@ -63,9 +63,8 @@ impl Drop for Driver {
             return;
         }
         let wakers = self.core.driver_died(self.location);
-        // Code of the user's (a waker, a subscriber of traces) panicked in a job. Holds must be
-        // renewed all the same, so another driver is started. Before the wakers are called, one of
-        // which may panic again.
+        // User code (a waker or a tracing subscriber) panicked in a job. Holds still need renewing,
+        // so start another driver. Do so before calling the wakers, which may panic again.
         if self.began && self.location == DriverLocation::OwnThread {
             drop(self.core.edit());
         }
@@ -82,12 +81,11 @@ impl Driver {
         // contenders.
         let mut under_way = JoinSet::new();
         loop {
-            // Made before the turn looks at the state, so that no change after it is missed.
+            // Created before the turn reads the state, so that no later change is missed.
             let woken = core.wake.notified();
             let mut turn = core.turn(self.location, under_way.is_empty());
             if turn.done {
-                // The turn has told the core under its mutex, and another driver may be here by
-                // now.
+                // `turn` has already unregistered this driver, and another may have started since.
                 self.armed = false;
                 return;
             }
@@ -115,8 +113,8 @@ impl Driver {
                 () = sleep(core, sleep_until) => None,
                 Some(finished) = under_way.join_next() => Some(finished),
             };
-            // A job that panicked has noted no answer. The drop of the driver has everything tried
-            // again.
+            // A job that panicked has not recorded its reply. Dropping the driver retries
+            // everything.
             while let Some(result) = finished.take().or_else(|| under_way.try_join_next()) {
                 if result.is_err() {
                     return;

@@ -1,4 +1,4 @@
-//! Everything that the driver acts on, and how far a client is through its life.
+//! The state that the driver acts on, including the client's lifecycle.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,26 +17,26 @@ pub(crate) struct State {
     pub(crate) waiters: Waiters,
     pub(crate) watchdog: Watchdog,
     pub(crate) releases: Releases,
-    /// What viewers have asked, and was not answered yet.
+    /// Roll calls that are not answered yet.
     pub(super) roll_calls: Vec<RollCall>,
-    /// Until when the roll calls so far have used up the time for them.
+    /// The rate limit for roll calls: each accepted call moves this time 100 ms ahead.
     #[cfg(feature = "redis")]
     rolls_paid_at: Timestamp,
     pub(super) phase: Phase,
     pub(super) connection: DriverConnection,
-    /// How many holds are not dropped yet. Lost ones count, since their code may still be at work.
+    /// How many holds are not dropped yet. Lost holds count, since their code may still be running.
     holds: usize,
-    /// How many callers block until something is done on the driver's own thread.
+    /// How many callers are in `block_on`.
     pub(super) blocked: usize,
-    /// When the driver looks by itself.
+    /// When the driver wakes up next, unless it is notified earlier.
     pub(super) sleeps_until: Timestamp,
     /// Where drivers run.
     pub(super) drivers: Vec<DriverLocation>,
-    /// Whether the driver's channel tells which holds are lost.
+    /// Whether the store reports lost holds on the driver's channel.
     watches_holds: bool,
 }
 
-/// A viewer's question for the keys with a prefix that this client holds or waits for.
+/// A viewer's request for the keys under `prefix` that this client holds or waits for.
 #[derive(Debug)]
 pub(super) struct RollCall {
     pub(super) id: String,
@@ -50,11 +50,11 @@ pub(super) enum DriverLocation {
     Runtime(tokio::runtime::Id),
 }
 
-/// How far a client is through its life.
+/// The lifecycle of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     Open,
-    /// Shut down, or its last handle is gone: the driver ends with its last piece of work.
+    /// The client was shut down, or its last handle is gone: the driver exits when no work is left.
     Closing {
         shut_down: bool,
     },
@@ -63,11 +63,11 @@ pub(super) enum Phase {
 /// The driver's own connection to the store, as far as is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DriverConnection {
-    /// There is none, or it may have ended. `retry_from` says when to open one for what may come.
+    /// Not connected, or perhaps disconnected. `want_connection` has no effect before `retry_from`.
     Unknown {
         retry_from: Timestamp,
     },
-    /// The driver is to open one.
+    /// The driver will connect in its next turn.
     Wanted,
     Opening,
     Open,
@@ -96,7 +96,7 @@ impl State {
         self.phase == Phase::Closing { shut_down: true }
     }
 
-    /// A caller has its lock, which is called `name`, at `now`.
+    /// Registers a hold that begins at `now`, of a lock called `name`.
     pub(crate) fn hold_begins(
         &mut self,
         hold: HoldState,
@@ -118,7 +118,7 @@ impl State {
         self.holds -= 1;
     }
 
-    /// The driver opened its connection, or sent something on it; `is_open` says how that went.
+    /// Records whether the driver's last attempt to connect or send found the connection open.
     pub(super) fn note_connection(&mut self, is_open: bool, now: Timestamp) {
         self.connection = if is_open {
             DriverConnection::Open
@@ -127,7 +127,8 @@ impl State {
         };
     }
 
-    /// Has the driver answer a roll call, but only ten a second: each looks at all holds, and renewals come first.
+    /// Queues a roll call for the driver, at most ten a second: each scans all holds, and renewals
+    /// have priority.
     #[cfg(feature = "redis")]
     pub(super) fn note_roll_call(&mut self, call: RollCall, now: Timestamp) {
         if self.rolls_paid_at < now + Duration::from_secs(1) {
@@ -140,9 +141,9 @@ impl State {
         self.holds == 0 && self.releases.is_quiet() && self.waiters.is_quiet()
     }
 
-    /// Leaves the release of a hold that ends at `now` to the driver, which sends it with others of
-    /// the moment. False if it must be sent at once: others may wait for the lock, or the driver
-    /// has no connection. Then one is opened for the next releases.
+    /// Leaves the release of a hold that ends at `now` to the driver, which batches it with others.
+    /// Returns `false` if the caller must send it at once: other processes may be waiting, or the
+    /// driver is not connected. In the latter case the driver connects for later releases.
     pub(crate) fn postpone_release(&mut self, release: Release, now: Timestamp) -> bool {
         self.want_connection(now);
         let is_open = self.connection == DriverConnection::Open && !self.is_shut_down();
@@ -154,7 +155,7 @@ impl State {
         postponed
     }
 
-    /// Has the driver connect, unless it does or has just tried.
+    /// Asks the driver to connect, unless it is connected, is connecting or has just failed to.
     pub(crate) fn want_connection(&mut self, now: Timestamp) {
         if let DriverConnection::Unknown { retry_from } = self.connection
             && retry_from <= now
@@ -171,14 +172,13 @@ impl State {
     }
 }
 
-/// For a hold that is to be renewed sooner the driver connects at once: that takes several round
-/// trips, for which the lease may not have the time.
+/// If a hold's first renewal is due sooner than this, the driver connects at once: connecting takes
+/// several round trips, and the lease may be too short for them.
 const CONNECTS_WITHIN: Duration = Duration::from_secs(1);
 
-/// For a hold that is to be renewed later the driver connects at once, too: until then it would hear no roll call, and
-/// nothing of a forced unlock.
+/// If a hold's first renewal is due later than this, the driver also connects at once. Otherwise it
+/// would miss roll calls and forced unlocks until then.
 const LISTENS_WITHIN: Duration = Duration::from_secs(25);
 
-/// How long a driver that could not connect waits until it tries again, if it only might need the
-/// connection.
+/// The pause after a failure before the driver connects ahead of need again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);

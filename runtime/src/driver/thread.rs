@@ -19,7 +19,7 @@ impl Thread {
         self.changed.notify_all();
     }
 
-    /// The runtime of a thread that may just have been started. Blocks until it is there.
+    /// Returns the thread's runtime, blocking for up to `STARTS_WITHIN` while the thread starts.
     pub(super) fn wait(&self) -> Option<Handle> {
         let started =
             self.changed.wait_timeout_while(self.lock(), STARTS_WITHIN, |handle| handle.is_none());

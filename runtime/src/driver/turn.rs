@@ -11,7 +11,7 @@ use crate::protocol::releases::{DueRelease, Release};
 use crate::protocol::waiters::{Command, Wakers};
 use crate::util::clock::Timestamp;
 
-/// What is to be done.
+/// The work for one turn of the driver's loop.
 #[derive(Debug)]
 pub(super) struct Turn {
     /// Holds that were lost, to be logged.
@@ -23,7 +23,7 @@ pub(super) struct Turn {
     pub(super) commands: Vec<Command>,
     pub(super) releases: Vec<DueRelease>,
     pub(super) roll_calls: Vec<RollCall>,
-    /// Whether to open the driver's channel, for what may come.
+    /// Whether to open the driver's channel ahead of need.
     pub(super) connect: bool,
     pub(super) wakers: Option<Wakers>,
     pub(super) sleep_until: Timestamp,
@@ -32,7 +32,8 @@ pub(super) struct Turn {
 }
 
 impl Core {
-    /// What the driver at `location` does now. `idle` says that none of its jobs is under way.
+    /// Collects the work that is due for the driver at `location`. `idle` means that it has no jobs
+    /// running.
     pub(super) fn turn(&self, location: DriverLocation, idle: bool) -> Turn {
         let mut state = self.lock();
         let now = self.now();
@@ -53,7 +54,8 @@ impl Core {
         for EndedHold { lock, granted, .. } in &turn.ended {
             state.waiters.hold_ended(lock);
             if self.holds_end() != HoldsEnd::WithLease {
-                // No lease ends in the store, and the owner may keep its guard for ever.
+                // The lock will not expire in this store, and the holder may keep its guard for
+                // ever.
                 let release = Release::of_grant(lock.clone(), *granted, now);
                 state.releases.add_later(release, now + STOPPED_WITHIN);
             }
@@ -63,8 +65,8 @@ impl Core {
         turn.wakers = state.waiters.take_wakers();
         for command in commands {
             match command {
-                // Under the same mutex: whoever finds this lock in the store finds its release
-                // here.
+                // Added under the same mutex, so that a caller that finds this owner in the store
+                // also finds its release in `releases`.
                 Command::GiveUp { lock, lease, leftovers } => {
                     if let Some(release) = Release::of_leftovers(lock, lease, leftovers, now) {
                         state.releases.add(release);
@@ -87,9 +89,8 @@ impl Core {
         if turn.done {
             self.remove_driver(state, location);
         }
-        // If it had planned an earlier look, it keeps to that: one look in vain costs less than a
-        // wake-up by each new hold that is due before the next thing. (A driver on a user's runtime
-        // ends instead.)
+        // Keep an earlier planned wake-up: one needless turn is cheaper than being woken by each
+        // new hold that is due before `next`. (A driver on a user's runtime exits instead.)
         let planned = Some(state.sleeps_until).filter(|planned| !ends && *planned > now);
         state.sleeps_until = planned.map_or(next, |planned| planned.min(next));
         turn.sleep_until = state.sleeps_until;
@@ -101,7 +102,8 @@ impl Core {
     }
 }
 
-/// By then a body is dropped whose hold is over, if it can be stopped. The usual lease leaves as much time.
+/// The time for a cancellable body to be dropped after its hold is lost. The default lease leaves
+/// the same margin.
 const STOPPED_WITHIN: Duration = Duration::from_millis(100);
 
 impl Turn {

@@ -1,7 +1,7 @@
 //! The renewals of all holds of a client: one schedule of deadlines.
 //!
-//! A hold is in here from the moment its caller has it until its release begins or it is lost. A
-//! hold that is not in here is never renewed.
+//! The watchdog tracks a hold from its start until its release begins or it is lost. Only tracked
+//! holds are renewed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +16,8 @@ use crate::util::clock::Timestamp;
 use crate::util::group::{by_group, pick};
 use crate::util::ids::IdMap;
 
-/// Names a watched hold. Never used twice: the answer to a renewal may come after the end of its
-/// hold, and must not be taken for another one's.
+/// Identifies a watched hold. Never reused: the reply to a renewal may arrive after its hold has
+/// ended, and must not be applied to another hold.
 pub(crate) type HoldId = u64;
 
 /// The holds of a client.
@@ -26,7 +26,7 @@ pub(crate) struct Watchdog {
     holds: IdMap<HoldId, Watched>,
     next_id: HoldId,
     due: Schedule<HoldId>,
-    /// What is counted of the holds and of those who wait.
+    /// Counters of holds and waiters, per lock name.
     pub(crate) by_name: LocksByName,
 }
 
@@ -35,7 +35,7 @@ struct Watched {
     hold: HoldState,
     lease: Arc<Lease>,
     name: NameId,
-    /// When it will have lasted for far longer than usual, until that was told.
+    /// When to report the hold as an `OverlongHold`. `NEVER` once it is reported.
     overlong_at: Timestamp,
     due: Timestamp,
 }
@@ -47,7 +47,7 @@ pub(crate) struct OverlongHold {
     pub(crate) usual: Duration,
 }
 
-/// A hold that is over before its release.
+/// A hold that was lost before its release.
 #[derive(Debug)]
 pub(crate) struct EndedHold {
     pub(crate) lock: Lock,
@@ -64,11 +64,11 @@ pub(crate) struct Batch {
     deadline: Timestamp,
 }
 
-/// What the store has confirmed of a hold.
+/// The grant of a hold, as confirmed by the store.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Confirmed {
     pub(crate) granted: Granted,
-    /// Whether the store that is reached now has confirmed it, as far as is known.
+    /// Whether the current server has confirmed the grant, as far as is known.
     pub(crate) is_sure: bool,
 }
 
@@ -93,8 +93,8 @@ impl Watchdog {
         id
     }
 
-    /// Forgets a hold that is about to be released, or is lost. Returns what is confirmed of it, if it
-    /// was here.
+    /// Stops watching a hold that is lost or about to be released. Returns its confirmed grant if
+    /// it was still watched.
     pub(crate) fn remove(&mut self, id: HoldId, now: Timestamp) -> Option<Confirmed> {
         let mut watched = self.holds.remove(&id)?;
         self.due.set(&mut watched.due, id, Timestamp::NEVER);
@@ -106,8 +106,8 @@ impl Watchdog {
         Some(Confirmed { granted: watched.hold.granted(), is_sure: watched.hold.is_sure() })
     }
 
-    /// Does what is due at `now`: ends holds, which it adds to `ended`, and names those to renew,
-    /// with their keys, and those that have become `overlong`.
+    /// Processes the holds that are due at `now`. Lost holds go to `ended`, holds to renew to
+    /// `renewals`, and holds that have lasted unusually long to `overlong`.
     pub(crate) fn step(
         &mut self,
         now: Timestamp,
@@ -142,8 +142,7 @@ impl Watchdog {
         }
     }
 
-    /// The renewals to send at `now` for holds that are to be renewed. Holds that ended meanwhile
-    /// are left out.
+    /// Builds the renewals to send at `now` for `ids`, skipping holds that have ended meanwhile.
     pub(crate) fn batch(&mut self, ids: Vec<HoldId>, now: Timestamp) -> Batch {
         let mut batch = Batch::new();
         for id in ids {
@@ -156,8 +155,8 @@ impl Watchdog {
         batch
     }
 
-    /// The store answered a renewal to `lease` that was sent at `sent_at`, or did not. Returns
-    /// whether the hold is lost with that.
+    /// Records the outcome of a renewal to `lease` sent at `sent_at`. Returns whether the reply
+    /// shows that the hold is lost.
     #[must_use]
     pub(crate) fn renewed(
         &mut self,
@@ -216,8 +215,8 @@ impl Watchdog {
         watched.schedule(id, &mut self.due);
     }
 
-    /// The connection to the store ended. The next one may lead to a server that does not know
-    /// these holds: renews them all.
+    /// Renews all holds after a lost connection: the next one may lead to a server that does not
+    /// know them.
     pub(crate) fn interrupted(&mut self, now: Timestamp) {
         for (id, watched) in &mut self.holds {
             watched.hold.doubt(now);
@@ -225,7 +224,7 @@ impl Watchdog {
         }
     }
 
-    /// Another owner may have the lock of `key`: renews what is held of it.
+    /// Renews the holds of `key` at once, because another owner may have the lock.
     pub(crate) fn verify(&mut self, key: &str, now: Timestamp) {
         for (id, watched) in &mut self.holds {
             if **watched.lease.key() == *key {
@@ -235,12 +234,12 @@ impl Watchdog {
         }
     }
 
-    /// What is held, each with the name of its lock.
+    /// The leases of all holds, each with the name of its lock.
     pub(crate) fn named_leases(&self) -> impl Iterator<Item = (NameId, &Arc<Lease>)> {
         self.holds.values().map(|watched| (watched.name, &watched.lease))
     }
 
-    /// The driver died, and the answers to its renewals with it: they are tried again.
+    /// Retries renewals after the driver died and their replies were lost.
     pub(crate) fn restart(&mut self, now: Timestamp) {
         for (id, watched) in &mut self.holds {
             watched.hold.failed(now);
@@ -266,7 +265,7 @@ impl Watchdog {
 }
 
 impl Watched {
-    /// Notes in `due` when to look at this hold again.
+    /// Schedules the next check of this hold in `due`.
     fn schedule(&mut self, id: HoldId, due: &mut Schedule<HoldId>) {
         due.set(&mut self.due, id, self.hold.next_look().min(self.overlong_at));
     }
@@ -283,7 +282,7 @@ impl Batch {
         self.deadline = self.deadline.min(deadline);
     }
 
-    /// Splits it into one batch for each part of the store. `shard_of` names the part of a key.
+    /// Splits the batch by shard. `shard_of` returns the shard of a key.
     pub(crate) fn split(&self, shard_of: impl Fn(&str) -> usize) -> Vec<Self> {
         let mut parts = Vec::new();
         for (_, positions) in
@@ -301,7 +300,7 @@ impl Batch {
     }
 }
 
-/// Whether anybody hears of holds that last for too long.
+/// Without tracing, nothing would report overlong holds.
 const LOGS_OVERLONG_HOLDS: bool = cfg!(feature = "tracing");
 
 #[cfg(test)]
@@ -319,7 +318,7 @@ mod tests {
         (watchdog.insert(hold, Arc::clone(&lease), &Name::UNNAMED), lease)
     }
 
-    /// Whatever the store answers, for each hold that may have come since the renewal was sent.
+    /// Checks each kind of reply against holds that began after the renewal was sent.
     #[test]
     fn late_renewal_of_an_ended_hold_changes_no_other_hold() {
         let replies = [Ok(Renewed::Renewed), Ok(Renewed::Gone), Ok(Renewed::Taken), Err(())];

@@ -1,15 +1,15 @@
-//! Limits how much the driver asks of each part of the store at a time. Parts fail independently,
-//! so each has a limit of its own.
+//! Limits the driver's concurrent requests per shard. Shards fail independently, so each has its
+//! own limit.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// What is to be sent to each part, and how many jobs send it.
+/// The items queued for each shard, and the number of jobs that send them.
 ///
-/// Invariant: where something waits, or is under way, jobs are at work on that part.
+/// Invariant: a shard with items queued or in flight has at least one job.
 #[derive(Debug)]
 pub(super) struct Window<T> {
-    /// Those where something waits, or is under way. They are few.
+    /// The shards with items queued or in flight. There are few, so a linear search will do.
     parts: Mutex<Vec<Part<T>>>,
     jobs_for: fn(usize) -> usize,
 }
