@@ -1,7 +1,7 @@
 //! How a caller gets a hold: by one direct try, and if the lock is not free, in the local queue.
 //!
-//! Everything that the caller may have in the store is in a [`Sent`](super::claim::Sent) or a
-//! [`Claim`] from before it is sent. So nothing is left behind when the caller is dropped.
+//! A [`Sent`](super::claim::Sent) or a [`Claim`] guards every request from before it is sent, so a
+//! dropped caller leaves nothing behind in the store.
 
 use std::future::{Future, poll_fn};
 use std::mem;
@@ -30,8 +30,8 @@ use crate::util::clock::Timestamp;
 
 /// A caller and its place in the local queue. Its drop leaves the queue.
 ///
-/// Thousands may wait at a time. So all that one needs while it waits is in here, and what it needs
-/// only before or after that is boxed.
+/// Thousands may wait at a time, so this holds only the state needed for waiting. State needed
+/// before or after the wait is boxed.
 #[derive(Debug)]
 pub(crate) struct Caller {
     core: Arc<Core>,
@@ -52,14 +52,14 @@ pub(crate) struct Caller {
 #[derive(Clone, Copy, Debug)]
 enum QueuePlace {
     None,
-    /// It asks the store directly.
+    /// The caller is asking the store directly.
     Trying(Ticket),
-    /// It joined in this very poll, and its waker is known.
+    /// The caller joined the queue during this poll, so its waker is already registered.
     Joined(Ticket),
     Waiting(Ticket),
 }
 
-/// What a waiter gets.
+/// The result of waiting in the queue.
 enum Obtained {
     Hold(Hold),
     /// A lock that must be confirmed before its hold begins.
@@ -99,8 +99,8 @@ impl Caller {
         let wait = self.settings.wait();
         self.begun_at = self.core.now();
         self.until = (!wait.is_zero()).then(|| self.begun_at + wait);
-        // The rest may never suspend. A caller that tries again and again would then keep the
-        // holder from running, if that is a task of the same thread.
+        // The code below may never yield. A caller that retries in a loop would then starve a
+        // holder on the same thread.
         consume_budget().await;
         if Handle::try_current().is_err() {
             return Err(self.error(Refusal::NoRuntime));
@@ -131,7 +131,7 @@ impl Caller {
         Err(self.error(refusal))
     }
 
-    /// Tries once, from `now` on.
+    /// Makes one attempt, starting at `now`.
     async fn obtain_once(&mut self, now: Timestamp) -> Result<Arc<Hold>, Refusal> {
         let lease = self.settings.first_lease();
         poll_fn(|cx| Poll::Ready(self.enter((now, lease), cx.waker()))).await?;
@@ -142,11 +142,11 @@ impl Caller {
                 }
                 self.left()
             }
-            // It joined in this poll.
+            // The caller joined during this poll, so `now` is still current.
             _ => self.until.map(|until| until.since(now)),
         };
-        // In one expression, so that nothing of it is kept across the next await, which would cost
-        // space in each waiter.
+        // The timeout is a temporary, so that it does not live across the next await and take space
+        // in every waiter.
         let left = left.unwrap_or_default();
         let obtained = timeout(left, poll_fn(|cx| self.poll_turn(cx.waker()))).await;
         let confirmed = match obtained.unwrap_or(Err(Refusal::TimedOut))? {
@@ -168,7 +168,7 @@ impl Caller {
             }
     }
 
-    /// Joins the queue, or becomes the one that asks the store.
+    /// Joins the local queue, or registers a direct try.
     fn enter(&mut self, (now, lease): (Timestamp, Duration), waker: &Waker) -> Result<(), Refusal> {
         if let Some(limit) = self.settings.capacity.limit() {
             self.queue.owner = Some(self.core.instance.new_owner_among(limit));
@@ -180,7 +180,7 @@ impl Caller {
                 return (Err(Refusal::ShutDown), false);
             }
             let admission = state.waiters.enter(&self.queue, settings, waker);
-            // The driver has something to do for those who wait.
+            // Only a caller that waits makes work for the driver.
             let waits = matches!(admission, Admission::Wait(..));
             if waits {
                 state.watchdog.by_name.begins_to_wait(&self.name);
@@ -188,7 +188,7 @@ impl Caller {
             (Ok((admission, state.releases.take_postponed(&self.queue.key))), waits)
         })?;
         if let Some(release) = postponed {
-            // On the same channel as this caller's request, and in front of it.
+            // Sent on this caller's channel, ahead of its acquire.
             self.core.send_release(release);
         }
         self.place = match admission {
@@ -203,7 +203,7 @@ impl Caller {
         Ok(())
     }
 
-    /// What is left of `wait`. `None` for a single try.
+    /// The time left of `wait`. `None` for a single try.
     fn left(&self) -> Option<Duration> {
         self.until.map(|until| until.since(self.core.now()))
     }
@@ -215,7 +215,7 @@ impl Caller {
             state.waiters.report(&self.queue, self.begun_at)
         });
         if core.holds_end() != HoldsEnd::WithLease {
-            // Nobody knows when that will be.
+            // Without leases, the end of the other hold cannot be predicted.
             report.expected_end = None;
         }
         refusal.error(core, key, self.begun_at, &report)
@@ -228,24 +228,22 @@ impl Caller {
         (now, lease): (Timestamp, Duration),
     ) -> Result<Option<Arc<Hold>>, Refusal> {
         let open = self.core.open_channel();
-        // No timer is needed where the store answers, or says that it does not, within less than
-        // `wait`.
+        // No timer is needed if the channel's own timeout is shorter than `wait`.
         let in_time = self.settings.max_waiters > 0
             && open.as_ref().is_some_and(|open| open.answers_within() < self.settings.wait());
         let left = if in_time { None } else { self.left() };
         let mut tried =
             bounded(left, pin!(self.try_directly(ticket, lease, open.zip(Some(now))))).await;
-        // A connection may have ended long ago, while its runtime was not polled, or lead to a
-        // server that is no master any more. That says nothing about the store: a new connection is
-        // tried.
+        // The connection may have closed long ago, while its runtime was not polled, or lead to a
+        // former master. The store itself may be fine, so retry on a new connection.
         let has_ended = |silent: &mut Arc<dyn Channel>| !silent.is_open();
         if matches!(tried, Err(Refusal::Store(_))) && self.silent.take_if(has_ended).is_some() {
             let left = self.left();
-            // Boxed since it is rare, so that its space is not in every call.
+            // Boxed, so that this rare retry does not enlarge the future of every call.
             tried = bounded(left, Box::pin(self.try_directly(ticket, lease, None)).as_mut()).await;
         }
         let Some(claim) = tried? else { return Ok(None) };
-        // From here on the claim stands for the caller, in the store and in the queue.
+        // From here on, the claim cleans up in the store and in the queue.
         self.place = QueuePlace::None;
         let now = self.core.now();
         if claim.is_settled(&self.settings, now) {
@@ -254,7 +252,7 @@ impl Caller {
         self.confirm(claim).await.map(Some)
     }
 
-    /// Has a grant confirmed that came late, and begins its hold.
+    /// Confirms a grant that is stale or lacks its fencing token, and begins the hold.
     async fn confirm(&self, mut claim: Claim) -> Result<Arc<Hold>, Refusal> {
         bounded(self.left(), pin!(claim.confirm(&self.settings))).await?;
         claim.begin(&self.settings, &self.name, self.core.now())
@@ -297,14 +295,14 @@ impl Caller {
         }
         Err(match silence {
             Some(error) => error.into(),
-            // It would wait, but `max_waiters` is zero.
+            // The caller would wait, but `max_waiters` is zero.
             None if until.is_some() => Refusal::QueueFull,
             None => Refusal::Held(holder),
         })
     }
 
-    /// Becomes a waiter after a direct try by which `lock` was not obtained: `holder` has it, or
-    /// the store was silent.
+    /// Becomes a waiter after a failed direct try: `holder` has the lock, or the store did not
+    /// reply.
     fn queue_up(
         &mut self,
         ticket: Ticket,
@@ -317,8 +315,7 @@ impl Caller {
         let wait_until = self.until.unwrap_or(self.begun_at);
         let uncertain_until = silence.is_some().then(|| self.core.now() + lease);
         let adopted = self.core.change(|state| {
-            // The waiters were refused when the client was shut down. One that comes later would
-            // wait for ever.
+            // Shutdown refuses only the waiters queued at the time. A later waiter would hang.
             if state.is_shut_down() {
                 return Err(Refusal::ShutDown);
             }
@@ -362,7 +359,7 @@ impl Caller {
         }
     }
 
-    /// Looks whether it is this waiter's turn.
+    /// Takes the lock if it is on offer to this waiter.
     fn poll_turn(&mut self, waker: &Waker) -> Poll<Result<Obtained, Refusal>> {
         let ticket = match self.place {
             QueuePlace::Waiting(ticket) => ticket,
@@ -381,7 +378,7 @@ impl Caller {
             let now = core.now();
             let taken = ready!(state.waiters.poll(&self.queue, ticket, now, waker));
             state.watchdog.by_name.waits_no_more(&self.name);
-            // No look at a shut-down is needed, which refuses every waiter.
+            // No need to check for shutdown, which refuses every waiter.
             let (lock, granted) = match taken {
                 Ok(taken) => taken,
                 Err(error) => return Poll::Ready(Err(error.into())),
@@ -403,7 +400,7 @@ impl Caller {
     }
 }
 
-/// Awaits `future` for as long as `left` says, if there is a limit.
+/// Awaits `future` with a timeout of `left`, if given.
 async fn bounded<T>(
     left: Option<Duration>,
     future: impl Future<Output = Result<T, Refusal>> + Unpin,

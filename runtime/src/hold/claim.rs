@@ -1,7 +1,7 @@
-//! What a caller may have in the store before its hold begins.
+//! Guards for a lock that a caller may have in the store before its hold begins.
 //!
-//! Each of these is made before its lock can be granted, and has the lock released in the
-//! background if it is dropped. So no lock that was asked for is forgotten.
+//! A guard exists before the lock can be granted, and releases it in the background when dropped.
+//! So no requested lock is forgotten.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +43,7 @@ impl Drop for Sent<'_> {
     fn drop(&mut self) {
         if !self.settled {
             let settled_by = SettledBy::AnswerOn(Arc::clone(self.channel));
-            // It may take effect this very moment.
+            // The acquire may be taking effect right now.
             let until = self.core.now() + self.lease;
             self.core.send_release(Release::new(self.lock.clone(), settled_by, until));
         }
@@ -60,19 +60,19 @@ pub(crate) struct Claim {
     stage: Stage,
 }
 
-/// How far the local queue of the key knows of a claim.
+/// How the key's local queue has recorded a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// It knows a caller that tries directly.
+    /// As a direct try that is still in progress.
     Trying,
-    /// It knows that this process has the lock.
+    /// As a lock that this process has.
     Known,
-    /// The lock is the hold's, and nothing is left to do for the claim.
+    /// The hold has taken over the lock, so the claim has nothing to clean up.
     Taken,
 }
 
 impl Stage {
-    /// Tells the local queue that this process has the lock, unless it knows.
+    /// Tells the local queue, once, that this process has the lock.
     fn note_grant(&mut self, lock: &Lock, state: &mut State, now: Timestamp) {
         if *self == Self::Trying {
             state.waiters.tried(&QueueId::of(lock), Some((Arc::clone(&lock.owner), now)));
@@ -94,8 +94,8 @@ impl Claim {
         Self { core: Arc::clone(core), lock, granted, token: None, stage: Stage::Known }
     }
 
-    /// Awaits what is missing before the hold: the fencing token, if one is wanted, and a renewal
-    /// if less than half of the lease is left.
+    /// Prepares the hold: draws the fencing token if one is wanted, and renews the lock if less
+    /// than half of the lease is left.
     pub(crate) async fn confirm(&mut self, settings: &Settings) -> Result<(), Refusal> {
         self.core.change(|state| self.stage.note_grant(&self.lock, state, self.core.now()));
         if settings.fencing && self.token.is_none() {
@@ -124,7 +124,7 @@ impl Claim {
         name: &Name,
         now: Timestamp,
     ) -> Result<Arc<Hold>, Refusal> {
-        // The queue and the watchdog are told in one change, which costs the usual call less.
+        // One change updates both the queue and the watchdog, which makes the common path cheaper.
         let hold = self.core.change(|state| {
             if state.is_shut_down() {
                 return Err(Refusal::ShutDown);

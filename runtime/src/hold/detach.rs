@@ -11,7 +11,8 @@ use crate::lease::Ended;
 use crate::protocol::hold::End;
 
 impl Hold {
-    /// Ends the hold, and leaves its lock to `heir`, an owner of nobody yet, for the time `within`.
+    /// Ends the hold and transfers its lock to `heir`, an owner that no process uses yet, with a
+    /// lease of `within`.
     ///
     /// Awaits: the answer of the store. If this is dropped or fails, the lock is released in the background.
     pub(crate) async fn detach(
@@ -27,7 +28,7 @@ impl Hold {
             return Err(ended.error(&key, false));
         }
         let (core, former) = (Arc::clone(&self.core), Arc::clone(&self.lease.lock().owner));
-        // A key that stays for some time stays at least as long.
+        // The key must stay for at least the rest of `min_hold`.
         let within = within.max(self.lease.stays_for());
         let lock = Lock { key: Arc::clone(&key), owner: heir };
         let until = self.lease.deadline();
@@ -42,7 +43,7 @@ impl Hold {
         }
     }
 
-    /// Ends validity and renewal. How the hold had ended before, if it had.
+    /// Invalidates the hold and stops its renewals. If it had already ended, returns how.
     fn end_without_passing_on(&mut self) -> Option<Ended> {
         let (lease, id) = (&self.lease, self.id);
         let (ended, confirmed) = self.core.change(|state| {
@@ -59,7 +60,7 @@ impl Hold {
     }
 }
 
-/// The error for a guard that others are still inside of.
+/// The error for detaching a guard while other code still runs under its lock.
 pub(crate) fn still_entered(key: &Arc<str>) -> LockError {
     let text = "the lock cannot be left to another process while other code is inside it: wait for nested calls and \
                 for tasks that have its scope, and detach the guard of the outermost call";

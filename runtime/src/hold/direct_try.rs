@@ -21,8 +21,7 @@ pub(super) struct DirectTry<'a> {
     pub(super) lease: Duration,
     /// Whether to draw a token in the same step.
     pub(super) fencing: bool,
-    /// Whether the caller becomes a waiter if it does not get the lock. Then it goes on with the
-    /// same owner.
+    /// Whether the caller becomes a waiter, with the same owner, if it does not get the lock.
     pub(super) may_wait: bool,
     /// When the request is sent, or a little earlier: the lease is counted from here.
     pub(super) sent_at: Timestamp,
@@ -30,10 +29,10 @@ pub(super) struct DirectTry<'a> {
     pub(super) until: Option<Timestamp>,
 }
 
-/// What a direct try found.
+/// The outcome of a direct try.
 pub(super) enum Found {
     Granted(Claim),
-    /// The lock is held: by this owner, as far as known.
+    /// The lock is held. Contains the owner, if known.
     Held(Option<Arc<str>>),
     /// No answer. The request may still take effect.
     Silence(StoreError),
@@ -46,7 +45,7 @@ enum Answer {
 }
 
 impl Found {
-    /// What an error means. Only where asking again may help it is silence.
+    /// Classifies an error: `Silence` if a retry may help, otherwise a refusal.
     pub(super) fn of_error(error: StoreError) -> Result<Self, Refusal> {
         match error.kind {
             StoreErrorKind::Unavailable => Ok(Self::Silence(error)),
@@ -61,7 +60,7 @@ impl DirectTry<'_> {
     ///
     /// # Errors
     ///
-    /// The store refused, what stands under the key is no lock, or time ran out.
+    /// The store refused, the key holds a value that is not a lock, or `wait` ran out.
     pub(super) async fn send(&self) -> Result<Found, Refusal> {
         let Self { core, channel, lock, lease, fencing, may_wait, mut sent_at, .. } = *self;
         let mut sent = Sent::new(core, lock, channel, lease);
@@ -96,7 +95,7 @@ impl DirectTry<'_> {
             }
             Err(error) => {
                 sent.settled = match error.kind {
-                    // A waiter goes on with this owner, so no release of it may be under way.
+                    // A waiter reuses this owner, so no release may be sent for it.
                     StoreErrorKind::Unavailable => may_wait,
                     // A store that refused has done nothing. But with `fencing` the lock may have
                     // been taken before the token was refused.
@@ -122,9 +121,9 @@ impl DirectTry<'_> {
         })
     }
 
-    /// Finds out more of a lock that is held by `named`, which is the name of no owner: one of several who hold it,
-    /// or another program. Fails if the key holds a text without TTL, which is no lock. A waiter learns that from
-    /// the store's queue.
+    /// Inspects a lock whose value, `named`, is not an owner string: it has several holders, or
+    /// belongs to another program. Fails if the key holds a string without a TTL, which is not a
+    /// lock. Waiters skip this, since `contend` tells them the same.
     async fn look_at_holder(&self, named: Option<Arc<str>>) -> Result<Found, Refusal> {
         match self.channel.inspect(&self.lock.key).await {
             Err(error) if error.kind == StoreErrorKind::Foreign => Err(error.into()),

@@ -36,19 +36,19 @@ pub(crate) struct Hold {
     pending: PendingRelease,
 }
 
-/// How far the end of a hold is.
+/// The progress of ending a hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum EndState {
     NotBegun,
-    /// It is not valid any more, nor renewed, and the lock is to be released. With how it had ended
-    /// before, if it had.
+    /// The hold is no longer valid or renewed, and the lock must be released. If the hold had
+    /// already ended, contains how.
     Begun(Option<Ended>),
     /// Nothing is left to do: the lock was passed on to the next hold, which has the same owner, or
     /// the driver has its release.
     Done,
 }
 
-/// What the background has to do when the hold is dropped.
+/// The background release that dropping the hold must start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PendingRelease {
     /// Nothing: the store has answered a release, or the driver has it.
@@ -58,7 +58,7 @@ enum PendingRelease {
     /// A release was sent but not answered: send it again. A later `Gone` does not prove that the
     /// lock was lost.
     Repeat,
-    /// As `Repeat`, but that there was no answer is logged already.
+    /// Like `Repeat`, but nothing is logged: `release` has already reported the outcome.
     RepeatLogged,
 }
 
@@ -83,8 +83,8 @@ pub(crate) enum ReleaseOutcome {
 }
 
 impl Hold {
-    /// Begins a hold of a lock that is ours at `now`, and is called `name`, within a change of the
-    /// `state`. It must not be dropped in there.
+    /// Begins a hold at `now` of a granted lock called `name`. The hold must not be dropped while
+    /// `state` is locked, because its drop locks the state too.
     pub(crate) fn begin(
         core: &Arc<Core>,
         state: &mut State,
@@ -117,27 +117,26 @@ impl Hold {
         self.id
     }
 
-    /// Ends the hold if that needs no command of this caller: the lock passes to a local waiter, or
-    /// it was lost before. `None` if it is still to be released.
+    /// Ends the hold. Returns the outcome if the caller has nothing to send: the lock passed to a
+    /// local waiter, or was already lost. `None` if the lock must still be released.
     pub(crate) fn leave(&mut self) -> Option<ReleaseOutcome> {
         match self.end() {
             EndState::Done => Some(ReleaseOutcome::Released),
-            // After a shut-down the lock is still ours in the store: it is released as any other.
+            // After a shutdown the lock is still ours in the store, so release it as usual.
             EndState::NotBegun | EndState::Begun(None | Some(Ended::Lost(End::ShutDown))) => None,
-            // The loss was logged when it was noticed. What may be left in the store is released by
-            // the drop.
+            // The loss is already logged. The drop releases anything left in the store.
             EndState::Begun(Some(ended)) => Some(self.lost(ended)),
         }
     }
 
-    /// Releases a lock that [`leave`](Self::leave) has left to be released, and waits for the answer. The hold is
-    /// to be dropped then.
+    /// Releases the lock after [`leave`](Self::leave) returned `None`, and waits for the reply.
+    /// Drop the hold afterwards.
     ///
     /// Awaits: the channel, the answer. If the hold is dropped at either, the release goes on in the
     /// background.
     pub(crate) async fn release(&mut self) -> ReleaseOutcome {
-        // A request that takes effect after the release is not undone by it, however late the answer comes. As a
-        // rule there is none, which takes no look at the clock.
+        // Checked before sending: a release cannot undo an unanswered request that takes effect
+        // after it. Usually there is no such request, and the first test avoids reading the clock.
         let is_certain =
             self.granted.is_certain(Timestamp::ZERO) || self.granted.is_certain(self.core.now());
         self.pending = PendingRelease::Repeat;
@@ -163,8 +162,8 @@ impl Hold {
         }
     }
 
-    /// Releases the lock without waiting for the answer. The driver sends the release within a
-    /// moment, or this sends it now if others may wait for the lock.
+    /// Releases the lock without waiting for the reply. The driver sends the release shortly,
+    /// unless other processes may be waiting: then it is sent now.
     pub(crate) fn release_in_background(mut self) {
         let end_state = self.end_with(ReleaseBy::DriverIfPossible);
         if matches!(end_state, EndState::NotBegun | EndState::Begun(None)) {
@@ -183,15 +182,15 @@ impl Hold {
         self.core.request_release(&*channel, self.lease.lock(), left).await
     }
 
-    /// Ends validity and renewal, and passes the lock on to a local waiter if it can.
+    /// Invalidates the hold, stops its renewals, and passes the lock to a local waiter if possible.
     fn end(&mut self) -> EndState {
         self.end_with(ReleaseBy::Caller)
     }
 
     /// As [`end`](Self::end). If no waiter gets the valid lock, `release_by` applies.
     ///
-    /// All in one change of the state, so that two holds of one grant are never valid at the same
-    /// time. Unless the lock goes on here, the driver has nothing to do before the hold is dropped.
+    /// Everything happens in one change of the state, so that two holds of one grant are never
+    /// valid at the same time. Unless the result is `Done`, the driver has no work until the drop.
     fn end_with(&mut self, release_by: ReleaseBy) -> EndState {
         if self.end_state != EndState::NotBegun {
             return self.end_state;
@@ -207,7 +206,7 @@ impl Hold {
             let ended = lease.over_at(now);
             lease.release();
             let confirmed = state.watchdog.remove(id, now);
-            // A key that stays is nobody else's before its time.
+            // The lock cannot be passed on before `min_hold` ends.
             let is_free = lease.stays_for().is_zero();
             let valid = confirmed.filter(|it| ended.is_none() && it.is_sure && is_free);
             if let Some(valid) = valid
@@ -244,8 +243,7 @@ impl Drop for Hold {
                     Some(self.lease.deadline())
                 }
                 PendingRelease::Repeat => Some(Timestamp::ZERO),
-                // How the hold was lost, or that there was no answer, was logged when it was
-                // noticed.
+                // The loss, or the missing reply, is already logged.
                 _ => None,
             };
             let release = release_of(&self.core, &self.lease, self.granted);

@@ -13,7 +13,7 @@ use crate::util::instance::limit_of;
 /// Why a caller gets no hold.
 #[derive(Debug)]
 pub(crate) enum Refusal {
-    /// The lock is held, by this owner as far as known, and the caller does not wait.
+    /// The lock is held and the caller does not wait. Contains the owner, if known.
     Held(Option<Arc<str>>),
     /// The call was made outside of a tokio runtime.
     NoRuntime,
@@ -31,8 +31,7 @@ pub(crate) enum Refusal {
 }
 
 impl Refusal {
-    /// Whether the lock was granted by an answer that came too late to use it. That may be
-    /// different next time.
+    /// Whether a grant arrived too late to be used. A retry may succeed.
     pub(crate) fn is_late_grant(&self) -> bool {
         matches!(self, Self::GrantGone | Self::TooSlow { .. })
     }
@@ -47,8 +46,7 @@ impl Refusal {
     ) -> LockError {
         let error = match self {
             Self::Held(owner) => match (owner.or_else(|| report.owner.clone()), &report.trouble) {
-                // No holder is known, only why the store does not answer the waiters of this
-                // process.
+                // No holder is known, so report the store error that the local waiters ran into.
                 (None, Some(trouble)) => store(trouble.clone()),
                 (owner, _) => timeout("lock is held", core, owner, report),
             },
@@ -107,7 +105,7 @@ impl From<WaitError> for Refusal {
     }
 }
 
-/// The error for a store that gave no answer.
+/// Converts a store's error to a `LockError`.
 pub(crate) fn store(error: StoreError) -> LockError {
     match error.kind {
         StoreErrorKind::Foreign => LockError::new(
@@ -160,7 +158,7 @@ fn timeout(
     owner: Option<Arc<str>>,
     report: &ContentionReport,
 ) -> LockError {
-    // A key may stay for some time after a call of this process: nobody waits for a call that is over.
+    // Only a live hold suggests a self-deadlock: with `min_hold`, our key outlasts its call.
     let ours = report.held_here || owner.as_ref().is_some_and(|owner| core.holds_as(owner));
     let never_ends = report.expected_end == Some(Timestamp::NEVER);
     let is_among_others = owner.as_ref().is_some_and(|owner| limit_of(owner).is_some());
@@ -185,5 +183,5 @@ fn timeout(
     error.with_owner(owner).with_retry_after(retry_after)
 }
 
-/// So many keys are named in an error.
+/// The most keys that an error lists.
 const NAMED: usize = 5;

@@ -1,4 +1,4 @@
-//! Replacing the owner of a lock by one of this client.
+//! Replacing the owner of a lock with a new owner from this client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::protocol::releases::{Release, SettledBy};
 use crate::util::backoff::{Chance, pause};
 use crate::util::clock::Timestamp;
 
-/// A lock whose owner is one of ours instead of another. Its drop releases the lock in the background.
+/// A lock taken over from another owner. Dropping it releases the lock in the background.
 #[derive(Debug)]
 pub(crate) struct Takeover {
     core: Arc<Core>,
@@ -33,16 +33,17 @@ pub(crate) struct Takeover {
 pub(crate) enum NotReplaced {
     /// The store did not answer, or refused.
     Failed(LockError),
-    /// The owner does not hold the lock any more. With the one that does, if there is one.
+    /// The former owner no longer holds the lock. Contains the current holder, if any.
     NotHeld(Option<Arc<str>>),
 }
 
 impl Takeover {
-    /// Makes the hold of `former`, or of whoever has the lock, that of `lock.owner`, which is new. Asks again as long
-    /// as there is no answer, until `until`: the new owner finds itself if an earlier request was executed.
+    /// Transfers the lock from `former`, or from any holder if `None`, to the new `lock.owner`.
+    /// Retries unanswered requests until `until`. If an earlier request took effect, the retry
+    /// finds the new owner already in place.
     ///
-    /// Awaits: the channel, the answer, pauses. If it is dropped at any of them, or there is no answer, what the new
-    /// owner may have is released in the background.
+    /// Awaits: the channel, the reply, pauses. If the future is dropped at any of them, or no reply
+    /// comes, the new owner's lock is released in the background.
     pub(crate) async fn begin(
         core: &Arc<Core>,
         former: Option<&Arc<str>>,
@@ -77,7 +78,7 @@ impl Takeover {
                 }
                 Err(error) => {
                     if error.kind != StoreErrorKind::Unavailable {
-                        // What is refused was not executed.
+                        // A refused request was not executed.
                         takeover.settle();
                     }
                     let error = refusal::store(error).with_key(&takeover.lock.key);
@@ -103,35 +104,36 @@ impl Takeover {
         NotReplaced::NotHeld(owner)
     }
 
-    /// The last request took nothing. An earlier one may still do so.
+    /// Records that the last request did not take the lock. An earlier request still may.
     fn settle(&mut self) {
         self.is_settled = self.granted.is_certain(self.core.now());
     }
 
-    /// Leaves the lock to its new owner, of whom nobody in this process knows from now on.
+    /// Leaves the lock in the store under its new owner, which this process then forgets.
     ///
-    /// Awaits: an answer that is not needed.
+    /// Awaits: the channel and the reply to `wake`, which is ignored.
     pub(crate) async fn leave(mut self) {
         if let Ok(channel) = self.core.channel().await {
-            // Those who wait expect the end of the former lease. If this fails, they look then.
+            // Waiters still expect the former TTL. If waking them fails, they retry when it ends.
             drop(channel.wake(&self.lock.key, self.core.tuning().claim).await);
         }
         self.is_settled = true;
     }
 
-    /// The lock as one that this process has, and whose hold has not begun.
+    /// Turns the takeover into a `Claim`, from which a hold can begin.
     pub(crate) fn into_claim(mut self) -> Claim {
         self.is_settled = true;
         self.core.edit().waiters.taken_over(&self.lock);
         Claim::of_queue(&self.core, self.lock.clone(), self.granted)
     }
 
-    /// Tells this client and all others, so that whoever had the lock learns of it before its next renewal.
+    /// Announces the takeover to all clients, so that the former holder learns of it before its
+    /// next renewal.
     pub(crate) async fn announce(&self) {
-        // It may have no connection yet on which it would hear.
+        // This client may not be listening yet, so tell it directly.
         self.core.verify(&self.lock.key);
         if let Ok(admin) = admin(&self.core).await {
-            // Only a hint: without it they learn of it later.
+            // Only a hint: if it fails, the former holder finds out at its next renewal.
             drop(admin.announce(&self.lock.key).await);
         }
     }
@@ -146,7 +148,7 @@ impl Takeover {
     }
 }
 
-/// The channel to a store that [lacks nothing](Core::lacks_admin) for this.
+/// The admin channel, if the store [supports one](Core::lacks_admin).
 async fn admin(core: &Core) -> StoreResult<Arc<dyn AdminChannel>> {
     core.channel().await?.into_admin().ok_or_else(|| {
         let text = "this store does not let anybody change the owner of a lock";
@@ -155,7 +157,7 @@ async fn admin(core: &Core) -> StoreResult<Arc<dyn AdminChannel>> {
 }
 
 impl NotReplaced {
-    /// The error, which `lost` makes for a lock that the owner does not hold any more.
+    /// Converts to a `LockError`, calling `lost` for `NotHeld`.
     pub(crate) fn or_lost(self, lost: impl FnOnce(Option<Arc<str>>) -> LockError) -> LockError {
         match self {
             Self::Failed(error) => error,
