@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redis::Value;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::batch::acquire::{Acquire, Taken};
 use super::batch::release::{self, Release};
@@ -15,9 +15,9 @@ use super::command::fence::{CounterReply, FenceKey};
 use super::command::messages;
 use super::command::reply;
 use super::command::request::{AcquireMode, Request};
-use super::connection::Connection;
 use super::connection::open::{Opened, open};
 use super::connection::state::Owner;
+use super::connection::{Connection, SendMode};
 use super::list;
 #[cfg(feature = "sentinel")]
 use super::re_release;
@@ -27,24 +27,21 @@ use crate::backend::{
     ListPosition, Lock, NodeChannel, Occupancy, PrimaryChannel, Released, Renewal, Renewed,
     Replaced, RollStep, StoreError, StoreErrorKind, StoreResult,
 };
-use crate::util::group::{by_group, pick, put_back};
 use crate::util::instance::limit_of;
-use crate::util::join::all;
 use crate::util::pool::Pooled;
 use crate::util::timeout::READING_TIME;
 
 pub(crate) struct RedisChannel {
     connection: Arc<Connection>,
-    hearing: Hearing,
+    subscription: Subscription,
     acquires: Arc<Batcher<Acquire>>,
     releases: Arc<Batcher<Release>>,
 }
 
 /// How a channel hears of grants.
-#[derive(Clone)]
-pub(crate) enum Hearing {
+enum Subscription {
     /// Not at all: the server does not let it subscribe.
-    Deaf,
+    Denied,
     /// Not at all: it was not opened to listen.
     NotListening,
     /// By messages on this channel of the server's.
@@ -54,21 +51,21 @@ pub(crate) enum Hearing {
 impl RedisChannel {
     /// Opens a connection of its own for `owner`, which hears of grants on `name` if there is one.
     pub(crate) async fn open(
-        server: &Arc<Server>,
+        server: Arc<Server>,
         owner: Arc<dyn Owner>,
-        name: Option<&Arc<str>>,
-    ) -> StoreResult<Self> {
-        let channels = match name {
-            Some(name) => vec![&**name, messages::ALL_CLIENTS],
-            None => Vec::new(),
+        name: Option<Arc<str>>,
+    ) -> StoreResult<Arc<Self>> {
+        let channels: &[&str] = match &name {
+            Some(name) => &[name, messages::ALL_CLIENTS],
+            None => &[],
         };
-        let Opened { connection, is_subscribed } = open(server, owner, &channels).await?;
+        let Opened { connection, is_subscribed } = open(&server, owner, channels).await?;
         let channel = Self {
             connection,
-            hearing: match name {
-                None => Hearing::NotListening,
-                Some(name) if is_subscribed => Hearing::Subscribed(Arc::clone(name)),
-                Some(_) => Hearing::Deaf,
+            subscription: match &name {
+                None => Subscription::NotListening,
+                Some(name) if is_subscribed => Subscription::Subscribed(Arc::clone(name)),
+                Some(_) => Subscription::Denied,
             },
             acquires: Arc::default(),
             releases: Arc::default(),
@@ -78,33 +75,11 @@ impl RedisChannel {
             master.add(channel.connection.state(), name.is_some());
             re_release::release_again(&channel.connection);
         }
-        Ok(channel)
+        Ok(Arc::new(channel))
     }
 
     pub(crate) fn connection(&self) -> &Arc<Connection> {
         &self.connection
-    }
-
-    /// Renews the places of those who hold their locks with others one by one, and all other locks together.
-    fn renew_each_kind(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
-        let is_place = |renewal: &Renewal| usize::from(limit_of(&renewal.lock.owner).is_some());
-        let kinds = by_group(&mut batch.iter().map(is_place));
-        let mut requests = Vec::new();
-        for (is_place, positions) in &kinds {
-            let part = pick(batch, positions);
-            requests.push(match is_place {
-                0 => self.renew(&part),
-                _ => renew::places(&self.connection, &part),
-            });
-        }
-        let (requests, count) = (all(requests), batch.len());
-        Box::pin(async move {
-            let mut renewed = vec![Renewed::Unanswered; count];
-            for ((_, positions), answers) in kinds.iter().zip(requests.await) {
-                put_back(&mut renewed, positions, answers?);
-            }
-            Ok(renewed)
-        })
     }
 
     /// Remembers what `releasing` released for the next master, where there may be one. `released` is its part
@@ -147,9 +122,11 @@ impl Channel for RedisChannel {
     fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
         if limit_of(&lock.owner).is_some() {
             let request = Request::enter(lock, lease, None, self.connection.server.claim());
-            let lock = lock.clone();
-            let read = move |reply, address: &str| reply::entered(reply, &lock, address);
-            return Box::pin(self.connection.request(request, read));
+            let (connection, lock) = (Arc::clone(&self.connection), lock.clone());
+            return Box::pin(async move {
+                let reply = connection.send(&request, SendMode::Plain).await?;
+                reply::entered(reply, &lock, connection.address())
+            });
         }
         let mode = self.connection.server.acquire_mode();
         let acquire = Acquire { lock: lock.clone(), lease, mode, fenced: false };
@@ -167,10 +144,10 @@ impl Channel for RedisChannel {
         lease: Duration,
         keep: Duration,
     ) -> BoxFuture<StoreResult<Contended>> {
-        let name = match &self.hearing {
-            Hearing::Deaf => "",
-            Hearing::NotListening => return Box::pin(async { Err(not_listening()) }),
-            Hearing::Subscribed(name) => name,
+        let name = match &self.subscription {
+            Subscription::Denied => "",
+            Subscription::NotListening => return Box::pin(async { Err(not_listening()) }),
+            Subscription::Subscribed(name) => name,
         };
         let request = if limit_of(&lock.owner).is_some() {
             let claim = self.connection.server.claim();
@@ -178,58 +155,43 @@ impl Channel for RedisChannel {
         } else {
             Request::contend(lock, lease, keep, name)
         };
-        Box::pin(self.connection.request(request, reply::contended))
+        self.connection.request(request, reply::contended)
     }
 
     fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>> {
         let (connection, lock) = (Arc::clone(&self.connection), lock.clone());
         let mode = connection.server.acquire_mode();
         let Some(lease) = take.filter(|_| mode == AcquireMode::Together) else {
-            return Box::pin(draw_by_script(&connection, &lock, take));
+            return draw_by_script(&connection, &lock, take);
         };
         let acquires = Arc::clone(&self.acquires);
         let acquire = Acquire { lock: lock.clone(), lease, mode, fenced: true };
         let limit = self.answers_within();
         Box::pin(async move {
             let deadline = Instant::now() + limit;
-            let taken = match acquires.send(&connection, acquire, |taken, _| Ok(taken)).await {
+            let taken = match acquires.request(&connection, acquire).await {
                 // The server just refused keys of several slots.
                 Err(_) if connection.server.is_clustered() => None,
                 taken => taken?,
             };
-            let Some(Taken { acquired, token }) = taken else {
-                return connection.by(deadline, draw_by_script(&connection, &lock, take)).await;
-            };
-            match (acquired, token) {
-                (Acquired::HeldBy(owner), _) if owner != lock.owner => Ok(Drawn::HeldBy(owner)),
-                (_, Some(CounterReply::Token(token))) => Ok(Drawn::Token(token)),
-                (_, Some(CounterReply::Unready) | None) => {
-                    connection.by(deadline, draw_by_script(&connection, &lock, None)).await
+            let take = match taken {
+                None => take,
+                Some(Taken { acquired: Acquired::HeldBy(owner), .. }) if owner != lock.owner => {
+                    return Ok(Drawn::HeldBy(owner));
                 }
-            }
+                Some(Taken { token: Some(CounterReply::Token(token)), .. }) => {
+                    return Ok(Drawn::Token(token));
+                }
+                // The lock is ours; only the token is missing.
+                Some(_) => None,
+            };
+            let drawn = timeout_at(deadline, draw_by_script(&connection, &lock, take)).await;
+            drawn.unwrap_or_else(|_| Err(connection.state().silent()))
         })
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
-        if batch.is_empty() {
-            return Box::pin(async { Ok(Vec::new()) });
-        }
-        if batch.iter().any(|renewal| limit_of(&renewal.lock.owner).is_some()) {
-            return self.renew_each_kind(batch);
-        }
-        let (connection, batch) = (Arc::clone(&self.connection), batch.to_vec());
-        let is_clustered = connection.server.is_clustered();
-        let together = (!is_clustered).then(|| renew::together(&connection, &batch));
-        Box::pin(async move {
-            if let Some(together) = together {
-                let answer = together.await;
-                if answer.is_ok() || !connection.server.is_clustered() {
-                    return answer;
-                }
-                // The server just refused keys of several slots.
-            }
-            renew::by_slot(&connection, &batch).await
-        })
+        renew::send(&self.connection, batch)
     }
 
     fn release(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
@@ -246,16 +208,17 @@ impl Channel for RedisChannel {
     }
 
     fn wake(&self, key: &Arc<str>, claim: Duration) -> BoxFuture<StoreResult<bool>> {
-        Box::pin(self.connection.request(Request::wake(key, claim), reply::woken))
+        self.connection.request(Request::wake(key, claim), reply::woken)
     }
 
     fn inspect(&self, key: &Arc<str>) -> BoxFuture<StoreResult<Option<Holder>>> {
-        Box::pin(self.connection.request(Request::inspect(key), reply::holder))
+        self.connection.request(Request::inspect(key), reply::holder)
     }
 
     fn delivers_events(&self) -> bool {
         // A client that may not publish tells no contender, so all of them go by their timers.
-        matches!(self.hearing, Hearing::Subscribed(_)) && self.connection.server.publishes()
+        matches!(self.subscription, Subscription::Subscribed(_))
+            && self.connection.server.publishes()
     }
 
     fn into_node(self: Arc<Self>) -> Option<Arc<dyn NodeChannel>> {
@@ -273,7 +236,7 @@ impl Channel for RedisChannel {
 
 impl AdminChannel for RedisChannel {
     fn look(&self, key: &Arc<str>, most: usize) -> BoxFuture<StoreResult<Occupancy>> {
-        Box::pin(self.connection.request(Request::look(key, most), admin_reply::occupancy))
+        self.connection.request(Request::look(key, most), admin_reply::occupancy)
     }
 
     fn list(&self, prefix: &Arc<str>, from: ListPosition) -> BoxFuture<StoreResult<ListPage>> {
@@ -287,12 +250,12 @@ impl AdminChannel for RedisChannel {
 
     fn roll(&self, id: &str, step: RollStep<'_>) -> BoxFuture<StoreResult<Vec<Arc<str>>>> {
         let read = |reply, _: &str| Ok(admin_reply::roll(&reply));
-        Box::pin(self.connection.request(Request::roll(id, &step), read))
+        self.connection.request(Request::roll(id, &step), read)
     }
 
     fn traffic(&self, _part: &Arc<str>) -> BoxFuture<StoreResult<u64>> {
         let read = |reply, address: &str| admin_reply::traffic(&reply, address);
-        Box::pin(self.connection.request(Request::statistics(), read))
+        self.connection.request(Request::statistics(), read)
     }
 
     fn replace(
@@ -302,11 +265,11 @@ impl AdminChannel for RedisChannel {
         lease: Duration,
     ) -> BoxFuture<StoreResult<Replaced>> {
         let request = Request::replace(former.map(|former| &**former), lock, lease);
-        Box::pin(self.connection.request(request, admin_reply::replaced))
+        self.connection.request(request, admin_reply::replaced)
     }
 
     fn announce(&self, key: &Arc<str>) -> BoxFuture<StoreResult<()>> {
-        Box::pin(self.connection.request(Request::announce(key), |_, _| Ok(())))
+        self.connection.request(Request::announce(key), |_, _| Ok(()))
     }
 }
 
@@ -325,7 +288,7 @@ impl NodeChannel for RedisChannel {
 
     fn raise(&self, lock: &Lock, token: u64) -> BoxFuture<StoreResult<Drawn>> {
         let request = Request::raise(lock, fence_of(&self.connection, lock), token);
-        Box::pin(self.connection.request(request, reply::drawn))
+        self.connection.request(request, reply::drawn)
     }
 }
 
@@ -340,8 +303,8 @@ impl PrimaryChannel for RedisChannel {
         Box::pin(async move {
             // One after the other: a script that had to be sent again would come after the WAIT.
             let renewed = renewing.await?;
-            let wait = connection.request(Request::wait(replicas, within), reply::acknowledged);
-            Ok((renewed, wait.await?))
+            let reply = connection.send(&Request::wait(replicas, within), SendMode::Plain).await?;
+            Ok((renewed, reply::acknowledged(reply, connection.address())?))
         })
     }
 }
@@ -362,7 +325,7 @@ fn draw_by_script(
     connection: &Arc<Connection>,
     lock: &Lock,
     take: Option<Duration>,
-) -> impl Future<Output = StoreResult<Drawn>> + Send + use<> {
+) -> BoxFuture<StoreResult<Drawn>> {
     let request = Request::draw(lock, fence_of(connection, lock), take);
     connection.request(request, reply::drawn)
 }

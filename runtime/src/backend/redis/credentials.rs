@@ -55,10 +55,7 @@ impl AskCredentials {
             StoreError::new(StoreErrorKind::Unavailable, text)
         })?;
         let settings = info.redis_settings().clone().set_password(password);
-        let settings = match username {
-            Some(username) => settings.set_username(username),
-            None => settings.set_username("default"),
-        };
+        let settings = settings.set_username(username.as_deref().unwrap_or("default"));
         Ok(info.set_redis_settings(settings))
     }
 }

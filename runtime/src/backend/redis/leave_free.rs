@@ -5,6 +5,7 @@
 //! client that released counts the lock as held for a little longer, so that it comes after that contender.
 
 use std::collections::HashMap;
+use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -29,14 +30,12 @@ struct LeaveFreeChannel {
 }
 
 /// The keys that this client leaves alone for now.
-#[derive(Debug)]
 struct Pauses {
     length: Duration,
     clock: Clock,
     by_key: Mutex<HashMap<Arc<str>, Pause>>,
 }
 
-#[derive(Debug)]
 struct Pause {
     /// The owner whose release began it.
     owner: Arc<str>,
@@ -243,6 +242,12 @@ impl Pauses {
     fn by_key(&self) -> MutexGuard<'_, HashMap<Arc<str>, Pause>> {
         // Each change leaves it whole.
         self.by_key.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for Pauses {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pauses").field("length", &self.length).finish_non_exhaustive()
     }
 }
 

@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use super::command::admin_reply;
+use super::command::admin_reply::{self, HeldLocks};
 use super::command::request::{Declared, Request};
 use super::command::slot::slot;
-use super::connection::Connection;
-use crate::backend::{Holder, StoreErrorKind, StoreResult};
+use super::connection::{Connection, SendMode};
+use crate::backend::{BoxFuture, StoreErrorKind, StoreResult};
 use crate::util::group::{by_group, pick};
 use crate::util::join::all;
 
@@ -18,86 +18,64 @@ pub(super) async fn page(
     connection: &Arc<Connection>,
     prefix: &str,
     cursor: u64,
-) -> StoreResult<(Vec<(Arc<str>, Vec<Holder>)>, u64)> {
-    let request = Request::scan(prefix, cursor);
-    let (keys, next) = connection.request(request, admin_reply::scanned).await?;
+) -> StoreResult<(HeldLocks, u64)> {
+    let reply = connection.send(&Request::scan(prefix, cursor), SendMode::Plain).await?;
+    let (keys, next) = admin_reply::scanned(&reply, connection.address())?;
     let mut found = Vec::new();
     for keys in keys.chunks(READ_AT_ONCE) {
-        let mut texts = Vec::new();
-        for key in keys {
-            texts.push(key.as_str());
-        }
-        found.append(&mut held(connection, &texts).await?);
+        found.append(&mut held(connection, keys).await?);
     }
-    let mut requests = Vec::new();
-    for (key, holder) in found {
+    let mut requests: Vec<BoxFuture<_>> = Vec::new();
+    for (key, mut holders) in found {
+        let connection = Arc::clone(connection);
         requests.push(Box::pin(async move {
-            if !is_name_of_several(&holder.owner) {
-                return Ok((key, vec![holder]));
+            if is_group(&holders[0].owner) {
+                let request = Request::look(&key, HOLDERS_IN_LIST);
+                holders = connection.request(request, admin_reply::occupancy).await?.holders;
             }
-            let request = Request::look(&key, HOLDERS_IN_LIST);
-            let seen = connection.request(request, admin_reply::occupancy).await?;
-            Ok((key, seen.holders))
+            // All holders of a shared lock may have left in the meantime.
+            Ok(if holders.is_empty() { Vec::new() } else { vec![(key, holders)] })
         }));
     }
-    let answers: Vec<StoreResult<_>> = all(requests).await;
-    let mut locks = Vec::new();
-    for answer in answers {
-        let (key, holders) = answer?;
-        // Of several holders all may have left meanwhile.
-        if !holders.is_empty() {
-            locks.push((key, holders));
-        }
-    }
-    Ok((locks, next))
+    Ok((concat(all(requests).await)?, next))
 }
 
-/// Those of `keys` that are locks, with what stands under them.
-async fn held(connection: &Arc<Connection>, keys: &[&str]) -> StoreResult<Vec<(Arc<str>, Holder)>> {
-    let named = |keys: &[&str], found: Vec<(usize, Holder)>| -> Vec<(Arc<str>, Holder)> {
-        let mut named = Vec::new();
-        for (position, holder) in found {
-            if let Some(key) = keys.get(position) {
-                named.push((Arc::from(*key), holder));
-            }
-        }
-        named
-    };
-    // Undeclared, keys may be in any slots, and those that the user may not read are left out.
-    let request = Request::held(keys, Declared::None);
-    match connection.request(request, admin_reply::held).await {
+/// Finds the locks among `keys`, each with the value under its key as its only holder.
+async fn held(connection: &Arc<Connection>, keys: &[Arc<str>]) -> StoreResult<HeldLocks> {
+    // Undeclared keys may be in any slots, and the script skips keys that the user may not read.
+    match connection.send(&Request::held(keys, Declared::None), SendMode::Plain).await {
         // Some providers refuse scripts that do not declare their keys.
-        Err(error) if error.kind == StoreErrorKind::Refused => {}
-        found => return Ok(named(keys, found?)),
+        Err(failure) if failure.error.kind == StoreErrorKind::Refused => {}
+        reply => return admin_reply::held(&reply?, keys, connection.address()),
     }
     let is_clustered = connection.server.is_clustered();
-    let slot_of = |key: &&str| if is_clustered { slot(key.as_bytes()).into() } else { 0 };
-    let slots = by_group(&mut keys.iter().map(slot_of));
-    let mut scripts = Vec::new();
-    for (_, positions) in &slots {
-        let keys = pick(keys, positions);
-        let request = Request::held(&keys, Declared::All);
-        let request = connection.request(request, admin_reply::held);
+    let slot_of = |key: &Arc<str>| if is_clustered { slot(key.as_bytes()).into() } else { 0 };
+    let mut scripts: Vec<BoxFuture<_>> = Vec::new();
+    for (_, positions) in &by_group(&mut keys.iter().map(slot_of)) {
+        let (connection, keys) = (Arc::clone(connection), pick(keys, positions));
         scripts.push(Box::pin(async move {
-            match request.await {
+            match connection.send(&Request::held(&keys, Declared::All), SendMode::Plain).await {
                 // The slot has moved: the locks are in the list of another node.
-                Err(error) if is_clustered && error.kind == StoreErrorKind::Refused => {
+                Err(failure) if is_clustered && failure.error.kind == StoreErrorKind::Refused => {
                     Ok(Vec::new())
                 }
-                found => Ok(named(&keys, found?)),
+                reply => admin_reply::held(&reply?, &keys, connection.address()),
             }
         }));
     }
-    let answers: Vec<StoreResult<_>> = all(scripts).await;
-    let mut found = Vec::new();
-    for answer in answers {
-        found.append(&mut answer?);
+    concat(all(scripts).await)
+}
+
+fn concat(parts: Vec<StoreResult<HeldLocks>>) -> StoreResult<HeldLocks> {
+    let mut locks = Vec::new();
+    for part in parts {
+        locks.append(&mut part?);
     }
-    Ok(found)
+    Ok(locks)
 }
 
 /// Whether the text under a key stands for several holders, `shared+<limit>/<id>`.
-fn is_name_of_several(owner: &str) -> bool {
+fn is_group(owner: &str) -> bool {
     let limit = owner.strip_prefix("shared+").and_then(|rest| rest.split_once('/'));
     limit.is_some_and(|(limit, _)| limit.bytes().all(|byte| byte.is_ascii_digit()))
 }

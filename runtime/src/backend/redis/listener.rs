@@ -1,22 +1,25 @@
 //! The driver's connection, on which the server tells of grants.
 
-use std::sync::{OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use redis::Value;
 
 use super::command::messages;
 use super::connection::state::{ConnectionState, Owner};
+use super::redisson::contenders::Contenders;
 use crate::backend::Events;
 
 pub(crate) struct Listener {
     events: Weak<dyn Events>,
+    /// The local waiters, if the locks and messages are in Redisson's format.
+    redisson: Option<Arc<Contenders>>,
     /// Set once messages may come, so that their loss matters.
     opened: OnceLock<()>,
 }
 
 impl Listener {
-    pub(crate) fn new(events: Weak<dyn Events>) -> Self {
-        Self { events, opened: OnceLock::new() }
+    pub(crate) fn new(events: Weak<dyn Events>, redisson: Option<Arc<Contenders>>) -> Self {
+        Self { events, redisson, opened: OnceLock::new() }
     }
 }
 
@@ -36,7 +39,10 @@ impl Owner for Listener {
 
     fn message(&self, push: &[Value]) {
         if let Some(events) = self.events.upgrade() {
-            messages::deliver(push, &*events);
+            match &self.redisson {
+                Some(contenders) => contenders.wake(push, &*events),
+                None => messages::deliver(push, &*events),
+            }
         }
     }
 }

@@ -104,9 +104,8 @@ impl Backend for RedisBackend {
         let (server, name) = (Arc::clone(&self.server), Arc::clone(&self.name));
         Box::pin(async move {
             Handle::try_current().map_err(|_| no_runtime())?;
-            let listener = Arc::new(Listener::new(events));
-            let channel = RedisChannel::open(&server, listener, Some(&name)).await?;
-            Ok(Arc::new(channel) as Arc<dyn Channel>)
+            let listener = Arc::new(Listener::new(events, None));
+            Ok(RedisChannel::open(server, listener, Some(name)).await? as Arc<dyn Channel>)
         })
     }
 
@@ -115,6 +114,6 @@ impl Backend for RedisBackend {
     }
 
     fn take_warnings(&self) -> Vec<StoreWarning> {
-        self.server.take_warning().into_iter().collect()
+        self.server.take_warnings()
     }
 }

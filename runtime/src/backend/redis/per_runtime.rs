@@ -45,11 +45,7 @@ impl RuntimeChannels {
             let runtime = Handle::try_current().map_err(|_| no_runtime())?.id();
             let owner =
                 Arc::new(OneRuntime { channels: Arc::downgrade(&channels), runtime, losses });
-            let open = move || {
-                Box::pin(
-                    async move { RedisChannel::open(&server, owner, None).await.map(Arc::new) },
-                ) as _
-            };
+            let open = move || Box::pin(RedisChannel::open(server, owner, None)) as _;
             channels.get_or_open(runtime, open).await.unwrap_or_else(|| Err(given_up()))
         }
     }

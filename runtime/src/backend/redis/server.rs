@@ -225,6 +225,13 @@ impl Server {
         Some(StoreWarning::Evicts { address: Arc::clone(&self.name), policy })
     }
 
+    pub(crate) fn take_warnings(&self) -> Vec<StoreWarning> {
+        match self.take_warning() {
+            Some(warning) => vec![warning],
+            None => Vec::new(),
+        }
+    }
+
     fn evicting_policy(&self) -> std::sync::MutexGuard<'_, Option<String>> {
         // One assignment.
         self.evicting_policy.lock().unwrap_or_else(PoisonError::into_inner)

@@ -45,7 +45,8 @@ pub(crate) fn unusable(url: &str, reason: &str, form: &str) -> StoreError {
 pub(crate) fn reason(error: &RedisError) -> String {
     let detail = error.detail().map(|detail| format!(" ({detail})")).unwrap_or_default();
     let reason = error.to_string();
-    format!("{}{detail}", reason.split(" - ").next().unwrap_or_default().to_lowercase())
+    let end = reason.find(" - ").unwrap_or(reason.len());
+    format!("{}{detail}", reason[..end].to_lowercase())
 }
 
 /// The URL without anything that may be a password, also if it is no URL at all.
@@ -65,8 +66,13 @@ fn masked(url: &str) -> String {
         },
     };
     let Some((path, query)) = rest.split_once('?') else { return format!("{scheme}{rest}") };
-    let query: Vec<_> = query.split('&').map(masked_pair).collect();
-    format!("{scheme}{path}?{}", query.join("&"))
+    let (mut masked, mut separator) = (format!("{scheme}{path}"), '?');
+    for pair in query.split('&') {
+        masked.push(separator);
+        masked.push_str(&masked_pair(pair));
+        separator = '&';
+    }
+    masked
 }
 
 fn masked_pair(pair: &str) -> String {

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use redis::{Pipeline, RedisError, Value};
 
-use super::Batched;
+use super::{Batched, fail_all};
 use crate::backend::redis::command::fence::{self, CounterReply, FenceKey};
 use crate::backend::redis::command::request::{AcquireMode, Request};
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::{error, reply};
-use crate::backend::redis::connection::Connection;
+use crate::backend::redis::connection::{Connection, SendMode};
 use crate::backend::{Acquired, Lock, StoreError, StoreErrorKind, StoreResult};
 
 /// One owner's try to take a free lock.
@@ -27,7 +27,6 @@ pub(crate) struct Acquire {
 }
 
 /// The outcome of an [`Acquire`].
-#[derive(Clone)]
 pub(crate) struct Taken {
     pub(crate) acquired: Acquired,
     /// The fencing token, drawn whoever has the lock.
@@ -55,7 +54,8 @@ impl Batched for Acquire {
             return took.ok_or_else(nothing)?;
         }
         let request = Request::acquire(&self.lock, self.lease, self.mode);
-        let acquired = connection.request(request, reply::acquired).await?;
+        let reply = connection.send(&request, SendMode::Plain).await?;
+        let acquired = reply::acquired(reply, connection.address())?;
         Ok(Some(Taken { acquired, token: None }))
     }
 
@@ -64,13 +64,13 @@ impl Batched for Acquire {
         connection: Arc<Connection>,
     ) -> Vec<StoreResult<Option<Taken>>> {
         // They fit together.
-        let fenced = acquires.iter().any(|acquire| acquire.fenced);
+        let fenced = matches!(acquires.first(), Some(Self { fenced: true, .. }));
         let took = match connection.send_all(&pipeline(&acquires, fenced), Role::Takes).await {
             Ok(replies) if fenced => transacted(replies, acquires.len(), &connection),
             Ok(replies) => Ok(read(replies, None, &connection)),
             Err(error) => Err(error),
         };
-        took.unwrap_or_else(|error| vec![Err(error); acquires.len()])
+        took.unwrap_or_else(|error| fail_all(&error, acquires.len()))
     }
 }
 
@@ -96,7 +96,7 @@ fn transacted(
 ) -> StoreResult<Vec<StoreResult<Option<Taken>>>> {
     let mut executed = match replies.pop() {
         Some(Value::Array(executed)) => executed,
-        refusal => return refused(&replies, refusal.unwrap_or(Value::Nil), connection),
+        refusal => return refused(&replies, &refusal.unwrap_or(Value::Nil), connection),
     };
     let token = match executed.pop() {
         // One each, since a missing one would shift the others.
@@ -116,19 +116,19 @@ fn transacted(
     }
 }
 
-/// The answers to the acquires of a transaction that the server refused to execute, by what it `told` its
+/// The answers to the acquires of a transaction that the server refused to execute, by what it `queued` its
 /// commands before. Fails if no acquire is the cause.
 fn refused(
-    told: &[Value],
-    refusal: Value,
+    queued: &[Value],
+    refusal: &Value,
     connection: &Connection,
 ) -> StoreResult<Vec<StoreResult<Option<Taken>>>> {
     let error_in = |reply: &Value| match reply {
-        Value::ServerError(_) => understood(reply.clone(), connection).err(),
+        Value::ServerError(error) => Some(failed(&error.clone().into(), connection)),
         _ => None,
     };
-    let [begun, acquires @ .., drawn] = told else {
-        return Err(reply::unexpected(&refusal, connection.address()));
+    let [begun, acquires @ .., drawn] = queued else {
+        return Err(reply::unexpected(refusal, connection.address()));
     };
     if let Some(error) = error_in(begun).or_else(|| error_in(drawn)) {
         return Err(error);
@@ -138,8 +138,9 @@ fn refused(
         answers.push(error_in(reply).map_or(Ok(None), Err));
     }
     if answers.iter().all(Result::is_ok) {
-        let refusal = understood(refusal, connection)?;
-        return Err(reply::unexpected(&refusal, connection.address()));
+        return Err(
+            error_in(refusal).unwrap_or_else(|| reply::unexpected(refusal, connection.address()))
+        );
     }
     Ok(answers)
 }
@@ -151,19 +152,19 @@ fn read(
 ) -> Vec<StoreResult<Option<Taken>>> {
     let mut answers = Vec::with_capacity(replies.len());
     for reply in replies {
-        let acquired = understood(reply, connection)
-            .and_then(|reply| reply::acquired(reply, connection.address()));
+        let acquired = match reply {
+            Value::ServerError(error) => Err(failed(&error.into(), connection)),
+            reply => reply::acquired(reply, connection.address()),
+        };
         answers.push(acquired.map(|acquired| Some(Taken { acquired, token })));
     }
     answers
 }
 
-fn understood(reply: Value, connection: &Connection) -> StoreResult<Value> {
-    let Value::ServerError(error) = reply else { return Ok(reply) };
-    let error = RedisError::from(error);
-    if error::is_syntax_error(&error) {
+fn failed(error: &RedisError, connection: &Connection) -> StoreError {
+    if error::is_syntax_error(error) {
         // The server is older than it said: the next acquires go by script.
         connection.server.mark_old();
     }
-    Err(connection.failed(&error))
+    connection.failed(error)
 }

@@ -164,7 +164,7 @@ impl<R: Batched> Batcher<R> {
                 if let Some(backup) = self.backup() {
                     task::spawn(Box::pin(backup.run(Arc::clone(connection))));
                 }
-                BatchSender::begin(Arc::clone(self), Arc::clone(connection));
+                BatchSender::spawn(self, Arc::clone(connection), TURNS);
                 answer
             }
         };
@@ -210,28 +210,25 @@ impl<R: Batched> Batcher<R> {
 }
 
 impl<R: Batched> BatchSender<R> {
-    fn begin(batcher: Arc<Batcher<R>>, connection: Arc<Connection>) {
-        // Ends with what it sends, or with its runtime.
-        task::spawn(Box::pin(Self { batcher, taken: false }.send_in_turn(connection)));
+    /// Starts a sender, which first yields to other tasks up to `turns` times.
+    fn spawn(batcher: &Arc<Batcher<R>>, connection: Arc<Connection>, turns: usize) {
+        let sender = Self { batcher: Arc::clone(batcher), taken: false };
+        // The task ends when its batch is answered, or with its runtime.
+        task::spawn(Box::pin(sender.run(connection, turns)));
     }
 
-    async fn send_in_turn(self, connection: Arc<Connection>) {
-        yield_now().await;
-        for _ in 0..MORE_TURNS {
+    async fn run(mut self, connection: Arc<Connection>, turns: usize) {
+        for _ in 0..turns {
+            yield_now().await;
             if !self.batcher.expects_more() {
                 break;
             }
-            yield_now().await;
         }
-        self.send(connection).await;
-    }
-
-    async fn send(mut self, connection: Arc<Connection>) {
         let (sent, is_rest) =
             poll_fn(|context| Poll::Ready(self.send_waiting(&connection, context))).await;
         if is_rest {
             // Not under the mutex: on a runtime that ends the task is dropped at once, which locks it.
-            Self::begin(Arc::clone(&self.batcher), connection);
+            Self::spawn(&self.batcher, connection, TURNS);
         }
         let Some(SentBatch { callers, first_poll, answers, _under_way }) = sent else { return };
         let answers = match first_poll {
@@ -304,8 +301,7 @@ impl<R: Batched> BackupSender<R> {
                 self.done = true;
             } else {
                 drop(state);
-                let sending = BatchSender { batcher: Arc::clone(&self.batcher), taken: false };
-                task::spawn(Box::pin(sending.send(Arc::clone(&connection))));
+                BatchSender::spawn(&self.batcher, Arc::clone(&connection), 0);
             }
         }
     }
@@ -353,6 +349,15 @@ fn many_here() -> usize {
     }
 }
 
+/// Answers each of `count` requests with `error`.
+fn fail_all<T>(error: &StoreError, count: usize) -> Vec<StoreResult<T>> {
+    let mut answers = Vec::with_capacity(count);
+    for _ in 0..count {
+        answers.push(Err(error.clone()));
+    }
+    answers
+}
+
 fn runtime_ended() -> StoreError {
     StoreError::new(StoreErrorKind::Unavailable, "the request ended unanswered with its runtime")
 }
@@ -364,8 +369,8 @@ pub(crate) const MANY: usize = 5;
 /// On several threads, so many batches follow the last moment with [`MANY`] requests.
 const CROWDED_FOR: usize = 32;
 
-/// How often a small batch yields once more. A turn takes microseconds; more of them bring nothing.
-const MORE_TURNS: usize = 3;
+/// How often a small batch yields at most. A turn takes microseconds; more turns gain nothing.
+const TURNS: usize = 4;
 
 /// Smaller batches are not split.
 const SMALLEST_SHARE: usize = 16;

@@ -1,14 +1,13 @@
 //! Releases, several of which go in one script.
 
-use std::future::Future;
 use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Batched;
+use super::{Batched, fail_all};
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
-use crate::backend::redis::connection::Connection;
+use crate::backend::redis::connection::{Connection, SendMode};
 use crate::backend::{BoxFuture, Freed, Lock, Released, StoreErrorKind, StoreResult};
 use crate::util::instance::limit_of;
 use crate::util::join::all;
@@ -35,11 +34,15 @@ impl Batched for Release {
     async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Freed> {
         let Self { lock, claim } = &self;
         if limit_of(&lock.owner).is_some()
-            && let Some(released) = Box::pin(leave(connection, lock)).await?
+            && let Some(released) = leave(connection, lock).await?
         {
             return Ok(Freed { released, is_awaited: false });
         }
-        let freed = of_one_holder(connection, lock, *claim).await?;
+        let request = Request::release(slice::from_ref(lock), *claim);
+        let freed = reply::released_one(
+            &connection.send(&request, SendMode::Plain).await?,
+            connection.address(),
+        )?;
         let_others_in(connection, lock, &freed).await;
         Ok(freed)
     }
@@ -62,7 +65,7 @@ impl Batched for Release {
                 return results;
             }
             Err(error) if error.kind == StoreErrorKind::Refused => error,
-            Err(error) => return vec![Err(error); locks.len()],
+            Err(error) => return fail_all(&error, locks.len()),
         };
         let mut alone = Vec::new();
         for lock in &locks {
@@ -91,37 +94,26 @@ pub(crate) fn one(
     Box::pin(async move { Release { lock, claim }.alone(&connection).await })
 }
 
-/// Releases a lock as its only holder, by one command at the first poll.
-fn of_one_holder(
-    connection: &Arc<Connection>,
-    lock: &Lock,
-    claim: Duration,
-) -> impl Future<Output = StoreResult<Freed>> + Send + use<> {
-    let request = Request::release(slice::from_ref(lock), claim);
-    connection.request(request, |reply, address: &str| reply::released_one(&reply, address))
-}
-
 /// Takes an owner out of those who hold the lock together. `None` if it is to release the lock as its only holder.
-async fn leave(connection: &Arc<Connection>, lock: &Lock) -> StoreResult<Option<Released>> {
+fn leave(connection: &Arc<Connection>, lock: &Lock) -> BoxFuture<StoreResult<Option<Released>>> {
     let request = Request::leave(lock, connection.server.claim());
-    connection.request(request, |reply, address: &str| reply::left(&reply, address)).await
+    connection.request(request, |reply, address| reply::left(&reply, address))
 }
 
 /// Who waited to hold the lock alone has left the queue: those behind it may come in beside others. If this is not
 /// answered, they find out when they look again.
 async fn let_others_in(connection: &Arc<Connection>, lock: &Lock, freed: &Freed) {
     if freed.released == Released::Taken && freed.is_awaited {
-        drop(Box::pin(leave(connection, lock)).await);
+        drop(leave(connection, lock).await);
     }
 }
 
 /// Releases several locks by one script, at the first poll.
-pub(crate) fn several(
-    connection: &Arc<Connection>,
+pub(crate) async fn several(
+    connection: &Connection,
     locks: &[Lock],
     claim: Duration,
-) -> impl Future<Output = StoreResult<Vec<Freed>>> + Send + use<> {
-    let count = locks.len();
-    let read = move |reply, address: &str| reply::released(&reply, count, address);
-    connection.request(Request::release(locks, claim), read)
+) -> StoreResult<Vec<Freed>> {
+    let reply = connection.send(&Request::release(locks, claim), SendMode::Plain).await?;
+    reply::released(&reply, locks.len(), connection.address())
 }

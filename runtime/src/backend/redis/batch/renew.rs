@@ -1,62 +1,104 @@
 //! Renewals, several of which go in one script.
 
-use std::future::Future;
 use std::sync::Arc;
-
-use redis::Value;
 
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::slot::slot;
-use crate::backend::redis::connection::Connection;
+use crate::backend::redis::connection::{Connection, SendMode};
 use crate::backend::{BoxFuture, Renewal, Renewed, StoreResult};
 use crate::util::group::{by_group, pick, put_back};
+use crate::util::instance::limit_of;
 use crate::util::join::all;
 
-/// Renews the places of owners that hold their locks with others, each by a script of its own, at the first poll.
-pub(crate) fn places(
-    connection: &Arc<Connection>,
+/// Resolves to one result for each renewal of a batch, in order.
+pub(crate) type Renewing = BoxFuture<StoreResult<Vec<Renewed>>>;
+
+/// Renews a batch at the first poll: shared holds one by one, exclusive holds together.
+pub(crate) fn send(connection: &Arc<Connection>, batch: &[Renewal]) -> Renewing {
+    if !batch.iter().any(is_shared) {
+        return exclusive(connection, batch.to_vec());
+    }
+    let kinds = groups(batch, &|renewal| is_shared(renewal).into());
+    in_groups(connection, batch, kinds, |connection, part| {
+        if is_shared(&part[0]) { shared(connection, &part) } else { exclusive(connection, part) }
+    })
+}
+
+/// The positions of the renewals in `batch`, by group.
+pub(crate) fn groups(
     batch: &[Renewal],
-) -> BoxFuture<StoreResult<Vec<Renewed>>> {
-    let mut places = Vec::new();
+    group_of: &dyn Fn(&Renewal) -> usize,
+) -> Vec<(usize, Vec<usize>)> {
+    by_group(&mut batch.iter().map(group_of))
+}
+
+fn is_shared(renewal: &Renewal) -> bool {
+    limit_of(&renewal.lock.owner).is_some()
+}
+
+/// Renews shared holds, with one script call each.
+fn shared(connection: &Arc<Connection>, batch: &[Renewal]) -> Renewing {
+    let mut requests = Vec::new();
     for renewal in batch {
         let request = Request::stay(renewal, connection.server.claim());
-        places.push(Box::pin(connection.request(request, reply::stayed)));
+        requests.push(connection.request(request, reply::stayed));
     }
-    let places = all(places);
     Box::pin(async move {
         let mut renewed = Vec::new();
-        for answer in places.await {
+        for answer in all(requests).await {
             renewed.push(answer?);
         }
         Ok(renewed)
     })
 }
 
-/// Renews all locks by one script, at the first poll.
-pub(crate) fn together(
-    connection: &Arc<Connection>,
-    batch: &[Renewal],
-) -> impl Future<Output = StoreResult<Vec<Renewed>>> + Send + use<> {
-    let count = batch.len();
-    let read = move |reply: Value, address: &str| reply::renewed(&reply, count, address);
-    connection.request(Request::renew(batch, connection.server.config.format), read)
+/// Renews exclusive holds with one script call. A cluster node, or a proxy in front of one, gets
+/// one call for each hash slot.
+fn exclusive(connection: &Arc<Connection>, batch: Vec<Renewal>) -> Renewing {
+    let (connection, is_clustered) = (Arc::clone(connection), connection.server.is_clustered());
+    Box::pin(async move {
+        if batch.is_empty() {
+            return Ok(Vec::new());
+        }
+        if !is_clustered {
+            let answer = together(&connection, &batch).await;
+            if answer.is_ok() || !connection.server.is_clustered() {
+                return answer;
+            }
+            // The server just refused keys of several slots.
+        }
+        let slots = groups(&batch, &|renewal| slot(renewal.lock.key.as_bytes()).into());
+        let by_slot = in_groups(&connection, &batch, slots, |connection, part| {
+            let connection = Arc::clone(connection);
+            Box::pin(async move { together(&connection, &part).await })
+        });
+        by_slot.await
+    })
 }
 
-/// Renews the locks of each hash slot by a script of their own, all at once: for a node of a cluster, or a
-/// proxy in front of one, that takes one slot a script.
-pub(crate) async fn by_slot(
+async fn together(connection: &Connection, batch: &[Renewal]) -> StoreResult<Vec<Renewed>> {
+    let request = Request::renew(batch, connection.server.config.format);
+    let reply = connection.send(&request, SendMode::Plain).await?;
+    reply::renewed(&reply, batch.len(), connection.address())
+}
+
+/// Renews all groups concurrently, each with `renew`. Fails if any group fails.
+fn in_groups(
     connection: &Arc<Connection>,
     batch: &[Renewal],
-) -> StoreResult<Vec<Renewed>> {
-    let slots = by_group(&mut batch.iter().map(|renewal| slot(renewal.lock.key.as_bytes()).into()));
-    let mut scripts: Vec<BoxFuture<_>> = Vec::new();
-    for (_, positions) in &slots {
-        scripts.push(Box::pin(together(connection, &pick(batch, positions))));
+    groups: Vec<(usize, Vec<usize>)>,
+    renew: fn(&Arc<Connection>, Vec<Renewal>) -> Renewing,
+) -> Renewing {
+    let mut requests = Vec::new();
+    for (_, positions) in &groups {
+        requests.push(renew(connection, pick(batch, positions)));
     }
     let mut renewed = vec![Renewed::Unanswered; batch.len()];
-    for ((_, positions), answers) in slots.iter().zip(all(scripts).await) {
-        put_back(&mut renewed, positions, answers?);
-    }
-    Ok(renewed)
+    Box::pin(async move {
+        for ((_, positions), answers) in groups.iter().zip(all(requests).await) {
+            put_back(&mut renewed, positions, answers?);
+        }
+        Ok(renewed)
+    })
 }

@@ -45,7 +45,7 @@ fn what_is_sent_while_its_runtime_ends_holds_nothing_up() {
         let handle = ended.handle().clone();
         drop(ended);
         let _entered = handle.enter();
-        let mut sending = pin!(BatchSender { batcher, taken: false }.send(connection));
+        let mut sending = pin!(BatchSender { batcher, taken: false }.run(connection, 0));
         let polled = sending.as_mut().poll(&mut Context::from_waker(std::task::Waker::noop()));
         done.send(polled.is_pending()).unwrap();
     });

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use redis::Value;
 
-use super::reply::{foreign, remaining, text, unexpected};
+use super::reply::{foreign, info_field, remaining, text, unexpected};
 use crate::backend::{Holder, Occupancy, Replaced, StoreResult};
 
 /// Who holds a lock and who waits for it.
@@ -32,27 +32,21 @@ pub(crate) fn occupancy(reply: Value, address: &str) -> StoreResult<Occupancy> {
 
 /// The keys on one page, and where the next one begins: 0 after the last one. Keys that are no text are no
 /// locks.
-pub(crate) fn scanned(reply: Value, address: &str) -> StoreResult<(Vec<String>, u64)> {
-    let page = match reply {
-        Value::Array(parts) => <[Value; 2]>::try_from(parts).map_err(Value::Array),
-        other => Err(other),
+pub(crate) fn scanned(reply: &Value, address: &str) -> StoreResult<(Vec<Arc<str>>, u64)> {
+    let Some([cursor, keys]) = parts(reply) else { return Err(unexpected(reply, address)) };
+    let (Value::BulkString(digits), Value::Array(keys)) = (cursor, keys) else {
+        return Err(unexpected(cursor, address));
     };
-    match page {
-        Ok([Value::BulkString(cursor), Value::Array(keys)]) => {
-            let next = from_utf8(&cursor).ok().and_then(|text| text.parse().ok());
-            let next = next.ok_or_else(|| unexpected(&Value::BulkString(cursor), address))?;
-            let mut texts = Vec::new();
-            for key in keys {
-                if let Value::BulkString(key) = key
-                    && let Ok(text) = String::from_utf8(key)
-                {
-                    texts.push(text);
-                }
-            }
-            Ok((texts, next))
+    let Ok(next) = text(digits).parse() else { return Err(unexpected(cursor, address)) };
+    let mut texts = Vec::new();
+    for key in keys {
+        if let Value::BulkString(key) = key
+            && let Ok(key) = from_utf8(key)
+        {
+            texts.push(key.into());
         }
-        Ok([other, _]) | Err(other) => Err(unexpected(&other, address)),
     }
+    Ok((texts, next))
 }
 
 /// The keys in the reply to a step of a roll call. Only the last step has any.
@@ -69,28 +63,26 @@ pub(crate) fn roll(reply: &Value) -> Vec<Arc<str>> {
 /// How often the server has read from its clients. Its count of commands would include those of a list's scripts.
 pub(crate) fn traffic(reply: &Value, address: &str) -> StoreResult<u64> {
     let statistics: String = redis::from_redis_value_ref(reply).unwrap_or_default();
-    let reads = statistics.lines().find_map(|line| line.strip_prefix("total_reads_processed:"));
-    reads.and_then(|reads| reads.trim().parse().ok()).ok_or_else(|| unexpected(reply, address))
+    let reads = info_field(&statistics, "total_reads_processed:");
+    reads.and_then(|reads| reads.parse().ok()).ok_or_else(|| unexpected(reply, address))
 }
 
-/// The positions of locks among the keys that were asked for, with their holders.
-pub(crate) fn held(reply: Value, address: &str) -> StoreResult<Vec<(usize, Holder)>> {
-    let found = |found: &[Value]| {
-        let (Value::Int(position), rest) = found.split_first()? else { return None };
-        Some((usize::try_from(*position).ok()?.checked_sub(1)?, holder(rest)?))
-    };
-    let each = |all: &[Value]| {
-        let mut held = Vec::new();
-        for one in all.chunks(3) {
-            held.push(found(one)?);
+/// Keys of locks, each with its holders.
+pub(crate) type HeldLocks = Vec<(Arc<str>, Vec<Holder>)>;
+
+/// The locks among the requested `keys`. Each has exactly one holder: the value under its key.
+pub(crate) fn held(reply: &Value, keys: &[Arc<str>], address: &str) -> StoreResult<HeldLocks> {
+    read(reply, address, |reply| {
+        let mut locks = Vec::new();
+        for entry in parts(reply)?.chunks(3) {
+            let [Value::Int(position), rest @ ..] = entry else { return None };
+            let holder = holder(rest)?;
+            if let Some(key) = keys.get(usize::try_from(*position).ok()?.checked_sub(1)?) {
+                locks.push((Arc::clone(key), vec![holder]));
+            }
         }
-        Some(held)
-    };
-    let held = match &reply {
-        Value::Array(all) => each(all),
-        _ => None,
-    };
-    held.ok_or(reply).map_err(|reply| unexpected(&reply, address))
+        Some(locks)
+    })
 }
 
 pub(crate) fn replaced(reply: Value, address: &str) -> StoreResult<Replaced> {

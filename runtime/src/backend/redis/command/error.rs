@@ -189,8 +189,14 @@ pub(crate) fn code(error: &RedisError) -> &str {
     {
         return "NOPERM";
     }
-    let mut words = detail.split([' ', '-']).filter(|_| from_script);
-    words.find_map(|word| WRAPPED.iter().find(|code| **code == word)).unwrap_or(&code)
+    if from_script {
+        for word in detail.split([' ', '-']) {
+            if matches!(word, "MISCONF" | "NOREPLICAS" | "OOM" | "READONLY" | "WRONGTYPE") {
+                return word;
+            }
+        }
+    }
+    code
 }
 
 /// The server lacks a command or a database, which will not pass.
@@ -207,8 +213,6 @@ fn lower(text: &str) -> String {
     let Some(first) = chars.next() else { return String::new() };
     format!("{}{}", first.to_ascii_lowercase(), chars.as_str())
 }
-
-const WRAPPED: &[&str] = &["MISCONF", "NOREPLICAS", "OOM", "READONLY", "WRONGTYPE"];
 
 #[cfg(test)]
 mod tests {

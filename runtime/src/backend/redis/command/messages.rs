@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use redis::Value;
 
+use super::reply::is_hex_id;
 use crate::backend::Events;
 
 /// The channel that every client of a server hears.
@@ -63,8 +64,7 @@ fn parse(payload: &[u8]) -> Option<Message<'_>> {
         "roll" => {
             let (id, prefix) = rest.split_once('\n')?;
             // It becomes a part of a key.
-            let is_id = id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-            is_id.then_some(Message::RollCall { id, prefix })
+            is_hex_id(id).then_some(Message::RollCall { id, prefix })
         }
         _ => None,
     }

@@ -181,6 +181,21 @@ pub(crate) fn holder(reply: Value, address: &str) -> StoreResult<Option<Holder>>
     }
 }
 
+/// The value in the line of an `INFO` reply that starts with `label`.
+pub(crate) fn info_field<'a>(info: &'a str, label: &str) -> Option<&'a str> {
+    for line in info.lines() {
+        if let Some(value) = line.strip_prefix(label) {
+            return Some(value.trim());
+        }
+    }
+    None
+}
+
+/// Whether `text` is a UUID without hyphens: 32 hex digits.
+pub(super) fn is_hex_id(text: &str) -> bool {
+    text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
 /// An owner: of ours always text, of other programs whatever they wrote.
 pub(crate) fn text(bytes: &[u8]) -> Arc<str> {
     match std::str::from_utf8(bytes) {
@@ -212,7 +227,7 @@ pub(super) fn foreign(address: &str) -> StoreError {
 
 /// A string without TTL. Only what looks like the token of a lock is named: anything else may be somebody's data.
 fn without_ttl(value: &str, address: &str) -> StoreError {
-    if value.len() != 32 || !value.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+    if !is_hex_id(value) {
         return foreign(address);
     }
     let text = format!(

@@ -1,5 +1,6 @@
 //! The requests, encoded as commands, and in other words for a server that does not know a command or script.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use redis::{Arg, Cmd, RedisError};
@@ -232,16 +233,18 @@ impl Request {
     }
 
     /// Which of `keys` are locks. The keys must share a slot if they are `declared` to a node of a cluster.
-    pub(crate) fn held(keys: &[&str], declared: Declared) -> Self {
-        let mut command = match declared {
-            Declared::All => {
-                let mut command = script::HELD.call(keys.len());
-                command.arg(keys);
-                command
-            }
-            Declared::None => script::HELD.call(0),
+    pub(crate) fn held(keys: &[Arc<str>], declared: Declared) -> Self {
+        let declared = match declared {
+            Declared::All => keys,
+            Declared::None => &[],
         };
-        command.arg(keys);
+        let mut command = script::HELD.call(declared.len());
+        for key in declared {
+            command.arg(&**key);
+        }
+        for key in keys {
+            command.arg(&**key);
+        }
         Self { command, role: Role::Harmless, form: Form::Script(&script::HELD) }
     }
 
@@ -327,7 +330,7 @@ impl Request {
 
     /// Another command for the request, if `error` says that the server does not know the first one. The server
     /// has done nothing yet.
-    pub(crate) fn in_other_words(&self, error: &RedisError) -> Option<Cmd> {
+    pub(crate) fn fallback(&self, error: &RedisError) -> Option<Cmd> {
         match self.form {
             Form::SetGet if error::is_syntax_error(error) => {
                 let mut call = script::ACQUIRE.call(1);

@@ -55,8 +55,8 @@ impl<'a> SideKey<'a> {
         match form {
             Form::Braced => write(out, ["distlock:{", lock, "}:", name]),
             Form::Numbered => {
-                let number = NUMBERS[usize::from(slot(lock.as_bytes()))].to_string();
-                write(out, ["distlock:{", &number, "}:", lock, ":", name]);
+                let number = NUMBERS[usize::from(slot(lock.as_bytes()))];
+                write(out, [&format!("distlock:{{{number}}}:"), lock, ":", name]);
             }
             Form::Tagged => write(out, ["distlock:tag:", lock, ":", name]),
         }
@@ -74,7 +74,7 @@ impl ToRedisArgs for SideKey<'_> {
 
 /// Writes the pieces as one argument. Every release writes two of them, so the usual one is put together
 /// without an allocation: formatting would cost ten times as much.
-fn write<const N: usize>(out: &mut (impl RedisWrite + ?Sized), pieces: [&str; N]) {
+fn write(out: &mut (impl RedisWrite + ?Sized), pieces: [&str; 4]) {
     let length = pieces.iter().map(|piece| piece.len()).sum();
     let mut short = [0; SHORT];
     let Some(whole) = short.get_mut(..length) else {

@@ -52,25 +52,26 @@ impl Dialer {
             let text = "there is no way to this kind of address";
             RedisError::from((ErrorKind::InvalidClientConfig, text, info.addr().to_string()))
         };
-        let (stream, peer) = match info.addr() {
+        let (mut stream, peer): (Stream, _) = match info.addr() {
             ConnectionAddr::Tcp(host, port) => {
                 let stream = self.connect(host, *port, info.tcp_settings()).await?;
                 let peer = stream.peer_addr().ok();
-                (merging(stream, in_flight), peer)
+                (Box::pin(stream), peer)
             }
             #[cfg(feature = "tls")]
             ConnectionAddr::TcpTls { host, port, .. } => {
                 let tls = self.tls.as_ref().ok_or_else(no_way)?;
                 let stream = self.connect(host, *port, info.tcp_settings()).await?;
                 let peer = stream.peer_addr().ok();
-                (merging(tls.connect(host, stream).await?, in_flight), peer)
+                (Box::pin(tls.connect(host, stream).await?), peer)
             }
             #[cfg(unix)]
-            ConnectionAddr::Unix(path) => {
-                (merging(UnixStream::connect(path).await?, in_flight), None)
-            }
+            ConnectionAddr::Unix(path) => (Box::pin(UnixStream::connect(path).await?), None),
             _ => return Err(no_way()),
         };
+        if let Some(in_flight) = in_flight {
+            stream = Box::pin(MergingStream::new(stream, Arc::clone(in_flight)));
+        }
         let signing_in =
             MultiplexedConnection::new_with_config(info.redis_settings(), stream, options.clone());
         let (redis, io) = signing_in.await?;
@@ -112,13 +113,3 @@ impl Dialer {
 /// Streams of all kinds are one type here: each type would be compiled with all of the client crate's code for
 /// connections.
 type Stream = Pin<Box<dyn AsyncStream + Send>>;
-
-fn merging(
-    stream: impl AsyncStream + Send + Unpin + 'static,
-    in_flight: Option<&Arc<InFlight>>,
-) -> Stream {
-    match in_flight {
-        Some(in_flight) => Box::pin(MergingStream::new(stream, Arc::clone(in_flight))),
-        None => Box::pin(stream),
-    }
-}

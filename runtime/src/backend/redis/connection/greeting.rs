@@ -2,6 +2,8 @@
 
 use redis::Value;
 
+use crate::backend::redis::command::reply::info_field;
+
 /// The reply to `HELLO`, as far as a lock is concerned. Servers need not say all of it.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Greeting {
@@ -38,7 +40,9 @@ fn field<'a>(reply: &'a Value, name: &str) -> Option<&'a str> {
     match reply {
         Value::Map(fields) => text(&fields.iter().find(|(field, _)| has_name(field))?.1),
         // By RESP2.
-        Value::Array(fields) => text(&fields.chunks_exact(2).find(|field| has_name(&field[0]))?[1]),
+        Value::Array(fields) => {
+            text(&fields.as_chunks().0.iter().find(|[field, _]| has_name(field))?[1])
+        }
         _ => None,
     }
 }
@@ -46,8 +50,7 @@ fn field<'a>(reply: &'a Value, name: &str) -> Option<&'a str> {
 /// The policy in a reply to `INFO memory`, if by it the server deletes keys that are in use. All locks have a
 /// TTL, so `volatile-*` is no better than `allkeys-*`.
 pub(crate) fn evicting_policy(reply: &Value) -> Option<String> {
-    let info = text(reply)?;
-    let policy = info.lines().find_map(|line| line.strip_prefix("maxmemory_policy:"))?.trim();
+    let policy = info_field(text(reply)?, "maxmemory_policy:")?;
     (policy.starts_with("allkeys-") || policy.starts_with("volatile-")).then(|| policy.to_owned())
 }
 

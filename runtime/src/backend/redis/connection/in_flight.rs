@@ -84,12 +84,12 @@ pub(crate) struct Sent {
 }
 
 /// Whether a request has waited too long.
-enum Patience {
-    Late,
+enum Timeout {
+    Expired,
     /// Not yet. The timer wakes it when it has.
-    Timed,
+    Armed,
     /// Not yet, and the timer ended with its runtime.
-    Untimed,
+    NoTimer,
 }
 
 /// The task that wakes the requests which have waited too long.
@@ -99,8 +99,8 @@ struct Timer {
 }
 
 /// The next step of a [`Timer`].
-enum Look {
-    Nothing,
+enum TimerStep {
+    Stop,
     Overdue,
     /// The server has said nothing for longer than usual.
     Silent,
@@ -187,23 +187,22 @@ impl InFlight {
     }
 
     /// Waits for the reply to a request; `None` once it has waited too long.
-    pub(crate) async fn within_limit<F: Future>(
+    pub(crate) fn within_limit<F: Future>(
         self: &Arc<Self>,
         sent: Sent,
         mut reply: Pin<&mut F>,
-    ) -> Option<F::Output> {
-        poll_fn(|context| {
+    ) -> impl Future<Output = Option<F::Output>> {
+        poll_fn(move |context| {
             if let Poll::Ready(reply) = reply.as_mut().poll(context) {
                 return Poll::Ready(Some(reply));
             }
-            match self.patience(sent.number, context.waker()) {
-                Patience::Late => return Poll::Ready(None),
-                Patience::Untimed => self.restart_timer(),
-                Patience::Timed => {}
+            match self.check_timeout(sent.number, context.waker()) {
+                Timeout::Expired => return Poll::Ready(None),
+                Timeout::NoTimer => self.restart_timer(),
+                Timeout::Armed => {}
             }
             Poll::Pending
         })
-        .await
     }
 
     pub(crate) fn answered(&self, sent: Sent) {
@@ -252,15 +251,15 @@ impl InFlight {
 
     /// Whether request `number`, which has not ended, has waited too long; else `waker` is woken when it
     /// has.
-    fn patience(&self, number: u64, waker: &Waker) -> Patience {
+    fn check_timeout(&self, number: u64, waker: &Waker) -> Timeout {
         let mut state = self.state();
-        let Some(waiting) = state.find(number) else { return Patience::Late };
+        let Some(waiting) = state.find(number) else { return Timeout::Expired };
         if let Phase::Waits(known) = &mut waiting.phase
             && !known.as_ref().is_some_and(|known| known.will_wake(waker))
         {
             *known = Some(waker.clone());
         }
-        if state.has_timer { Patience::Timed } else { Patience::Untimed }
+        if state.has_timer { Timeout::Armed } else { Timeout::NoTimer }
     }
 
     /// The last timer ended with its runtime: starts one here.
@@ -277,29 +276,29 @@ impl InFlight {
         Timer { in_flight: Arc::clone(self), done: false }
     }
 
-    fn look(&self) -> Look {
+    fn next_step(&self) -> TimerStep {
         let mut state = self.state();
         let Some(oldest) = state.under_way.front() else {
             state.has_timer = false;
-            return Look::Nothing;
+            return TimerStep::Stop;
         };
         let (now, oldest) = (CLOCK.now(), oldest.sent_at);
         let rest = (oldest + self.limit).since(now);
         if rest.is_zero() {
-            return Look::Overdue;
+            return TimerStep::Overdue;
         }
         let reads = self.reads();
         if self.on_silence.get().is_none() || state.silent_at == Some(reads) {
             // Either may have changed by then, and a later request must not wait for this one's time-out.
-            return Look::Wait(rest.min(SILENT_AFTER));
+            return TimerStep::Wait(rest.min(SILENT_AFTER));
         }
         let usual = (state.last_trip * SILENT_TRIPS).max(SILENT_AFTER);
         let silent_for = now.since(oldest.max(state.counted));
         if silent_for >= usual {
             state.silent_at = Some(reads);
-            return Look::Silent;
+            return TimerStep::Silent;
         }
-        Look::Wait(rest.min(usual - silent_for))
+        TimerStep::Wait(rest.min(usual - silent_for))
     }
 
     /// Gives up the requests that were overdue at `now`.
@@ -309,7 +308,7 @@ impl InFlight {
         while let Some(oldest) = state.under_way.front_mut()
             && oldest.sent_at + self.limit <= now
         {
-            wakers.extend(oldest.take_waker());
+            oldest.move_waker_to(&mut wakers);
             state.under_way.pop_front();
             state.first += 1;
         }
@@ -347,10 +346,11 @@ impl State {
 }
 
 impl Waiting {
-    fn take_waker(&mut self) -> Option<Waker> {
-        match &mut self.phase {
-            Phase::Waits(waker) => waker.take(),
-            Phase::Ended => None,
+    fn move_waker_to(&mut self, wakers: &mut Vec<Waker>) {
+        if let Phase::Waits(waker) = &mut self.phase
+            && let Some(waker) = waker.take()
+        {
+            wakers.push(waker);
         }
     }
 }
@@ -358,15 +358,15 @@ impl Waiting {
 impl Timer {
     async fn run(mut self) {
         while !self.done {
-            match self.in_flight.look() {
-                Look::Nothing => self.done = true,
-                Look::Wait(rest) => sleep(rest).await,
-                Look::Silent => {
+            match self.in_flight.next_step() {
+                TimerStep::Stop => self.done = true,
+                TimerStep::Wait(rest) => sleep(rest).await,
+                TimerStep::Silent => {
                     if let Some(check) = self.in_flight.on_silence.get() {
                         check();
                     }
                 }
-                Look::Overdue => {
+                TimerStep::Overdue => {
                     let now = CLOCK.now();
                     // A runtime that was blocked handles its timers before its sockets: the reply may have
                     // arrived and not been read yet.
@@ -391,7 +391,7 @@ impl Drop for Timer {
             state.has_timer = has_timer;
             let mut wakers = Vec::new();
             for waiting in &mut state.under_way {
-                wakers.extend(waiting.take_waker());
+                waiting.move_waker_to(&mut wakers);
             }
             drop(state);
             wake_all(wakers);

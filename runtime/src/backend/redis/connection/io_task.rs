@@ -57,7 +57,7 @@ impl IoTask {
         // Without a waker the task has not begun, and has everything before it.
         if let Some(waker) = work.waker.get() {
             let begun_at = Instant::now();
-            while begun_at.elapsed() < PATIENCE {
+            while begun_at.elapsed() < FLUSH_TIMEOUT {
                 hurry();
                 // Unconstrained: the budget of the calling task has nothing to do with it.
                 let polled = pin!(unconstrained(poll_fn(|context| {
@@ -97,7 +97,7 @@ impl Worker {
 impl Drop for Worker {
     fn drop(&mut self) {
         self.0.ended.store(true, Ordering::SeqCst);
-        self.0.tidy();
+        self.0.drop_if_ended();
     }
 }
 
@@ -124,11 +124,11 @@ impl Work {
             // So that the task ends, too.
             context.waker().wake_by_ref();
         }
-        self.tidy();
+        self.drop_if_ended();
         Some(polled)
     }
 
-    fn tidy(&self) {
+    fn drop_if_ended(&self) {
         if self.ended.load(Ordering::SeqCst)
             && let Some(mut future) = self.try_lock()
         {
@@ -154,7 +154,7 @@ impl Work {
 }
 
 /// For how long a flush tries to get at the work. Another thread has it for some microseconds, as a rule.
-const PATIENCE: Duration = Duration::from_millis(5);
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(5);
 
 #[cfg(test)]
 mod tests {

@@ -10,7 +10,6 @@ use pin_project_lite::pin_project;
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, Pipeline, RedisError, RedisResult, Value};
 use tokio::task::unconstrained;
-use tokio::time::{Instant, timeout_at};
 
 use self::io_task::IoTask;
 use self::state::{ConnectionState, UnderWay};
@@ -20,7 +19,7 @@ use super::command::error::Redirect;
 use super::command::request::Request;
 use super::command::role::Role;
 use super::server::Server;
-use crate::backend::{StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
 
 pub(crate) mod dial;
 pub(crate) mod greeting;
@@ -82,16 +81,15 @@ impl Connection {
         self.redis.clone()
     }
 
-    /// Sends `request` at the first poll, and reads its reply.
-    pub(crate) fn request<T, R>(
+    /// Sends `request` at the first poll, and parses its reply with `read`.
+    ///
+    /// In async code prefer `send`, which is not compiled again for each `T`.
+    pub(crate) fn request<T: 'static>(
         self: &Arc<Self>,
         request: Request,
-        read: R,
-    ) -> impl Future<Output = StoreResult<T>> + Send + use<T, R>
-    where
-        R: FnOnce(Value, &str) -> StoreResult<T> + Send,
-    {
-        Reading { reply: Arc::clone(self).reply(request), read: Some(read) }
+        read: fn(Value, &str) -> StoreResult<T>,
+    ) -> BoxFuture<StoreResult<T>> {
+        Box::pin(Reading { reply: Arc::clone(self).reply(request), read })
     }
 
     #[expect(clippy::manual_async_fn, reason = "an async function keeps its arguments twice")]
@@ -141,17 +139,6 @@ impl Connection {
             connection.io_task.flush(|| connection.state.in_flight.hurry());
             request.await
         }
-    }
-
-    /// Waits for the rest of a request that must be answered by `deadline`.
-    pub(crate) fn by<T: Send>(
-        &self,
-        deadline: Instant,
-        rest: impl Future<Output = StoreResult<T>> + Send,
-    ) -> impl Future<Output = StoreResult<T>> {
-        // Rare, so its space is not in every future.
-        let (rest, state) = (Box::pin(timeout_at(deadline, rest)), Arc::clone(&self.state));
-        async move { rest.await.unwrap_or_else(|_| Err(state.silent())) }
     }
 
     /// Closes the connection if requests wait in vain: the server may answer on another one.
@@ -220,12 +207,12 @@ impl Connection {
             Ok(reply) => return Ok(Some(reply)),
             Err(error) => error,
         };
-        let Some(again) = request.in_other_words(&error) else { return Err(error) };
+        let Some(command) = request.fallback(&error) else { return Err(error) };
         if error::is_syntax_error(&error) {
             self.server.mark_old();
         }
         // Rare, so its space is not in every request's future.
-        let mut again = Box::pin(unconstrained(async move { self.transmit(&again, mode).await }));
+        let mut again = Box::pin(unconstrained(self.transmit(&command, mode)));
         let first_poll = poll_fn(|context| {
             Poll::Ready(match request.role {
                 // The mutex keeps releases out until this is sent.
@@ -282,32 +269,34 @@ type Reply = StoreResult<(Value, Arc<Connection>)>;
 pin_project! {
     /// The future of [`Connection::request`]. Written by hand: there is one for each kind of reply, and an async block
     /// takes the compiler several times as long.
-    struct Reading<F, R> {
+    struct Reading<F, T> {
         #[pin]
         reply: F,
-        read: Option<R>,
+        read: fn(Value, &str) -> StoreResult<T>,
     }
 }
 
-impl<T, F, R> Future for Reading<F, R>
-where
-    F: Future<Output = Reply>,
-    R: FnOnce(Value, &str) -> StoreResult<T>,
-{
+impl<F: Future<Output = Reply>, T> Future for Reading<F, T> {
     type Output = StoreResult<T>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.project();
-        let (reply, connection) = ready!(this.reply.poll(context))?;
-        // Else polled again after it was ready.
-        let Some(read) = this.read.take() else { return Poll::Pending };
-        Poll::Ready(read(reply, connection.address()))
+        Poll::Ready(match ready!(this.reply.poll(context)) {
+            Ok((reply, connection)) => (this.read)(reply, connection.address()),
+            Err(error) => Err(error),
+        })
     }
 }
 
 impl fmt::Debug for Connection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Connection").field(&self.address()).finish()
+    }
+}
+
+impl From<Failure> for StoreError {
+    fn from(failure: Failure) -> Self {
+        failure.error
     }
 }
 

@@ -58,13 +58,10 @@ pub(crate) async fn open(
                 found.info = credentials.fill_in(found.info).await?;
             }
             known = Some(found.clone());
-            let failed = match attempt(server, &found, &owner, channels, &replicas).await {
+            let replica = match attempt(server, &found, &owner, channels, &replicas).await {
                 Ok(opened) => return Ok(opened),
-                Err(failed) => failed,
-            };
-            let replica = match failed {
-                Failed::Replica(replica) => replica,
-                Failed::Store(error) => return Err(error),
+                Err(Failed::Replica(replica)) => replica,
+                Err(Failed::Store(error)) => return Err(error),
             };
             let text = format!("redis at {} is a replica: there is no master yet", found.address);
             let error = StoreError::new(StoreErrorKind::Unavailable, text);
@@ -73,13 +70,15 @@ pub(crate) async fn open(
                 return Err(error);
             }
             last = Some(error);
-            replicas.extend(replica);
+            if let Some(replica) = replica {
+                replicas.push(replica);
+            }
             sleep(NEXT_TRY).await;
         }
     };
     let opened = within(limit, pin!(opening)).await;
     let opened =
-        opened.unwrap_or_else(|| Err(last.unwrap_or_else(|| late(server, known.as_ref()))))?;
+        opened.unwrap_or_else(|| Err(last.unwrap_or_else(|| timed_out(server, known.as_ref()))))?;
     opened.connection.state().open()?;
     Ok(opened)
 }
@@ -191,8 +190,8 @@ async fn introduce(
     let count = introduction.len();
     let replies = redis.send_packed_commands(&introduction, 0, count).await;
     let replies = replies.map_err(|error| error::explain(&error, address))?;
-    let mut replies = replies.into_iter();
-    let greeting = Greeting::read(&replies.next().unwrap_or(Value::Nil));
+    let mut replies = replies.iter();
+    let greeting = Greeting::read(replies.next().unwrap_or(&Value::Nil));
     server.greeted(&greeting);
     if greeting.is_sentinel {
         let text = format!(
@@ -207,13 +206,13 @@ async fn introduce(
     let mut replies = replies.skip(scripts.len());
     let mut is_replica = greeting.is_replica;
     if asks_rights && let (Some(in_full), Some(by_hash)) = (replies.next(), replies.next()) {
-        let rights = Rights::read([&in_full, &by_hash], address)?;
+        let rights = Rights::read([in_full, by_hash], address)?;
         server.note_publishing(!rights.denies("publish"), !rights.denies("spublish"));
         server.note_rights(address);
         is_replica |= rights.is_read_only;
     }
     if let Some(memory) = replies.next() {
-        server.note_eviction(evicting_policy(&memory));
+        server.note_eviction(evicting_policy(memory));
     }
     Ok(is_replica)
 }
@@ -224,8 +223,14 @@ async fn subscribe(
     channels: &[&str],
     address: &str,
 ) -> StoreResult<bool> {
-    let (patterns, names): (Vec<&str>, Vec<&str>) =
-        channels.iter().partition(|channel| channel.ends_with('*'));
+    let (mut patterns, mut names) = (Vec::new(), Vec::new());
+    for &channel in channels {
+        if channel.ends_with('*') {
+            patterns.push(channel);
+        } else {
+            names.push(channel);
+        }
+    }
     let mut subscribed = redis.subscribe(names).await;
     if subscribed.is_ok() && !patterns.is_empty() {
         subscribed = redis.psubscribe(patterns).await;
@@ -248,7 +253,7 @@ fn explain(error: &RedisError, found: &FoundServer) -> StoreError {
     explained
 }
 
-fn late(server: &Server, found: Option<&FoundServer>) -> StoreError {
+fn timed_out(server: &Server, found: Option<&FoundServer>) -> StoreError {
     let limit = server.config.connect_timeout;
     let address = found.map_or(&server.name, |found| &found.address);
     // A server that expects clear text waits for more of what it does not understand.

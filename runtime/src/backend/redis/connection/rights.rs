@@ -66,14 +66,13 @@ impl Rights {
     fn found(reply: &Value) -> Option<Self> {
         let Value::Array(parts) = reply else { return None };
         let [Value::Int(read_only), Value::Array(denied)] = parts.as_slice() else { return None };
-        let name = |name: &Value| match name {
-            Value::BulkString(name) => Some(String::from_utf8_lossy(name).to_lowercase()),
-            _ => None,
-        };
-        Some(Self {
-            is_read_only: *read_only == 1,
-            denied: denied.iter().filter_map(name).collect(),
-        })
+        let mut rights = Self { is_read_only: *read_only == 1, denied: Vec::new() };
+        for name in denied {
+            if let Value::BulkString(name) = name {
+                rights.denied.push(String::from_utf8_lossy(name).to_lowercase());
+            }
+        }
+        Some(rights)
     }
 }
 

@@ -12,6 +12,7 @@ use super::reply;
 use crate::backend::redis::channel::{RedisChannel, not_listening};
 use crate::backend::redis::command::reply as redis_reply;
 use crate::backend::redis::command::request::Request;
+use crate::backend::redis::connection::SendMode;
 use crate::backend::{
     Acquired, BoxFuture, Channel, Contended, Drawn, Holder, Lock, PrimaryChannel, Released,
     Renewal, Renewed, StoreResult,
@@ -36,8 +37,10 @@ impl RedissonChannel {
     ) -> BoxFuture<StoreResult<T>> {
         let connection = Arc::clone(self.redis.connection());
         Box::pin(async move {
-            let answer = connection.request(request, read).await;
-            answer.map_err(|error| reply::explained(error, connection.address()))
+            match connection.send(&request, SendMode::Plain).await {
+                Ok(reply) => read(reply, connection.address()),
+                Err(failure) => Err(reply::explained(failure.error, connection.address())),
+            }
         })
     }
 }

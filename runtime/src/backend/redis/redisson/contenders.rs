@@ -34,13 +34,13 @@ impl Contenders {
         let mut waiting = self.lock();
         if waiting.by_channel.len() >= waiting.tidy_at.max(TIDY_FROM) {
             waiting.by_channel.retain(|_, places| {
-                places.retain(|place| place.until > now);
+                retain(places, &|place| place.until > now);
                 !places.is_empty()
             });
             waiting.tidy_at = 2 * waiting.by_channel.len();
         }
         let places = waiting.by_channel.entry(channel_of(&lock.key)).or_default();
-        places.retain(|place| place.lock != *lock && place.until > now);
+        retain(places, &|place| place.lock != *lock && place.until > now);
         places.push(Place { lock: lock.clone(), until: now + keep });
     }
 
@@ -73,7 +73,7 @@ impl Contenders {
         let mut waiting = self.lock();
         let channel = channel_of(&lock.key);
         if let Some(places) = waiting.by_channel.get_mut(&channel) {
-            places.retain(|place| place.lock != *lock);
+            retain(places, &|place| place.lock != *lock);
             if places.is_empty() {
                 waiting.by_channel.remove(&channel);
             }
@@ -86,12 +86,12 @@ impl Contenders {
         let [.., Value::BulkString(channel), _text] = push else { return };
         let Ok(channel) = str::from_utf8(channel) else { return };
         let mut locks = Vec::new();
-        if let Some(places) = self.lock().by_channel.get(channel) {
+        if let Some(places) = self.lock().by_channel.get_mut(channel) {
             for place in places {
                 locks.push(place.lock.clone());
             }
         }
-        for lock in locks {
+        for lock in &locks {
             events.next_in_line(&lock.key, &lock.owner, Duration::ZERO);
         }
     }
@@ -100,6 +100,11 @@ impl Contenders {
         // Each change leaves it whole.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// `Vec::retain`, compiled once for all conditions.
+fn retain(places: &mut Vec<Place>, keep: &dyn Fn(&Place) -> bool) {
+    places.retain(keep);
 }
 
 const TIDY_FROM: usize = 1000;

@@ -10,10 +10,10 @@ use tokio::runtime::Handle;
 
 use self::channel::RedissonChannel;
 use self::contenders::Contenders;
-use self::listener::RedissonListener;
 use super::channel::RedisChannel;
 use super::config::RedisConfig;
 use super::format::LockFormat;
+use super::listener::Listener;
 use super::per_runtime::{RuntimeChannels, no_runtime};
 use super::server::Server;
 use crate::backend::{
@@ -23,7 +23,6 @@ use crate::util::clock::Clock;
 
 mod channel;
 pub(super) mod contenders;
-mod listener;
 pub(super) mod names;
 pub(super) mod reply;
 #[cfg(test)]
@@ -74,10 +73,10 @@ impl Backend for RedissonBackend {
         Box::pin(async move {
             Handle::try_current().map_err(|_| no_runtime())?;
             let contenders = Arc::new(Contenders::default());
-            let listener = Arc::new(RedissonListener::new(events, Arc::clone(&contenders)));
+            let listener = Arc::new(Listener::new(events, Some(Arc::clone(&contenders))));
             let every_lock = Arc::from(names::EVERY_CHANNEL);
-            let redis = RedisChannel::open(&server, listener, Some(&every_lock)).await?;
-            Ok(Arc::new(RedissonChannel::new(Arc::new(redis), Some(contenders))) as _)
+            let redis = RedisChannel::open(server, listener, Some(every_lock)).await?;
+            Ok(Arc::new(RedissonChannel::new(redis, Some(contenders))) as _)
         })
     }
 
@@ -90,6 +89,6 @@ impl Backend for RedissonBackend {
     }
 
     fn take_warnings(&self) -> Vec<StoreWarning> {
-        self.server.take_warning().into_iter().collect()
+        self.server.take_warnings()
     }
 }

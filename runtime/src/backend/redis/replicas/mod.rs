@@ -127,9 +127,8 @@ impl<C: Channel + ?Sized + 'static> Channel for ReplicatedChannel<C> {
     }
 
     fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
-        let renewal = Renewal::new(lock.clone(), lease);
         let took = |answer: &Acquired| *answer == Acquired::Granted;
-        self.connection.and_replicas(self.main.acquire(lock, lease), renewal, took)
+        self.connection.and_replicas(self.main.acquire(lock, lease), lock, lease, took)
     }
 
     fn contend(
@@ -138,24 +137,18 @@ impl<C: Channel + ?Sized + 'static> Channel for ReplicatedChannel<C> {
         lease: Duration,
         keep: Duration,
     ) -> BoxFuture<StoreResult<Contended>> {
-        let renewal = Renewal::new(lock.clone(), lease);
         let took = |answer: &Contended| *answer == Contended::Granted;
-        self.connection.and_replicas(self.main.contend(lock, lease, keep), renewal, took)
+        self.connection.and_replicas(self.main.contend(lock, lease, keep), lock, lease, took)
     }
 
     fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>> {
         // A renewal never makes a TTL shorter. The token, too, must not be forgotten.
-        let renewal = Renewal::new(lock.clone(), take.unwrap_or(Duration::ZERO));
-        let took = |answer: &Drawn| matches!(answer, Drawn::Token(_));
-        self.connection.and_replicas(self.main.draw(lock, take), renewal, took)
+        let lease = take.unwrap_or(Duration::ZERO);
+        self.connection.and_replicas(self.main.draw(lock, take), lock, lease, is_token)
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
-        if batch.is_empty() {
-            return Box::pin(async { Ok(Vec::new()) });
-        }
-        let (connection, batch) = (Arc::clone(&self.connection), batch.to_vec());
-        Box::pin(async move { connection.acknowledge(batch).await })
+        self.connection.acknowledge(batch.to_vec())
     }
 
     // Replicas that miss a release have the lock for the rest of its lease, which harms nobody.
@@ -213,9 +206,8 @@ impl AdminChannel for ReplicatedChannel<dyn AdminChannel> {
         lock: &Lock,
         lease: Duration,
     ) -> BoxFuture<StoreResult<Replaced>> {
-        let renewal = Renewal::new(lock.clone(), lease);
         let took = |answer: &Replaced| matches!(answer, Replaced::Done { .. });
-        self.connection.and_replicas(self.main.replace(former, lock, lease), renewal, took)
+        self.connection.and_replicas(self.main.replace(former, lock, lease), lock, lease, took)
     }
 
     fn announce(&self, key: &Arc<str>) -> BoxFuture<StoreResult<()>> {
@@ -233,9 +225,7 @@ impl NodeChannel for ReplicatedChannel<dyn NodeChannel> {
     }
 
     fn raise(&self, lock: &Lock, token: u64) -> BoxFuture<StoreResult<Drawn>> {
-        let renewal = Renewal::new(lock.clone(), Duration::ZERO);
-        let took = |answer: &Drawn| matches!(answer, Drawn::Token(_));
-        self.connection.and_replicas(self.main.raise(lock, token), renewal, took)
+        self.connection.and_replicas(self.main.raise(lock, token), lock, Duration::ZERO, is_token)
     }
 }
 
@@ -249,4 +239,8 @@ impl<C: fmt::Debug + ?Sized> fmt::Debug for ReplicatedChannel<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("ReplicatedChannel").field(&&self.main).finish()
     }
+}
+
+fn is_token(answer: &Drawn) -> bool {
+    matches!(answer, Drawn::Token(_))
 }

@@ -9,11 +9,13 @@ use std::time::Duration;
 use tokio::runtime::{self, Handle};
 use tokio::sync::oneshot;
 
+use crate::backend::redis::batch::renew::{Renewing, groups};
 use crate::backend::redis::per_runtime::no_runtime;
 use crate::backend::{
-    Backend, BoxFuture, PrimaryChannel, Renewal, Renewed, StoreError, StoreErrorKind, StoreResult,
+    Backend, BoxFuture, Lock, PrimaryChannel, Renewal, Renewed, StoreError, StoreErrorKind,
+    StoreResult,
 };
-use crate::util::group::{by_group, pick, put_back};
+use crate::util::group::{pick, put_back};
 use crate::util::join::all;
 use crate::util::task;
 
@@ -58,10 +60,12 @@ impl WaitConnections {
             rounds: Mutex::default(),
         });
         // Those of runtimes that ended are closed.
-        let (open, closed): (Vec<_>, Vec<_>) = std::mem::take(&mut *connections)
-            .into_iter()
-            .partition(|(_, connection)| connection.channel.is_open());
-        *connections = open;
+        let mut closed = Vec::new();
+        for index in (0..connections.len()).rev() {
+            if !connections[index].1.channel.is_open() {
+                closed.push(connections.swap_remove(index));
+            }
+        }
         connections.push((runtime, Arc::clone(&connection)));
         drop(connections);
         drop(closed);
@@ -105,62 +109,69 @@ impl WaitConnection {
     pub(crate) fn and_replicas<T: Send + 'static>(
         self: &Arc<Self>,
         request: BoxFuture<StoreResult<T>>,
-        renewal: Renewal,
+        lock: &Lock,
+        lease: Duration,
         took: fn(&T) -> bool,
     ) -> BoxFuture<StoreResult<T>> {
-        let connection = Arc::clone(self);
+        let replicated = Arc::clone(self).replicate(Renewal::new(lock.clone(), lease));
         Box::pin(async move {
             let answer = request.await?;
             if took(&answer) {
-                match connection.acknowledge(vec![renewal]).await?.first() {
-                    Some(renewed) if renewed.is_renewed() => {}
-                    _ => return Err(gone()),
-                }
+                replicated.await?;
             }
             Ok(answer)
         })
     }
 
+    /// Waits until enough replicas have a lock that was just granted.
+    async fn replicate(self: Arc<Self>, renewal: Renewal) -> StoreResult<()> {
+        let shard = self.channel.shard(&renewal.lock.key);
+        match self.acknowledge_on(shard, vec![renewal]).await?.first() {
+            Some(renewed) if renewed.is_renewed() => Ok(()),
+            _ => Err(gone()),
+        }
+    }
+
     /// Renews locks, and returns once enough replicas have the renewal and everything before it. A lock that
     /// they do not get in time is [`Unanswered`](Renewed::Unanswered).
-    pub(crate) async fn acknowledge(
-        self: &Arc<Self>,
-        renewals: Vec<Renewal>,
-    ) -> StoreResult<Vec<Renewed>> {
-        let shards = by_group(&mut renewals.iter().map(|it| self.channel.shard(&it.lock.key)));
-        if shards.len() < 2 {
-            let shard = shards.first().map_or(0, |(shard, _)| *shard);
-            return self.acknowledge_on(shard, renewals).await;
-        }
-        let mut parts = Vec::new();
-        for (shard, positions) in &shards {
-            parts.push(Box::pin(self.acknowledge_on(*shard, pick(&renewals, positions))));
-        }
-        let answers = all(parts).await;
-        let mut renewed = vec![Renewed::Unanswered; renewals.len()];
-        let mut failure = None;
-        for ((_, positions), answer) in shards.iter().zip(answers) {
-            match answer {
-                Ok(part) => put_back(&mut renewed, positions, part),
-                Err(error) => failure = Some(error),
+    pub(crate) fn acknowledge(self: &Arc<Self>, renewals: Vec<Renewal>) -> Renewing {
+        let connection = Arc::clone(self);
+        Box::pin(async move {
+            let shards = groups(&renewals, &|renewal| connection.channel.shard(&renewal.lock.key));
+            if let [(shard, _)] = shards[..] {
+                return connection.acknowledge_on(shard, renewals).await;
             }
-        }
-        match failure {
-            Some(error) if is_unanswered(&renewed) => Err(error),
-            _ => Ok(renewed),
-        }
+            let mut parts: Vec<Renewing> = Vec::new();
+            for (shard, positions) in &shards {
+                let part = pick(&renewals, positions);
+                parts.push(Box::pin(Arc::clone(&connection).acknowledge_on(*shard, part)));
+            }
+            let answers = all(parts).await;
+            let mut renewed = vec![Renewed::Unanswered; renewals.len()];
+            let mut failure = None;
+            for ((_, positions), answer) in shards.iter().zip(answers) {
+                match answer {
+                    Ok(part) => put_back(&mut renewed, positions, part),
+                    Err(error) => failure = Some(error),
+                }
+            }
+            match failure {
+                Some(error) if is_unanswered(&renewed) => Err(error),
+                _ => Ok(renewed),
+            }
+        })
     }
 
     /// [Acknowledges](Self::acknowledge) locks of one shard.
     async fn acknowledge_on(
-        self: &Arc<Self>,
+        self: Arc<Self>,
         shard: usize,
         renewals: Vec<Renewal>,
     ) -> StoreResult<Vec<Renewed>> {
         let (report, outcome) = oneshot::channel();
         if self.wait_for_round(shard, Waiter { renewals, report }) {
             // A task of its own, since the caller that starts it may leave before the others.
-            let rounds = Rounds { connection: Arc::clone(self), shard, ended: false };
+            let rounds = Rounds { connection: Arc::clone(&self), shard, ended: false };
             task::spawn(Box::pin(rounds.run()));
         }
         outcome.await.unwrap_or_else(|_| Err(ended()))
@@ -169,8 +180,8 @@ impl WaitConnection {
     /// Adds a caller to the next round. Whether it has to start the rounds of the shard.
     fn wait_for_round(&self, shard: usize, waiter: Waiter) -> bool {
         let mut rounds = self.rounds();
-        if let Some((_, next)) = rounds.iter_mut().find(|(known, _)| *known == shard) {
-            next.push(waiter);
+        if let Some(at) = position(&rounds, shard) {
+            rounds[at].1.push(waiter);
             return false;
         }
         rounds.push((shard, vec![waiter]));
@@ -180,7 +191,7 @@ impl WaitConnection {
     /// The callers of the next round. If nobody waits, the rounds of the shard are over.
     fn take_round(&self, shard: usize) -> Vec<Waiter> {
         let mut rounds = self.rounds();
-        let Some(at) = rounds.iter().position(|(known, _)| *known == shard) else {
+        let Some(at) = position(&rounds, shard) else {
             return Vec::new();
         };
         let next = &mut rounds[at].1;
@@ -202,6 +213,10 @@ impl WaitConnection {
     }
 }
 
+fn position(rounds: &[(usize, Vec<Waiter>)], shard: usize) -> Option<usize> {
+    rounds.iter().position(|(known, _)| *known == shard)
+}
+
 /// The task that runs the rounds of a shard. If it is dropped, the callers that wait get an error.
 struct Rounds {
     connection: Arc<WaitConnection>,
@@ -213,24 +228,27 @@ impl Rounds {
     async fn run(mut self) {
         let WaitConnection { channel, requirement, .. } = &*Arc::clone(&self.connection);
         loop {
-            let mut round = self.connection.take_round(self.shard);
-            if round.is_empty() {
+            let waiters = self.connection.take_round(self.shard);
+            if waiters.is_empty() {
                 // The next caller starts a new task.
                 self.ended = true;
                 return;
             }
-            // Some callers may have left.
-            round.retain(|waiting| !waiting.report.is_closed());
-            let mut all = Vec::new();
-            for waiting in &round {
-                all.extend_from_slice(&waiting.renewals);
+            let (mut round, mut all) = (Vec::new(), Vec::new());
+            for waiter in waiters {
+                // Some callers may have been cancelled.
+                if !waiter.report.is_closed() {
+                    for renewal in &waiter.renewals {
+                        all.push(renewal.clone());
+                    }
+                    round.push(waiter);
+                }
             }
             if all.is_empty() {
                 continue;
             }
             let reply =
                 channel.renew_on_replicas(&all, requirement.replicas, requirement.within).await;
-            let reply = reply.map(|(renewed, acknowledged)| Round { renewed, acknowledged });
             let mut begin = 0;
             for Waiter { renewals, report } in round {
                 let part = begin..begin + renewals.len();
@@ -248,26 +266,20 @@ impl Drop for Rounds {
             return;
         }
         let mut rounds = self.connection.rounds();
-        let at = rounds.iter().position(|(known, _)| *known == self.shard);
+        let at = position(&rounds, self.shard);
         let stranded = at.map(|at| rounds.swap_remove(at));
         drop(rounds);
         drop(stranded);
     }
 }
 
-/// The answer to a round.
-struct Round {
-    renewed: Vec<Renewed>,
-    acknowledged: u32,
-}
-
 /// The answer for one caller's part of a round.
 fn answer_for(
-    reply: &StoreResult<Round>,
+    reply: &StoreResult<(Vec<Renewed>, u32)>,
     requirement: Requirement,
     part: Range<usize>,
 ) -> StoreResult<Vec<Renewed>> {
-    let Round { renewed, acknowledged } = reply.as_ref().map_err(Clone::clone)?;
+    let (renewed, acknowledged) = reply.as_ref().map_err(Clone::clone)?;
     let mut part = renewed[part].to_vec();
     if is_unanswered(&part) {
         return Err(unanswered());
