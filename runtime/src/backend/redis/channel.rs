@@ -1,4 +1,4 @@
-//! A connection as the lock sees it: requests in, answers out.
+//! Implements the `Channel` traits on one Redis connection.
 
 use std::fmt;
 use std::sync::Arc;
@@ -38,18 +38,18 @@ pub(crate) struct RedisChannel {
     releases: Arc<Batcher<Release>>,
 }
 
-/// How a channel hears of grants.
+/// Whether a channel receives grant notifications.
 enum Subscription {
-    /// Not at all: the server does not let it subscribe.
+    /// No: the server does not allow it to subscribe.
     Denied,
-    /// Not at all: it was not opened to listen.
+    /// No: it was not opened with `open_listening`.
     NotListening,
-    /// By messages on this channel of the server's.
+    /// Yes, on the pub/sub channel of this name.
     Subscribed(Arc<str>),
 }
 
 impl RedisChannel {
-    /// Opens a connection of its own for `owner`, which hears of grants on `name` if there is one.
+    /// Opens a new connection for `owner`, and subscribes to the pub/sub channel `name`, if any.
     pub(crate) async fn open(
         server: Arc<Server>,
         owner: Arc<dyn Owner>,
@@ -82,8 +82,8 @@ impl RedisChannel {
         &self.connection
     }
 
-    /// Remembers what `releasing` released for the next master, where there may be one. `released` is its part
-    /// of the answer.
+    /// With sentinels, records the release so that it can be repeated after a failover. `released`
+    /// extracts the outcome from the answer of `releasing`.
     #[cfg_attr(not(feature = "sentinel"), expect(clippy::unused_self))]
     pub(super) fn remembered<T: Send + 'static>(
         &self,
@@ -131,7 +131,7 @@ impl Channel for RedisChannel {
         let mode = self.connection.server.acquire_mode();
         let acquire = Acquire { lock: lock.clone(), lease, mode, fenced: false };
         self.acquires.send(&self.connection, acquire, |taken, connection| {
-            // Only a transaction may do nothing, and this is none.
+            // Only a transaction yields `None`, and an unfenced acquire uses no transaction.
             let taken =
                 taken.ok_or_else(|| reply::unexpected(&Value::Nil, connection.address()))?;
             Ok(taken.acquired)
@@ -216,7 +216,7 @@ impl Channel for RedisChannel {
     }
 
     fn delivers_events(&self) -> bool {
-        // A client that may not publish tells no contender, so all of them go by their timers.
+        // Without the right to publish, releases notify nobody, so all contenders poll.
         matches!(self.subscription, Subscription::Subscribed(_))
             && self.connection.server.publishes()
     }
@@ -301,7 +301,7 @@ impl PrimaryChannel for RedisChannel {
     ) -> BoxFuture<StoreResult<(Vec<Renewed>, u32)>> {
         let (connection, renewing) = (Arc::clone(&self.connection), self.renew(batch));
         Box::pin(async move {
-            // One after the other: a script that had to be sent again would come after the WAIT.
+            // Not pipelined: a script that had to be resent would arrive after the `WAIT`.
             let renewed = renewing.await?;
             let reply = connection.send(&Request::wait(replicas, within), SendMode::Plain).await?;
             Ok((renewed, reply::acknowledged(reply, connection.address())?))

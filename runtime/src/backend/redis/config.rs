@@ -1,4 +1,4 @@
-//! Which Redis, and how long it may take.
+//! The address, credentials and timeouts of a Redis server, and parsing them from a URL.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 #[derive(Clone, Debug)]
 pub(crate) struct RedisConfig {
     pub(crate) endpoint: Endpoint,
-    /// Asked at each connection, instead of what the URL says.
+    /// Called for each new connection; overrides the credentials in the URL.
     pub(crate) credentials: Option<AskCredentials>,
     /// Encrypts connections to endpoints that ask for it.
     #[cfg(feature = "tls")]
@@ -33,7 +33,7 @@ pub(crate) struct RedisConfig {
     /// Bounds each request. 1 second unless set: a renewal every third of the default lease has
     /// time for several.
     pub(crate) response_timeout: Duration,
-    /// How long a client has to confirm a place beside others that it is granted.
+    /// How long a client has to confirm a shared hold that it was granted.
     pub(crate) claim: Duration,
     pub(crate) format: LockFormat,
 }
@@ -98,7 +98,7 @@ impl RedisConfig {
         Self { connect_timeout, response_timeout, ..self }
     }
 
-    /// Gets what an encrypted connection needs ready, once for all connections.
+    /// Builds the TLS configuration, once for all connections.
     #[cfg(feature = "tls")]
     pub(crate) fn secured(self, pem: &Pem) -> StoreResult<Self> {
         let is_ours = |info: &ConnectionInfo| {
@@ -139,7 +139,7 @@ fn from_tls_url(url: &str, rest: &str) -> StoreResult<RedisConfig> {
                       builder's tls_root_cert, and a # in a password as %23";
         return Err(unusable(url, reason, form));
     }
-    // The client crate knows the scheme only with TLS of its own.
+    // The `redis` crate accepts `rediss://` only if its own TLS feature is on.
     let info = format!("redis://{rest}").into_connection_info();
     let info = info.map_err(|error| unusable(url, &reason(&error), form))?;
     Ok(RedisConfig::at(Endpoint::Fixed(over_tls(with_our_settings(info)))))

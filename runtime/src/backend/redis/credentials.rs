@@ -1,4 +1,4 @@
-//! User and password that are asked for whenever a connection is opened.
+//! Credentials that a callback supplies for each new connection.
 
 use std::error::Error;
 use std::fmt;
@@ -34,7 +34,7 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// Why there are none.
+/// The error of the credentials callback.
 pub(crate) type AskError = Box<dyn Error + Send + Sync>;
 
 /// Asks the user's code for credentials.
@@ -48,7 +48,7 @@ impl AskCredentials {
         Self(Arc::new(ask))
     }
 
-    /// Puts the present credentials in the place of those of the URL.
+    /// Replaces the credentials from the URL with fresh ones from the callback.
     pub(crate) async fn fill_in(&self, info: ConnectionInfo) -> StoreResult<ConnectionInfo> {
         let Credentials { username, password } = (self.0)().await.map_err(|error| {
             let text = format!("the credentials for redis could not be had: {error}");

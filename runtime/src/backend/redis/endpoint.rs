@@ -14,7 +14,7 @@ pub(crate) enum Endpoint {
 }
 
 impl Endpoint {
-    /// For messages, while nobody knows where the server is.
+    /// Names the endpoint in error messages until the server's address is known.
     pub(crate) fn name(&self) -> String {
         match self {
             Self::Fixed(info) => info.addr().to_string(),
@@ -32,7 +32,7 @@ impl Endpoint {
         }
     }
 
-    /// Every server that is named, once each.
+    /// Every configured server, once each.
     #[cfg_attr(not(any(test, feature = "cluster", feature = "tls")), expect(dead_code))]
     pub(crate) fn infos(&self) -> impl Iterator<Item = &ConnectionInfo> {
         match self {

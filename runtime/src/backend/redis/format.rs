@@ -1,21 +1,22 @@
-//! In which form locks stand in the store.
+//! The format in which locks are stored.
 
 use crate::backend::SpecialKind;
 
-/// In which form locks stand in Redis, for [`LockClientBuilder::format`](crate::LockClientBuilder::format).
+/// The format in which locks are stored in Redis, for
+/// [`LockClientBuilder::format`](crate::LockClientBuilder::format).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LockFormat {
-    /// That of this library, with a queue in which those who wait take turns.
+    /// This library's own format, with a queue in which waiters take turns.
     #[default]
     Distlock,
-    /// That of `RLock` in [Redisson](https://redisson.pro): Java services and this client exclude each other, and wake
-    /// each other. See [beside Redisson](crate::guide::redisson).
+    /// The format of `RLock` in [Redisson](https://redisson.pro): Java services and this client
+    /// exclude each other, and wake each other. See [beside Redisson](crate::guide::redisson).
     Redisson,
 }
 
 impl LockFormat {
-    /// Why there are no locks of that kind in this format.
+    /// The error message, if this format does not support locks of that kind.
     pub(super) fn refuses(self, kind: SpecialKind) -> Option<&'static str> {
         (self == Self::Redisson).then_some(match kind {
             SpecialKind::Group => {
@@ -31,7 +32,7 @@ impl LockFormat {
         })
     }
 
-    /// Why locks in this format cannot be listed or taken from their holders.
+    /// The error message, if locks in this format cannot be listed or taken from their holders.
     pub(super) fn lacks_admin(self) -> Option<&'static str> {
         (self == Self::Redisson).then_some(
             "a lock that is shared with Redisson can be inspected, but not listed or taken from its holder: Redisson's \

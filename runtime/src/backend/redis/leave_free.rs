@@ -29,7 +29,7 @@ struct LeaveFreeChannel {
     pauses: Arc<Pauses>,
 }
 
-/// The keys that this client leaves alone for now.
+/// The keys that this client has just released and must not acquire yet.
 struct Pauses {
     length: Duration,
     clock: Clock,
@@ -37,7 +37,7 @@ struct Pauses {
 }
 
 struct Pause {
-    /// The owner whose release began it.
+    /// The owner whose release started the pause.
     owner: Arc<str>,
     until: Timestamp,
 }
@@ -92,7 +92,8 @@ impl Backend for LeaveFreeBackend {
 }
 
 impl LeaveFreeChannel {
-    /// Frees the lock by `release`, which takes a claim, and wakes the next contender.
+    /// Frees the lock and wakes the next contender. `release` sends a release with the given claim
+    /// time; zero grants the lock to nobody.
     fn free(
         &self,
         lock: &Lock,
@@ -106,19 +107,19 @@ impl LeaveFreeChannel {
         let waking = self.store.wake(&lock.key, claim + self.pauses.length);
         let (pauses, lock) = (Arc::clone(&self.pauses), lock.clone());
         Box::pin(async move {
-            // The next caller of this process does not wait for the answer.
+            // Pause before sending: the next local caller does not wait for the reply.
             pauses.begin(&lock, Duration::ZERO);
             let sent_at = pauses.clock.now();
             let released = freeing.await.inspect_err(|_| pauses.cancel(&lock))?;
             if released == Released::Freed {
-                // The moment counts from when the key is surely free. The next contender's begins a round trip later,
-                // and its request takes another.
+                // Restart the pause now that the key is surely free. The next contender's delay
+                // starts one round trip later, and its request takes another.
                 pauses.begin(&lock, 2 * pauses.clock.now().since(sent_at));
             } else {
                 pauses.cancel(&lock);
             }
             if matches!(released, Released::Freed | Released::Gone) {
-                // If this fails, contenders go by their timers, as when the message is lost.
+                // If this fails, contenders fall back on polling, as after a lost message.
                 drop(waking.await);
             }
             Ok(released)
@@ -185,8 +186,8 @@ impl Channel for LeaveFreeChannel {
     }
 
     fn release_in_order(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
-        // Nobody may be left to read the answer, as when the program ends: the next contender is also told in the same
-        // write, and looks only after the moment.
+        // The reply may never be read, for example if the program exits. So also notify the next
+        // contender in the same write; it asks for the lock only after the pause.
         let telling = self.store.wake(&lock.key, claim + self.pauses.length);
         let freeing = self.free(lock, claim, &|claim| self.store.release_in_order(lock, claim));
         Box::pin(async move { tokio::join!(biased; telling, freeing).1 })
@@ -206,7 +207,8 @@ impl Channel for LeaveFreeChannel {
 }
 
 impl Pauses {
-    /// Begins a pause, or begins it anew. That of another owner goes on as it is: this one is a waiter that gave up.
+    /// Starts or restarts a pause. Does nothing during another owner's pause: then `lock` belongs
+    /// to a waiter that gave up.
     fn begin(&self, lock: &Lock, longer: Duration) {
         if self.holder(lock).is_some() {
             return;
@@ -215,7 +217,7 @@ impl Pauses {
         let mut by_key = self.by_key();
         if by_key.len() == by_key.capacity() {
             by_key.retain(|_, pause| pause.until > now);
-            // So that as many pauses begin until the next time as were looked at.
+            // Amortizes the sweep: at least `left` inserts pass before the next sweep.
             let left = by_key.len();
             by_key.reserve(left);
         }
@@ -223,7 +225,7 @@ impl Pauses {
         by_key.insert(Arc::clone(&lock.key), pause);
     }
 
-    /// The owner did not have the lock, so nothing became free.
+    /// Ends the owner's pause, because its release failed or freed nothing.
     fn cancel(&self, lock: &Lock) {
         let mut by_key = self.by_key();
         if by_key.get(&lock.key).is_some_and(|pause| pause.owner == lock.owner) {
@@ -240,7 +242,7 @@ impl Pauses {
     }
 
     fn by_key(&self) -> MutexGuard<'_, HashMap<Arc<str>, Pause>> {
-        // Each change leaves it whole.
+        // Poisoning is harmless: no update leaves the data inconsistent.
         self.by_key.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -251,5 +253,6 @@ impl fmt::Debug for Pauses {
     }
 }
 
-/// The next contender has so long to hear of the release and to ask, before the client that released asks again.
+/// How long the next contender has to receive the notification and ask for the lock, before the
+/// releasing client asks again.
 const HEAD_START: Duration = Duration::from_millis(5);

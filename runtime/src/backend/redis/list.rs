@@ -1,7 +1,7 @@
 //! Finding the held locks of a server, page by page.
 //!
-//! `SCAN` finds strings by their keys. They may be anything, and very large, so a script says which of them are locks,
-//! and only those are sent.
+//! `SCAN` finds the keys of string values. A value may be anything, and very large, so a script
+//! picks out the locks and returns only those.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::backend::{BoxFuture, StoreErrorKind, StoreResult};
 use crate::util::group::{by_group, pick};
 use crate::util::join::all;
 
-/// Keys with those who hold them, and where the next page begins: 0 after the last one.
+/// Returns one page of locks, and the cursor of the next page: 0 after the last page.
 pub(super) async fn page(
     connection: &Arc<Connection>,
     prefix: &str,
@@ -74,14 +74,14 @@ fn concat(parts: Vec<StoreResult<HeldLocks>>) -> StoreResult<HeldLocks> {
     Ok(locks)
 }
 
-/// Whether the text under a key stands for several holders, `shared+<limit>/<id>`.
+/// Whether the value under a key names a group of holders: `shared+<limit>/<id>`.
 fn is_group(owner: &str) -> bool {
     let limit = owner.strip_prefix("shared+").and_then(|rest| rest.split_once('/'));
     limit.is_some_and(|(limit, _)| limit.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// A script over so many keys takes a server some 0.2 ms.
+/// Keys per script call. A call of this size takes the server about 0.2 ms.
 const READ_AT_ONCE: usize = 250;
 
-/// So many holders of one lock are named in a list.
+/// The maximum number of holders listed for one lock.
 const HOLDERS_IN_LIST: usize = 100;

@@ -1,4 +1,4 @@
-//! The driver's connection, on which the server tells of grants.
+//! Passes pub/sub messages and disconnects from the driver's connection to the driver.
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -13,7 +13,7 @@ pub(crate) struct Listener {
     events: Weak<dyn Events>,
     /// The local waiters, if the locks and messages are in Redisson's format.
     redisson: Option<Arc<Contenders>>,
-    /// Set once messages may come, so that their loss matters.
+    /// Set once the connection is open. From then on a disconnect may lose messages.
     opened: OnceLock<()>,
 }
 
@@ -29,7 +29,7 @@ impl Owner for Listener {
     }
 
     fn closed(&self, _connection: &ConnectionState) {
-        // If it was never opened, the attempt ends with an error.
+        // If the connection never opened, the caller of `open` gets an error instead.
         if self.opened.get().is_some()
             && let Some(events) = self.events.upgrade()
         {

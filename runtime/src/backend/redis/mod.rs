@@ -1,12 +1,12 @@
 //! Locks in Redis.
 //!
-//! Decides how a request becomes a command or a script, when a connection is of no more use, and what a reply
-//! means. When to ask, and when to connect again, is up to the rooms above.
+//! This module turns requests into commands and scripts, parses the replies, and detects dead
+//! connections. The modules above decide when to send and when to reconnect.
 //!
-//! A client has one connection for each runtime that calls it (`per_runtime`), and one that listens for the
-//! driver (`listener`). A `channel` sends each request on its `connection`, some of them in a `batch`.
-//! `command` has what is sent and what the replies mean. Where the server is (`endpoint`) is found out anew for
-//! each connection.
+//! A client has one connection for each runtime that calls it (`per_runtime`), and one that listens
+//! for the driver (`listener`). A `channel` sends each request on its `connection`, some of them in
+//! a `batch`. `command` builds requests and parses replies. The server's address (`endpoint`) is
+//! resolved again for each connection.
 
 use std::sync::{Arc, Weak};
 
@@ -67,12 +67,12 @@ pub(crate) use self::replicas::ReplicatedBackend;
 pub(crate) struct RedisBackend {
     server: Arc<Server>,
     runtimes: RuntimeChannels,
-    /// The channel of the server's on which this client hears of grants.
+    /// The pub/sub channel on which this client is notified of grants.
     name: Arc<str>,
 }
 
 impl RedisBackend {
-    /// Connects to nothing yet.
+    /// Creates the backend without connecting.
     pub(crate) fn new(config: RedisConfig) -> Self {
         Self {
             server: Arc::new(Server::new(config)),

@@ -17,7 +17,7 @@ pub(crate) struct RuntimeChannels {
     losses: Arc<Losses>,
 }
 
-/// Told when a connection is lost.
+/// The receiver of notifications about lost connections.
 type Losses = OnceLock<Weak<dyn Events>>;
 
 type Channels = Pool<runtime::Id, Arc<RedisChannel>, StoreError>;
@@ -28,9 +28,9 @@ impl RuntimeChannels {
         self.channels.get(&Handle::try_current().ok()?.id())
     }
 
-    /// From now on `events` is told when a connection is lost: what is held may be lost with it.
+    /// Notifies `events` whenever a connection is lost, since held locks may be lost too.
     pub(crate) fn tell_losses_to(&self, events: Weak<dyn Events>) {
-        // Once for each client.
+        // Each client calls this only once.
         let _ = self.losses.set(events);
     }
 

@@ -1,4 +1,4 @@
-//! Releases again, at a new master, what its predecessor released too late for it to know.
+//! Repeats recent releases on a new master, since the old master may not have replicated them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::backend::{Lock, Released, StoreError, StoreErrorKind, StoreResult};
 use crate::util::instance::limit_of;
 use crate::util::task;
 
-/// Remembers what was released on `connection`. Fails if its server had been replaced by then.
+/// Records a release made on `connection`. Fails if its server had been replaced by then.
 pub(crate) fn remember(
     connection: &Connection,
     lock: Lock,
@@ -29,8 +29,8 @@ pub(crate) fn remember(
     Ok(())
 }
 
-/// Releases on a new connection what earlier masters released lately. Nobody waits for it: a lock whose
-/// release fails here ends with its lease.
+/// Repeats on a new connection the recent releases of earlier masters. Runs in the background: at
+/// worst, a lock whose release fails here expires with its lease.
 pub(crate) fn release_again(connection: &Arc<Connection>) {
     let epoch = connection.state().epoch();
     let (locks, claim) = connection.server.recent_releases.take_before(epoch);
@@ -53,7 +53,7 @@ pub(crate) fn release_again(connection: &Arc<Connection>) {
                 locks => release::several(&connection, locks, claim).await.map(drop),
             };
             if answered.is_err() {
-                // For the next connection, which may be to yet another master.
+                // Retry on the next connection, which may lead to yet another master.
                 connection.server.recent_releases.put_back(locks, claim);
             }
         }

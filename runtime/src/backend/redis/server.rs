@@ -17,34 +17,33 @@ use crate::backend::{StoreResult, StoreWarning};
 pub(crate) struct Server {
     pub(crate) config: RedisConfig,
     pub(crate) dialer: Dialer,
-    /// For messages, where no connection is open.
+    /// Names the server in error messages while no connection is open.
     pub(crate) name: Arc<str>,
-    /// The name and version that the server last told: after a failover it may be another one.
+    /// The name and version from the latest `HELLO` reply. A failover may change them.
     version: Mutex<String>,
-    /// Whether the server is older than Redis 7, as far as is known. A reader that sees the former value
-    /// sends a command that the server does not know, and learns it from the answer.
+    /// Whether the server is known to be older than Redis 7. Relaxed: after a stale read, the
+    /// client sends an unsupported command and learns the truth from the error.
     old: AtomicBool,
-    /// Whether the server says itself that it is not. As above.
+    /// Whether the server's `HELLO` reply shows that it is not old. Relaxed, like `old`.
     says_new: AtomicBool,
-    /// Set once the server turned out to take no script with keys of several hash slots, or is known as a node
-    /// of a cluster.
+    /// Set once the server refused keys of several hash slots, or is known to be a cluster node.
     clustered: OnceLock<()>,
     /// Set once the server, or a proxy in front of it, refused RESP3.
     resp2: OnceLock<()>,
     /// Set once the server refused a script that uses keys without declaring them.
     #[cfg(feature = "cluster")]
     declares_keys: OnceLock<()>,
-    /// The address at which the user's rights were last found out.
+    /// The address at which the user's rights were last checked.
     rights_at: Mutex<Option<Arc<str>>>,
-    /// Set once the server turned out not to say whether it is a master.
+    /// Set once a `HELLO` reply did not say whether the server is a master.
     hides_role: OnceLock<()>,
-    /// Whether the user may publish on ordinary channels, and on those of a shard. Read before any connection
-    /// was opened they say yes.
+    /// Whether the user may publish on ordinary and on sharded channels. Both are true until the
+    /// first connection has checked.
     publishes: AtomicBool,
     publishes_sharded: AtomicBool,
     /// Set once the server was asked what it does when its memory is full.
     asked_for_eviction: OnceLock<()>,
-    /// The answer, if it puts locks at risk, until the user has been warned.
+    /// The eviction policy, if it puts locks at risk. Cleared when the user is warned.
     evicting_policy: Mutex<Option<String>>,
     /// Finds the master and watches over it, if sentinels monitor the server.
     #[cfg(feature = "sentinel")]
@@ -93,7 +92,7 @@ impl Server {
         }
     }
 
-    /// Finds out where the server is, in a part of the connect time-out.
+    /// Resolves the server's address, within a part of the connect timeout.
     #[cfg_attr(not(feature = "sentinel"), expect(clippy::unused_async))]
     pub(crate) async fn find(&self) -> StoreResult<FoundServer> {
         #[cfg(feature = "sentinel")]
@@ -104,11 +103,11 @@ impl Server {
         Ok(FoundServer { info, address, epoch: 0 })
     }
 
-    /// Notes what the server says of itself.
+    /// Records the version from a `HELLO` reply.
     pub(crate) fn greeted(&self, greeting: &Greeting) {
-        // One assignment each: whole at any time.
+        // Poisoning is harmless: no update leaves the data inconsistent.
         let mut version = self.version.lock().unwrap_or_else(PoisonError::into_inner);
-        // A server that named this version before may have turned out to be older, as a proxy may.
+        // An unchanged version must not undo `mark_old`: a proxy may claim too new a version.
         if *version != greeting.version {
             version.clone_from(&greeting.version);
             self.old.store(greeting.is_old, Ordering::Relaxed);
@@ -116,8 +115,8 @@ impl Server {
         }
     }
 
-    /// How it takes locks. Only a server that says itself that it is new gets several commands in one pipeline:
-    /// none of them could be sent again in other words.
+    /// How to acquire locks on this server. Acquires are pipelined only if the server reports a new
+    /// version, because a pipelined command cannot fall back to a script.
     pub(crate) fn acquire_mode(&self) -> AcquireMode {
         if self.old.load(Ordering::Relaxed) {
             AcquireMode::Script
@@ -128,7 +127,7 @@ impl Server {
         }
     }
 
-    /// What those have who are let in beside others.
+    /// The settings with which scripts grant shared holds to waiters.
     pub(crate) fn claim(&self) -> Claim {
         Claim { claim: self.config.claim, counts: !self.is_clustered() }
     }
@@ -147,7 +146,7 @@ impl Server {
         let _ = self.clustered.set(());
     }
 
-    /// Whether the server tells of messages and disconnects unasked, as far as is known.
+    /// Whether the server is believed to support RESP3, which pushes messages and disconnects.
     pub(crate) fn speaks_resp3(&self) -> bool {
         self.resp2.get().is_none()
     }
@@ -178,8 +177,8 @@ impl Server {
         self.publishes_sharded.load(Ordering::Relaxed)
     }
 
-    /// Whether the user's rights at `address` are still to be found out, and with them whether it is a master,
-    /// where the server does not say.
+    /// Whether a new connection to `address` must check the user's rights. Always true if the
+    /// server hides its role, since the check also detects a replica.
     pub(crate) fn wants_rights(&self, address: &Arc<str>) -> bool {
         self.hides_role.get().is_some() || self.rights_at().as_ref() != Some(address)
     }
@@ -193,7 +192,7 @@ impl Server {
     }
 
     fn rights_at(&self) -> std::sync::MutexGuard<'_, Option<Arc<str>>> {
-        // One assignment.
+        // Poisoning is harmless: no update leaves the data inconsistent.
         self.rights_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -212,14 +211,14 @@ impl Server {
         self.asked_for_eviction.get().is_none()
     }
 
-    /// Notes the answer, which may be that nobody may ask.
+    /// Records the first answer. `None` means a harmless policy, or that `INFO` was refused.
     pub(crate) fn note_eviction(&self, evicting_policy: Option<String>) {
         if self.asked_for_eviction.set(()).is_ok() {
             *self.evicting_policy() = evicting_policy;
         }
     }
 
-    /// A warning if the server may delete locks, once.
+    /// Returns a warning if the server may evict locks. Later calls return `None`.
     pub(crate) fn take_warning(&self) -> Option<StoreWarning> {
         let policy = self.evicting_policy().take()?;
         Some(StoreWarning::Evicts { address: Arc::clone(&self.name), policy })
@@ -233,7 +232,7 @@ impl Server {
     }
 
     fn evicting_policy(&self) -> std::sync::MutexGuard<'_, Option<String>> {
-        // One assignment.
+        // Poisoning is harmless: no update leaves the data inconsistent.
         self.evicting_policy.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,4 +1,4 @@
-//! Helpers for URLs, and what every connection has whatever its URL says.
+//! Helpers for URLs, and the settings that apply to every connection.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use redis::{ConnectionInfo, ProtocolVersion, RedisError};
 
 use crate::backend::{StoreError, StoreErrorKind};
 
-/// Sets what the library needs: RESP3, by which the server tells of disconnects and grants unasked.
+/// Applies the library's settings, notably RESP3, which pushes disconnects and grants.
 pub(crate) fn with_our_settings(info: ConnectionInfo) -> ConnectionInfo {
-    // The library's name would cost two more commands at each connect, and rights for them.
+    // Sending the library's name would cost two more commands per connect, and rights for them.
     let settings =
         info.redis_settings().clone().set_protocol(ProtocolVersion::RESP3).set_skip_set_lib_name();
     let tcp = info
@@ -41,7 +41,7 @@ pub(crate) fn unusable(url: &str, reason: &str, form: &str) -> StoreError {
     )
 }
 
-/// The client crate's reason, without the error's kind, which tells the user nothing.
+/// The `redis` crate's message, without the error kind, which tells the user nothing.
 pub(crate) fn reason(error: &RedisError) -> String {
     let detail = error.detail().map(|detail| format!(" ({detail})")).unwrap_or_default();
     let reason = error.to_string();
@@ -49,7 +49,7 @@ pub(crate) fn reason(error: &RedisError) -> String {
     format!("{}{detail}", reason[..end].to_lowercase())
 }
 
-/// The URL without anything that may be a password, also if it is no URL at all.
+/// Masks anything in `url` that may be a password, even if the URL is malformed.
 fn masked(url: &str) -> String {
     let is_scheme = |at: &usize| {
         url[..*at].chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '.'))
@@ -77,12 +77,12 @@ fn masked(url: &str) -> String {
 
 fn masked_pair(pair: &str) -> String {
     match pair.split_once('=') {
-        // A list of what is shown, and not of what is hidden: `pass` has many spellings.
+        // An allowlist, because `pass` has many spellings.
         Some((name, _)) if !SHOWN.contains(&name) => format!("{name}=***"),
         _ => pair.to_owned(),
     }
 }
 
-/// The settings in the query of a URL that are no secrets.
+/// The query parameters that are not secret.
 const SHOWN: [&str; 5] = ["db", "protocol", "sentinel_tls", "sentinel_user", "user"];
 const KEEPALIVE: Duration = Duration::from_secs(10);

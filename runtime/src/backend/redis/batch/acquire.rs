@@ -17,7 +17,7 @@ use crate::backend::redis::command::{error, reply};
 use crate::backend::redis::connection::{Connection, SendMode};
 use crate::backend::{Acquired, Lock, StoreError, StoreErrorKind, StoreResult};
 
-/// One owner's try to take a free lock.
+/// One owner's attempt to acquire a free lock.
 pub(crate) struct Acquire {
     pub(crate) lock: Lock,
     pub(crate) lease: Duration,
@@ -29,7 +29,7 @@ pub(crate) struct Acquire {
 /// The outcome of an [`Acquire`].
 pub(crate) struct Taken {
     pub(crate) acquired: Acquired,
-    /// The fencing token, drawn whoever has the lock.
+    /// The fencing token. It is drawn even if another owner holds the lock.
     pub(crate) token: Option<CounterReply>,
 }
 
@@ -63,7 +63,7 @@ impl Batched for Acquire {
         acquires: Vec<Self>,
         connection: Arc<Connection>,
     ) -> Vec<StoreResult<Option<Taken>>> {
-        // They fit together.
+        // `fits` ensures that all or none are fenced.
         let fenced = matches!(acquires.first(), Some(Self { fenced: true, .. }));
         let took = match connection.send_all(&pipeline(&acquires, fenced), Role::Takes).await {
             Ok(replies) if fenced => transacted(replies, acquires.len(), &connection),
@@ -99,7 +99,7 @@ fn transacted(
         refusal => return refused(&replies, &refusal.unwrap_or(Value::Nil), connection),
     };
     let token = match executed.pop() {
-        // One each, since a missing one would shift the others.
+        // Require one reply for each acquire, since a missing reply would shift the others.
         _ if executed.len() != count => None,
         Some(Value::BulkString(id)) => fence::counter_reply(&id),
         Some(Value::Nil) => Some(CounterReply::Unready),
@@ -116,8 +116,8 @@ fn transacted(
     }
 }
 
-/// The answers to the acquires of a transaction that the server refused to execute, by what it `queued` its
-/// commands before. Fails if no acquire is the cause.
+/// The answers to the acquires of a transaction whose `EXEC` was refused. `queued` has the replies
+/// to the commands before `EXEC`. Fails if no acquire caused the refusal.
 fn refused(
     queued: &[Value],
     refusal: &Value,

@@ -1,9 +1,9 @@
-//! Sends requests of the same moment together.
+//! Batches concurrent requests.
 //!
-//! A request that is alone goes at once. One that comes while others of its kind are under way, or soon
-//! after that, waits until every task that is ready by now had its turn, and goes with theirs. Under
-//! load that is all of them, and client and server have half of the work. If a task blocks its worker in its
-//! turn, another worker sends the batch.
+//! A lone request is sent at once. A request that arrives while others of its kind are in flight,
+//! or soon after, waits until all ready tasks have run, and is sent with their requests. Under load
+//! all requests are batched, which halves the work of client and server. If a task blocks its
+//! worker, another worker sends the batch.
 //!
 //! How many requests come together depends on the runtime. On a single thread batching costs next to
 //! nothing. On several threads the ready tasks are spread over them, and bringing their requests together
@@ -33,22 +33,22 @@ mod tests;
 pub(crate) trait Batched: Sized + Send + 'static {
     type Answer: Send + 'static;
 
-    /// Whether it is sent even if its caller has left before.
+    /// Whether the request is sent even if its caller was cancelled first.
     const OUTLIVES_ITS_CALLER: bool;
 
-    /// Whether the server takes it together with others, as far as is known.
+    /// Whether the server is believed to accept this request in a batch.
     fn may_join(&self, connection: &Connection) -> bool;
 
     /// Whether both can be sent together.
     fn fits(&self, other: &Self) -> bool;
 
-    /// Sends it at the first poll.
+    /// Sends the request by itself, at the first poll.
     fn alone(
         self,
         connection: &Arc<Connection>,
     ) -> impl Future<Output = StoreResult<Self::Answer>> + Send;
 
-    /// Sends all of them at the first poll. One answer each, in order.
+    /// Sends a batch at the first poll. Returns one answer for each request, in order.
     fn together(
         requests: Vec<Self>,
         connection: Arc<Connection>,
@@ -65,8 +65,8 @@ struct State<R: Batched> {
     many: usize,
     /// How many requests were sent and not answered.
     under_way: usize,
-    /// For how many more batches requests wait for others, however few are under way. Tasks that run in step leave
-    /// none under way for a moment, and each that went alone then would cost a write.
+    /// The number of further batches for which requests wait, however few are in flight. Tasks that
+    /// run in lockstep briefly leave none in flight, and each lone request would cost a write.
     crowded_for: usize,
     batches_sent: u64,
     /// Whether there is a [`BackupSender`].
@@ -81,17 +81,18 @@ type Answer<R> = oneshot::Receiver<StoreResult<<R as Batched>::Answer>>;
 /// How a request is sent.
 enum Joined<R: Batched> {
     Alone(R),
-    /// With others.
+    /// In a batch that already has a sender.
     Batch(Answer<R>),
-    /// With others, and this caller starts the task that sends them.
+    /// In a new batch, whose sender this caller must start.
     First(Answer<R>),
 }
 
-/// Counts so many requests as under way until it is dropped.
+/// Counts this number of requests as in flight until dropped.
 struct UnderWay<R: Batched>(Arc<Batcher<R>>, usize);
 
-/// Makes a caller that leaves wait until a batch that is being sent at that moment is sent. Dropped after the
-/// caller's end of the answer, so that the request is then either sent or never will be.
+/// On drop, waits for a batch that is being sent at that moment. It is dropped after the answer's
+/// receiver, so a cancelled request has then either been sent or never will be (unless it
+/// `OUTLIVES_ITS_CALLER`).
 struct Leaving<'a, R: Batched>(&'a Batcher<R>);
 
 /// A batch that was sent.
@@ -110,8 +111,8 @@ struct BatchSender<R: Batched> {
     taken: bool,
 }
 
-/// Sends a batch whose [`BatchSender`] does not: that task may wait behind code that blocks a worker, where no
-/// other worker can take it over. One task watches over many batches, since it costs a timer.
+/// Sends a batch whose [`BatchSender`] is stuck: that task may be queued on a blocked worker, where
+/// no other worker can steal it. One backup serves many batches, since it costs a timer.
 struct BackupSender<R: Batched> {
     batcher: Arc<Batcher<R>>,
     done: bool,
@@ -133,8 +134,9 @@ impl<R: Batched> Default for Batcher<R> {
 impl<R: Batched> Batcher<R> {
     /// Sends `request`, alone or with others, and reads its answer.
     ///
-    /// A drop before the first poll does nothing; later the request may take effect all the same, and
-    /// if it does then before any that is sent after the drop.
+    /// Dropping the future before its first poll sends nothing. After that the request may still
+    /// take effect. Unless it `OUTLIVES_ITS_CALLER`, it does so before any request sent after the
+    /// drop.
     pub(crate) fn send<T: Send>(
         self: &Arc<Self>,
         connection: &Arc<Connection>,
@@ -155,12 +157,12 @@ impl<R: Batched> Batcher<R> {
         let answer = match self.join(request, may_join) {
             Joined::Alone(request) => {
                 let _under_way = UnderWay(Arc::clone(self), 1);
-                // Large, so its space is not in the future of each request of a batch.
+                // Boxed so that this large future does not enlarge every batched request.
                 return Box::pin(request.alone(connection)).await;
             }
             Joined::Batch(answer) => answer,
             Joined::First(answer) => {
-                // The backup first: a worker can keep only the last task that it starts from the other workers.
+                // Spawn the backup first: other workers can steal all but the last spawned task.
                 if let Some(backup) = self.backup() {
                     task::spawn(Box::pin(backup.run(Arc::clone(connection))));
                 }
@@ -197,14 +199,14 @@ impl<R: Batched> Batcher<R> {
         state.many > 1 && state.waiting.len() < state.many
     }
 
-    /// The backup to start, unless there is one.
+    /// Returns a backup to spawn, unless one is running.
     fn backup(self: &Arc<Self>) -> Option<BackupSender<R>> {
         let has_backup = std::mem::replace(&mut self.state().has_backup, true);
         (!has_backup).then(|| BackupSender { batcher: Arc::clone(self), done: false })
     }
 
     fn state(&self) -> MutexGuard<'_, State<R>> {
-        // Each change is whole at any time.
+        // Poisoning is harmless: no update leaves the data inconsistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -227,7 +229,7 @@ impl<R: Batched> BatchSender<R> {
         let (sent, is_rest) =
             poll_fn(|context| Poll::Ready(self.send_waiting(&connection, context))).await;
         if is_rest {
-            // Not under the mutex: on a runtime that ends the task is dropped at once, which locks it.
+            // Outside the mutex: a runtime that shuts down drops the task at once, which locks it.
             Self::spawn(&self.batcher, connection, TURNS);
         }
         let Some(SentBatch { callers, first_poll, answers, _under_way }) = sent else { return };
@@ -236,17 +238,17 @@ impl<R: Batched> BatchSender<R> {
             Poll::Pending => answers.await,
         };
         for (caller, answer) in callers.into_iter().zip(answers) {
-            // A caller that left does not need it.
+            // The caller may have been cancelled.
             let _ = caller.send(answer);
         }
     }
 
-    /// Sends the waiting requests, under the mutex. So a caller that leaves knows whether its request was
-    /// sent, and can undo it by a later one.
+    /// Sends the waiting requests while holding the mutex. So a cancelled caller knows that its
+    /// request cannot be sent later, and can undo it with another request.
     ///
-    /// A server that has nothing to do gets only half of them: else client and server would work in turns,
-    /// each waiting for the other, as long as all callers stay in step. The second value says whether
-    /// requests are left, which need a sender of their own.
+    /// An idle server gets only half of the requests. Otherwise client and server would take turns
+    /// waiting for each other as long as the callers stay in lockstep. The second return value says
+    /// whether requests remain, which need a new sender.
     fn send_waiting(
         &mut self,
         connection: &Arc<Connection>,
@@ -309,7 +311,7 @@ impl<R: Batched> BackupSender<R> {
 
 impl<R: Batched> Drop for BatchSender<R> {
     fn drop(&mut self) {
-        // Once it was sent, what waits has another sender.
+        // Once this batch was sent, any waiting requests belong to another sender.
         if !self.taken {
             let given_up = std::mem::take(&mut self.batcher.state().waiting);
             // Not under the mutex: it wakes the callers.
@@ -320,7 +322,7 @@ impl<R: Batched> Drop for BatchSender<R> {
 
 impl<R: Batched> Drop for BackupSender<R> {
     fn drop(&mut self) {
-        // If it is done, there may be another backup by now.
+        // A finished backup may already have a successor.
         if !self.done {
             self.batcher.state().has_backup = false;
         }
@@ -340,8 +342,7 @@ impl<R: Batched> Drop for Leaving<'_, R> {
     }
 }
 
-/// How many requests must be under way on the calling runtime, which is the connection's, before others wait
-/// for each other.
+/// The value of `State::many` for the current runtime, which is the connection's.
 fn many_here() -> usize {
     match Handle::try_current().map(|here| here.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => MANY,
@@ -362,25 +363,27 @@ fn runtime_ended() -> StoreError {
     StoreError::new(StoreErrorKind::Unavailable, "the request ended unanswered with its runtime")
 }
 
-/// On several threads. Measured on two: with 4 tasks a third more gets done one by one, with 8 a tenth less, with
-/// 16 a sixth less.
+/// The number of requests in flight from which a multi-thread runtime batches. Measured on two
+/// threads: without batching, throughput is a third higher with 4 tasks, a tenth lower with 8, and
+/// a sixth lower with 16.
 pub(crate) const MANY: usize = 5;
 
-/// On several threads, so many batches follow the last moment with [`MANY`] requests.
+/// On a multi-thread runtime, batching continues for this many batches after more than [`MANY`]
+/// requests were last in flight.
 const CROWDED_FOR: usize = 32;
 
 /// How often a small batch yields at most. A turn takes microseconds; more turns gain nothing.
 const TURNS: usize = 4;
 
-/// Smaller batches are not split.
+/// A batch is halved only if each half has at least this many requests.
 const SMALLEST_SHARE: usize = 16;
 
 /// How long a request waits at most until it is sent, whatever blocks its worker: twice the interval of the
 /// backup.
 pub(crate) const SENT_WITHIN: Duration = BLOCKED_AFTER.saturating_mul(2);
 
-/// Longer than the ready tasks of a busy runtime take for one turn.
+/// The backup's interval: longer than a busy runtime takes to run all ready tasks once.
 const BLOCKED_AFTER: Duration = Duration::from_millis(20);
 
-/// Keeps a script under a fifth of a millisecond.
+/// The maximum batch size. It keeps a script under 0.2 ms.
 pub(crate) const LARGEST_BATCH: usize = 64;

@@ -12,7 +12,7 @@ use crate::backend::{BoxFuture, Freed, Lock, Released, StoreErrorKind, StoreResu
 use crate::util::instance::limit_of;
 use crate::util::join::all;
 
-/// Ends one owner's hold, also if the caller leaves before the batch is sent.
+/// Ends one owner's hold, even if the caller is cancelled before the batch is sent.
 pub(crate) struct Release {
     pub(crate) lock: Lock,
     pub(crate) claim: Duration,
@@ -47,9 +47,9 @@ impl Batched for Release {
         Ok(freed)
     }
 
-    /// In one script. If the server refuses that because of one of them, each goes by itself.
+    /// Sends one script call. If the server refuses it, sends each release separately.
     async fn together(releases: Vec<Self>, connection: Arc<Connection>) -> Vec<StoreResult<Freed>> {
-        // They fit together.
+        // `fits` ensures that all have the same claim.
         let claim = releases.first().map_or(Duration::ZERO, |release| release.claim);
         let mut locks = Vec::with_capacity(releases.len());
         for release in releases {
@@ -84,7 +84,7 @@ impl Batched for Release {
     }
 }
 
-/// Releases one lock by commands of its own, the first one at the first poll.
+/// Releases one lock without batching. The first command is sent at the first poll.
 pub(crate) fn one(
     connection: &Arc<Connection>,
     lock: &Lock,
@@ -94,14 +94,14 @@ pub(crate) fn one(
     Box::pin(async move { Release { lock, claim }.alone(&connection).await })
 }
 
-/// Takes an owner out of those who hold the lock together. `None` if it is to release the lock as its only holder.
+/// Releases a shared hold. `None` means that the owner must send an ordinary release instead.
 fn leave(connection: &Arc<Connection>, lock: &Lock) -> BoxFuture<StoreResult<Option<Released>>> {
     let request = Request::leave(lock, connection.server.claim());
     connection.request(request, |reply, address| reply::left(&reply, address))
 }
 
-/// Who waited to hold the lock alone has left the queue: those behind it may come in beside others. If this is not
-/// answered, they find out when they look again.
+/// After an exclusive waiter has left the queue, admits the shared waiters behind it. If this
+/// request fails, they find out at their next poll.
 async fn let_others_in(connection: &Arc<Connection>, lock: &Lock, freed: &Freed) {
     if freed.released == Released::Taken && freed.is_awaited {
         drop(leave(connection, lock).await);

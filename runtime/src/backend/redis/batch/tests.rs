@@ -18,7 +18,7 @@ fn runtime() -> Runtime {
     runtime::Builder::new_current_thread().enable_all().build().unwrap()
 }
 
-/// A task that is made on a runtime that ends is dropped at once, within the call that makes it.
+/// A runtime that shuts down drops a new task at once, inside the call of `spawn`.
 #[test]
 fn what_is_sent_while_its_runtime_ends_holds_nothing_up() {
     let server = RedisServer::start();

@@ -1,4 +1,4 @@
-//! Reads the replies to what people and tools ask of locks.
+//! Parses the replies to admin requests.
 
 use std::str::from_utf8;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use redis::Value;
 use super::reply::{foreign, info_field, remaining, text, unexpected};
 use crate::backend::{Holder, Occupancy, Replaced, StoreResult};
 
-/// Who holds a lock and who waits for it.
+/// The holders and waiters of a lock.
 pub(crate) fn occupancy(reply: Value, address: &str) -> StoreResult<Occupancy> {
     match reply {
         Value::Int(3) => Err(foreign(address)),
@@ -30,8 +30,8 @@ pub(crate) fn occupancy(reply: Value, address: &str) -> StoreResult<Occupancy> {
     }
 }
 
-/// The keys on one page, and where the next one begins: 0 after the last one. Keys that are no text are no
-/// locks.
+/// The keys of a `SCAN` reply, and the next cursor: 0 after the last page. Skips keys that are not
+/// UTF-8, since they cannot be locks.
 pub(crate) fn scanned(reply: &Value, address: &str) -> StoreResult<(Vec<Arc<str>>, u64)> {
     let Some([cursor, keys]) = parts(reply) else { return Err(unexpected(reply, address)) };
     let (Value::BulkString(digits), Value::Array(keys)) = (cursor, keys) else {
@@ -60,7 +60,8 @@ pub(crate) fn roll(reply: &Value) -> Vec<Arc<str>> {
     keys
 }
 
-/// How often the server has read from its clients. Its count of commands would include those of a list's scripts.
+/// The number of socket reads that the server has processed. The number of commands would not do:
+/// it includes the commands in the listing's own scripts.
 pub(crate) fn traffic(reply: &Value, address: &str) -> StoreResult<u64> {
     let statistics: String = redis::from_redis_value_ref(reply).unwrap_or_default();
     let reads = info_field(&statistics, "total_reads_processed:");

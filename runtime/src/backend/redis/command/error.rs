@@ -1,11 +1,11 @@
-//! The meaning of errors, for a lock and for the user.
+//! Classifies Redis errors, and words them for the user.
 
 use redis::{ErrorKind, RedisError, ServerErrorKind};
 
 use super::fence::FENCE;
 use crate::backend::{StoreError, StoreErrorKind};
 
-/// Says what happened at the server at `address`, and what to do where one can say.
+/// Converts an error from the server at `address`. The message includes a remedy if one is known.
 pub(crate) fn explain(error: &RedisError, address: &str) -> StoreError {
     use StoreErrorKind::{Foreign, Refused, Unavailable};
 
@@ -68,10 +68,10 @@ pub(crate) fn explain(error: &RedisError, address: &str) -> StoreError {
     StoreError::new(kind, message)
 }
 
-/// Says which right is missing, as far as the server does.
+/// Names the missing right, as far as the server's message reveals it.
 fn denied(detail: &str, address: &str) -> String {
     let remedy = match detail.split('\'').nth(1) {
-        // As in "this user has no permissions to run the 'eval' command", and not "can't".
+        // Matches "this user has no permissions to run the 'eval' command", but not "can't".
         Some(command) if detail.contains("permissions to run the") => {
             format!("grant +{}", command.to_lowercase())
         }
@@ -84,7 +84,7 @@ fn denied(detail: &str, address: &str) -> String {
     format!("redis at {address} denies this user a right: {remedy} ({detail})")
 }
 
-/// The key of the counter of fencing tokens holds another type.
+/// The error for a fencing counter whose key holds a value of another type.
 pub(crate) fn no_token(address: &str) -> StoreError {
     let message = format!(
         "redis at {address} gives no fencing token: under the key of its counter, {FENCE}, stands a \
@@ -101,7 +101,7 @@ pub(crate) fn ends_connection(error: &RedisError) -> bool {
         || matches!(code(error), "NOAUTH" | "READONLY")
 }
 
-/// How a node of a cluster answers a script with keys of several slots.
+/// Whether a cluster node refused a script because its keys are in several slots.
 pub(crate) fn is_cross_slot(error: &RedisError) -> bool {
     code(error) == "CROSSSLOT"
 }
@@ -125,13 +125,13 @@ pub(crate) fn is_unknown_command(error: &RedisError) -> bool {
     text.contains("unknown command") || text.contains("Unknown Redis command")
 }
 
-/// The node that a node of a cluster names instead of executing a request.
+/// A cluster node's reply that another node must execute the request.
 #[cfg(feature = "cluster")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Redirect {
-    /// This once, to a node that is about to take the slot over.
+    /// `ASK`: send only this request to the node that is importing the slot.
     Ask(String),
-    /// From now on.
+    /// `MOVED`: the slot now belongs to this node.
     Moved(String),
 }
 
@@ -145,20 +145,19 @@ pub(crate) fn redirect(error: &RedisError) -> Option<Redirect> {
     }
 }
 
-/// How a node of a cluster answers a request of whose keys it has some only, since their slot is on
-/// its way from or to another node.
+/// Whether a cluster node has only some of the request's keys, because their slot is migrating.
 #[cfg(feature = "cluster")]
 pub(crate) fn is_split(error: &RedisError) -> bool {
     code(error) == "TRYAGAIN"
 }
 
-/// Whether the server answered with an error that another request would not have got.
+/// Whether the error reply is about this request, rather than about the server's state.
 #[cfg(feature = "cluster")]
 pub(crate) fn is_about_request(error: &RedisError) -> bool {
     !matches!(code(error), "" | "BUSY" | "CLUSTERDOWN" | "LOADING" | "MASTERDOWN")
 }
 
-/// How a single server answers questions about a cluster.
+/// Whether a standalone server refused a cluster command.
 #[cfg(feature = "cluster")]
 pub(crate) fn is_no_cluster(error: &RedisError) -> bool {
     error.to_string().contains("cluster support disabled")
@@ -169,7 +168,7 @@ pub(crate) fn is_unknown_script(error: &RedisError) -> bool {
     error.kind() == ErrorKind::Server(ServerErrorKind::NoScript)
 }
 
-/// How Redis before 7.0 answers NX together with GET.
+/// Whether this is the error that Redis before 7.0 returns for `SET` with both `NX` and `GET`.
 pub(crate) fn is_syntax_error(error: &RedisError) -> bool {
     error.code() == Some("ERR") && error.detail().is_some_and(|text| text.contains("syntax error"))
 }
@@ -183,7 +182,7 @@ pub(crate) fn code(error: &RedisError) -> &str {
         "ERR" => detail.starts_with("Error running script"),
         code => code.starts_with('@'),
     };
-    // In the words of Redis before 7.2, and since.
+    // The first text is from Redis before 7.2, the second from later versions.
     if detail.contains("user executing the script can't")
         || detail.contains("ACL failure in script")
     {
@@ -199,7 +198,7 @@ pub(crate) fn code(error: &RedisError) -> &str {
     code
 }
 
-/// The server lacks a command or a database, which will not pass.
+/// Whether the server lacks a command or a database, so that a retry cannot help.
 fn lacks_something(error: &RedisError) -> bool {
     is_unknown_command(error) || error.to_string().contains("refused to switch database")
 }

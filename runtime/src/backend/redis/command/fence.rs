@@ -26,8 +26,8 @@ pub(crate) enum FenceKey {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CounterReply {
     Token(u64),
-    /// No token: there is no counter yet, or the clock has stood behind it for so long that the millisecond
-    /// has no numbers left. The script that draws mends both.
+    /// No token: there is no counter yet, or the clock has lagged behind the counter for so long
+    /// that the millisecond has no numbers left. The `DRAW` script repairs both.
     Unready,
 }
 
@@ -52,7 +52,7 @@ impl ToRedisArgs for FenceKey {
     }
 }
 
-/// Draws from a counter that is there, whoever holds the lock.
+/// Draws a token from an existing counter, without checking who holds the lock.
 pub(crate) fn draw(fence: FenceKey) -> Cmd {
     let mut command = Cmd::with_capacity(8, 64);
     command.arg("XADD").arg(fence).arg("NOMKSTREAM");
@@ -60,8 +60,8 @@ pub(crate) fn draw(fence: FenceKey) -> Cmd {
     command
 }
 
-/// Draws, and creates the counter if there is none, for where no script can. A new counter begins with the
-/// millisecond: one that was deleted in that very millisecond may have given higher tokens.
+/// Draws a token without a script, creating the counter if needed. A new counter starts at the
+/// current millisecond, so a counter deleted in that millisecond may have given higher tokens.
 #[cfg(feature = "cluster")]
 pub(crate) fn draw_or_create(fence: FenceKey) -> Cmd {
     let mut command = redis::cmd("XADD");
@@ -79,11 +79,12 @@ pub(crate) fn counter_reply(id: &[u8]) -> Option<CounterReply> {
     millis.checked_mul(PER_MILLI).map(|millis| CounterReply::Token(millis + number))
 }
 
-/// In a cluster `distlock:{<number>}:fence`, with the smallest number in the slot.
+/// The counter's key. A cluster uses `distlock:{<number>}:fence`, with the smallest number that
+/// hashes to the slot.
 pub(crate) const FENCE: &str = "distlock:fence";
 
-/// The numbers of a millisecond, more than a server can give in one. Tokens fit in 53 bits until the year
-/// 2109. The scripts have the same constant.
+/// Tokens per millisecond: more than a server can issue. Tokens fit in 53 bits until the year 2109.
+/// The scripts have the same constant.
 const PER_MILLI: u64 = 2048;
 
 #[cfg(test)]

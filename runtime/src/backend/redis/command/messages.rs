@@ -7,15 +7,15 @@ use redis::Value;
 use super::reply::is_hex_id;
 use crate::backend::Events;
 
-/// The channel that every client of a server hears.
+/// The pub/sub channel to which every listening client subscribes.
 pub(crate) const ALL_CLIENTS: &str = "distlock:all";
 
-/// Says that `key` has another owner.
+/// The message that `key` has a new owner.
 pub(crate) fn replaced(key: &str) -> String {
     format!("replaced\n{key}")
 }
 
-/// Asks for the keys that begin with `prefix`.
+/// The message that asks all clients for their keys that start with `prefix`.
 pub(crate) fn roll_call(id: &str, prefix: &str) -> String {
     format!("roll\n{id}\n{prefix}")
 }
@@ -25,7 +25,7 @@ pub(crate) fn roll_key(id: &str) -> String {
     format!("distlock:roll:{id}")
 }
 
-/// Tells `events` what a message says. Messages of other programs are ignored: anyone can publish.
+/// Parses a message and passes it to `events`. Ignores unknown messages: anyone can publish.
 pub(crate) fn deliver(push: &[Value], events: &dyn Events) {
     let [_channel, Value::BulkString(payload)] = push else { return };
     match parse(payload) {
@@ -63,7 +63,7 @@ fn parse(payload: &[u8]) -> Option<Message<'_>> {
         "replaced" => Some(Message::Replaced { key: rest }),
         "roll" => {
             let (id, prefix) = rest.split_once('\n')?;
-            // It becomes a part of a key.
+            // Validate the id, since it becomes part of a key.
             is_hex_id(id).then_some(Message::RollCall { id, prefix })
         }
         _ => None,

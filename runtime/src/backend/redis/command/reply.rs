@@ -42,7 +42,7 @@ pub(crate) fn contended(reply: Value, address: &str) -> StoreResult<Contended> {
     }
 }
 
-/// The answer to a request to be let in without a place in the queue.
+/// Parses the reply to a `Request::enter` that does not join the queue.
 pub(crate) fn entered(reply: Value, lock: &Lock, address: &str) -> StoreResult<Acquired> {
     Ok(match contended(reply, address)? {
         Contended::Granted => Acquired::Granted,
@@ -53,8 +53,8 @@ pub(crate) fn entered(reply: Value, lock: &Lock, address: &str) -> StoreResult<A
     })
 }
 
-/// The answer to a request to leave those who hold a lock together. `None` if the owner is the last one, and is to
-/// release the lock as its only holder.
+/// Parses the reply to `Request::leave`. `None` means that the owner is the last holder, and must
+/// send an ordinary release.
 pub(crate) fn left(reply: &Value, address: &str) -> StoreResult<Option<Released>> {
     if matches!(reply, Value::Int(7)) {
         return Ok(None);
@@ -71,7 +71,7 @@ pub(crate) fn drawn(reply: Value, address: &str) -> StoreResult<Drawn> {
     }
 }
 
-/// The answer to a draw that looks at no lock.
+/// Parses the reply to `Request::draw_alone`.
 #[cfg(feature = "cluster")]
 pub(crate) fn drawn_alone(reply: &Value, address: &str) -> StoreResult<u64> {
     let Value::BulkString(id) = reply else { return Err(unexpected(reply, address)) };
@@ -96,13 +96,13 @@ pub(crate) fn renewed(reply: &Value, count: usize, address: &str) -> StoreResult
     })
 }
 
-/// The answer to a renewal of a place beside others.
+/// Parses the reply to `Request::stay`, which renews a shared hold.
 pub(crate) fn stayed(reply: Value, address: &str) -> StoreResult<Renewed> {
     let renewed = renewed(&Value::Array(vec![reply]), 1, address)?;
     Ok(renewed.first().copied().unwrap_or(Renewed::Unanswered))
 }
 
-/// The answer to a single release, which comes by itself.
+/// Parses the reply to a single release, which is not wrapped in an array.
 pub(crate) fn released_one(reply: &Value, address: &str) -> StoreResult<Freed> {
     release_found(reply).ok_or_else(|| unexpected(reply, address))
 }
@@ -126,8 +126,7 @@ fn release_found(answer: &Value) -> Option<Freed> {
     Some(Freed { released, is_awaited: matches!(answer, Value::Int(5 | 7)) })
 }
 
-/// The answers to a batch of `count`: one each, or none, since a missing one must not shift the
-/// others.
+/// Parses exactly `count` answers or fails, since a missing answer would shift the others.
 fn each<T>(
     reply: &Value,
     count: usize,
@@ -146,7 +145,7 @@ fn each<T>(
     Ok(all)
 }
 
-/// How many replicas have it.
+/// Parses the reply to `WAIT`: the number of replicas that acknowledged.
 pub(crate) fn acknowledged(reply: Value, address: &str) -> StoreResult<u32> {
     match reply {
         Value::Int(count) => Ok(u32::try_from(count).unwrap_or(0)),
@@ -171,7 +170,7 @@ pub(crate) fn holder(reply: Value, address: &str) -> StoreResult<Option<Holder>>
     match parts.as_slice() {
         [Value::BulkString(owner), Value::Int(remaining_ms)] => {
             let owner = text(owner);
-            // A text without TTL is a lock only if it is an owner string, whose TTL somebody took away.
+            // A string without TTL is a lock only if it is an owner string whose TTL was removed.
             if *remaining_ms == -1 && !is_owner(contender_of(&owner)) {
                 return Err(without_ttl(&owner, address));
             }
@@ -196,7 +195,7 @@ pub(super) fn is_hex_id(text: &str) -> bool {
     text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// An owner: of ours always text, of other programs whatever they wrote.
+/// Decodes an owner string. Ours are always UTF-8; other programs may write any bytes.
 pub(crate) fn text(bytes: &[u8]) -> Arc<str> {
     match std::str::from_utf8(bytes) {
         Ok(text) => text.into(),
@@ -204,12 +203,12 @@ pub(crate) fn text(bytes: &[u8]) -> Arc<str> {
     }
 }
 
-/// How long a lock lasts by its TTL: without one it does not end by itself.
+/// Converts a `PTTL` result. A key without TTL never expires.
 pub(crate) fn remaining(ttl_ms: i64) -> Duration {
     if ttl_ms == -1 { Duration::MAX } else { millis(ttl_ms) }
 }
 
-/// Negative means that the key went in that very moment.
+/// A negative value means that the key has just expired.
 fn millis(remaining_ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(remaining_ms).unwrap_or(0))
 }
@@ -225,7 +224,8 @@ pub(super) fn foreign(address: &str) -> StoreError {
     )
 }
 
-/// A string without TTL. Only what looks like the token of a lock is named: anything else may be somebody's data.
+/// The error for a string without TTL. Quotes the value only if it looks like a lock token, since
+/// anything else may be user data.
 fn without_ttl(value: &str, address: &str) -> StoreError {
     if !is_hex_id(value) {
         return foreign(address);

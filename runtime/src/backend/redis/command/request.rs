@@ -1,4 +1,4 @@
-//! The requests, encoded as commands, and in other words for a server that does not know a command or script.
+//! Encodes requests as commands, with fallbacks for a server that lacks a command or script.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,18 +23,18 @@ pub(crate) struct Request {
     form: Form,
 }
 
-/// How a server takes locks, as far as is known.
+/// How to acquire locks on a server, given what is known about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AcquireMode {
-    /// By one command for each lock. The server may turn out not to know it, and then gets a script.
+    /// One `SET` for each lock, falling back to a script if the server rejects it.
     Command,
-    /// By a script, since the server is older than Redis 7.
+    /// A script, since the server is older than Redis 7.
     Script,
-    /// By one command for each lock, several of which may share a pipeline.
+    /// One `SET` for each lock. Several may share a pipeline.
     Together,
 }
 
-/// Whether a script is told before which keys it reads.
+/// Whether a script call declares the keys that it reads in `KEYS`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Declared {
     All,
@@ -61,7 +61,7 @@ impl Request {
         Self { command, role: Role::Takes, form: Form::Script(&script::ACQUIRE) }
     }
 
-    /// The command of [`acquire`](Self::acquire) alone.
+    /// The bare `SET` command of [`acquire`](Self::acquire).
     pub(crate) fn set(lock: &Lock, lease: Duration) -> Cmd {
         let mut command = Cmd::with_capacity(7, 64 + lock.key.len() + lock.owner.len());
         command.arg("SET").arg(&*lock.key).arg(&*lock.owner);
@@ -77,7 +77,8 @@ impl Request {
         Self { command, role: Role::Takes, form: Form::Script(&script::CONTEND) }
     }
 
-    /// Lets an owner in that holds the lock with others, or takes a place in its queue for the time `keep`.
+    /// Acquires a shared hold. With `place`, a refused owner joins the queue for the given time,
+    /// and is notified on the given channel.
     pub(crate) fn enter(
         lock: &Lock,
         lease: Duration,
@@ -90,14 +91,14 @@ impl Request {
         Self { command, role: Role::Takes, form: Form::Script(&script::ENTER) }
     }
 
-    /// Renews the place of an owner that holds the lock with others.
+    /// Renews a shared hold.
     pub(crate) fn stay(renewal: &Renewal, claim: Claim) -> Self {
         let mut command = for_group(&script::STAY, &renewal.lock, claim);
         command.arg(renewal_millis(renewal));
         Self { command, role: Role::Harmless, form: Form::Script(&script::STAY) }
     }
 
-    /// Ends the place of an owner that holds the lock with others, and lets others in.
+    /// Releases a shared hold, and admits waiters.
     pub(crate) fn leave(lock: &Lock, claim: Claim) -> Self {
         let command = for_group(&script::LEAVE, lock, claim);
         Self { command, role: Role::Ends, form: Form::Script(&script::LEAVE) }
@@ -125,10 +126,10 @@ impl Request {
         Self { command, role: Role::Harmless, form: Form::Script(script) }
     }
 
-    /// With a `claim` of zero nobody is granted a lock or told of it.
+    /// Releases locks. With a `claim` of zero, no waiter is granted a lock or notified.
     pub(crate) fn release(locks: &[Lock], claim: Duration) -> Self {
         let mut command = script::RELEASE.call_for(locks.len(), 3 * locks.len());
-        // Each kind of key together, as the script expects them.
+        // The script expects the keys grouped by kind.
         for lock in locks {
             command.arg(&*lock.key);
         }
@@ -160,7 +161,7 @@ impl Request {
         Self { command, role: Role::Harmless, form: Form::Script(&script::WAKE) }
     }
 
-    /// How many replicas have what was written on this connection.
+    /// Asks how many replicas have all writes of this connection.
     pub(crate) fn wait(replicas: u32, within: Duration) -> Self {
         let mut command = redis::cmd("WAIT");
         command.arg(replicas).arg(millis(within));
@@ -188,13 +189,13 @@ impl Request {
         Self { command, role: Role::Ends, form: Form::Script(&script::RELEASE_TOGETHER) }
     }
 
-    /// Draws a token without a look at the lock.
+    /// Draws a token without checking the lock.
     #[cfg(feature = "cluster")]
     pub(crate) fn draw_alone(fence: FenceKey) -> Self {
         Self { command: fence::draw_or_create(fence), role: Role::Harmless, form: Form::Plain }
     }
 
-    /// Releases without a look at the queue.
+    /// Releases without checking the queue.
     #[cfg(feature = "cluster")]
     pub(crate) fn release_alone(lock: &Lock) -> Self {
         let mut command = script::RELEASE_ALONE.call(1);
@@ -208,7 +209,7 @@ impl Request {
         Self { command, role: Role::Harmless, form: Form::Script(&script::INSPECT) }
     }
 
-    /// Names the group where several hold the lock, and not one of them.
+    /// Inspects only the lock's own key, so a shared lock yields its group instead of a holder.
     #[cfg(feature = "cluster")]
     pub(crate) fn inspect_alone(key: &str) -> Self {
         let mut command = script::INSPECT.call(1);
@@ -216,7 +217,7 @@ impl Request {
         Self { command, role: Role::Harmless, form: Form::Script(&script::INSPECT) }
     }
 
-    /// Who holds a lock and who waits for it, at most `most` of each.
+    /// Asks for the holders and waiters of a lock, at most `most` of each.
     pub(crate) fn look(key: &str, most: usize) -> Self {
         let mut command = script::LOOK.call(4);
         add_keys(&mut command, key);
@@ -224,7 +225,7 @@ impl Request {
         Self { command, role: Role::Harmless, form: Form::Script(&script::LOOK) }
     }
 
-    /// The next strings whose keys begin with `prefix`.
+    /// Scans for the next page of string keys that start with `prefix`.
     pub(crate) fn scan(prefix: &str, cursor: u64) -> Self {
         let mut command = redis::cmd("SCAN");
         command.arg(cursor).arg("MATCH").arg(format!("{}*", escape(prefix)));
@@ -232,7 +233,7 @@ impl Request {
         Self { command, role: Role::Harmless, form: Form::Plain }
     }
 
-    /// Which of `keys` are locks. The keys must share a slot if they are `declared` to a node of a cluster.
+    /// Asks which of `keys` are locks. On a cluster node, `declared` keys must share a slot.
     pub(crate) fn held(keys: &[Arc<str>], declared: Declared) -> Self {
         let declared = match declared {
             Declared::All => keys,
@@ -271,14 +272,14 @@ impl Request {
         Self { command, role: Role::Harmless, form }
     }
 
-    /// What the server has counted.
+    /// Asks for the server's statistics.
     pub(crate) fn statistics() -> Self {
         let mut command = redis::cmd("INFO");
         command.arg("stats");
         Self { command, role: Role::Harmless, form: Form::Plain }
     }
 
-    /// Gives the hold of `former` to another owner; without it that of whoever has the lock.
+    /// Transfers the hold of `former`, or of any holder if `None`, to the owner in `lock`.
     pub(crate) fn replace(former: Option<&str>, lock: &Lock, lease: Duration) -> Self {
         let mut command = script::REPLACE.call(2);
         command.arg(&*lock.key).arg(SideKey::holders(&lock.key));
@@ -307,7 +308,7 @@ impl Request {
         Self { command, role, form: Form::Script(&script::REDISSON_DRAW) }
     }
 
-    /// Draws a token without a look at the lock.
+    /// Draws a token without checking the lock.
     #[cfg(feature = "cluster")]
     pub(crate) fn redisson_draw_alone(fence: &str) -> Self {
         let mut command = redis::cmd("INCR");
@@ -321,20 +322,20 @@ impl Request {
         Self { command, role: Role::Harmless, form: Form::Script(&script::REDISSON_INSPECT) }
     }
 
-    /// `channel` is where those listen who wait, and `publish` the command that tells them.
+    /// Releases a Redisson lock, and notifies the waiters on `channel` with the command `publish`.
     pub(crate) fn redisson_release(lock: &Lock, channel: &str, publish: &str) -> Self {
         let mut command = script::REDISSON_RELEASE.call(1);
         command.arg(&*lock.key).arg(&*lock.owner).arg(channel).arg(publish);
         Self { command, role: Role::Ends, form: Form::Script(&script::REDISSON_RELEASE) }
     }
 
-    /// Another command for the request, if `error` says that the server does not know the first one. The server
-    /// has done nothing yet.
+    /// The command to send instead, if `error` says that the server does not know the original
+    /// command or script. In that case the server has executed nothing.
     pub(crate) fn fallback(&self, error: &RedisError) -> Option<Cmd> {
         match self.form {
             Form::SetGet if error::is_syntax_error(error) => {
                 let mut call = script::ACQUIRE.call(1);
-                // Of SET key owner NX GET PX lease_ms.
+                // Take key, owner and lease from `SET key owner NX GET PX lease_ms`.
                 for (index, arg) in self.command.args_iter().enumerate() {
                     if let (1 | 2 | 6, Arg::Simple(bytes)) = (index, arg) {
                         call.arg(bytes);
@@ -350,15 +351,15 @@ impl Request {
     }
 }
 
-/// What those have who are let in beside others: how long they have to confirm it.
+/// Settings for granting shared holds. A waiter has the time `claim` to confirm its grant.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Claim {
     pub(crate) claim: Duration,
-    /// Whether the server counts all clients that hear a message. A node of a cluster counts its own.
+    /// Whether `PUBLISH` counts all receivers. A cluster node counts only its own clients.
     pub(crate) counts: bool,
 }
 
-/// A call of a script for a lock that several may hold.
+/// Starts a script call for a shared lock.
 fn for_group(script: &Script, lock: &Lock, Claim { claim, counts }: Claim) -> Cmd {
     let mut command = script.call(4);
     add_keys(&mut command, &lock.key);
@@ -366,7 +367,7 @@ fn for_group(script: &Script, lock: &Lock, Claim { claim, counts }: Claim) -> Cm
     command
 }
 
-/// Takes the meaning from the characters that have one in a pattern of `SCAN`.
+/// Escapes the characters that are special in a `SCAN` pattern.
 fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
@@ -395,7 +396,7 @@ fn renewal_millis(renewal: &Renewal) -> i64 {
     if renewal.shortens { -lease_ms } else { lease_ms }
 }
 
-/// How many keys a server looks at for one page of a list: it does nothing else for a millisecond or two.
+/// How many keys the server scans for one page. This blocks it for a millisecond or two.
 const SCANNED_AT_ONCE: usize = 1500;
 
 const MAX_MILLIS: u64 = 1 << 48;

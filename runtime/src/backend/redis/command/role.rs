@@ -1,4 +1,4 @@
-//! Why the order among requests matters.
+//! Classifies requests by whether they may be reordered.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {

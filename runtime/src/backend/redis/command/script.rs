@@ -53,7 +53,7 @@ scripts! { OF_REDISSON:
     REDISSON_RENEW = "../lua/redisson/holder.lua" "../lua/redisson/renew.lua";
 }
 
-// Not loaded beforehand: they may be sent again out of their turn, and some are needed rarely.
+// Not preloaded: these may be resent out of order, and some are rarely needed.
 script! { HELD = "../lua/held.lua" }
 script! { LOOK = "../lua/now.lua" "../lua/look.lua" }
 script! { REPLACE = "../lua/now.lua" "../lua/replace.lua" }
@@ -82,7 +82,7 @@ impl Script {
         self.call_for(1, keys)
     }
 
-    /// A [`call`](Self::call) with room for the keys and arguments of so many `locks`.
+    /// A [`call`](Self::call) with capacity for the keys and arguments of `locks` locks.
     pub(crate) fn call_for(&self, locks: usize, keys: usize) -> Cmd {
         let mut command =
             Cmd::with_capacity(CALL_ARGS + locks * LOCK_ARGS, CALL_BYTES + locks * LOCK_BYTES);

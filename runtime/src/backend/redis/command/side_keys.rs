@@ -1,4 +1,4 @@
-//! The keys that belong to a lock beside its own.
+//! The auxiliary keys of a lock: its queue, waiters and holders.
 
 use redis::{RedisWrite, ToRedisArgs};
 
@@ -6,8 +6,8 @@ use super::slot::{NUMBERS, hash_tag, slot};
 
 /// A key that belongs to a lock, in the lock's slot whatever bytes the lock's key has.
 ///
-/// No two locks share a side key. What follows `distlock:` starts with `{` or not, and what follows that tag
-/// contains a `}` or not, so no key has two of the three forms.
+/// No two locks share a side key, because the three forms cannot collide: only `Tagged` has no `{`
+/// right after `distlock:`, and of the other two only `Numbered` has a `}` after the hash tag.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SideKey<'a> {
     lock: &'a str,
@@ -45,7 +45,7 @@ impl<'a> SideKey<'a> {
         [queue, Self { name: "waiters", ..queue }]
     }
 
-    /// Those who hold the lock together, and the ends of their places.
+    /// The holders of a shared lock, and when their holds expire.
     pub(crate) fn holders(lock: &'a str) -> Self {
         Self { name: "holders", ..Self::queue(lock) }
     }
@@ -72,8 +72,8 @@ impl ToRedisArgs for SideKey<'_> {
     }
 }
 
-/// Writes the pieces as one argument. Every release writes two of them, so the usual one is put together
-/// without an allocation: formatting would cost ten times as much.
+/// Writes the pieces as one argument. Every release writes two side keys, so keys of usual length
+/// are assembled on the stack: formatting would cost ten times as much.
 fn write(out: &mut (impl RedisWrite + ?Sized), pieces: [&str; 4]) {
     let length = pieces.iter().map(|piece| piece.len()).sum();
     let mut short = [0; SHORT];
@@ -96,7 +96,7 @@ fn together(pieces: &[&str]) -> Vec<u8> {
     whole
 }
 
-/// Longer than most keys.
+/// The size of the stack buffer: longer than most keys.
 const SHORT: usize = 128;
 
 #[cfg(test)]

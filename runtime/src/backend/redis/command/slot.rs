@@ -2,21 +2,21 @@
 
 use std::sync::LazyLock;
 
-/// The part of a key that a cluster hashes, if it is not the whole: what stands between the first
-/// `{` and the first `}` after it, unless that is nothing.
+/// The hash tag of a key: the bytes between the first `{` and the next `}`, if there are any. A
+/// cluster hashes the tag instead of the whole key.
 pub(crate) fn hash_tag(key: &[u8]) -> Option<&[u8]> {
     let start = key.iter().position(|byte| *byte == b'{')? + 1;
     let length = key[start..].iter().position(|byte| *byte == b'}')?;
     (length > 0).then(|| &key[start..start + length])
 }
 
-/// Where a cluster puts a key.
+/// The hash slot of a key.
 pub(crate) fn slot(key: &[u8]) -> u16 {
     crc16(hash_tag(key).unwrap_or(key)) % SLOTS
 }
 
-/// Names a channel of a shard, in `slot`, by which the client `name` hears of grants. The script that
-/// publishes knows it by its beginning.
+/// The sharded channel in `slot` on which the client `name` is notified of grants. The publishing
+/// script recognizes it by its prefix.
 #[cfg(feature = "cluster")]
 pub(crate) fn shard_channel(slot: u16, name: &str) -> String {
     format!("distlock:shard:{{{}}}:{name}", NUMBERS[usize::from(slot)])

@@ -1,4 +1,4 @@
-//! Opening a connection to a server that was found.
+//! Opens a socket to a server and signs in.
 
 use std::io;
 use std::net::SocketAddr;
@@ -27,16 +27,16 @@ use crate::util::task::Work;
 pub(crate) struct Dialer {
     #[cfg(feature = "tls")]
     pub(crate) tls: Option<Tls>,
-    /// Addresses of the host that are taken only if it has no others.
+    /// Addresses to use only if the host has no others.
     pub(crate) avoided: Vec<SocketAddr>,
 }
 
 /// A connection that is signed in.
 pub(crate) struct Dialed {
     pub(crate) redis: MultiplexedConnection,
-    /// Writes and reads, once a task runs it.
+    /// The future that writes to and reads from the socket. The caller must spawn it.
     pub(crate) io: Work,
-    /// Which of the host's addresses it leads to, if it leads to a host.
+    /// The peer's address; `None` for a Unix socket.
     pub(crate) peer: Option<SocketAddr>,
 }
 
@@ -78,8 +78,8 @@ impl Dialer {
         Ok(Dialed { redis, io: Box::pin(io), peer })
     }
 
-    /// Connects to all addresses of the host at once, and takes the first that answers: another one may be
-    /// silent.
+    /// Connects to all addresses of the host at once and keeps the first connection that succeeds,
+    /// since some addresses may never respond.
     async fn connect(
         &self,
         host: &str,
@@ -110,6 +110,5 @@ impl Dialer {
     }
 }
 
-/// Streams of all kinds are one type here: each type would be compiled with all of the client crate's code for
-/// connections.
+/// One type for all streams, so that the `redis` crate's connection code is compiled only once.
 type Stream = Pin<Box<dyn AsyncStream + Send>>;

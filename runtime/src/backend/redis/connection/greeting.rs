@@ -1,17 +1,17 @@
-//! The greeting of a server, by which it tells its version and role.
+//! Parses a server's version and role from `HELLO`, and its eviction policy from `INFO`.
 
 use redis::Value;
 
 use crate::backend::redis::command::reply::info_field;
 
-/// The reply to `HELLO`, as far as a lock is concerned. Servers need not say all of it.
+/// The fields of a `HELLO` reply that matter for locks. A server may omit any of them.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Greeting {
     /// Name and version, such as `redis 7.0.15`.
     pub(crate) version: String,
     /// Older than Redis 7. Valkey and others are not, whatever their version: they began later.
     pub(crate) is_old: bool,
-    /// Whether it says that it is a master or a replica.
+    /// Whether the reply has a `role` field.
     pub(crate) has_role: bool,
     pub(crate) is_replica: bool,
     pub(crate) is_sentinel: bool,
@@ -39,7 +39,7 @@ fn field<'a>(reply: &'a Value, name: &str) -> Option<&'a str> {
     let has_name = |field: &Value| text(field) == Some(name);
     match reply {
         Value::Map(fields) => text(&fields.iter().find(|(field, _)| has_name(field))?.1),
-        // By RESP2.
+        // RESP2 sends a map as a flat array.
         Value::Array(fields) => {
             text(&fields.as_chunks().0.iter().find(|[field, _]| has_name(field))?[1])
         }
@@ -47,8 +47,8 @@ fn field<'a>(reply: &'a Value, name: &str) -> Option<&'a str> {
     }
 }
 
-/// The policy in a reply to `INFO memory`, if by it the server deletes keys that are in use. All locks have a
-/// TTL, so `volatile-*` is no better than `allkeys-*`.
+/// The eviction policy in an `INFO memory` reply, if it may delete locks. All locks have a TTL, so
+/// `volatile-*` is no better than `allkeys-*`.
 pub(crate) fn evicting_policy(reply: &Value) -> Option<String> {
     let policy = info_field(text(reply)?, "maxmemory_policy:")?;
     (policy.starts_with("allkeys-") || policy.starts_with("volatile-")).then(|| policy.to_owned())

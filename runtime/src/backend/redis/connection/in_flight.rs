@@ -1,8 +1,8 @@
-//! The requests of a connection that have no reply yet: which of them have waited too long, and whether
-//! the connection is dead.
+//! Tracks the unanswered requests of a connection, to time them out and to detect a dead
+//! connection.
 //!
-//! One timer watches all requests of a connection, since all have the same time-out. A timer for each
-//! request would cost it two system calls where it is the only one of its runtime.
+//! One timer watches all requests of a connection, since all have the same timeout. A timer for
+//! each request would cost it two system calls where it is the only one of its runtime.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -31,9 +31,9 @@ pub(crate) struct InFlight {
     /// Whether the next write must not wait for others. Relaxed: it publishes nothing but itself.
     is_urgent: AtomicBool,
     state: Mutex<State>,
-    /// How often something was read from the server. Orders nothing.
+    /// The number of reads from the socket so far. Relaxed: it orders nothing.
     reads: AtomicU64,
-    /// Finds out whether the server answers elsewhere.
+    /// Starts a check of whether the server answers on a new connection.
     on_silence: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
@@ -41,10 +41,10 @@ pub(crate) struct InFlight {
 /// requests that wait, one of which starts the next timer.
 #[derive(Debug)]
 struct State {
-    /// The requests in the order in which they were sent, from the oldest that has neither ended nor waited
-    /// too long. So there are never more than are sent within the limit.
+    /// The requests in the order of sending, starting with the oldest that has neither ended nor
+    /// timed out. So the queue holds at most the requests sent within `limit`.
     under_way: VecDeque<Waiting>,
-    /// The number of the first of them.
+    /// The sequence number of the first request in `under_way`.
     first: u64,
     /// Whether there is a [`Timer`].
     has_timer: bool,
@@ -52,13 +52,13 @@ struct State {
     unanswered: u32,
     /// How long such requests have waited. Time in which several waited counts once.
     silence: Duration,
-    /// Up to when `silence` is counted.
+    /// The time up to which `silence` has been counted.
     counted: Timestamp,
     /// How long the last reply took.
     last_trip: Duration,
-    /// How many requests that end holds or places in queues were sent so far.
+    /// The number of `Role::Ends` requests sent so far.
     endings: u64,
-    /// The count of `reads` when the server was last found silent: once for each silence.
+    /// The value of `reads` at the last call of `on_silence`, so each silence is checked once.
     silent_at: Option<u64>,
 }
 
@@ -79,14 +79,14 @@ enum Phase {
 pub(crate) struct Sent {
     number: u64,
     sent_at: Timestamp,
-    /// How many requests that end holds or places were sent by then, this one included.
+    /// The number of `Role::Ends` requests sent up to and including this request.
     pub(crate) endings: u64,
 }
 
-/// Whether a request has waited too long.
+/// Whether a request has timed out.
 enum Timeout {
     Expired,
-    /// Not yet. The timer wakes it when it has.
+    /// Not yet. The timer will wake the request when it does.
     Armed,
     /// Not yet, and the timer ended with its runtime.
     NoTimer,
@@ -129,14 +129,14 @@ impl InFlight {
         })
     }
 
-    /// From now on `check` is called, on the connection's runtime, when the server has said nothing for longer
-    /// than usual.
+    /// Registers `check`, which is called on the connection's runtime when the server has been
+    /// silent for longer than usual.
     pub(crate) fn on_silence(&self, check: Box<dyn Fn() + Send + Sync>) {
-        // Once for each connection.
+        // Each connection calls this only once.
         let _ = self.on_silence.set(check);
     }
 
-    /// How often something was read from the server.
+    /// The number of reads from the socket so far. Relaxed: it orders nothing.
     pub(crate) fn reads(&self) -> u64 {
         self.reads.load(Ordering::Relaxed)
     }
@@ -145,7 +145,7 @@ impl InFlight {
         self.reads.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The connection is dead: its requests need not wait any longer.
+    /// Times out all requests at once, because the connection is dead.
     pub(crate) fn give_up_all(&self) {
         self.expire(Timestamp::NEVER);
     }
@@ -155,8 +155,8 @@ impl InFlight {
         self.limit
     }
 
-    /// Sends `request` by its first poll, unless a request that ends a hold was sent since `endings`
-    /// were counted. The mutex keeps such requests out meanwhile.
+    /// Sends `request` by polling it once, unless a `Role::Ends` request was sent since the count
+    /// was `endings`. The mutex keeps such requests out during the poll.
     pub(crate) fn send_in_turn<F: Future>(
         &self,
         endings: u64,
@@ -167,7 +167,8 @@ impl InFlight {
         (state.endings == endings).then(|| request.poll(context))
     }
 
-    /// A request is sent now, which must be [answered](Self::answered) or [given up](Self::given_up).
+    /// Registers a request that is being sent. The caller must later mark it as
+    /// [answered](Self::answered) or [given up](Self::given_up).
     pub(crate) fn begin(self: &Arc<Self>, role: Role) -> Sent {
         let mut state = self.state();
         if role == Role::Ends {
@@ -180,7 +181,7 @@ impl InFlight {
         let has_timer = std::mem::replace(&mut state.has_timer, true);
         drop(state);
         if !has_timer {
-            // Ends a time-out after the last request, or with its runtime.
+            // The task ends within one timeout of the last request, or with its runtime.
             task::spawn(Box::pin(self.timer().run()));
         }
         Sent { number, sent_at, endings }
@@ -221,8 +222,8 @@ impl InFlight {
         state.unanswered > 0 && state.silence > (state.last_trip * SILENT_TRIPS).max(READING_TIME)
     }
 
-    /// The caller of a request has left, or its time is over. Whether the connection has been silent for so long
-    /// that it must be dead.
+    /// Records that a request was cancelled or timed out. Returns whether the connection has been
+    /// silent for so long that it must be dead.
     pub(crate) fn given_up(&self, sent: Sent) -> bool {
         let now = CLOCK.now();
         let mut state = self.state();
@@ -234,23 +235,22 @@ impl InFlight {
         state.unanswered >= UNANSWERED_TO_CLOSE && state.silence >= self.limit
     }
 
-    /// Has the next write not wait for requests that it could take along.
+    /// Marks the next write as urgent: it does not wait to be merged with other requests.
     pub(crate) fn hurry(&self) {
         self.is_urgent.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the next write is urgent. Said once.
+    /// Returns whether the next write is urgent, and clears the flag.
     pub(crate) fn take_urgency(&self) -> bool {
         self.is_urgent.load(Ordering::Relaxed) && self.is_urgent.swap(false, Ordering::Relaxed)
     }
 
-    /// How many requests are under way, with those that ended since the oldest of them was sent.
+    /// The number of requests in flight, plus finished requests that were sent after the oldest.
     pub(crate) fn under_way(&self) -> usize {
         self.state().under_way.len()
     }
 
-    /// Whether request `number`, which has not ended, has waited too long; else `waker` is woken when it
-    /// has.
+    /// Checks whether the unfinished request `number` has timed out. If not, registers `waker`.
     fn check_timeout(&self, number: u64, waker: &Waker) -> Timeout {
         let mut state = self.state();
         let Some(waiting) = state.find(number) else { return Timeout::Expired };
@@ -262,12 +262,12 @@ impl InFlight {
         if state.has_timer { Timeout::Armed } else { Timeout::NoTimer }
     }
 
-    /// The last timer ended with its runtime: starts one here.
+    /// Starts a timer on the current runtime, after the previous timer ended with its runtime.
     fn restart_timer(self: &Arc<Self>) {
         let Ok(here) = Handle::try_current() else { return };
         let has_timer = std::mem::replace(&mut self.state().has_timer, true);
         if !has_timer {
-            // Not under the mutex: a runtime that ends drops it at once.
+            // Outside the mutex: a runtime that shuts down drops the timer at once, which locks it.
             task::spawn_on(&here, Box::pin(self.timer().run()));
         }
     }
@@ -289,7 +289,8 @@ impl InFlight {
         }
         let reads = self.reads();
         if self.on_silence.get().is_none() || state.silent_at == Some(reads) {
-            // Either may have changed by then, and a later request must not wait for this one's time-out.
+            // Both conditions may change, and the silence check for a later request must not wait
+            // for this request's timeout.
             return TimerStep::Wait(rest.min(SILENT_AFTER));
         }
         let usual = (state.last_trip * SILENT_TRIPS).max(SILENT_AFTER);
@@ -318,7 +319,7 @@ impl InFlight {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // Each change is whole at any time.
+        // Poisoning is harmless: no update leaves the data inconsistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -329,7 +330,7 @@ impl State {
         self.under_way.get_mut(index)
     }
 
-    /// Request `number` has ended, in time or late.
+    /// Marks request `number` as ended. Does nothing if it has timed out.
     fn end(&mut self, number: u64) {
         if let Some(waiting) = self.find(number) {
             waiting.phase = Phase::Ended;
@@ -380,12 +381,13 @@ impl Timer {
 
 impl Drop for Timer {
     fn drop(&mut self) {
-        // If it is done, there may be another timer by now.
+        // A finished timer may already have a successor.
         if self.done {
             return;
         }
-        // Some wakers poll their request in place. It must not start a timer yet: on a runtime that ends, that would be
-        // dropped at once, one frame deeper for each request. Those that still wait are woken again, and start one.
+        // Some wakers poll their request inline. In the first pass such a poll must not start a
+        // timer: a runtime that shuts down would drop it at once, recursing once per request. The
+        // second pass wakes the requests that still wait, and they start a timer.
         for has_timer in [true, false] {
             let mut state = self.in_flight.state();
             state.has_timer = has_timer;
@@ -408,18 +410,18 @@ impl fmt::Debug for InFlight {
     }
 }
 
-/// Wakes all of them, also if code of the user's panics in one of them.
+/// Calls every waker, even if one panics in user code.
 fn wake_all(wakers: Vec<Waker>) {
     for waker in wakers {
-        // The panic hook has told of it.
+        // The panic hook has already reported the panic.
         let _ = panic::catch_unwind(AssertUnwindSafe(|| waker.wake()));
     }
 }
 
-/// So many requests without a reply, and the connection may be dead.
+/// The minimum number of unanswered requests before a connection counts as dead.
 const UNANSWERED_TO_CLOSE: u32 = 2;
-/// So many times as long as the last reply took, and the server counts as silent.
+/// The server counts as silent after this multiple of the last round-trip time.
 const SILENT_TRIPS: u32 = 3;
-/// Sooner it is not worth while to open another connection.
+/// The shortest silence that justifies opening another connection.
 const SILENT_AFTER: Duration = Duration::from_millis(100);
 const CLOCK: Clock = Clock::Boot;

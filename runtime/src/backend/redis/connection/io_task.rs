@@ -24,8 +24,8 @@ pub(crate) struct IoTask {
 
 /// The work of the task, also polled by [`IoTask::flush`].
 ///
-/// Invariant: once `ended` is set, the last one to unlock `future` drops it. So it ends with its runtime,
-/// whoever polls it at that moment.
+/// Invariant: once `ended` is set, the last thread to unlock `future` drops it. So the future ends
+/// with its runtime, even if another thread is polling it at that moment.
 struct Work {
     future: Mutex<Option<BoxedWork>>,
     ended: AtomicBool,
@@ -37,7 +37,7 @@ struct Work {
 struct Worker(Arc<Work>);
 
 impl IoTask {
-    /// Does `work` on the current runtime.
+    /// Spawns `work` on the current runtime.
     pub(crate) fn spawn(work: BoxedWork) -> Self {
         let work = Arc::new(Work {
             future: Mutex::new(Some(work)),
@@ -49,33 +49,33 @@ impl IoTask {
         Self { handle, work }
     }
 
-    /// Writes what was sent before, as far as the network takes it now. If another thread is at it, waits for
-    /// a moment until that one is done. Calls `hurry` before each try: the other thread may have written in a
-    /// hurry, and too early.
+    /// Writes the queued requests, as far as the socket accepts them now. If another thread is
+    /// polling the work, waits briefly for it. Calls `hurry` before each attempt, since the other
+    /// thread may have used up the urgency flag on an earlier write.
     pub(crate) fn flush(&self, hurry: impl Fn()) {
         let work = &self.work;
-        // Without a waker the task has not begun, and has everything before it.
+        // Without a waker the task has not started yet; its first poll will write everything.
         if let Some(waker) = work.waker.get() {
             let begun_at = Instant::now();
             while begun_at.elapsed() < FLUSH_TIMEOUT {
                 hurry();
-                // Unconstrained: the budget of the calling task has nothing to do with it.
+                // Unconstrained: the calling task's coop budget must not hold up the write.
                 let polled = pin!(unconstrained(poll_fn(|context| {
                     Poll::Ready(work.try_poll(context).is_some())
                 })));
-                // By the task's own waker, so that the task goes on when there is more to do.
+                // Use the task's own waker, so that the task continues when there is more to do.
                 let mut context = Context::from_waker(waker);
                 let flush = AssertUnwindSafe(|| polled.poll(&mut context));
-                // A reply that is read wakes its caller, by code of the user's. A panic there ends the
-                // connection, as it does in the task, and not the caller of this method, which may be a
-                // `Drop`. The panic hook has reported it.
+                // Reading a reply calls a waker, which may be user code. A panic there ends the
+                // connection, as it would in the task, but must not reach our caller, which may be
+                // a `Drop`. The panic hook has reported it.
                 match panic::catch_unwind(flush) {
                     Ok(Poll::Ready(false) | Poll::Pending) => thread::yield_now(),
                     Ok(Poll::Ready(true)) => return,
                     Err(_) => return waker.wake_by_ref(),
                 }
             }
-            // The other thread may be past the request that this one has to write.
+            // The other thread may have missed the newest request, so poll again.
             waker.wake_by_ref();
         }
     }
@@ -102,16 +102,16 @@ impl Drop for Worker {
 }
 
 impl Work {
-    /// Also pending while another thread polls it.
+    /// Polls the future. Also returns `Pending` while another thread is polling it.
     fn poll(&self, context: &mut Context<'_>) -> Poll<()> {
         self.try_poll(context).unwrap_or_else(|| {
-            // The other thread may be past the request that this one has to write.
+            // The other thread may have missed the newest request, so poll again.
             context.waker().wake_by_ref();
             Poll::Pending
         })
     }
 
-    /// `None` while another thread polls it, or this one does further up the stack.
+    /// Returns `None` if another thread, or this thread further up the stack, is polling.
     fn try_poll(&self, context: &mut Context<'_>) -> Option<Poll<()>> {
         let mut future = self.try_lock()?;
         let polled = match &mut *future {
@@ -121,7 +121,7 @@ impl Work {
         drop(future);
         if polled.is_ready() {
             self.ended.store(true, Ordering::SeqCst);
-            // So that the task ends, too.
+            // Wake the task so that it ends too.
             context.waker().wake_by_ref();
         }
         self.drop_if_ended();
@@ -139,12 +139,12 @@ impl Work {
         }
     }
 
-    /// `None` while it is being polled, perhaps by this very thread further up the stack.
+    /// Returns `None` while the future is being polled, perhaps further up this thread's stack.
     fn try_lock(&self) -> Option<MutexGuard<'_, Option<BoxedWork>>> {
         match self.future.try_lock() {
             Ok(future) => Some(future),
             Err(TryLockError::Poisoned(poisoned)) => {
-                // It panicked, and is not to be polled again.
+                // The future panicked and must not be polled again.
                 self.ended.store(true, Ordering::SeqCst);
                 Some(poisoned.into_inner())
             }
@@ -153,7 +153,7 @@ impl Work {
     }
 }
 
-/// For how long a flush tries to get at the work. Another thread has it for some microseconds, as a rule.
+/// How long `flush` tries to lock the work. Another thread usually holds it for microseconds.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(5);
 
 #[cfg(test)]
@@ -164,7 +164,7 @@ mod tests {
 
     use super::*;
 
-    /// Counts how often it is polled, and whether it is there.
+    /// A future that counts its polls. The strong count of `polls` shows whether it is alive.
     fn work(polls: &Arc<AtomicUsize>) -> impl Future<Output = ()> + Send + use<> {
         let polls = Arc::clone(polls);
         poll_fn(move |_| {
@@ -217,7 +217,7 @@ mod tests {
         assert_eq!(Arc::strong_count(&polls), 1, "it is dropped");
     }
 
-    /// As when what is read wakes somebody whose waker panics. Who flushes may be in a `Drop`.
+    /// Models a reply whose waker panics. `flush` may be called from a `Drop`.
     #[test]
     fn panic_in_the_work_ends_it_and_not_who_flushes() {
         let runtime = Builder::new_current_thread().build().unwrap();
@@ -240,7 +240,7 @@ mod tests {
         assert_eq!(Arc::strong_count(&alive), 1, "it is dropped");
     }
 
-    /// As when what is read wakes somebody who has something to send.
+    /// Models a reply whose waker sends another request.
     #[test]
     fn flush_from_within_the_work_is_left_to_the_task() {
         let runtime = Builder::new_current_thread().build().unwrap();

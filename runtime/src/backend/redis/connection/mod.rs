@@ -33,8 +33,8 @@ pub(crate) mod state;
 pub(crate) mod tls;
 pub(crate) mod write_merging;
 
-/// A connection that serves requests. Each request keeps it until the reply has come, and with it the task
-/// that reads and writes.
+/// An open connection. Each request keeps the connection and its I/O task alive until the reply
+/// arrives.
 pub(crate) struct Connection {
     redis: MultiplexedConnection,
     io_task: IoTask,
@@ -45,7 +45,7 @@ pub(crate) struct Connection {
 /// How a request is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SendMode {
-    /// Behind `ASKING`, to a node of a cluster that is about to take the slot over.
+    /// After `ASKING`, to a cluster node that is importing the slot.
     #[cfg(feature = "cluster")]
     Asking,
     Plain,
@@ -55,7 +55,7 @@ pub(crate) enum SendMode {
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) error: StoreError,
-    /// Where a node of a cluster says to ask instead. It did not execute the request.
+    /// The redirect that a cluster node returned instead of executing the request.
     #[cfg(feature = "cluster")]
     pub(crate) redirect: Option<Redirect>,
     /// A node of a cluster has only some of the keys, and did not execute the request.
@@ -75,7 +75,7 @@ impl Connection {
         self.state.address()
     }
 
-    /// For what is no request: subscriptions, and questions about a cluster.
+    /// The raw connection, for subscriptions and cluster queries.
     #[cfg(feature = "cluster")]
     pub(crate) fn redis(&self) -> MultiplexedConnection {
         self.redis.clone()
@@ -102,16 +102,16 @@ impl Connection {
         }
     }
 
-    /// Sends `request` at the first poll, and waits for the reply, or for what a node of a cluster says if
-    /// it does not serve the request.
+    /// Sends `request` at the first poll, and waits for the reply. Redirects are returned in the
+    /// `Failure`, not followed.
     pub(crate) async fn send(&self, request: &Request, mode: SendMode) -> Result<Value, Failure> {
         let under_way = self.state.begin(request.role)?;
-        // Pinned here, so that it is not copied from one future into the next around it.
+        // Pinned here so that the future is not copied into each enclosing future.
         let reply = pin!(self.send_or_resend(request, mode, under_way.sent.endings));
         self.wait_for(under_way, reply).await?.ok_or_else(|| self.overtaken().into())
     }
 
-    /// Sends all commands at the first poll. One reply each, errors among them.
+    /// Sends all commands at the first poll. Returns one reply each, which may be an error reply.
     pub(crate) async fn send_all(
         &self,
         pipeline: &Pipeline,
@@ -124,7 +124,7 @@ impl Connection {
         replies.map_err(|failure| failure.error)
     }
 
-    /// Has `request` written at its first poll, without waiting until the connection's runtime is polled.
+    /// Flushes `request` at its first poll, without waiting for the connection's runtime.
     pub(crate) fn at_once<F: Future + Send>(
         self: &Arc<Self>,
         request: F,
@@ -149,7 +149,7 @@ impl Connection {
         }
     }
 
-    /// Says what an error of the server means, and closes the connection if it is of no more use.
+    /// Converts `error`, and closes the connection if the error makes it unusable.
     pub(crate) fn failed(&self, error: &RedisError) -> StoreError {
         if error::is_cross_slot(error) {
             self.server.mark_clustered();
@@ -173,7 +173,7 @@ impl Connection {
             }
             Some(Err(error)) => {
                 if error.code().is_some() {
-                    // An answer, if not the one that was hoped for.
+                    // An error reply also proves that the server is alive.
                     under_way.answered();
                 }
                 Err(Failure {
@@ -186,23 +186,24 @@ impl Connection {
                     error: self.failed(&error),
                 })
             }
-            // It may have been closed meanwhile, which says more.
+            // If the connection was closed in the meantime, that is the more useful error.
             None => Err(self.state.check().err().unwrap_or_else(|| self.state.silent()).into()),
         }
     }
 
-    /// Sends the request, and once more in other words if the server does not know the command or script.
+    /// Sends the request, and then its fallback if the server does not know the command or script.
     ///
-    /// The second time it is out of its turn. What takes a lock must not follow a release of the same
-    /// owner, for nobody would give the lock back: then it is not sent again, and there is no reply.
+    /// The fallback is sent out of order. An acquire must not follow a release of the same owner,
+    /// or nobody would release the lock. So if any release was sent in between, a `Role::Takes`
+    /// request is not resent and the result is `None`.
     async fn send_or_resend(
         &self,
         request: &Request,
         mode: SendMode,
         endings: u64,
     ) -> RedisResult<Option<Value>> {
-        // Unconstrained: a task that used up its budget would else not send at the first poll, and a later
-        // request could be first.
+        // Unconstrained: otherwise a task that has used up its coop budget would not send at the
+        // first poll, and a later request could overtake this one.
         let error = match unconstrained(self.transmit(&request.command, mode)).await {
             Ok(reply) => return Ok(Some(reply)),
             Err(error) => error,
@@ -211,7 +212,7 @@ impl Connection {
         if error::is_syntax_error(&error) {
             self.server.mark_old();
         }
-        // Rare, so its space is not in every request's future.
+        // Boxed so that this rare path does not enlarge every request's future.
         let mut again = Box::pin(unconstrained(self.transmit(&command, mode)));
         let first_poll = poll_fn(|context| {
             Poll::Ready(match request.role {
@@ -228,8 +229,7 @@ impl Connection {
         reply.map(Some)
     }
 
-    /// Hands the command to the client crate at the first poll. An error that the server answers with is an
-    /// error here, too.
+    /// Hands the command to the `redis` crate at the first poll. Turns an error reply into `Err`.
     async fn transmit(&self, command: &Cmd, mode: SendMode) -> RedisResult<Value> {
         let mut redis = self.redis.clone();
         let reply = match mode {
@@ -238,13 +238,13 @@ impl Connection {
                 // In one write: ASKING holds for the next command of the connection and no other.
                 let mut both = redis::pipe();
                 both.cmd("ASKING").add_command(command.clone());
-                // Rare, so its space is not in every request's future.
+                // Boxed so that this rare path does not enlarge every request's future.
                 let mut replies = Box::pin(redis.send_packed_commands(&both, 1, 1)).await?;
                 let nothing = (redis::ErrorKind::UnexpectedReturnType, "no reply but to ASKING");
                 replies.pop().ok_or(nothing)?
             }
-            // By far the largest part of every request's future, which is copied several times before it
-            // is polled.
+            // Boxed: this is by far the largest part of a request's future, which is moved several
+            // times before its first poll.
             SendMode::Plain => Box::pin(redis.send_packed_command(command)).await?,
         };
         match reply {
@@ -267,8 +267,8 @@ impl Connection {
 type Reply = StoreResult<(Value, Arc<Connection>)>;
 
 pin_project! {
-    /// The future of [`Connection::request`]. Written by hand: there is one for each kind of reply, and an async block
-    /// takes the compiler several times as long.
+    /// The future of [`Connection::request`]. Written by hand because it is compiled for each reply
+    /// type, and an async block takes several times as long to compile.
     struct Reading<F, T> {
         #[pin]
         reply: F,

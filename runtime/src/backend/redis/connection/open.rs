@@ -24,25 +24,25 @@ use crate::backend::redis::server::Server;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::timeout::within;
 
-/// A connection that was opened, and whether it may hear of grants.
+/// A new connection, and whether it receives grant notifications.
 pub(crate) struct Opened {
     pub(crate) connection: Arc<Connection>,
-    /// Whether the server let it subscribe, if it was asked to.
+    /// Whether a subscription was requested and the server allowed it.
     pub(crate) is_subscribed: bool,
 }
 
 /// Why an attempt failed.
 enum Failed {
-    /// It led to a replica, at this address of the host.
+    /// The connection reached a replica, at this address of the host.
     Replica(Option<SocketAddr>),
     Store(StoreError),
 }
 
-/// Finds the server, connects, signs in, checks the user's rights, loads the scripts, and subscribes to
-/// `channels` if there are any: all within the connect time-out.
+/// Finds the server, connects, signs in, checks the user's rights, loads the scripts, and
+/// subscribes to `channels` if there are any: all within the connect timeout.
 ///
-/// A host name may lead now to a master, now to a replica, as a service of Kubernetes does. So after a replica
-/// the next connection is tried, to another address if there is one.
+/// A host name, such as a Kubernetes service, may lead to the master or to a replica. So after
+/// reaching a replica this retries, at another address if there is one.
 pub(crate) async fn open(
     server: &Arc<Server>,
     owner: Arc<dyn Owner>,
@@ -98,21 +98,21 @@ async fn attempt(
     let connected = match connect(server, found, &state, replicas).await {
         Err(error) if server.speaks_resp3() && error::lacks_resp3(&error) => {
             server.mark_resp2();
-            // The former one knows that its connection has ended.
+            // The failed attempt has closed the old state.
             state = new_state();
             connect(server, found, &state, replicas).await
         }
         connected => connected,
     };
     let (mut redis, io_task, peer) = connected.map_err(|error| explain(&error, found))?;
-    // Counted as a request, so that it is known how long a reply takes.
+    // Count the handshake as a request, to get a first round-trip time.
     let sent = state.in_flight.begin(Role::Harmless);
     let is_replica = introduce(server, &mut redis, &found.address).await?;
     state.in_flight.answered(sent);
     if is_replica {
         return Err(Failed::Replica(peer));
     }
-    // Only there messages come beside replies.
+    // Only RESP3 allows messages and replies on the same connection.
     let is_subscribed = !channels.is_empty()
         && server.speaks_resp3()
         && subscribe(&mut redis, channels, &found.address).await?;
@@ -135,7 +135,7 @@ async fn connect(
     let receiver = PushReceiver::new(state);
     let mut dialer = server.dialer.clone();
     dialer.avoided = replicas.to_vec();
-    // The time-outs are ours: the client crate's do not cover all that must be bounded.
+    // We apply our own timeouts: those of the `redis` crate do not cover every step.
     let options = AsyncConnectionConfig::new()
         .set_connection_timeout(None)
         .set_response_timeout(None)
@@ -157,12 +157,12 @@ async fn connect(
     Ok((redis, io_task, peer))
 }
 
-/// Asks what the server is and what the user may do, and loads the scripts, in one round trip. Whether the
-/// server is a replica.
+/// Sends `HELLO`, loads the scripts and checks the user's rights, in one round trip. Returns
+/// whether the server is a replica.
 ///
-/// A script that is first sent in full when it is first needed leaves its turn among the requests; loading
-/// all of them now keeps that rare. A server that refuses to load them gets them in full. The first
-/// connection of a client also asks what the server does when its memory is full.
+/// A call of an unknown script is resent in full, out of order; loading the scripts now keeps that
+/// rare. A server that refuses `SCRIPT LOAD` gets them in full. The first connection of a client
+/// also asks for the eviction policy.
 async fn introduce(
     server: &Server,
     redis: &mut MultiplexedConnection,
@@ -177,7 +177,7 @@ async fn introduce(
     for script in scripts {
         introduction.add_command(script.load());
     }
-    // Once for each server: what follows a failover may know other rights.
+    // Once per address: after a failover the new server may grant other rights.
     let asks_rights = server.wants_rights(address);
     if asks_rights {
         for question in rights::questions(server.is_clustered()) {
@@ -217,7 +217,7 @@ async fn introduce(
     Ok(is_replica)
 }
 
-/// Whether the server lets us subscribe. A name that ends with an asterisk is a pattern.
+/// Subscribes, and returns whether the server allowed it. A name that ends in `*` is a pattern.
 async fn subscribe(
     redis: &mut MultiplexedConnection,
     channels: &[&str],
@@ -244,7 +244,7 @@ async fn subscribe(
 
 fn explain(error: &RedisError, found: &FoundServer) -> StoreError {
     let mut explained = error::explain(error, &found.address);
-    // How a port that expects TLS ends a connection in clear text.
+    // A TLS port drops a plaintext connection in this way.
     let is_dropped = error.is_connection_dropped() && !error.is_connection_refusal();
     if is_dropped && matches!(found.info.addr(), Tcp(..)) {
         let hint = "does it speak TLS on this port? then write rediss://";
@@ -256,7 +256,7 @@ fn explain(error: &RedisError, found: &FoundServer) -> StoreError {
 fn timed_out(server: &Server, found: Option<&FoundServer>) -> StoreError {
     let limit = server.config.connect_timeout;
     let address = found.map_or(&server.name, |found| &found.address);
-    // A server that expects clear text waits for more of what it does not understand.
+    // A plaintext server takes a TLS handshake for an incomplete command, and waits for the rest.
     let is_tls = found.is_some_and(|found| matches!(found.info.addr(), TcpTls { .. }));
     let hint = if is_tls { ": does it speak TLS on this port?" } else { "" };
     let message = format!("redis at {address} did not let us in within {limit:?}{hint}");
@@ -269,10 +269,10 @@ impl From<StoreError> for Failed {
     }
 }
 
-/// How long the next connection waits after one that led to a replica.
+/// The delay before the next attempt, after an attempt reached a replica.
 const NEXT_TRY: Duration = Duration::from_millis(20);
 
-/// How many requests may wait for the connection's task: more than are ever sent within a time-out. One that
-/// had to wait for a place would not be sent at its first poll, and so out of its turn. A place takes no
-/// memory before it is used.
+/// The capacity of the queue to the I/O task: more than are ever sent within a timeout. With a full
+/// queue a request would not be sent at its first poll, and could be overtaken. Unused capacity
+/// takes no memory.
 const PIPELINE_BUFFER: usize = 1 << 24;

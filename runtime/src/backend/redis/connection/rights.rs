@@ -1,4 +1,4 @@
-//! The rights of the user, found out when a connection is opened.
+//! Checks the user's ACL rights when a connection is opened.
 //!
 //! A user who may take a lock, but not release it, would leave each lock to the end of its lease. So the rights
 //! are checked before any lock is taken.
@@ -18,7 +18,7 @@ pub(crate) struct Rights {
     denied: Vec<String>,
 }
 
-/// The questions, each of which gets one reply. On a node of a cluster no key is declared.
+/// The commands that probe the rights, with one reply each. On a cluster node they declare no key.
 pub(crate) fn questions(is_node: bool) -> [Cmd; 2] {
     let call = |script: &script::Script| {
         let mut call = script.call(usize::from(!is_node));
@@ -47,7 +47,7 @@ impl Rights {
             );
             return Err(StoreError::new(StoreErrorKind::Refused, text));
         }
-        // The right to run scripts at all.
+        // Check the right to run scripts at all.
         for reply in [in_full, by_hash] {
             if let Value::ServerError(refusal) = reply {
                 let refusal = RedisError::from(refusal.clone());
@@ -76,9 +76,9 @@ impl Rights {
     }
 }
 
-/// Without these, waiters go by timer.
+/// Locks work without these commands, but waiters have to poll.
 const OPTIONAL: [&str; 2] = ["publish", "spublish"];
-/// Holds nothing.
+/// The key that the probes use. Nothing is stored under it.
 const KEY: &str = "distlock:rights";
 
 #[cfg(test)]

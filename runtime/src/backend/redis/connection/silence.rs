@@ -1,8 +1,8 @@
-//! Finds out, beside a new connection, whether a silent one is dead.
+//! Checks whether a silent connection is dead, by opening a second connection.
 //!
-//! A firewall may forget a connection on which nothing was sent for a while. Then requests get no reply, and no
-//! error either. If the server answers on a new connection meanwhile, the old one is closed, and its requests
-//! fail at once instead of at their time-out.
+//! A firewall may forget a connection on which nothing was sent for a while. Then requests get no
+//! reply, and no error either. If the server answers on a new connection meanwhile, the old one is
+//! closed, and its requests fail at once instead of at their timeout.
 
 use std::pin::pin;
 use std::sync::{Arc, Weak};
@@ -34,7 +34,7 @@ async fn check(connection: Weak<Connection>, info: ConnectionInfo) {
         let Dialed { mut redis, io, .. } =
             connection.server.dialer.dial(&info, &options, None).await.ok()?;
         let _io_task = IoTask::spawn(io);
-        // Once more: a server that was busy answers old connections first.
+        // One more round trip: a server that was only busy answers old connections first.
         let reply = redis.send_packed_command(&redis::cmd("PING")).await;
         // A refusal is an answer, too.
         (reply.is_ok() || reply.is_err_and(|error| error.code().is_some())).then_some(())
@@ -43,7 +43,7 @@ async fn check(connection: Weak<Connection>, info: ConnectionInfo) {
     if within(limit, pin!(asking)).await.flatten().is_none() {
         return;
     }
-    // Another task reads replies that have arrived on the old connection.
+    // Give the I/O task time to read replies that have arrived on the old connection.
     tokio::time::sleep(READING_TIME).await;
     if in_flight.reads() == reads && in_flight.under_way() > 0 {
         connection.state().close("redis answers on new connections, but not on this one");

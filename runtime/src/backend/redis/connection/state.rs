@@ -1,4 +1,4 @@
-//! Whether a connection is still of use, and who has to know when it ends.
+//! Tracks whether a connection is usable, and notifies its owner when it closes.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -13,24 +13,24 @@ use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 
 /// The part of a connection that it shares with the task that reads it.
 pub(crate) struct ConnectionState {
-    /// Where it leads, for messages.
+    /// The server's address, for error messages.
     address: Arc<str>,
     /// The number of the latest failover when the server was found there.
     #[cfg_attr(not(feature = "sentinel"), expect(dead_code))]
     epoch: u64,
     owner: Arc<dyn Owner>,
-    /// Why it is of no more use; set once.
+    /// The reason why the connection was closed.
     closed: OnceLock<String>,
     pub(crate) in_flight: Arc<InFlight>,
 }
 
-/// The user of a connection, who is told of its fate. Called from the connection's own code, so it must not
-/// block.
+/// Receives the events of a connection. The connection's own code calls these methods, so they must
+/// not block.
 pub(crate) trait Owner: Send + Sync {
     /// The connection serves requests from now on.
     fn opened(&self) {}
 
-    /// The connection is of no more use. Called once, also if it never was.
+    /// The connection was closed. Called once, even if `opened` was never called.
     fn closed(&self, connection: &ConnectionState);
 
     /// The server published something on a channel that was subscribed to.
@@ -69,17 +69,17 @@ impl ConnectionState {
         })
     }
 
-    /// A request is sent now. Fails once the connection is closed.
+    /// Registers a request that is being sent. Fails once the connection is closed.
     pub(crate) fn begin(&self, role: Role) -> StoreResult<UnderWay<'_>> {
         self.check()?;
         let sent = self.in_flight.begin(role);
         Ok(UnderWay { state: self, sent, answered: false })
     }
 
-    /// The connection serves requests from now on, unless it has ended already.
+    /// Tells the owner that the connection is open. Fails if it has already closed.
     pub(crate) fn open(&self) -> StoreResult<()> {
         self.owner.opened();
-        // If it ended before that, the owner was not told of a loss.
+        // The owner ignores a close before `opened`, so report it here.
         self.check()
     }
 
@@ -113,8 +113,8 @@ impl fmt::Debug for ConnectionState {
     }
 }
 
-/// A request under way. Dropped without a reply it counts as unanswered, whoever lost patience. So a dead
-/// connection is found out even if no call waits as long as the response time-out.
+/// A request in flight. If dropped without a reply, by a timeout or by cancellation, it counts as
+/// unanswered. So a dead connection is detected even if no call waits for the full timeout.
 pub(crate) struct UnderWay<'a> {
     state: &'a ConnectionState,
     pub(crate) sent: Sent,

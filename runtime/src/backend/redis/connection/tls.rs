@@ -1,4 +1,4 @@
-//! What a failure of encryption means on a connection to Redis.
+//! Explains TLS errors on a Redis connection.
 
 use std::error::Error;
 use std::io;
@@ -8,7 +8,7 @@ use redis::RedisError;
 
 use crate::backend::{StoreError, tls};
 
-/// Says what happened at the server at `address`; `None` if it is no failure of encryption.
+/// Converts a TLS error from the server at `address`. Returns `None` for other errors.
 pub(crate) fn explain(error: &RedisError, address: &str) -> Option<StoreError> {
     let source = error.source()?;
     let source = match source.downcast_ref::<Arc<dyn Error + Send + Sync>>() {

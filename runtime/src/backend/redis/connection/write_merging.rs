@@ -21,7 +21,7 @@ use super::in_flight::InFlight;
 pub(crate) struct MergingStream<S> {
     stream: S,
     in_flight: Arc<InFlight>,
-    /// Whether something was written since the last reply, so that one is to come.
+    /// Whether something was written since the last read, so that a reply is expected.
     is_reply_due: bool,
     /// How many times the present write has yielded.
     yields: u8,
@@ -35,10 +35,11 @@ impl<S> MergingStream<S> {
     /// Ready when it is time to write.
     fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let may_yield = !self.in_flight.take_urgency() && self.is_reply_due && self.yields < TURNS;
-        // If another task blocks the thread, the reply wakes this one on another thread.
+        // Safe while a reply is due: if another task blocks this thread, the reply wakes the I/O
+        // task on another thread.
         if may_yield && self.in_flight.under_way() >= MANY {
             self.yields += 1;
-            // Polled once, it wakes this task after those that are ready.
+            // One poll of `yield_now` schedules this task behind the tasks that are ready.
             let _ = pin!(yield_now()).poll(context);
             return Poll::Pending;
         }
@@ -96,11 +97,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for MergingStream<S> {
     }
 }
 
-/// With fewer requests under way, it is rare that tasks are ready at the same moment. Measured on two
-/// threads: with 16 tasks a sixth more gets done, with 8 it would be a fifth less.
+/// The number of requests in flight from which writes yield. With fewer, tasks are rarely ready at
+/// the same moment. Measured on two threads: throughput rises by a sixth with 16 tasks, but would
+/// fall by a fifth with 8.
 const MANY: usize = 10;
 
-/// Measured: the second time brings as much again as the first.
+/// How often a write yields. Measured: the second yield gains as much as the first.
 const TURNS: u8 = 2;
 
 #[cfg(test)]

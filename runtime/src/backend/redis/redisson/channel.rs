@@ -1,4 +1,4 @@
-//! A connection as one of Redisson's locks sees it: requests in, answers out.
+//! Implements `Channel` for Redisson's locks on one Redis connection.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::backend::{
 
 pub(super) struct RedissonChannel {
     redis: Arc<RedisChannel>,
-    /// Who waits, if it was opened to listen.
+    /// The local waiters, if the channel was opened with `open_listening`.
     contenders: Option<Arc<Contenders>>,
 }
 
@@ -29,7 +29,7 @@ impl RedissonChannel {
         Self { redis, contenders }
     }
 
-    /// Sends a request, and says of an error which value is in the way.
+    /// Sends a request, and rewords a `WRONGTYPE` error for Redisson's format.
     fn request<T: Send + 'static>(
         &self,
         request: Request,

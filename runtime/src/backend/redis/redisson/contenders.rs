@@ -1,4 +1,4 @@
-//! Who of this process waits for which lock: a message names the lock alone.
+//! Tracks the local waiters of each lock, because Redisson's messages name only the lock.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,14 +10,14 @@ use tokio::time::Instant;
 use super::names::channel_of;
 use crate::backend::{Contended, Events, Holder, Lock};
 
-/// The contenders that were refused and listen, by the channel of their lock.
+/// The contenders that wait for a release, by the pub/sub channel of their lock.
 #[derive(Debug, Default)]
 pub(crate) struct Contenders(Mutex<Waiting>);
 
 #[derive(Debug, Default)]
 struct Waiting {
     by_channel: HashMap<String, Vec<Place>>,
-    /// With more places than this, those whose time is over are forgotten.
+    /// The size of `by_channel` at which expired entries are next removed.
     tidy_at: usize,
 }
 
@@ -28,7 +28,8 @@ struct Place {
 }
 
 impl Contenders {
-    /// Remembers a contender for the time `keep`, before it asks: a message may overtake the answer.
+    /// Registers a contender for the time `keep`. Call this before sending its request, since a
+    /// message may overtake the reply.
     pub(crate) fn add(&self, lock: &Lock, keep: Duration) {
         let now = Instant::now();
         let mut waiting = self.lock();
@@ -44,8 +45,8 @@ impl Contenders {
         places.push(Place { lock: lock.clone(), until: now + keep });
     }
 
-    /// What it means for a contender that the server named `holder`, or none if the lock was free. `hears` says
-    /// whether the next release reaches it.
+    /// Interprets the reply to a contender's acquire. `holder` is `None` if the lock was free.
+    /// `hears` returns whether the contender will be notified of the next release.
     pub(crate) fn answered(
         &self,
         lock: &Lock,
@@ -57,7 +58,7 @@ impl Contenders {
             Some(holder) if holder.owner == lock.owner => Contended::Mine,
             Some(Holder { owner: holder, remaining }) => {
                 return if hears() {
-                    // It is told of every release, as if it were the next one.
+                    // Every release notifies every contender, so each counts as first in the queue.
                     Contended::Queued { holder, remaining, ahead: 0 }
                 } else {
                     Contended::Held { holder, remaining }
@@ -80,8 +81,8 @@ impl Contenders {
         }
     }
 
-    /// Has those look who wait for the lock of a message's channel, whatever it says: to look once too often does no
-    /// harm.
+    /// Wakes all contenders for the lock that the message's channel belongs to. Ignores the
+    /// payload: a spurious wake-up is harmless.
     pub(crate) fn wake(&self, push: &[Value], events: &dyn Events) {
         let [.., Value::BulkString(channel), _text] = push else { return };
         let Ok(channel) = str::from_utf8(channel) else { return };
@@ -97,7 +98,7 @@ impl Contenders {
     }
 
     fn lock(&self) -> MutexGuard<'_, Waiting> {
-        // Each change leaves it whole.
+        // Poisoning is harmless: no update leaves the data inconsistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,8 +1,8 @@
-//! Redisson's lock, as Java services take it: who has it there has it here, and the other way round.
+//! Locks in Redisson's format, so that this library and Java services exclude each other.
 //!
-//! A lock is a hash under the key. There is no queue: whoever hears of a release tries again, and so does Redisson. The
-//! connections are those of the other format; only what is sent on them differs. For a cluster see
-//! `cluster/redisson.rs`.
+//! A lock is a hash under the key. There is no queue: as in Redisson, every waiter retries when it
+//! is notified of a release. Connections work as for the default format; only the requests differ.
+//! For a cluster see `cluster/redisson.rs`.
 
 use std::sync::{Arc, Weak};
 
@@ -36,7 +36,7 @@ pub(crate) struct RedissonBackend {
 }
 
 impl RedissonBackend {
-    /// Connects to nothing yet.
+    /// Creates the backend without connecting.
     pub(crate) fn new(config: RedisConfig) -> Self {
         Self { server: Arc::new(Server::new(config)), runtimes: RuntimeChannels::default() }
     }

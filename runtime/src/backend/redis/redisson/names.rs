@@ -3,7 +3,7 @@
 /// The channels of all locks, as a pattern.
 pub(crate) const EVERY_CHANNEL: &str = "redisson_lock__channel:*";
 
-/// Where a release of `key` is told.
+/// The pub/sub channel on which releases of `key` are announced.
 pub(crate) fn channel_of(key: &str) -> String {
     with_prefix("redisson_lock__channel", key)
 }
@@ -13,7 +13,7 @@ pub(crate) fn token_of(key: &str) -> String {
     with_prefix("redisson_lock_token", key)
 }
 
-/// Braces, so that a cluster keeps both in one slot; a key that has some is taken as it is.
+/// Puts `key` in braces so that the name is in the key's slot, unless the key already has a `{`.
 fn with_prefix(prefix: &str, key: &str) -> String {
     if key.contains('{') { format!("{prefix}:{key}") } else { format!("{prefix}:{{{key}}}") }
 }

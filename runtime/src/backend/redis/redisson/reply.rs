@@ -5,7 +5,7 @@ use redis::Value;
 use crate::backend::redis::command::reply::{remaining, text, unexpected};
 use crate::backend::{Acquired, Holder, Released, StoreError, StoreErrorKind, StoreResult};
 
-/// Who has the lock; `None` if it was free.
+/// The holder of the lock; `None` if it was free.
 pub(crate) fn holder(reply: Value, address: &str) -> StoreResult<Option<Holder>> {
     match reply {
         Value::Nil => Ok(None),
@@ -34,7 +34,7 @@ pub(crate) fn released(reply: Value, address: &str) -> StoreResult<Released> {
     }
 }
 
-/// Says which value is in the way, where the error of the server speaks of types.
+/// Replaces the message of a `WRONGTYPE` error with advice for Redisson's format.
 pub(crate) fn explained(error: StoreError, address: &str) -> StoreError {
     if error.kind == StoreErrorKind::Foreign { foreign(address) } else { error }
 }

@@ -1,4 +1,5 @@
-//! The contract of stores on Redisson's locks, and what only they must do. Redisson itself is in `tests/peers/`.
+//! Runs the store contract and format-specific tests on Redisson's locks. Tests against Redisson
+//! itself are in `tests/peers/`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +24,7 @@ impl RedissonServer {
     }
 }
 
-/// Redisson's locks in a store that the contract knows: `$backend` makes a client for it.
+/// Implements `TestStore` with Redisson's locks. `$backend` creates a client for the store.
 macro_rules! test_store {
     ($store:ty, $refused_keys:expr, $backend:expr) => {
         impl TestStore for $store {

@@ -31,21 +31,21 @@ pub(crate) struct ReplicatedBackend {
 }
 
 impl ReplicatedBackend {
-    /// The store behind `main`, of which `replicas` replicas must have what is confirmed. `acks` leads
-    /// to the same store by connections of its own. Both have `response_timeout` for an answer.
+    /// Wraps `main` so that `replicas` replicas must acknowledge each grant and renewal. `acks`
+    /// reaches the same store over separate connections. Both use `response_timeout`.
     pub(crate) fn new(
         main: Arc<dyn Backend>,
         acks: Arc<dyn Backend>,
         replicas: u32,
         response_timeout: Duration,
     ) -> Self {
-        // A lock that is taken during a round waits for the rest of it and for its own round. That is less than
-        // one response time-out.
+        // A lock that is taken during a round waits for the rest of it and for its own round. That
+        // is less than one response timeout.
         let requirement = Requirement { replicas, within: response_timeout / 3 };
         Self { main, waits: Arc::new(WaitConnections::new(acks, requirement)) }
     }
 
-    /// Opens a channel, and the connection on which its replicas are waited for.
+    /// Opens a channel together with its connection for `WAIT`.
     fn with_replicas(
         &self,
         main: BoxFuture<StoreResult<Arc<dyn Channel>>>,
@@ -111,7 +111,7 @@ impl<C: Channel + ?Sized + 'static> Channel for ReplicatedChannel<C> {
         self.main.is_open() && self.connection.channel.is_open()
     }
 
-    /// A renewal and a WAIT of the round before, and the same of its own.
+    /// Allows for a renewal and a `WAIT` in the running round, and again in the request's own.
     fn answers_within(&self) -> Duration {
         self.main.answers_within() + 4 * self.connection.channel.answers_within()
     }
@@ -121,7 +121,7 @@ impl<C: Channel + ?Sized + 'static> Channel for ReplicatedChannel<C> {
         self.connection.channel.retire(key);
     }
 
-    /// Renewals go where replicas are waited for.
+    /// Renewals are sent on the connection for `WAIT`.
     fn shard(&self, key: &str) -> usize {
         self.connection.channel.shard(key)
     }
@@ -142,7 +142,7 @@ impl<C: Channel + ?Sized + 'static> Channel for ReplicatedChannel<C> {
     }
 
     fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>> {
-        // A renewal never makes a TTL shorter. The token, too, must not be forgotten.
+        // A zero lease is safe: this renewal never shortens a TTL. The replicas need the token too.
         let lease = take.unwrap_or(Duration::ZERO);
         self.connection.and_replicas(self.main.draw(lock, take), lock, lease, is_token)
     }

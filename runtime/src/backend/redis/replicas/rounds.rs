@@ -59,7 +59,7 @@ impl WaitConnections {
             requirement: self.requirement,
             rounds: Mutex::default(),
         });
-        // Those of runtimes that ended are closed.
+        // Remove closed connections, such as those of ended runtimes. Drop them outside the mutex.
         let mut closed = Vec::new();
         for index in (0..connections.len()).rev() {
             if !connections[index].1.channel.is_open() {
@@ -73,7 +73,7 @@ impl WaitConnections {
     }
 
     fn connections(&self) -> MutexGuard<'_, Vec<(runtime::Id, Arc<WaitConnection>)>> {
-        // Nothing in here panics.
+        // Poisoning is harmless: no update leaves the data inconsistent.
         self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -103,9 +103,9 @@ struct Waiter {
 }
 
 impl WaitConnection {
-    /// The answer to `request`, and if that took the lock, not before the replicas have it. If they do not
-    /// get it in time, the outcome is unknown, as after a lost reply: the caller tries again with the same
-    /// owner, or releases.
+    /// Awaits `request`. If `took` says that it acquired the lock, also waits for the replicas. If
+    /// they do not acknowledge in time, the outcome is unknown, as after a lost reply: the caller
+    /// retries with the same owner, or releases.
     pub(crate) fn and_replicas<T: Send + 'static>(
         self: &Arc<Self>,
         request: BoxFuture<StoreResult<T>>,
@@ -170,14 +170,14 @@ impl WaitConnection {
     ) -> StoreResult<Vec<Renewed>> {
         let (report, outcome) = oneshot::channel();
         if self.wait_for_round(shard, Waiter { renewals, report }) {
-            // A task of its own, since the caller that starts it may leave before the others.
+            // Use a separate task, since this caller may be cancelled while others still wait.
             let rounds = Rounds { connection: Arc::clone(&self), shard, ended: false };
             task::spawn(Box::pin(rounds.run()));
         }
         outcome.await.unwrap_or_else(|_| Err(ended()))
     }
 
-    /// Adds a caller to the next round. Whether it has to start the rounds of the shard.
+    /// Adds a caller to the next round. Returns whether it must start the shard's `Rounds` task.
     fn wait_for_round(&self, shard: usize, waiter: Waiter) -> bool {
         let mut rounds = self.rounds();
         if let Some(at) = position(&rounds, shard) {
@@ -188,7 +188,7 @@ impl WaitConnection {
         true
     }
 
-    /// The callers of the next round. If nobody waits, the rounds of the shard are over.
+    /// Takes the callers for the next round. If there are none, removes the shard's entry.
     fn take_round(&self, shard: usize) -> Vec<Waiter> {
         let mut rounds = self.rounds();
         let Some(at) = position(&rounds, shard) else {
@@ -208,7 +208,7 @@ impl WaitConnection {
     }
 
     fn rounds(&self) -> MutexGuard<'_, Vec<(usize, Vec<Waiter>)>> {
-        // Each change is whole when its function returns.
+        // Poisoning is harmless: no update leaves the data inconsistent.
         self.rounds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -333,7 +333,7 @@ fn no_replicas() -> StoreError {
     StoreError::new(StoreErrorKind::Refused, text)
 }
 
-/// A server that refuses to wait says so at the start, and says why.
+/// Adds to a refusal of the first `WAIT` that `min_replicas` needs this command.
 fn forbidden(error: StoreError) -> StoreError {
     match error.kind {
         StoreErrorKind::Refused => StoreError::new(
@@ -344,5 +344,5 @@ fn forbidden(error: StoreError) -> StoreError {
     }
 }
 
-/// As the watchdog's largest batch.
+/// The number of renewals at which a round is full. Equal to the watchdog's largest batch.
 const LARGEST_ROUND: usize = 100;

@@ -27,8 +27,8 @@ async fn acquires_of_one_moment_share_a_pipeline() {
     assert_eq!(server.run::<String>(&["GET", "stock:19"]), "ours");
 }
 
-/// The one that leaves may be the one that started the others' pipeline. Its release finds nothing, so
-/// the acquire must not come after it.
+/// The cancelled caller may be the one that started the batch. Its release finds nothing, so its
+/// acquire must not be sent after the release.
 #[tokio::test]
 async fn an_acquire_that_is_dropped_is_sent_before_its_release_or_never() {
     let server = RedisServer::start();
@@ -48,7 +48,7 @@ async fn an_acquire_that_is_dropped_is_sent_before_its_release_or_never() {
         for answer in all(acquires).await {
             assert_eq!(answer.unwrap(), Acquired::Granted);
         }
-        // What comes later on the channel is answered later.
+        // A channel answers its requests in order.
         assert_eq!(channel.inspect(&locks[leaving].key).await.unwrap(), None, "{leaving}");
         for lock in &locks {
             channel.release(lock, CLAIM).await.unwrap();
@@ -87,8 +87,8 @@ async fn requests_are_small() {
     }
 }
 
-/// So many requests may be on their way that one more must wait for a place, unless nothing ever does. A
-/// runtime that stands still in between is a thread that others overtake.
+/// If the queue to the I/O task could fill up, an acquire could wait there and be overtaken. The
+/// paused runtime models a thread that other threads overtake.
 #[test]
 fn an_acquire_that_is_dropped_is_not_sent_after_its_release_however_many_are_on_their_way() {
     let server = RedisServer::start();
@@ -106,7 +106,7 @@ fn an_acquire_that_is_dropped_is_not_sent_after_its_release_however_many_are_on_
         })
         .await;
         for _ in 0..3 {
-            // By the second turn those that go together are gone.
+            // The batched requests have been sent by the second yield.
             tokio::task::yield_now().await;
         }
     });
@@ -127,7 +127,7 @@ fn a_worker_that_is_blocked_holds_up_no_acquire_of_another_one() {
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async {
         let channel = server.backend().open().await.unwrap();
-        // The last ones go together.
+        // The last acquires are batched.
         let locks = (0..2 * MANY).map(|i| lock(&format!("stock:{i}"), "ours"));
         let mut acquires: Vec<_> = locks.map(|lock| channel.acquire(&lock, LEASE)).collect();
         let (blocked, is_blocked) = tokio::sync::oneshot::channel();
@@ -137,7 +137,7 @@ fn a_worker_that_is_blocked_holds_up_no_acquire_of_another_one() {
             if let Some(blocked) = blocked.take() {
                 assert!(acquires.iter_mut().all(|it| it.as_mut().poll(context).is_pending()));
                 blocked.send(()).unwrap();
-                // Until the other one is answered, or the test has failed.
+                // Block until the other acquire is answered, or the test has failed.
                 let _ = unblocked.recv();
             }
             Poll::Ready(())
@@ -153,7 +153,7 @@ fn a_worker_that_is_blocked_holds_up_no_acquire_of_another_one() {
     });
 }
 
-/// As above, for those with a token.
+/// A key without rights must not fail the other fenced acquires of its batch.
 #[tokio::test]
 async fn a_key_without_rights_spoils_no_other_draw() {
     let server = RedisServer::start();

@@ -1,4 +1,4 @@
-//! Looking at locks, and replacing their owners: what only Redis has to do with it.
+//! Redis-specific tests of inspecting locks and replacing their owners.
 
 use super::rights::documented;
 use super::*;
@@ -25,18 +25,18 @@ async fn a_list_needs_one_more_right_than_locks_do() {
     assert!(error.message.contains("grant +scan"), "{error}");
 
     server.run::<()>(&["ACL", "SETUSER", "app", "+scan"]);
-    // The user has no right to this one.
+    // The user has no right to this key.
     server.run::<()>(&["SET", "jobs:1", &owner(1), "PX", "60000"]);
     let page = everywhere().await.unwrap();
     assert_eq!(page.locks.iter().map(|(key, _)| &**key).collect::<Vec<_>>(), ["stock:7"]);
-    // The others need none.
+    // The other admin requests need no extra rights.
     assert_eq!(admin.look(&"stock:7".into(), 9).await.unwrap().holders.len(), 1);
     let replaced = admin.replace(None, &lock("stock:7", &owner(8)), LEASE).await.unwrap();
     assert!(matches!(replaced, Replaced::Done { .. }), "{replaced:?}");
     admin.announce(&"stock:7".into()).await.unwrap();
 }
 
-/// As the page on compatibility describes it.
+/// Uses the stored format that the manual's page on compatibility describes.
 #[tokio::test]
 async fn several_holders_are_read_and_replaced_as_they_stand() {
     let server = RedisServer::start();
@@ -65,7 +65,7 @@ async fn several_holders_are_read_and_replaced_as_they_stand() {
     assert!(matches!(replaced, Replaced::Done { remaining } if remaining > LEASE), "{replaced:?}");
     assert_eq!(holders().await, [first.clone(), new]);
     assert_eq!(server.run::<String>(&["GET", "k"]), value);
-    // Both keys end with the last place.
+    // Both keys expire with the last hold.
     for key in ["k", "distlock:{k}:holders"] {
         let ttl_ms: u64 = server.run(&["PTTL", key]);
         assert!(ttl_ms <= lease_ms, "{key}: {ttl_ms}");

@@ -4,7 +4,7 @@ use super::releases::held;
 use super::*;
 use crate::util::join::all;
 
-/// A cluster of one node, so that nothing is elsewhere.
+/// A cluster of one node, so that no request is redirected.
 async fn cluster() -> RedisServer {
     let server = RedisServer::start_with(&["--cluster-enabled", "yes"]);
     let slots: Vec<String> = (0..16_384).map(|slot: u16| slot.to_string()).collect();

@@ -24,7 +24,7 @@ async fn a_refused_port_is_unavailable_at_once() {
 async fn a_server_that_never_answers_costs_the_connect_time_out() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("redis://{}", listener.local_addr().unwrap());
-    // Another one than the default, which would do as well for a server that answers never.
+    // Use a timeout other than the default, to show that the setting takes effect.
     let mut config = config_from_url(&url).unwrap();
     let limit = 2 * config.connect_timeout;
     config.connect_timeout = limit;
@@ -84,7 +84,7 @@ async fn an_answer_that_a_blocked_runtime_did_not_read_is_no_time_out() {
     for round in 0..5 {
         let mut acquiring = channel.acquire(&lock("k", &format!("owner {round}")), LEASE);
         assert!(poll_once(&mut acquiring).await.is_none());
-        // Once around, so that it is on its way.
+        // Yield once, so that the request is written.
         tokio::task::yield_now().await;
         std::thread::sleep(2 * PATIENCE);
         acquiring.await.unwrap();
@@ -144,7 +144,7 @@ async fn a_replica_is_left_for_a_new_connection() {
     }
 }
 
-/// A replica may not have heard of a lock yet, so what it does not know is not gone.
+/// A replica may lag, so a lock that it does not have may still be held.
 #[tokio::test]
 async fn a_replica_cannot_say_that_a_lock_is_gone() {
     for released in [false, true] {
@@ -162,7 +162,7 @@ async fn a_replica_cannot_say_that_a_lock_is_gone() {
     }
 }
 
-/// Where nobody listens.
+/// A port on which nothing listens.
 fn closed_port() -> String {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port().to_string()
 }
@@ -226,7 +226,7 @@ async fn a_script_sent_again_never_takes_what_a_later_release_gave_back() {
     let ours = lock("k", "ours");
     for _ in 0..50 {
         server.run::<()>(&["SCRIPT", "FLUSH"]);
-        // The first to be polled is the first to be sent, and the last to be sent again.
+        // The request polled first is sent first, but resent last.
         let contending = channel.contend(&ours, LEASE, KEEP);
         let (contended, released) = tokio::join!(
             biased;
@@ -243,7 +243,7 @@ async fn a_script_sent_again_never_takes_what_a_later_release_gave_back() {
 async fn a_task_without_budget_still_sends_at_its_first_poll() {
     let server = RedisServer::start();
     let channel = server.backend().open().await.unwrap();
-    // A server before Redis 7 is known as such from here on.
+    // After this request the client knows whether the server is older than Redis 7.
     hold(&*channel, &lock("first", "ours")).await;
     let ours = lock("k", "ours");
     let releasing = channel.release(&ours, CLAIM);

@@ -45,7 +45,7 @@ async fn a_counter_that_is_lost_in_the_same_millisecond_goes_on_all_the_same() {
     assert!(tokens.is_sorted_by(|token, next| token < next), "{tokens:?}");
 }
 
-/// As after a step back of the clock: the counter stands ahead, and its numbers go on all the same.
+/// Models a clock that was set back: the counter is ahead, and tokens must still grow.
 #[tokio::test]
 async fn tokens_grow_while_the_clock_is_behind_however_many_are_drawn() {
     let server = RedisServer::start();
@@ -55,7 +55,7 @@ async fn tokens_grow_while_the_clock_is_behind_however_many_are_drawn() {
     server.run::<String>(&["XADD", FENCE, "MAXLEN", "0", "4000000000000-2040", "", ""]);
     let mut last = now;
     for draw in 0..40 {
-        // By the transaction and by the script.
+        // Draw both by transaction and by script.
         let take = (draw % 3 != 0).then_some(LEASE);
         let Drawn::Token(next) = channel.draw(&ours, take).await.unwrap() else {
             panic!("no token");
@@ -63,7 +63,7 @@ async fn tokens_grow_while_the_clock_is_behind_however_many_are_drawn() {
         assert!(next > last && next < 1 << 53, "{next} after {last}");
         last = next;
     }
-    // A draw beyond the millisecond is drawn again.
+    // A draw that overflows the millisecond is repeated.
     assert!((40..=80).contains(&(last - (4_000_000_000_000 * 2048 + 2040))), "{last}");
 }
 
@@ -104,7 +104,7 @@ async fn draws_of_one_moment_are_one() {
         }
     }
     assert_eq!(tokens.len(), 18);
-    // The first one goes alone, at once.
+    // The first draw is sent alone, at once.
     assert_eq!(server.calls_of("xadd"), 2);
     for lock in &locks[..7] {
         channel.release(lock, CLAIM).await.unwrap();
@@ -140,7 +140,7 @@ async fn without_the_right_to_draw_nothing_is_taken() {
     assert!(!server.run::<bool>(&["EXISTS", "k"]));
 }
 
-/// The first answer is that there is no counter, and there is no second one.
+/// The first reply says that there is no counter, and the second request gets no reply.
 #[tokio::test]
 async fn a_draw_in_two_steps_takes_no_longer_than_one() {
     let server = RedisServer::start();
@@ -148,11 +148,11 @@ async fn a_draw_in_two_steps_takes_no_longer_than_one() {
     config.response_timeout = Duration::from_secs(3);
     let channel = RedisBackend::new(config).open().await.unwrap();
     let mut pausing = std::net::TcpStream::connect(server.address()).unwrap();
-    // Once it is accepted.
+    // Wait until the server has accepted this connection.
     std::io::Write::write_all(&mut pausing, b"PING\r\n").unwrap();
     std::io::Read::read_exact(&mut pausing, &mut [0; 7]).unwrap();
-    // Since then the server has looked for more of it, and found none: frozen before that, it would read
-    // this connection first when it goes on.
+    // After this round trip the server has polled `pausing` and found it empty. If frozen earlier,
+    // it would read that connection first on resuming.
     assert_eq!(server.run::<String>(&["PING"]), "PONG");
     let begun = std::time::Instant::now();
     server.freeze();
@@ -160,7 +160,7 @@ async fn a_draw_in_two_steps_takes_no_longer_than_one() {
     let drawing = channel.draw(&ours, Some(LEASE));
     let meanwhile = async {
         tokio::time::sleep(Duration::from_millis(500)).await;
-        // Read after the first step, and before the second.
+        // The server reads this between the draw's two steps.
         std::io::Write::write_all(&mut pausing, b"CLIENT PAUSE 20000 WRITE\r\n").unwrap();
         tokio::time::sleep(Duration::from_secs(2)).await;
         server.thaw();

@@ -1,6 +1,6 @@
 //! Replies and messages of any content are understood or refused, and never mixed up.
 //!
-//! `PROPTEST_CASES=1000000 cargo test fuzz` looks longer. What it finds is kept in
+//! `PROPTEST_CASES=1000000 cargo test fuzz` runs more cases. Failing inputs are saved in
 //! `proptest-regressions/`.
 
 use std::sync::Mutex;
@@ -15,7 +15,7 @@ use crate::backend::redis::command::slot::slot;
 use crate::backend::redis::command::{error, messages, reply};
 use crate::backend::{Events, StoreErrorKind};
 
-/// A reply, with a liking for what our scripts send.
+/// Any reply, biased towards the replies of our scripts.
 fn reply() -> impl Strategy<Value = Value> {
     let leaf = prop_oneof![
         Just(Value::Nil),
@@ -38,7 +38,7 @@ fn reply() -> impl Strategy<Value = Value> {
     })
 }
 
-/// Bytes of the protocol, nearly.
+/// Bytes that are almost valid RESP.
 fn wire() -> impl Strategy<Value = Vec<u8>> {
     let piece = prop_oneof![
         "[*$:+>%~_#,(!=|-][0-9-]{0,3}\r\n".prop_map(String::into_bytes),
@@ -68,7 +68,7 @@ impl Events for Heard {
 proptest! {
     #[test]
     fn any_reply_is_understood_or_refused(reply in reply(), count in 0_usize..4) {
-        // One of them says yes to a reply, or none: what it means is never a matter of luck.
+        // No parser may panic, whatever the reply.
         let _ = reply::acquired(reply.clone(), "h:1");
         let _ = reply::contended(reply.clone(), "h:1");
         let _ = reply::drawn(reply.clone(), "h:1");

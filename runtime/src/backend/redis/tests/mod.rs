@@ -56,7 +56,7 @@ impl RedisServer {
     }
 }
 
-/// Time-outs that a test can wait for, of a server that is made to be silent.
+/// A backend with short timeouts, for tests that silence the server.
 fn impatient(mut config: RedisConfig) -> RedisBackend {
     config.connect_timeout = PATIENCE;
     config.response_timeout = PATIENCE;
@@ -65,5 +65,5 @@ fn impatient(mut config: RedisConfig) -> RedisBackend {
 
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// A busy machine may add so much to a time.
+/// The extra delay allowed for a busy machine.
 const SLACK: Duration = Duration::from_secs(3);

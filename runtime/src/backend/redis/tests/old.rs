@@ -17,7 +17,7 @@ async fn an_old_server_is_remembered_and_asked_by_script() {
     assert_ne!(backend.server.acquire_mode(), AcquireMode::Script);
     hold(&*channel, &ours).await;
     assert_eq!(backend.server.acquire_mode(), AcquireMode::Script);
-    // From here on by the script at once.
+    // From now on acquires use the script directly.
     let held = channel.acquire(&theirs, LEASE).await.unwrap();
     assert_eq!(held, Acquired::HeldBy("ours".into()));
     let ttl_ms: i64 = server.run(&["PTTL", "k"]);
@@ -54,22 +54,22 @@ async fn a_server_that_says_that_it_is_old_is_asked_by_script_from_the_start() {
     assert_eq!(backend.server.acquire_mode(), AcquireMode::Script);
     server.run::<()>(&["CONFIG", "RESETSTAT"]);
     hold(&*channel, &lock("k", "ours")).await;
-    // Known before the first request, so nothing had to be said again.
+    // The version was known before the first request, so nothing was resent.
     let calls: String = server.run(&["INFO", "commandstats"]);
     assert!(calls.contains("cmdstat_evalsha:calls=1,"), "{calls}");
 }
 
-/// Answers NX together with GET as a server before Redis 7 does, and hands on all else.
+/// A proxy that rejects `SET` with `NX` and `GET` like Redis before 7, and forwards all else.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OldServer {
-    /// It names a version that would know better, as the one behind it is.
+    /// Reports the version of the real server behind the proxy.
     Secretly,
-    /// It names such a version.
+    /// Reports a version before 7.
     Openly,
 }
 
 impl OldServer {
-    /// Returns its URL. It ends with the server's connections and the test's process.
+    /// Starts the proxy and returns its URL. It ends with the server's connections and the process.
     fn in_front_of(self, server: &RedisServer) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("redis://{}", listener.local_addr().unwrap());
@@ -89,8 +89,7 @@ impl OldServer {
         let mut buffer = [0; 16 * 1024];
         while let Ok(length @ 1..) = client.read(&mut buffer) {
             let mut requests = &buffer[..length];
-            // A SET of ours is whole in one read and comes first, if at all: it is small, and sent
-            // at once.
+            // Our `SET` is small and sent at once, so it arrives whole, at the start of a read.
             if requests.starts_with(b"*7\r\n$3\r\nSET\r\n") {
                 let end = Self::end_of_request(requests);
                 client.write_all(b"-ERR syntax error\r\n").unwrap();

@@ -17,9 +17,9 @@ async fn releases_of_one_moment_share_a_command() {
     let answers = all(locks.iter().map(|lock| channel.release(lock, CLAIM)).collect()).await;
 
     assert!(answers.iter().all(|answer| matches!(answer, Ok(Released::Freed))), "{answers:?}");
-    // The first one goes alone, at once.
+    // The first release is sent alone, at once.
     assert_eq!(server.calls_of("evalsha"), 2);
-    // The others are looked at together.
+    // The other keys are read by one `MGET`.
     assert_eq!((server.calls_of("get"), server.calls_of("mget")), (1, 1));
 }
 
@@ -51,7 +51,7 @@ async fn each_of_several_releases_gets_its_own_answer() {
     );
 }
 
-/// Where all are as usual they are freed at one stroke, which a single one must prevent.
+/// The script frees a batch of ordinary locks in one step. One unusual lock must disable that.
 #[tokio::test]
 async fn one_unusual_release_among_others_gets_its_own_answer() {
     let server = RedisServer::start();
@@ -127,7 +127,7 @@ async fn a_caller_that_leaves_takes_no_other_release_with_it() {
     })
     .await;
 
-    // The one that started the others' command.
+    // Cancel the release that started the batch.
     drop(releases.remove(1));
 
     for answer in all(releases).await {
@@ -152,7 +152,7 @@ async fn a_key_without_rights_spoils_no_other_release() {
     assert_eq!(kinds, [freed(), freed(), Err(StoreErrorKind::Refused), freed()]);
 }
 
-/// All but the first one share a command.
+/// Releases all locks concurrently. All but the first share a command.
 pub(super) async fn release_at_once(channel: &dyn Channel, locks: &[Lock]) -> Vec<Released> {
     let answers = all(locks.iter().map(|lock| channel.release(lock, CLAIM)).collect()).await;
     answers.into_iter().map(Result::unwrap).collect()
@@ -166,7 +166,7 @@ pub(super) async fn held(channel: &dyn Channel, name: &str, count: usize) -> Vec
     locks
 }
 
-/// Its task goes with the runtime; who waits for it must not wait for ever, nor whoever comes later.
+/// The batch's sender ends with its runtime. Neither its callers nor later callers may hang.
 #[test]
 fn releases_gathered_on_a_runtime_that_ends_are_answered() {
     let server = RedisServer::start();
@@ -186,7 +186,7 @@ fn releases_gathered_on_a_runtime_that_ends_are_answered() {
     drop(ending);
 
     let late = channel.release(&lock("stock:9", "ours"), CLAIM);
-    // The one that went alone belongs to the runtime that is gone.
+    // The release that was sent alone belongs to the ended runtime.
     drop(releases.remove(0));
     releases.push(late);
     let answers = runtime()
@@ -196,7 +196,7 @@ fn releases_gathered_on_a_runtime_that_ends_are_answered() {
     assert!(answers.iter().all(|answer| answer.is_err()), "{answers:?}");
 }
 
-/// Also by way of a store that waits for replicas.
+/// This also holds through `ReplicatedBackend`.
 #[tokio::test]
 async fn a_release_in_order_comes_before_any_later_acquire() {
     let server = RedisServer::start();
@@ -205,7 +205,7 @@ async fn a_release_in_order_comes_before_any_later_acquire() {
     for channel in [main.open().await.unwrap(), replicated.open().await.unwrap()] {
         let locks = held(&*channel, "stock", 2).await;
         let next = lock(&locks[1].key, "next");
-        // One under way, so that others of its kind wait.
+        // Keep one release in flight, so that later releases wait for a batch.
         let mut first = channel.release(&locks[0], CLAIM);
         let mut in_order = channel.release_in_order(&locks[1], CLAIM);
         poll_fn(|context| {

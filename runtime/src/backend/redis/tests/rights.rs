@@ -1,4 +1,4 @@
-//! Users who may not do everything.
+//! Users with restricted ACL rights.
 
 use super::releases::{held, release_at_once};
 use super::*;
@@ -54,7 +54,7 @@ async fn a_database_that_is_not_there_is_refused() {
     assert_eq!(kind_of(RedisBackend::new(config).open().await), StoreErrorKind::Refused);
 }
 
-/// The documented line for a user of this name.
+/// The ACL rules that the manual gives for `user`.
 pub(super) fn documented(user: &str) -> Vec<&'static str> {
     let line = include_str!("../../../../docs/servers.md")
         .lines()
@@ -91,7 +91,7 @@ async fn the_documented_rights_are_enough() {
     assert_eq!(server.run::<Vec<redis::Value>>(&["ACL", "LOG"]), []);
 }
 
-/// Renews and releases locks that are as usual.
+/// Renews and releases several ordinary locks at once.
 async fn several_at_once(channel: &dyn Channel) {
     let locks = held(channel, "stock", 4).await;
     let batch: Vec<_> = locks.iter().map(|lock| Renewal::new(lock.clone(), LEASE)).collect();
@@ -102,7 +102,7 @@ async fn several_at_once(channel: &dyn Channel) {
 #[tokio::test]
 async fn none_of_the_documented_commands_can_be_spared() {
     let all = documented("app");
-    // What may be left out, by the table in the documentation.
+    // The rights that the manual lists as optional.
     let spared = ["+hello", "+info", "+mget", "+publish", "+subscribe", "+script|load"];
     let server = RedisServer::start();
     // A script fails at the first command that it may not run.
@@ -121,7 +121,7 @@ async fn none_of_the_documented_commands_can_be_spared() {
     assert!(outcome.is_ok(), "{outcome:?}");
 }
 
-/// Uses every request in each of its ways.
+/// Sends every variant of every request.
 async fn everything(server: &RedisServer, backend: &RedisBackend) -> StoreResult<()> {
     let ears = Contender::ears();
     let weak = Arc::downgrade(&ears);
@@ -184,7 +184,7 @@ async fn where_the_channel_is_forbidden_contenders_go_by_timer() {
     hold(deaf.channel(), &holder).await;
     assert!(matches!(deaf.contend(&first).await, Contended::Queued { .. }));
     assert!(matches!(hearing.contend(&second).await, Contended::Queued { .. }));
-    // Granting past the deaf one would starve it, granting to it would leave the lock idle.
+    // Skipping the unsubscribed waiter would starve it; granting to it would leave the lock idle.
     let released = hearing.channel().release(&holder, CLAIM).await.unwrap();
     assert_eq!(released, Released::Freed);
     assert_eq!(deaf.contend(&first).await, Contended::Granted);

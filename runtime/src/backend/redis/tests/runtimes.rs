@@ -32,7 +32,7 @@ fn each_runtime_has_a_channel_of_its_own_until_it_ends() {
     assert_eq!(backend.runtimes.len(), 1);
     drop(second);
     assert_eq!(backend.runtimes.len(), 0);
-    // The next one starts anew, and nothing is kept of those before.
+    // Each new runtime connects again, and nothing is kept of earlier runtimes.
     for _ in 0..20 {
         runtime().block_on(open());
         assert_eq!(backend.runtimes.len(), 0);
@@ -103,7 +103,7 @@ async fn callers_at_once_join_one_attempt() {
     for _ in 0..50 {
         callers.spawn(backend.open());
     }
-    // A caller that leaves, first or later, takes nothing from the others.
+    // Cancelling a caller, first or not, does not affect the others.
     drop(backend.open());
     let channels: Vec<_> = callers.join_all().await.into_iter().map(Result::unwrap).collect();
     assert!(channels.iter().all(|channel| Arc::ptr_eq(channel, &channels[0])));
@@ -157,7 +157,7 @@ fn a_driver_does_not_wait_for_a_runtime_that_stands_still() {
         });
         assert!(reached, "in vain: {what}");
     };
-    // It sends the release by its own connection, and ends: perhaps before anybody looks.
+    // The driver sends the release on its own connection, and may end before the test checks.
     let has_listened = || ask(&["INFO", "commandstats"]).contains("cmdstat_subscribe:");
     eventually("the driver connects", &has_listened);
     let nobody_listens = || ask(&["CLIENT", "LIST"]).lines().all(|client| client.contains("sub=0"));

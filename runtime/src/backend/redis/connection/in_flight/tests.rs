@@ -11,7 +11,7 @@ use super::*;
 const LIMIT: Duration = Duration::from_millis(20);
 const SLACK: Duration = Duration::from_secs(5);
 
-/// A caller may keep a future and never poll it again. That must not make the entries of others stay.
+/// A caller may keep a future and never poll it again. Later entries must still be removed.
 #[tokio::test]
 async fn a_request_that_is_forgotten_holds_up_no_memory() {
     let in_flight = InFlight::new(LIMIT);
@@ -45,7 +45,7 @@ fn a_request_times_out_though_the_runtime_of_the_timer_ends() {
     });
 }
 
-/// Of one that waits for several, or of an executor of the user's.
+/// Such a waker may come from a future combinator or from the user's executor.
 #[tokio::test]
 async fn a_waker_that_panics_keeps_no_other_request_waiting() {
     struct Panics;
@@ -62,7 +62,7 @@ async fn a_waker_that_panics_keeps_no_other_request_waiting() {
         pin!(in_flight.within_limit(in_flight.begin(Role::Harmless), reply.as_mut()));
     let panics = Waker::from(Arc::new(Panics));
     assert!(panicking.as_mut().poll(&mut Context::from_waker(&panics)).is_pending());
-    // A task of its own, which only its waker wakes.
+    // A separate task, so that only its own waker can wake it.
     let waiting = tokio::spawn({
         let in_flight = Arc::clone(&in_flight);
         async move {
@@ -100,7 +100,7 @@ async fn a_connection_is_silent_only_after_longer_than_it_took_to_answer() {
 struct PollsInPlace {
     in_flight: Arc<InFlight>,
     sent: Mutex<Option<Sent>>,
-    /// How many such polls are on the stack, and were at most.
+    /// The current and the maximum number of nested polls.
     depth: Arc<[AtomicU64; 2]>,
 }
 
@@ -122,7 +122,7 @@ impl std::task::Wake for PollsInPlace {
     }
 }
 
-/// With a frame for each of them, a program that ends with thousands of guards would overflow its stack.
+/// If the wake-ups nested, a program that exits with thousands of guards would overflow its stack.
 #[test]
 fn requests_are_woken_one_after_the_other_when_their_runtime_ends() {
     let runtime = runtime::Builder::new_current_thread().enable_time().build().unwrap();
