@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -130,12 +129,6 @@ impl Etcd {
     /// Freezes a member (SIGSTOP): connections stay open and are accepted, nothing is answered.
     pub(crate) fn pause(&self, member: usize) {
         freeze(self.members[member].child().as_ref().expect("it runs"));
-    }
-
-    pub(crate) fn resume(&self, member: usize) {
-        let child = self.members[member].child();
-        let pid = Pid::from_child(child.as_ref().expect("it runs"));
-        kill_process(pid, Signal::CONT).expect("our own child");
     }
 
     /// Ends a member at once (SIGKILL).
