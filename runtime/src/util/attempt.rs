@@ -56,3 +56,19 @@ impl<T> Drop for Report<T> {
         self.0.running.close();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_caller_that_retries_a_finished_attempt_lets_other_tasks_run() {
+        let (report, attempt) = Attempt::new();
+        report.tell(());
+        let other = tokio::spawn(async {});
+        for _ in 0..1000 {
+            assert_eq!(attempt.clone().outcome().await, Some(()));
+        }
+        assert!(other.is_finished());
+    }
+}
