@@ -18,7 +18,8 @@ pub(super) async fn migrate(config: &PostgresConfig) -> StoreResult<()> {
         let making = async {
             // Check the version first, so that an up-to-date schema needs no `CREATE` right.
             let version = client.simple_query("SELECT distlock.version()").await.map(rows);
-            if version.is_ok_and(|answer| text(&answer, 0) == Some(VERSION)) {
+            // In a rolling upgrade, a newer client may have migrated already.
+            if version.ok().and_then(|answer| text(&answer, 0)?.parse().ok()) >= Some(VERSION) {
                 return Ok(());
             }
             client.batch_execute(&statements()).await
@@ -48,7 +49,7 @@ const FILES: [&str; 6] = [
 ];
 
 /// The result of `distlock.version()` once all `FILES` have run.
-const VERSION: &str = "1";
+const VERSION: u32 = 1;
 
 /// The migration timeout. It allows for waiting behind other instances that migrate.
 const MIGRATES_WITHIN: Duration = Duration::from_secs(30);

@@ -74,6 +74,16 @@ async fn many_instances_make_the_tables_at_once() {
     }
 }
 
+/// An old instance may restart in the middle of a rolling upgrade.
+#[tokio::test]
+async fn migrate_leaves_the_functions_of_a_later_version_alone() {
+    let database = Database::new();
+    let later = "CREATE OR REPLACE FUNCTION distlock.version() RETURNS integer LANGUAGE sql AS 'SELECT 1000'";
+    query(&database.url, later);
+    migrate::migrate(&database.config()).await.unwrap();
+    assert_eq!(query(&database.url, "SELECT distlock.version()")[0].get(0), Some("1000"));
+}
+
 #[tokio::test]
 async fn a_database_without_tables_is_refused_and_the_remedy_named() {
     let database = Database::empty(PostgresServer::shared(), "");
