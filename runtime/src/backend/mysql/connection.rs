@@ -258,6 +258,7 @@ impl Connection {
                         failed.reply.is_awaited()
                     });
                     let mut state = self.state();
+                    state.heard_at = Instant::now();
                     while let Some(asked) = batch.pop_back() {
                         state.waiting.push_front(asked);
                     }

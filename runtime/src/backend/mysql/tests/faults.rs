@@ -15,7 +15,7 @@ use crate::backend::contract::{
 };
 use crate::backend::mysql::{MysqlBackend, MysqlConfig};
 use crate::backend::{
-    Acquired, BoxFuture, Channel, Contended, Drawn, Lock, Released, Renewal, Renewed,
+    Acquired, Backend, BoxFuture, Channel, Contended, Drawn, Lock, Released, Renewal, Renewed,
     StoreErrorKind, StoreResult,
 };
 
@@ -152,6 +152,24 @@ async fn a_row_that_somebody_keeps_locked_is_waited_for_and_holds_up_no_other() 
 
     somebody.query_drop("COMMIT").await.unwrap();
     assert_eq!(renewing.await.unwrap().unwrap(), [Renewed::Renewed, Renewed::Renewed]);
+}
+
+/// Each lock wait ends with an error reply, which shows that the connection works.
+#[tokio::test]
+async fn a_row_that_stays_locked_fails_the_request_but_not_the_connection() {
+    let database = Database::new();
+    let config = MysqlConfig { response_timeout: Duration::from_secs(4), ..database.config() };
+    let channel = MysqlBackend::new(config).open().await.unwrap();
+    let ours = lock("k", "ours");
+    hold(&*channel, &ours).await;
+    let mut somebody = database.connect().await;
+    somebody.query_drop("START TRANSACTION").await.unwrap();
+    somebody.query_drop("SELECT * FROM distlock_locks FOR UPDATE").await.unwrap();
+
+    assert_eq!(kind_of(channel.release(&ours, CLAIM).await), StoreErrorKind::Unavailable);
+
+    channel.inspect(&ours.key).await.unwrap();
+    assert!(channel.is_open());
 }
 
 /// The wait for the row lock does not count against the lease.
