@@ -4,10 +4,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use zookeeper_client::{Acl, AuthId, Permission};
+
 use super::session::Session;
 use super::{ZookeeperBackend, ZookeeperConfig};
 use crate::backend::contract::zookeeper::Path;
-use crate::backend::contract::{CLAIM, LEASE, TestStore, eventually, lock};
+use crate::backend::contract::{CLAIM, Contender, LEASE, TestStore, eventually, lock};
 use crate::backend::{Acquired, Backend, Lock, Released, Renewal, Renewed, StoreErrorKind};
 use crate::{LockClient, LockError, LockErrorKind, LockKey};
 
@@ -247,4 +249,33 @@ async fn a_server_that_is_not_there_is_named() {
     let error = ZookeeperBackend::new(config).open().await.unwrap_err();
     assert_eq!(error.kind, StoreErrorKind::Unavailable);
     assert!(error.message.contains(&closed.to_string()), "{error}");
+}
+
+/// Only the watch removes the node of an owner that is gone, so it must outlive an error.
+#[tokio::test]
+async fn an_abandoned_node_is_removed_although_its_watch_was_refused_for_a_while() {
+    let path = Path::new();
+    let config = ZookeeperConfig { session: Duration::from_secs(4), ..path.config() };
+    let contender = Contender::on(Arc::new(ZookeeperBackend::new(config))).await;
+    let channel = contender.channel();
+    let stranger = stranger(path.config()).await;
+    channel.acquire(&lock(KEY, "holder"), LEASE).await.unwrap();
+    channel.contend(&lock(KEY, "waiter"), LEASE, LEASE).await.unwrap();
+    let holder = stranger.path(KEY, &stranger.queue(KEY).await.unwrap()[0]);
+    let permit = async |permission| {
+        let acl = [Acl::new(permission, AuthId::anyone())];
+        stranger.client.set_acl(&stranger.directory(KEY), &acl, None).await.unwrap();
+    };
+
+    // The deletion wakes the waiter's watch, which then may not read the queue for a second.
+    permit(Permission::ADMIN | Permission::DELETE).await;
+    stranger.client.delete(&holder, None).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    permit(Permission::ALL).await;
+
+    let since = Instant::now();
+    while channel.inspect(&KEY.into()).await.unwrap().is_some() {
+        assert!(since.elapsed() < SOON, "the node stays");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
 }

@@ -47,8 +47,9 @@ pub(super) async fn watch(session: Weak<Session>, lock: Lock, path: Arc<str>) {
             Ok(Next::Look) => {}
             // Retry at once: the request itself waits for the reconnect.
             Err(error) if is_connection_error(&error) => {}
-            // Without a watch, waiters still poll and holders still renew.
-            Ok(Next::Stop) | Err(_) => return,
+            // Do not give up: only this task removes the node if its owner disappears.
+            Err(_) => sleep(RECHECK_INTERVAL).await,
+            Ok(Next::Stop) => return,
         }
     }
 }
@@ -92,7 +93,10 @@ async fn look_at_own(session: &Session, lock: &Lock, path: &str) -> Result<Next,
 /// Watches the node ahead of the waiter's, or reports the grant if there is none.
 async fn look_at_previous(session: &Arc<Session>, lock: &Lock, path: &str) -> Result<Next, Error> {
     let directory = session.directory(&lock.key);
-    let queue = place::queue(session.client.list_children(&directory).await?);
+    let queue = match session.client.list_children(&directory).await {
+        Err(Error::NoNode) => Vec::new(),
+        nodes => place::queue(nodes?),
+    };
     let at = queue.iter().position(|place| place.name == path[directory.len() + 1..]);
     let previous = match at {
         None => {
