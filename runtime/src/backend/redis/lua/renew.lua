@@ -32,6 +32,10 @@ for i, lock in ipairs(KEYS) do
   local owner, lease_ms = ARGV[2 * i - 1], tonumber(ARGV[2 * i])
   local holder = holders[i] or redis.pcall('GET', lock)
   if type(holder) == 'table' then
+    if string.sub(holder.err, 1, 9) ~= 'WRONGTYPE' then
+      -- For example a missing right, which says nothing about the holder.
+      return holder
+    end
     codes[i] = FOREIGN
   elseif not holder then
     codes[i] = gone(lock)

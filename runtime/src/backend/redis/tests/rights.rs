@@ -48,6 +48,16 @@ async fn a_password_changed_at_run_time_is_refused_at_the_next_connection() {
 }
 
 #[tokio::test]
+async fn a_renewal_that_may_not_read_is_refused_and_reports_no_loss() {
+    let server = RedisServer::start();
+    let channel = server.backend_as("app", &["+@all", "~*", "&*"]).open().await.unwrap();
+    let ours = lock("k", "ours");
+    hold(&*channel, &ours).await;
+    server.run::<()>(&["ACL", "SETUSER", "app", "-get"]);
+    assert_eq!(kind_of(channel.renew(&[Renewal::new(ours, LEASE)]).await), StoreErrorKind::Refused);
+}
+
+#[tokio::test]
 async fn a_database_that_is_not_there_is_refused() {
     let server = RedisServer::start();
     let config = config_from_url(&format!("{}/99", server.url())).unwrap();
