@@ -197,3 +197,32 @@ async fn lock_that_ran_out_is_told_by_whoever_notices() {
     assert_eq!(told.len(), 1, "{told:?}");
     assert!(told[0].contains("no renewal was confirmed by its deadline"), "{told:?}");
 }
+
+/// The driver of a store in memory ends in the turn that ends its last hold.
+#[tokio::test(start_paused = true)]
+async fn end_of_the_last_hold_is_told() {
+    drop(warnings());
+    let (client, key) = (LockClient::in_memory(), unique_key("last"));
+    let lease = Duration::from_secs(1);
+    let request = client.lock(LockKey::literal(key.clone())).lease(lease).max_hold(lease);
+    let guard = request.acquire().await.unwrap();
+
+    tokio::time::sleep(Duration::from_secs(2)).await;
+
+    assert!(guard.is_lost());
+    assert_eq!(about(&key).len(), 1, "{:?}", about(&key));
+}
+
+#[tokio::test]
+async fn loss_that_detach_notices_before_the_watchdog_is_told() {
+    drop(warnings());
+    let (client, key) = (LockClient::in_memory(), unique_key("detached"));
+    let lease = Duration::from_secs(1);
+    let guard = client.lock(LockKey::literal(key.clone())).lease(lease).acquire().await.unwrap();
+
+    // Blocks the watchdog, which runs on this thread for a store in memory.
+    std::thread::sleep(lease);
+    guard.detach(lease).await.unwrap_err();
+
+    assert_eq!(about(&key).len(), 1, "{:?}", about(&key));
+}

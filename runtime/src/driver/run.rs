@@ -84,11 +84,8 @@ impl Driver {
             // Created before the turn reads the state, so that no later change is missed.
             let woken = core.wake.notified();
             let mut turn = core.turn(self.location, under_way.is_empty());
-            if turn.done {
-                // `turn` has already unregistered this driver, and another may have started since.
-                self.armed = false;
-                return;
-            }
+            // The last turn has unregistered this driver, and another may have started since.
+            self.armed = !turn.done;
             if let Some(wakers) = turn.wakers.take() {
                 wakers.wake();
             }
@@ -99,6 +96,9 @@ impl Driver {
             }
             for hold in &turn.overlong {
                 telemetry::overlong(hold.lease.lock(), hold.lease.age(), hold.usual);
+            }
+            if turn.done {
+                return;
             }
             for job in jobs(core, &shared, turn) {
                 match self.location {

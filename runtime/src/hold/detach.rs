@@ -52,10 +52,7 @@ impl Hold {
             lease.release();
             (ended, state.watchdog.remove(id, now))
         });
-        self.end_state = EndState::Begun(ended);
-        if let Some(confirmed) = confirmed {
-            self.granted = confirmed.granted;
-        }
+        self.note_end(EndState::Begun(ended), confirmed.map(|confirmed| confirmed.granted));
         ended
     }
 }

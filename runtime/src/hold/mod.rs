@@ -218,16 +218,20 @@ impl Hold {
             }
             ((EndState::Begun(ended), confirmed), false)
         });
-        self.end_state = end_state;
-        if let Some(confirmed) = confirmed {
-            self.granted = confirmed.granted;
-            if let EndState::Begun(Some(Ended::Lost(end))) = end_state {
-                // The watchdog had not noticed the loss, and will not log it.
-                telemetry::ended(lease.lock(), end);
-                self.core.recent.lost(lease.lock(), end);
-            }
-        }
+        self.note_end(end_state, confirmed.map(|confirmed| confirmed.granted));
         end_state
+    }
+
+    /// Records the end of the hold. `granted` is `None` if the watchdog had ended it before.
+    fn note_end(&mut self, end_state: EndState, granted: Option<Granted>) {
+        self.end_state = end_state;
+        let Some(granted) = granted else { return };
+        self.granted = granted;
+        if let EndState::Begun(Some(Ended::Lost(end))) = end_state {
+            // The watchdog had not noticed the loss, and will not log it.
+            telemetry::ended(self.lease.lock(), end);
+            self.core.recent.lost(self.lease.lock(), end);
+        }
     }
 }
 
