@@ -141,8 +141,10 @@ impl Takeover {
     /// Releases the lock, and waits for the answer. If there is none, the release is repeated in the background.
     pub(crate) async fn release(mut self) -> StoreResult<Released> {
         let channel = self.core.channel().await?;
+        // Checked before sending: a release cannot undo a request that takes effect after it.
+        let is_certain = self.granted.is_certain(self.core.now());
         let reply = channel.release(&self.lock, self.core.tuning().claim).await;
-        self.is_settled = reply.is_ok() && self.granted.is_certain(self.core.now());
+        self.is_settled = reply.is_ok() && is_certain;
         self.core.note_release(&self.lock, &reply);
         reply
     }
