@@ -182,12 +182,12 @@ impl Contender {
                 self.state = State::Claimed;
             }
             Ok(Contended::Held { holder, remaining }) => {
-                // Without a place in the queue no message will come.
+                // Without a place in the queue, poll: a message may never come.
                 self.holder = Some(SeenHolder { owner: holder, expected_end: now + remaining });
                 let pause = backoff::pause(self.failures, FIRST_PAUSE, UNANNOUNCED_PAUSE, chance);
                 self.failures = self.failures.saturating_add(1);
                 let verify_at = now + pause.min(remaining.saturating_add(SETTLE));
-                self.state = State::Queued { verify_at };
+                self.state = State::Queued { verify_at: verify_at.min(look_at) };
                 self.trouble = None;
             }
             Ok(Contended::Queued { holder, remaining, ahead }) => {
@@ -451,6 +451,20 @@ mod tests {
         contender.contended(Ok(reply), Granted::new(now, lease), now, Chance::fixed(0.0)).unwrap();
 
         contender.next_in_line(Duration::ZERO, now);
+
+        assert_eq!(contender.step(now, Some(lease)), Step::Contend(lease));
+    }
+
+    #[test]
+    fn contender_without_a_place_heeds_a_release_that_overtakes_the_answer() {
+        let (now, lease) = (Timestamp::from_nanos(1), Duration::from_secs(10));
+        let mut contender =
+            Contender::new("a/1".into(), now, Pace { claim: lease, announced: true });
+        contender.step(now, Some(lease));
+
+        contender.next_in_line(Duration::ZERO, now);
+        let reply = Contended::Held { holder: "b/1".into(), remaining: lease };
+        contender.contended(Ok(reply), Granted::new(now, lease), now, Chance::fixed(0.5)).unwrap();
 
         assert_eq!(contender.step(now, Some(lease)), Step::Contend(lease));
     }
