@@ -39,19 +39,25 @@ impl Burst {
     pub(super) fn lets_through(&'static self, sum_up: fn(usize)) -> bool {
         let verdict = self.window().message(Clock::Boot.now());
         if verdict == Verdict::CountFirst {
-            // No further message may come, so a thread logs the summary. If it cannot be spawned,
-            // the count is lost.
-            drop(task::spawn_thread(
+            // No further message may come, so a thread logs the summary.
+            let spawned = task::spawn_thread(
                 "distlock-summary",
                 Box::new(move || {
                     thread::sleep(PERIOD);
-                    let suppressed =
-                        std::mem::replace(&mut *self.window(), Window::NONE).suppressed;
-                    sum_up(suppressed);
+                    sum_up(self.end_window());
                 }),
-            ));
+            );
+            if spawned.is_err() {
+                // A window that never ends would suppress all later messages.
+                sum_up(self.end_window());
+            }
         }
         verdict == Verdict::Log
+    }
+
+    /// Returns the number of messages that the window has suppressed.
+    fn end_window(&self) -> usize {
+        std::mem::replace(&mut *self.window(), Window::NONE).suppressed
     }
 
     fn window(&self) -> MutexGuard<'_, Window> {
