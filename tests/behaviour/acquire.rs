@@ -11,6 +11,7 @@ use crate::support::{Store, on_every_store, unique_key};
 on_every_store! {
     acquired_lock_stands_in_the_store_under_its_owner,
     released_lock_is_free,
+    timeouts_may_be_endless,
     held_lock_is_none_to_a_try_of_any_client,
     ttl_is_the_lease_of_the_call: leases,
     holder_is_read_from_the_store: leases foreign,
@@ -32,6 +33,18 @@ async fn acquired_lock_stands_in_the_store_under_its_owner(store: Store) {
     assert!(guard.owner().starts_with(&format!("{}/", client.instance())), "{}", guard.owner());
     assert_eq!(guard.key(), key);
     assert!(!guard.is_lost());
+}
+
+async fn timeouts_may_be_endless(store: Store) {
+    let builder = store.builder().connect_timeout(Duration::MAX).response_timeout(Duration::MAX);
+    let client = builder.local_handoff(u32::MAX, Duration::MAX).connect().await.unwrap();
+    let key = unique_key("endless");
+
+    let guard = client.on(&key).wait(LONG).acquire().await.unwrap();
+    let (next, released) = tokio::join!(client.on(&key).wait(LONG).acquire(), guard.release());
+
+    released.unwrap();
+    next.unwrap().release().await.unwrap();
 }
 
 async fn released_lock_is_free(store: Store) {

@@ -305,18 +305,18 @@ impl LockClientBuilder {
 
     /// Sets how long one attempt to connect may take.
     ///
-    /// Defaults to 1 second.
+    /// Defaults to 1 second. More than a day counts as a day.
     pub fn connect_timeout(mut self, connect_timeout: Duration) -> Self {
-        self.store_settings.connect_timeout = connect_timeout;
+        self.store_settings.connect_timeout = connect_timeout.min(LONGEST_TIMEOUT);
         self
     }
 
     /// Sets how long the store may take to reply. A release that times out is retried in the
     /// background. Each node of a quorum gets a quarter of this time.
     ///
-    /// Defaults to 1 second.
+    /// Defaults to 1 second. More than a day counts as a day.
     pub fn response_timeout(mut self, response_timeout: Duration) -> Self {
-        self.store_settings.response_timeout = response_timeout;
+        self.store_settings.response_timeout = response_timeout.min(LONGEST_TIMEOUT);
         self
     }
 
@@ -485,3 +485,6 @@ impl fmt::Debug for LockClientBuilder {
 
 /// Added to the outer timeout, so that the attempt's own, more detailed error comes first.
 const OWN_TIMEOUT_FIRST: Duration = Duration::from_millis(100);
+
+/// Stands in for "no timeout", so that deadlines can be computed without overflow.
+const LONGEST_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
