@@ -109,6 +109,7 @@ mod replicas;
 mod restricted;
 mod roll_call;
 mod runtimes;
+mod secrets;
 mod sentinel;
 mod server;
 mod several_keys;

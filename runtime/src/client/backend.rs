@@ -53,8 +53,12 @@ impl StoreSettings {
             let settings = Self { format: LockFormat::Redisson, ..self.clone() };
             return settings.backend(&Store::Url(url.to_owned()));
         }
-        let Some((scheme, _)) = url.split_once(':') else {
-            return Err(LockError::config(format!("{url:?} is no URL: {SCHEMES}")));
+        let Some((scheme, _)) =
+            url.split_once(':').filter(|(scheme, _)| !scheme.contains(['=', '@']))
+        else {
+            // A connection string of another form may contain a password.
+            let shown = if url.contains(['=', '@']) { "***" } else { url };
+            return Err(LockError::config(format!("{shown:?} is no URL: {SCHEMES}")));
         };
         match scheme {
             "memory" => self.memory(&MemoryStore::new()),
@@ -147,11 +151,7 @@ impl StoreSettings {
             return Err(LockError::config(text));
         }
         #[cfg(feature = "redis")]
-        if self.credentials.is_some() {
-            let text =
-                "credentials: a login for etcd stands in the URL, etcd://user:password@host/";
-            return Err(LockError::config(text));
-        }
+        self.refuse_credentials("etcd")?;
         let config = EtcdConfig::from_url(url).map_err(LockError::config)?;
         #[cfg(feature = "tls")]
         let config = match (is_secure, self.pem.is_empty()) {
@@ -182,11 +182,7 @@ impl StoreSettings {
             ));
         }
         #[cfg(feature = "redis")]
-        if self.credentials.is_some() {
-            return Err(LockError::config(
-                "credentials are for Redis: write user and password into the postgres: URL",
-            ));
-        }
+        self.refuse_credentials("postgres")?;
         let config = PostgresConfig::from_url(url).map_err(LockError::config)?;
         #[cfg(feature = "tls")]
         let config =
@@ -206,6 +202,10 @@ impl StoreSettings {
                  its semi-synchronous replication on",
             ));
         }
+        #[cfg(feature = "redis")]
+        self.refuse_credentials("mysql")?;
+        #[cfg(feature = "tls")]
+        self.refuse_certificates("mysql")?;
         let config = MysqlConfig::from_url(url).map_err(LockError::config)?;
         let config = config.with_timeouts(self.connect_timeout, self.response_timeout);
         Ok(Arc::new(MysqlBackend::new(config)))
@@ -218,10 +218,36 @@ impl StoreSettings {
                 "min_replicas: in ZooKeeper most of the servers have a lock before it is granted, always",
             ));
         }
+        #[cfg(feature = "redis")]
+        self.refuse_credentials("zookeeper")?;
+        #[cfg(feature = "tls")]
+        self.refuse_certificates("zookeeper")?;
         let mut config = ZookeeperConfig::from_url(url).map_err(LockError::config)?;
         config.connect_timeout = self.connect_timeout;
         config.response_timeout = self.response_timeout;
         Ok(Arc::new(ZookeeperBackend::new(config)))
+    }
+
+    #[cfg(feature = "redis")]
+    #[cfg(any(feature = "etcd", feature = "mysql", feature = "postgres", feature = "zookeeper"))]
+    fn refuse_credentials(&self, scheme: &str) -> Result<(), LockError> {
+        if self.credentials.is_none() {
+            return Ok(());
+        }
+        Err(LockError::config(format!(
+            "credentials are for Redis: write user and password into the {scheme}: URL"
+        )))
+    }
+
+    #[cfg(all(feature = "tls", any(feature = "mysql", feature = "zookeeper")))]
+    fn refuse_certificates(&self, scheme: &str) -> Result<(), LockError> {
+        if self.pem.is_empty() {
+            return Ok(());
+        }
+        Err(LockError::config(format!(
+            "certificates are set, but distlock has no TLS for {scheme}: URLs: leave them out, and reach \
+             the store by a private network or a tunnel"
+        )))
     }
 
     fn quorum(&self, nodes: &[Store]) -> Result<Arc<dyn Backend>, LockError> {

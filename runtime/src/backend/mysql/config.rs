@@ -6,6 +6,7 @@ use std::time::Duration;
 use mysql_async::{Opts, OptsBuilder};
 
 use super::step::Tables;
+use crate::backend::login::check_after_login;
 
 /// How to reach a database.
 #[derive(Clone)]
@@ -26,6 +27,9 @@ impl MysqlConfig {
     /// Returns a message that says how to fix the URL, without any part that may be a password.
     pub(crate) fn from_url(url: &str) -> Result<Self, String> {
         let rest = url.split_once(':').map_or(url, |(_, rest)| rest);
+        let (_, after_host) =
+            rest.trim_start_matches('/').split_once(['/', '?', '#']).unwrap_or_default();
+        check_after_login("mysql", after_host)?;
         let settings = rest.split_once('?').map_or("", |(_, settings)| settings);
         for setting in settings.split('&').filter(|setting| !setting.is_empty()) {
             let name = setting.split('=').next().unwrap_or_default();

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio_postgres::Config;
 use tokio_postgres::config::{Host, SslMode};
 
+use crate::backend::login::check_after_login;
 #[cfg(feature = "tls")]
 use crate::backend::tls::{Pem, Tls};
 #[cfg(feature = "tls")]
@@ -97,6 +98,7 @@ impl<'a> Url<'a> {
         let (_, rest) = url.split_once("://").unwrap_or(("", url));
         let (login, rest) = rest.split_at(rest.find('@').map_or(0, |at| at + 1));
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+        check_after_login("postgres", rest)?;
         let (hosts, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let mut this = Self {
             login,

@@ -59,6 +59,8 @@ fn masked(url: &str) -> String {
     // Up to the last `@`: an unencoded `@` or `/` in a password is a common reason for this error.
     let rest = match rest.rsplit_once('@') {
         None => rest.to_owned(),
+        // The `@` may be inside a password in the query, so neither side is safe to show.
+        Some((before, _)) if before.contains('?') && before.contains('=') => "***".to_owned(),
         Some((user, host)) => match user.split_once(':') {
             // Perhaps a password whose colon was forgotten.
             None => format!("***@{host}"),

@@ -6,6 +6,8 @@ use std::time::Duration;
 use percent_encoding::percent_decode_str;
 use zookeeper_client::Acls;
 
+use crate::backend::login::check_after_login;
+
 /// How to reach the servers, and where the locks are.
 #[derive(Clone)]
 pub(crate) struct ZookeeperConfig {
@@ -31,8 +33,8 @@ impl ZookeeperConfig {
     /// Returns a message that says how to fix the URL, without the password.
     pub(crate) fn from_url(url: &str) -> Result<Self, String> {
         let rest = url.strip_prefix("zookeeper://").unwrap_or_default();
+        check_after_login("zookeeper", rest.split_once(['/', '?']).unwrap_or_default().1)?;
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-        // A password cannot contain a raw slash, because the first slash ends the hosts.
         let (server, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let (digest, hosts) = match server.rsplit_once('@') {
             None => (None, server),

@@ -1,0 +1,64 @@
+//! Passwords stay out of messages, and settings that protect a connection are never ignored.
+
+use distlock::LockClient;
+
+/// Such a character ends the login early, so that the rest looks like a host, a path or a setting.
+#[tokio::test]
+async fn password_that_is_not_percent_encoded_is_never_shown() {
+    let mut leaks = Vec::new();
+    for (scheme, rest) in [
+        ("etcd", "h1/locks"),
+        ("mysql", "h1/shop"),
+        ("postgres", "h1/shop"),
+        ("redis", "h1/"),
+        ("redis-cluster", "h1,h2/"),
+        ("redis-sentinel", "h1,h2/main"),
+        ("redisson+redis", "h1/"),
+        ("redlock", "h1,h2,h3/"),
+        ("zookeeper", "h1/locks"),
+    ] {
+        for special in "/?#@:,&=%[] ".chars() {
+            // Leading digits can make a valid URL, in which they are the port.
+            for start in ["hunter", "54321"] {
+                let url = format!("{scheme}://app:{start}{special}sesame@{rest}");
+                // Building does not connect.
+                let shown = match LockClient::builder().url(&url).instance("test").build() {
+                    Ok(client) => format!("{client:?}"),
+                    Err(error) => error.to_string(),
+                };
+                if shown.contains("hunter") || shown.contains("sesame") {
+                    leaks.push(format!("{url}: {shown}"));
+                }
+            }
+        }
+    }
+    assert!(leaks.is_empty(), "{}", leaks.join("\n"));
+}
+
+#[test]
+fn password_in_the_query_is_not_shown() {
+    let url = "unix:///run/redis.sock?pass=hunter@sesame&db=x";
+    let error = LockClient::builder().url(url).build().unwrap_err().to_string();
+    assert!(!error.contains("hunter") && !error.contains("sesame"), "{error}");
+}
+
+#[test]
+fn connection_string_that_is_no_url_is_not_shown() {
+    for text in ["host=h1 password=sesame", "password=sesame host=h1:5432", "sesame@h1:6379"] {
+        let error = LockClient::builder().url(text).build().unwrap_err().to_string();
+        assert!(error.contains("use redis://") && !error.contains("sesame"), "{error}");
+    }
+}
+
+#[test]
+#[cfg(all(feature = "mysql", feature = "tls", feature = "zookeeper"))]
+fn store_without_tls_refuses_certificates_and_credentials() {
+    for url in ["mysql://h1/shop", "zookeeper://h1/locks"] {
+        let builder = || LockClient::builder().url(url);
+        let error = builder().tls_root_cert("a certificate").build().unwrap_err();
+        assert!(error.to_string().contains("no TLS"), "{error}");
+        let ask = || async { Ok(distlock::Credentials::password("sesame")) };
+        let error = builder().credentials(ask).build().unwrap_err();
+        assert!(error.to_string().contains("credentials are for Redis"), "{error}");
+    }
+}
