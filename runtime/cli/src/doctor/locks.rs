@@ -1,9 +1,10 @@
 //! Checks for every store: whether locking works, and how fast it is.
 
+use std::error::Error;
 use std::time::{Duration, Instant};
 
 use distlock::{LockClient, LockClientBuilder, LockError, LockKey};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::finding::Finding;
 use crate::text::time;
@@ -47,7 +48,7 @@ async fn usual_hand_over(
     locks: &LockClient,
     other: &LockClient,
     key: &LockKey,
-) -> Result<Duration, LockError> {
+) -> Result<Duration, Box<dyn Error>> {
     let mut times = [Duration::ZERO; 3];
     for time in &mut times {
         *time = hand_over(locks, other, key).await?;
@@ -61,28 +62,36 @@ async fn hand_over(
     locks: &LockClient,
     other: &LockClient,
     key: &LockKey,
-) -> Result<Duration, LockError> {
+) -> Result<Duration, Box<dyn Error>> {
     let held = locks.lock(key).acquire().await?;
     let waiting = other.lock(key).acquire();
     tokio::pin!(waiting);
-    // Wait until the second client is queued, or for a fixed time if the store does not list
-    // waiters.
-    for _ in 0..50 {
-        if timeout(Duration::from_millis(10), &mut waiting).await.is_ok() {
-            break;
+    tokio::select! {
+        early = &mut waiting => {
+            drop(early?);
+            return Err("two clients got one lock at once: they do not reach the same store".into());
         }
-        if locks.inspect(key).await?.waiting_total().is_some_and(|total| total > 0) {
-            break;
-        }
+        queued = until_queued(locks, key) => queued?,
     }
-    // Give the waiter time to subscribe.
-    let _ = timeout(Duration::from_millis(50), &mut waiting).await;
     let start = Instant::now();
     let (released, next) = tokio::join!(held.release(), waiting);
     released?;
     let took = start.elapsed();
     next?.release().await?;
     Ok(took)
+}
+
+/// Waits until a client is queued for `key`, or for a fixed time if the store does not list waiters.
+async fn until_queued(locks: &LockClient, key: &LockKey) -> Result<(), LockError> {
+    for _ in 0..50 {
+        sleep(Duration::from_millis(10)).await;
+        if locks.inspect(key).await?.waiting_total().is_some_and(|total| total > 0) {
+            break;
+        }
+    }
+    // Give the waiter time to subscribe.
+    sleep(Duration::from_millis(50)).await;
+    Ok(())
 }
 
 fn messages(took: Duration) -> Finding {

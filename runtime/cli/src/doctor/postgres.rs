@@ -11,7 +11,8 @@ pub(super) async fn check(url: &str) -> Vec<Finding> {
     // `locks::check` reports a failed connection, with a better message.
     let Ok((client, connection)) = tokio_postgres::connect(&without_direct(url), NoTls).await
     else {
-        return Vec::new();
+        let text = "not checked: version, rights, replicas and clock need a connection without TLS";
+        return vec![Finding::note("server", text)];
     };
     tokio::spawn(connection);
     // Runs a query and returns its first value as text.

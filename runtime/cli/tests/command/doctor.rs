@@ -63,6 +63,19 @@ fn missing_rights_are_named_and_mended() {
 }
 
 #[test]
+fn lock_that_is_granted_twice_is_wrong() {
+    let (said, _) = examine(&Place::shared(), "memory:");
+    assert!(said.contains("WRONG  locks") && said.contains("two clients"), "{said}");
+}
+
+#[test]
+fn postgres_that_cannot_be_asked_is_not_skipped_in_silence() {
+    let url = format!("postgres://app@127.0.0.1:{}/shop", crate::support::port::free_port());
+    let (said, _) = examine(&Place::shared(), &url);
+    assert!(said.contains("note   server       not checked"), "{said}");
+}
+
+#[test]
 fn postgres_without_tables_is_mended() {
     let place = Place::shared();
     let server = PostgresServer::start();
