@@ -3,8 +3,8 @@
 
 CREATE SCHEMA IF NOT EXISTS distlock;
 
--- A lock is held if it has a row whose time is not over. Keys are bytes, since a collation may take two texts for one.
--- There is no index on the time: a renewal would have to write to it.
+-- A lock is held if it has a row that has not expired. Keys are bytes, since a collation may treat
+-- two texts as equal. `expires` has no index, which each renewal would have to update.
 CREATE TABLE IF NOT EXISTS distlock.locks (
   key bytea PRIMARY KEY,
   -- Empty if several hold the lock, see distlock.holders.
@@ -12,23 +12,23 @@ CREATE TABLE IF NOT EXISTS distlock.locks (
   expires timestamptz NOT NULL
 ) WITH (fillfactor = 70);
 
--- Those who hold a lock together.
+-- The holders of shared and limited locks.
 CREATE TABLE IF NOT EXISTS distlock.holders (
   key bytea NOT NULL,
   owner text COLLATE "C" NOT NULL,
-  -- How many may hold the lock with this one, itself included; 0 for any number.
+  -- The most holders that this holder allows, itself included; 0 for any number.
   most integer NOT NULL,
   expires timestamptz NOT NULL,
   PRIMARY KEY (key, owner)
 ) WITH (fillfactor = 70);
 
--- Those who wait for a lock. The lowest ticket is next.
+-- The waiters. The lowest ticket is next.
 CREATE TABLE IF NOT EXISTS distlock.places (
   key bytea NOT NULL,
   owner text COLLATE "C" NOT NULL,
   ticket bigint GENERATED ALWAYS AS IDENTITY,
   expires timestamptz NOT NULL,
-  -- Where the client listens, and by which session. Empty if it cannot, and looks again by itself.
+  -- The client's LISTEN channel and its session. The channel is empty if the client polls instead.
   channel text NOT NULL,
   session integer NOT NULL,
   PRIMARY KEY (key, owner)

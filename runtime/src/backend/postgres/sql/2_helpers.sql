@@ -1,4 +1,4 @@
--- What the functions in the other files share. Clients do not call these.
+-- Helpers for the functions in the other files. Clients do not call these.
 
 CREATE OR REPLACE FUNCTION distlock.after(ms bigint) RETURNS timestamptz LANGUAGE sql AS $$
   SELECT clock_timestamp() + ms * interval '1 millisecond';
@@ -8,7 +8,7 @@ CREATE OR REPLACE FUNCTION distlock.until(at timestamptz) RETURNS bigint LANGUAG
   SELECT greatest(0, floor(extract(epoch FROM at - clock_timestamp()) * 1000))::bigint;
 $$;
 
--- Moves the end of a lease: to `lease_ms` from now at least, or if that is negative, to its amount from now.
+-- The new end of a lease: at least `lease_ms` from now, or exactly -`lease_ms` if that is negative.
 CREATE OR REPLACE FUNCTION distlock.moved(expires timestamptz, lease_ms bigint) RETURNS timestamptz
 LANGUAGE sql AS $$
   SELECT CASE WHEN lease_ms < 0 THEN distlock.after(-lease_ms) ELSE greatest(expires, distlock.after(lease_ms)) END;
@@ -21,7 +21,7 @@ BEGIN
 END
 $$;
 
--- Says something to the client that waits for a lock.
+-- Notifies a waiter's client.
 CREATE OR REPLACE FUNCTION distlock.tell(place distlock.places, news text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   IF place.channel <> '' THEN
@@ -30,14 +30,14 @@ BEGIN
 END
 $$;
 
--- Whether the client that waits would hear what is said to it. One that cannot listen counts as there.
+-- Whether a waiter's session still exists. A client that polls counts as present.
 CREATE OR REPLACE FUNCTION distlock.is_there(place distlock.places) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
   RETURN place.channel = '' OR EXISTS (SELECT FROM pg_stat_activity WHERE pid = place.session);
 END
 $$;
 
--- Takes a free lock. Whether it was free.
+-- Takes the lock if it is free, and returns whether it did.
 CREATE OR REPLACE FUNCTION distlock.take(k bytea, o text, lease_ms bigint) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
   began timestamptz := clock_timestamp();
@@ -49,15 +49,15 @@ BEGIN
     RETURN false;
   END IF;
   IF clock_timestamp() > began + interval '1 millisecond' THEN
-    -- It waited for a release that was under way. The lease begins now.
+    -- The INSERT waited for a concurrent release. The lease begins now.
     UPDATE distlock.locks SET expires = distlock.after(lease_ms) WHERE key = k;
   END IF;
   RETURN true;
 END
 $$;
 
--- Forgets what ended long ago, so that nobody needs a job for it: on one page of each table, drawn at random. A page
--- is found without an index, and many calls find them all.
+-- Deletes long-expired rows from one random page of each table, so that no cleanup job is needed. A
+-- page can be found without an index, and many calls cover all pages.
 CREATE OR REPLACE FUNCTION distlock.clean() RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   name text;
@@ -75,7 +75,7 @@ BEGIN
 END
 $$;
 
--- Takes or refreshes a place in the queue. The number of those ahead.
+-- Takes or refreshes a place in the queue. Returns the number of waiters ahead.
 CREATE OR REPLACE FUNCTION distlock.wait(k bytea, o text, keep_ms bigint, listens_to text) RETURNS bigint
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -91,7 +91,8 @@ BEGIN
 END
 $$;
 
--- Gives a lock to the next one who waits, if `former` has it or nobody does; frees it if nobody waits. The new owner.
+-- Grants the lock to the next waiter, if it is free or held by `former`. Frees it if nobody waits.
+-- Returns the new owner.
 CREATE OR REPLACE FUNCTION distlock.hand_on(k bytea, former text, claim_ms bigint) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
   place distlock.places;
@@ -108,7 +109,7 @@ BEGIN
     END IF;
     IF first.owner IS NULL THEN
       first := place;
-      -- It hears of no grant, and one to a later one would pass it over for ever.
+      -- A waiter that polls cannot be told of a grant, and granting past it would starve it.
       EXIT WHEN place.channel = '';
     END IF;
     IF distlock.is_there(place) THEN
@@ -116,7 +117,7 @@ BEGIN
     END IF;
   END LOOP;
   IF chosen.owner IS NULL AND first.channel <> '' THEN
-    -- It may be about to connect again.
+    -- The first waiter may be about to reconnect.
     chosen := first;
   END IF;
   IF chosen.owner IS NULL THEN

@@ -1,7 +1,7 @@
--- What clients call for locks with one holder. Each call is one transaction, so that no client that is frozen keeps a
--- row locked. Calls run with the rights of the tables' owner, and expect the isolation level READ COMMITTED.
+-- The functions for locks with one holder. Each call is one transaction, so a frozen client keeps
+-- no row locked. Calls run with the rights of the tables' owner, and expect READ COMMITTED.
 
--- Who holds a lock, of several the one who holds it longest; NULL if nobody does.
+-- Returns the holder whose lease ends last, or NULL if the lock is free.
 CREATE OR REPLACE FUNCTION distlock.inspect(k bytea, OUT owner text, OUT remaining_ms bigint)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -14,12 +14,12 @@ BEGIN
 END
 $$;
 
--- Takes a free lock: NULL if it was free, else who holds it.
+-- Takes a free lock and returns NULL. Otherwise returns the holder.
 CREATE OR REPLACE FUNCTION distlock.acquire(k bytea, o text, lease_ms bigint, OUT holder text)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   LOOP
-    -- To look first writes nothing, so a refusal does not wait for the disk.
+    -- Read first: a refusal then writes nothing, and does not wait for the disk.
     SELECT found.owner INTO holder FROM distlock.inspect(k) found;
     EXIT WHEN holder IS NOT NULL;
     IF distlock.take(k, o, lease_ms) THEN
@@ -49,7 +49,7 @@ BEGIN
       EXIT;
     END IF;
     SELECT found.owner, found.remaining_ms INTO holder, remaining_ms FROM distlock.inspect(k) found;
-    -- It may have ended in between.
+    -- The lock may have expired between the two statements.
     IF holder IS NOT NULL THEN
       code := CASE WHEN holder = o THEN 2 ELSE 0 END;
       EXIT;
@@ -101,8 +101,8 @@ BEGIN
 END
 $$;
 
--- Tells the first one who waits that the lock may be free, and the second one when to ask if the first does not take
--- it. Whether anybody was told.
+-- Tells the first waiter that the lock may be free, and the second when to ask if the first does
+-- not take it. Returns whether a waiter was notified.
 CREATE OR REPLACE FUNCTION distlock.wake(k bytea, claim_ms bigint, OUT was_told boolean)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -120,7 +120,7 @@ BEGIN
 END
 $$;
 
--- Renews a hold for `lease_ms`; if that is negative, for its amount, even if that is shorter.
+-- Renews a hold for at least `lease_ms`, or exactly -`lease_ms` if that is negative.
 --
 -- code 1  renewed
 --      2  nobody holds the lock
@@ -139,7 +139,7 @@ BEGIN
   UPDATE distlock.locks SET expires = distlock.moved(expires, lease_ms)
   WHERE key = k AND owner = o AND expires > clock_timestamp() RETURNING expires INTO ends;
   IF FOUND AND most IS NOT NULL THEN
-    -- A release granted it the whole lock: those who wait behind it may come in now.
+    -- A release granted the lock to this owner alone. Make it a group, and admit more waiters.
     DELETE FROM distlock.holders WHERE key = k;
     INSERT INTO distlock.holders VALUES (k, o, most, ends);
     UPDATE distlock.locks SET owner = '' WHERE key = k;
@@ -196,8 +196,8 @@ BEGIN
 END
 $$;
 
--- Draws a fencing token for the owner of a lock, and takes the lock first if it is free and `lease_ms` is not 0. If it is
--- not the owner's: who holds it, NULL if nobody does.
+-- Draws a fencing token for the owner of a lock. Takes a free lock first, unless `lease_ms` is 0.
+-- If the owner does not hold the lock, returns the holder, or NULL if it is free.
 CREATE OR REPLACE FUNCTION distlock.draw(k bytea, o text, lease_ms bigint, OUT token bigint, OUT holder text)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

@@ -1,12 +1,13 @@
--- Locks that several hold together. distlock.locks has one row for all of them, without an owner, which lasts as long as
--- the place that ends last.
+-- Shared and limited locks. Each has one row in distlock.locks, with an empty owner, which expires
+-- with its last holder.
 
--- How many may hold the lock of this owner, itself included; 0 for any number, NULL if it wants to be alone.
+-- The most holders that this owner allows, itself included; 0 for any number, NULL for an exclusive
+-- lock.
 CREATE OR REPLACE FUNCTION distlock.limit_of(o text) RETURNS integer LANGUAGE sql AS $$
   SELECT (regexp_match(o, '/[0-9a-f]{32}[+]([0-9]+)$'))[1]::integer;
 $$;
 
--- Whether one more may come in beside those who hold the lock.
+-- Whether the lock has room for one more holder, whose own limit is `limit_of_one`.
 CREATE OR REPLACE FUNCTION distlock.has_room(k bytea, limit_of_one integer) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
   RETURN (
@@ -16,7 +17,7 @@ BEGIN
 END
 $$;
 
--- Lets everyone in who waits at the head of the queue and has room. False if nobody holds the lock.
+-- Admits waiters from the head of the queue while there is room. False if nobody holds the lock.
 CREATE OR REPLACE FUNCTION distlock.admit(k bytea, claim_ms bigint) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
   place distlock.places;
@@ -41,8 +42,8 @@ BEGIN
 END
 $$;
 
--- Lets an owner in that holds a lock with others, or takes a place in its queue if `keep_ms` is not 0. The answer is
--- that of distlock.contend.
+-- Adds an owner to the holders, or else queues it if `keep_ms` is not 0. Returns the codes of
+-- distlock.contend.
 CREATE OR REPLACE FUNCTION distlock.enter(
   k bytea, o text, lease_ms bigint, keep_ms bigint, listens_to text, claim_ms bigint,
   OUT code integer, OUT holder text, OUT remaining_ms bigint, OUT ahead bigint

@@ -1,7 +1,7 @@
--- What people and tools do with locks besides taking them.
+-- The functions for operators and tools.
 
--- Who holds a lock, the one whose place ends last first; who waits, the next one first; and how many wait. At most
--- `most` of each are named.
+-- Returns up to `most` holders, latest expiry first; up to `most` waiters, in queue order; and the
+-- number of all waiters.
 CREATE OR REPLACE FUNCTION distlock.look(k bytea, most integer)
 RETURNS TABLE (what text, owner text, number bigint)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -18,7 +18,7 @@ BEGIN
 END
 $$;
 
--- All who hold a lock now.
+-- The current holders of a lock.
 CREATE OR REPLACE FUNCTION distlock.held_by(k bytea) RETURNS TABLE (owner text, expires timestamptz) LANGUAGE sql AS $$
   SELECT held.owner, held.expires FROM distlock.locks held
   WHERE held.key = k AND held.owner <> '' AND held.expires > clock_timestamp()
@@ -27,8 +27,8 @@ CREATE OR REPLACE FUNCTION distlock.held_by(k bytea) RETURNS TABLE (owner text, 
   WHERE key = k AND held.owner = '' AND one.expires > clock_timestamp();
 $$;
 
--- A page of the locks whose keys are from `first` on and before `last`, if that is not empty, in the order of the keys.
--- A key that nobody holds any more has no owner.
+-- A page of the locks with `first` <= key < `last`, in key order. An empty `last` is no bound. An
+-- expired lock has no owner.
 CREATE OR REPLACE FUNCTION distlock.list(first bytea, last bytea, page integer, most integer)
 RETURNS TABLE (key text, owner text, remaining_ms bigint)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -47,7 +47,7 @@ BEGIN
 END
 $$;
 
--- Gives the hold of `former` to another owner, that of everyone if `former` is empty.
+-- Transfers the hold of `former` to another owner. An empty `former` replaces all holders.
 --
 -- code 1  done; the former owner had `remaining_ms` left, NULL if the new one had the lock already
 --      2  nobody holds the lock

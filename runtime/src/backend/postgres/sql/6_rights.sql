@@ -1,6 +1,6 @@
--- Whoever may use the schema may call these functions, and nothing else.
+-- A user of the schema may call these functions, and nothing else.
 
--- What `LockClient::migrate` finds if there is nothing to do. Goes up with each change of these files.
+-- The version that `LockClient::migrate` checks. Raise it when a statement in these files changes.
 CREATE OR REPLACE FUNCTION distlock.version() RETURNS integer LANGUAGE sql AS $$ SELECT 1; $$;
 
 REVOKE ALL ON ALL FUNCTIONS IN SCHEMA distlock FROM PUBLIC;
