@@ -159,8 +159,8 @@ impl LockError {
     }
 
     /// Whether a retry may succeed. True for `Timeout`, `QueueFull`, a `Lost` whose body did not
-    /// complete, and `Backend` unless the failure is permanent, such as a wrong password or a
-    /// missing permission.
+    /// complete (except from an `attach` that came too late), and `Backend` unless the failure is
+    /// permanent, such as a wrong password or a missing permission.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         !self.0.refused

@@ -34,8 +34,9 @@ impl LockGuard {
     ///
     /// On an error the lock is released, as soon as no nested call or task uses it any more.
     ///
-    /// - `Config`: nested calls or tasks with the scope of this lock are still inside, the guard has several keys, the
-    ///   store binds a lock to its process (`file:`) or has no order for this (a quorum), or `within` is below 100 ms.
+    /// - `Config`: nested calls or tasks with the scope of this lock are still inside, the guard
+    ///   has several keys, the store does not support this (a quorum, files, ZooKeeper, the
+    ///   Redisson format), or `within` is below 100 ms.
     /// - `Lost`, `HoldLimit`, `ShutDown`: the lock was not ours any more.
     /// - `Backend`: the store did not answer.
     ///

@@ -23,7 +23,8 @@ impl LockClient {
     /// # Errors
     ///
     /// - `Lost`: the detached lock has expired, or another caller has attached to it.
-    /// - `Config`: this store binds a lock to its process (`file:`), or is a quorum.
+    /// - `Config`: the store does not support this (a quorum, files, ZooKeeper, the Redisson
+    ///   format).
     /// - `Backend`: the store did not answer within `wait`, or refused.
     /// - `ShutDown`.
     ///

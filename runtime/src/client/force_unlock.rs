@@ -64,10 +64,10 @@ impl LockClient {
     /// it becomes free. Pass a key to remove all holders, or a holder from
     /// [`inspect`](Self::inspect) to remove only that holder.
     ///
-    /// **The former holder's work may overlap with the next holder's**; the result says for how
-    /// long. To limit that risk, the former holder is notified first, and has the
-    /// [`claim_lease`](crate::LockClientBuilder::claim_lease) of this client (half a second by
-    /// default) to stop.
+    /// **The former holder's work may overlap with the next holder's**; the result says how long it
+    /// can take to notice the loss. To limit that risk, the former holder is notified first, and
+    /// has the [`claim_lease`](crate::LockClientBuilder::claim_lease) of this client (half a second
+    /// by default) to stop.
     ///
     /// # Cancel safety
     ///

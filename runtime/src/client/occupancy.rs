@@ -180,7 +180,8 @@ impl LockStatus {
     }
 
     /// The length of the queue, which may include dead processes. `None` if the store does not
-    /// report it: on a quorum, for locks in files, and in MariaDB and MySQL.
+    /// report it: on a quorum, for locks in files, in MariaDB and MySQL, and in the Redisson
+    /// format.
     #[must_use]
     pub fn waiting_total(&self) -> Option<usize> {
         self.waiting_total

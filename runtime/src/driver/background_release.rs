@@ -253,8 +253,8 @@ impl Drop for SentRelease {
 /// The waker of a release request. It owns the request, which in turn holds this waker. The reply
 /// breaks the cycle, or else the end of the connection does.
 ///
-/// Replies on a channel come in order, so these wakers never outnumber the peak number of holds.
-/// There is one for each release that the driver knows to be in flight.
+/// Replies on a channel come in order, so these wakers number at most the peak number of holds,
+/// plus one for each release that the driver knows to be in flight.
 ///
 /// The store's own code may call this waker from anywhere. So no driver mutex may be held while a
 /// request is polled, the waking code must not need one, and nothing here may run user code.

@@ -163,7 +163,7 @@ impl Hold {
     }
 
     /// Releases the lock without waiting for the reply. The driver sends the release shortly,
-    /// unless other processes may be waiting: then it is sent now.
+    /// unless other processes may be waiting or the driver is not connected: then it is sent now.
     pub(crate) fn release_in_background(mut self) {
         let end_state = self.end_with(ReleaseBy::DriverIfPossible);
         if matches!(end_state, EndState::NotBegun | EndState::Begun(None)) {

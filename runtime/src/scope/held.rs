@@ -94,8 +94,8 @@ impl HeldLock {
         self.frames().map(|frame| frame.remaining()).min().unwrap_or_default()
     }
 
-    /// Renews the lock now, so that it lasts for `lease` from this moment. It never lasts beyond
-    /// `max_hold`.
+    /// Renews the lock now for `lease`, which also replaces the original lease in later renewals.
+    /// It never lasts beyond `max_hold`.
     ///
     /// # Cancel safety
     ///

@@ -169,8 +169,8 @@ impl<E: Environment> Waiters<E> {
         adopted.unwrap_or(false)
     }
 
-    /// Whether the key already has `max_waiters` callers in queues of their own. For a shared
-    /// queue, [`enter`](Self::enter) checks the limit.
+    /// Whether the key already has `max_waiters` callers in queues of their own. For an exclusive
+    /// lock, [`enter`](Self::enter) checks the limit.
     pub(crate) fn is_full(&self, queue: &QueueId, max_waiters: usize) -> bool {
         queue.owner.is_some()
             && self
