@@ -36,10 +36,16 @@ async fn password_that_is_not_percent_encoded_is_never_shown() {
 }
 
 #[test]
-fn password_in_the_query_is_not_shown() {
-    let url = "unix:///run/redis.sock?pass=hunter@sesame&db=x";
-    let error = LockClient::builder().url(url).build().unwrap_err().to_string();
-    assert!(!error.contains("hunter") && !error.contains("sesame"), "{error}");
+fn password_among_the_settings_is_not_shown() {
+    for url in [
+        "postgres://h1/shop?user=app&password=hunter@sesame",
+        "redis://h1:6379,password=sesame",
+        "unix:///run/redis.sock?pass=hunter&sesame&db=x",
+        "unix:///run/redis.sock?pass=hunter@sesame&db=x",
+    ] {
+        let error = LockClient::builder().url(url).build().unwrap_err().to_string();
+        assert!(!error.contains("hunter") && !error.contains("sesame"), "{error}");
+    }
 }
 
 #[test]

@@ -97,6 +97,10 @@ impl<'a> Url<'a> {
     fn split(url: &'a str) -> Result<Self, String> {
         let (_, rest) = url.split_once("://").unwrap_or(("", url));
         let (login, rest) = rest.split_at(rest.find('@').map_or(0, |at| at + 1));
+        // A login that has swallowed the query, as in `host/db?password=a@b`.
+        if login.contains('?') && login.contains('=') {
+            check_after_login("postgres", login)?;
+        }
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         check_after_login("postgres", rest)?;
         let (hosts, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));

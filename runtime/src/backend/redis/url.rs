@@ -67,11 +67,15 @@ fn masked(url: &str) -> String {
             Some((user, _)) => format!("{user}:***@{host}"),
         },
     };
-    let Some((path, query)) = rest.split_once('?') else { return format!("{scheme}{rest}") };
+    let Some((path, query)) = rest.split_once('?') else {
+        // Some clients put settings after a comma: `host,password=secret`.
+        return format!("{scheme}{}", masked_pair(&rest));
+    };
     let (mut masked, mut separator) = (format!("{scheme}{path}"), '?');
     for pair in query.split('&') {
         masked.push(separator);
-        masked.push_str(&masked_pair(pair));
+        // Text without a name may be the rest of a password that contains `&`.
+        masked.push_str(&masked_pair(if pair.contains('=') { pair } else { "***" }));
         separator = '&';
     }
     masked
