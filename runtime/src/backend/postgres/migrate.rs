@@ -22,7 +22,10 @@ pub(super) async fn migrate(config: &PostgresConfig) -> StoreResult<()> {
             if version.ok().and_then(|answer| text(&answer, 0)?.parse().ok()) >= Some(VERSION) {
                 return Ok(());
             }
-            client.batch_execute(&statements()).await
+            match client.batch_execute(&statements()).await {
+                Err(error) if error.code().is_some_and(|code| code.code() == IS_NEWER) => Ok(()),
+                outcome => outcome,
+            }
         };
         dial::drive(&mut reader, making).await.map_err(|error| explain(&error, &config.name))
     };
@@ -36,7 +39,16 @@ pub(super) async fn migrate(config: &PostgresConfig) -> StoreResult<()> {
 pub(super) fn statements() -> String {
     let turn = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; \
                 SELECT pg_catalog.pg_advisory_xact_lock(1684632686, 0);";
-    format!("{turn}\n{}\nCOMMIT;", FILES.concat())
+    // A newer client may have had its turn since the version was checked.
+    let guard = format!(
+        "DO $$ BEGIN
+           IF EXISTS (SELECT FROM pg_catalog.pg_proc JOIN pg_catalog.pg_namespace n ON n.oid = pronamespace
+                      WHERE nspname = 'distlock' AND proname = 'version') THEN
+             IF distlock.version() > {VERSION} THEN RAISE SQLSTATE '{IS_NEWER}'; END IF;
+           END IF;
+         END $$;"
+    );
+    format!("{turn}\n{guard}\n{}\nCOMMIT;", FILES.concat())
 }
 
 const FILES: [&str; 6] = [
@@ -50,6 +62,9 @@ const FILES: [&str; 6] = [
 
 /// The result of `distlock.version()` once all `FILES` have run.
 const VERSION: u32 = 1;
+
+/// The SQLSTATE with which the migration stops at a schema of a later version.
+const IS_NEWER: &str = "LK001";
 
 /// The migration timeout. It allows for waiting behind other instances that migrate.
 const MIGRATES_WITHIN: Duration = Duration::from_secs(30);

@@ -85,6 +85,24 @@ async fn migrate_leaves_the_functions_of_a_later_version_alone() {
 }
 
 #[tokio::test]
+async fn migrate_that_waits_behind_a_later_version_leaves_it_alone() {
+    let database = Database::empty(PostgresServer::shared(), "");
+    let (newer, connection) = tokio_postgres::connect(&database.url, NoTls).await.unwrap();
+    tokio::spawn(connection);
+    let uncommitted =
+        migrate::statements().replace("SELECT 1;", "SELECT 1000;").replace("\nCOMMIT;", "");
+    newer.batch_execute(&uncommitted).await.unwrap();
+
+    let older = tokio::spawn(database.backend().migrate());
+    let waiting = "SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'advisory'";
+    eventually("the older one waits", || !query(&database.url, waiting).is_empty()).await;
+    newer.batch_execute("COMMIT").await.unwrap();
+
+    older.await.unwrap().unwrap();
+    assert_eq!(query(&database.url, "SELECT distlock.version()")[0].get(0), Some("1000"));
+}
+
+#[tokio::test]
 async fn a_database_without_tables_is_refused_and_the_remedy_named() {
     let database = Database::empty(PostgresServer::shared(), "");
     let channel = database.backend().open().await.unwrap();
