@@ -99,7 +99,7 @@ fn messages(took: Duration) -> Finding {
     if took < LATE {
         return Finding::right("messages", format!("{text} at most"));
     }
-    Finding::wrong("messages", format!("{text}: who waits is not told, and looks by a timer"))
+    Finding::wrong("messages", format!("{text}: waiters get no message, and poll instead"))
         .mend("see \"messages\" in the line of rights above, or the page on servers")
 }
 

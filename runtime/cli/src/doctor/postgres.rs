@@ -11,7 +11,11 @@ pub(super) async fn check(url: &str) -> Vec<Finding> {
     // `locks::check` reports a failed connection, with a better message.
     let Ok((client, connection)) = tokio_postgres::connect(&without_direct(url), NoTls).await
     else {
-        let text = "not checked: version, rights, replicas and clock need a connection without TLS";
+        let text = if url.contains("sslmode=require") || url.contains("sslmode=verify") {
+            "not checked: version, rights, replicas and clock need a connection without TLS"
+        } else {
+            "not checked: no connection"
+        };
         return vec![Finding::note("server", text)];
     };
     tokio::spawn(connection);

@@ -72,7 +72,11 @@ fn lock_that_is_granted_twice_is_wrong() {
 fn postgres_that_cannot_be_asked_is_not_skipped_in_silence() {
     let url = format!("postgres://app@127.0.0.1:{}/shop", crate::support::port::free_port());
     let (said, _) = examine(&Place::shared(), &url);
-    assert!(said.contains("note   server       not checked"), "{said}");
+    assert!(said.contains("note   server       not checked: no connection"), "{said}");
+    if cfg!(feature = "tls") {
+        let (said, _) = examine(&Place::shared(), &format!("{url}?sslmode=require"));
+        assert!(said.contains("without TLS"), "{said}");
+    }
 }
 
 #[test]
