@@ -113,11 +113,11 @@ impl WaitConnection {
         lease: Duration,
         took: fn(&T) -> bool,
     ) -> BoxFuture<StoreResult<T>> {
-        let replicated = Arc::clone(self).replicate(Renewal::new(lock.clone(), lease));
+        let (connection, renewal) = (Arc::clone(self), Renewal::new(lock.clone(), lease));
         Box::pin(async move {
             let answer = request.await?;
             if took(&answer) {
-                replicated.await?;
+                connection.replicate(renewal).await?;
             }
             Ok(answer)
         })
