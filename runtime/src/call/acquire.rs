@@ -22,7 +22,7 @@ use crate::observe::attempt::Attempt;
 use crate::observe::name::Name;
 use crate::observe::telemetry;
 use crate::options::{Capacity, Settings};
-use crate::scope::{self, Frame, Turn};
+use crate::scope::{self, Frame, NestedPermit};
 use crate::util::instance::limit_of;
 use crate::util::sort::sort_by;
 
@@ -353,7 +353,7 @@ fn has_room_inside(around: Option<u32>, inside: Option<u32>) -> bool {
 }
 
 fn enter_in_turn(
-    turn: Turn,
+    turn: NestedPermit,
     scope: Option<Arc<Frame>>,
     settings: &Settings,
 ) -> Result<Entries, LockError> {

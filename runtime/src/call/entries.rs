@@ -16,7 +16,7 @@ use crate::observe::attempt::Stay;
 use crate::options::{OnLost, Release, Settings};
 use crate::scope::body::{self, BodyScope, Checked, Watch, first_over};
 use crate::scope::held::HeldLock;
-use crate::scope::{self, Frame, Frames, Inside, Turn, nearest};
+use crate::scope::{self, Frame, Frames, Inside, NestedPermit, nearest};
 
 /// The locks that a body runs under: one entry for each key, or none if the body runs unlocked. A
 /// hold is released when its last entry ends.
@@ -36,7 +36,7 @@ pub struct Entries {
 struct Entry {
     hold: Arc<Hold>,
     /// `None` for the entry with which the hold began.
-    turn: Option<Turn>,
+    turn: Option<NestedPermit>,
     /// Records the duration of the entry on drop.
     _stay: Stay,
 }
@@ -44,7 +44,7 @@ struct Entry {
 /// Holds whose last entry has ended, and which are yet to be released. Dropping this releases them
 /// in the background.
 pub(crate) struct Leaving {
-    holds: SmallVec<[(Hold, Option<Turn>); 1]>,
+    holds: SmallVec<[(Hold, Option<NestedPermit>); 1]>,
     outcome: Result<(), LockError>,
     strict: bool,
 }
@@ -72,7 +72,7 @@ impl Entries {
         settings: &Settings,
         hold: Arc<Hold>,
         frame: Arc<Frame>,
-        turn: Turn,
+        turn: NestedPermit,
     ) -> Self {
         Self::one(settings, Entry { hold, turn: Some(turn), _stay: Stay::none() }, frame)
     }

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use super::channel::DriverChannel;
 use super::core::Core;
 use super::renewals::{LARGEST_BATCH, renew};
-use super::turn::Turn;
+use super::turn::DriverTurn;
 use super::watchdog::HoldId;
 use super::window::Window;
 use crate::backend::{
@@ -44,7 +44,7 @@ impl Shared {
 }
 
 /// Builds the futures that carry out a `turn`.
-pub(super) fn jobs(core: &Arc<Core>, shared: &Arc<Shared>, turn: Turn) -> Vec<BoxFuture<()>> {
+pub(super) fn jobs(core: &Arc<Core>, shared: &Arc<Shared>, turn: DriverTurn) -> Vec<BoxFuture<()>> {
     let mut jobs: Vec<BoxFuture<()>> = Vec::new();
     let both = || (Arc::clone(core), Arc::clone(shared));
     // Until a channel is open the shards are unknown, so all keys count as shard 0.

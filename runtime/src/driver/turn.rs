@@ -13,7 +13,7 @@ use crate::util::clock::Timestamp;
 
 /// The work for one turn of the driver's loop.
 #[derive(Debug)]
-pub(super) struct Turn {
+pub(super) struct DriverTurn {
     /// Holds that were lost, to be logged.
     pub(super) ended: Vec<EndedHold>,
     /// Holds that last for far too long, to be logged.
@@ -34,10 +34,10 @@ pub(super) struct Turn {
 impl Core {
     /// Collects the work that is due for the driver at `location`. `idle` means that it has no jobs
     /// running.
-    pub(super) fn turn(&self, location: DriverLocation, idle: bool) -> Turn {
+    pub(super) fn turn(&self, location: DriverLocation, idle: bool) -> DriverTurn {
         let mut state = self.lock();
         let now = self.now();
-        let mut turn = Turn {
+        let mut turn = DriverTurn {
             ended: Vec::new(),
             overlong: Vec::new(),
             renewals: Vec::new(),
@@ -106,7 +106,7 @@ impl Core {
 /// the same margin.
 const STOPPED_WITHIN: Duration = Duration::from_millis(100);
 
-impl Turn {
+impl DriverTurn {
     fn is_empty(&self) -> bool {
         let asks_nothing = self.renewals.is_empty() && self.commands.is_empty();
         asks_nothing && self.releases.is_empty() && !self.connect

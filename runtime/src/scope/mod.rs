@@ -33,7 +33,7 @@ thread_local! {
 /// One entry into a hold, linked to the enclosing entries.
 #[derive(Debug)]
 pub(crate) struct Frame {
-    entered: Entered,
+    entered: EnteredHold,
     /// When the `max_hold` of a nested call ends. The lease has the limit of the outermost call.
     limit: Timestamp,
     /// Lets in one nested call at a time. A shared lock lets in all of them.
@@ -43,7 +43,7 @@ pub(crate) struct Frame {
 
 /// The hold that a frame enters.
 #[derive(Debug)]
-enum Entered {
+enum EnteredHold {
     /// A new hold.
     New(HoldView),
     /// The hold of the frame around a nested call.
@@ -86,7 +86,7 @@ impl<'a> Iterator for Frames<'a> {
 
 /// A nested call's permit to run in a frame. Dropping it lets the next sibling in.
 #[derive(Debug)]
-pub(crate) struct Turn(Arc<Frame>);
+pub(crate) struct NestedPermit(Arc<Frame>);
 
 /// Restores the previous innermost frame on drop, also during a panic.
 #[must_use]
@@ -104,7 +104,7 @@ impl Frame {
             lease: Arc::clone(hold.lease()),
         };
         Arc::new(Self {
-            entered: Entered::New(view),
+            entered: EnteredHold::New(view),
             limit: Timestamp::NEVER,
             turns: Semaphore::new(turns(hold.lease())),
             parent,
@@ -119,7 +119,7 @@ impl Frame {
     ) -> Arc<Self> {
         let limit = max_hold.map_or(Timestamp::NEVER, |max_hold| self.lease().now() + max_hold);
         Arc::new(Self {
-            entered: Entered::Around(Arc::clone(self)),
+            entered: EnteredHold::Around(Arc::clone(self)),
             limit: limit.min(self.limit),
             turns: Semaphore::new(turns(self.lease())),
             parent,
@@ -135,18 +135,18 @@ impl Frame {
     }
 
     /// Takes the turn, or gives the frame back if a sibling has it.
-    pub(crate) fn try_enter(self: Arc<Self>) -> Result<Turn, Arc<Self>> {
+    pub(crate) fn try_enter(self: Arc<Self>) -> Result<NestedPermit, Arc<Self>> {
         let is_free = self.turns.try_acquire().map(SemaphorePermit::forget).is_ok();
-        if is_free { Ok(Turn(self)) } else { Err(self) }
+        if is_free { Ok(NestedPermit(self)) } else { Err(self) }
     }
 
     /// Waits for the turn. Dropping the future gives up the place in the queue.
-    pub(crate) async fn enter(self: Arc<Self>) -> Turn {
+    pub(crate) async fn enter(self: Arc<Self>) -> NestedPermit {
         // The semaphore is never closed.
         if let Ok(permit) = self.turns.acquire().await {
             permit.forget();
         }
-        Turn(self)
+        NestedPermit(self)
     }
 
     /// How the lock ended for the code in this frame, if it has.
@@ -187,8 +187,8 @@ impl Frame {
 
     fn view(&self) -> &HoldView {
         match &self.entered {
-            Entered::New(view) => view,
-            Entered::Around(frame) => frame.view(),
+            EnteredHold::New(view) => view,
+            EnteredHold::Around(frame) => frame.view(),
         }
     }
 }
@@ -199,14 +199,14 @@ fn turns(lease: &Lease) -> usize {
     if is_shared { Semaphore::MAX_PERMITS } else { 1 }
 }
 
-impl Turn {
+impl NestedPermit {
     /// The frame that lets the call in.
     pub(crate) fn frame(&self) -> &Arc<Frame> {
         &self.0
     }
 }
 
-impl Drop for Turn {
+impl Drop for NestedPermit {
     fn drop(&mut self) {
         self.0.turns.add_permits(1);
     }
@@ -221,17 +221,17 @@ pub(crate) fn current() -> Option<Arc<Frame>> {
 /// Makes `frame` the innermost frame around the running code, until the result is dropped. With `None` there
 /// is no lock around it. Meanwhile `frame` holds the frame that was the innermost one before.
 pub(crate) fn enter(frame: &mut Option<Arc<Frame>>) -> Inside<'_> {
-    exchange(frame);
+    swap_current(frame);
     Inside { before: frame }
 }
 
 impl Drop for Inside<'_> {
     fn drop(&mut self) {
-        exchange(self.before);
+        swap_current(self.before);
     }
 }
 
-fn exchange(frame: &mut Option<Arc<Frame>>) {
+fn swap_current(frame: &mut Option<Arc<Frame>>) {
     // The thread-local is gone when the thread ends: then no lock is around the code.
     let _ = CURRENT.try_with(|current| mem::swap(&mut *current.borrow_mut(), frame));
 }

@@ -12,27 +12,27 @@ use crate::backend::{
 pub(crate) struct Contender {
     backend: Arc<dyn Backend>,
     pub(super) channel: Arc<dyn Channel>,
-    ears: Arc<Ears>,
+    event_log: Arc<EventLog>,
 }
 
 impl Contender {
     /// The events so far.
     #[cfg(feature = "redis")]
     pub(super) fn events(&self) -> Vec<Heard> {
-        self.ears.0.lock().unwrap().clone()
+        self.event_log.0.lock().unwrap().clone()
     }
 
     pub(crate) async fn on(backend: Arc<dyn Backend>) -> Self {
-        let ears = Arc::new(Ears::default());
-        let weak = Arc::downgrade(&ears) as Weak<dyn Events>;
+        let event_log = Arc::new(EventLog::default());
+        let weak = Arc::downgrade(&event_log) as Weak<dyn Events>;
         let channel = backend.open_listening(weak).await.unwrap();
-        Self { backend, channel, ears }
+        Self { backend, channel, event_log }
     }
 
     /// Creates an event recorder without a client.
     #[cfg(feature = "redis")]
-    pub(crate) fn ears() -> Arc<Ears> {
-        Arc::new(Ears::default())
+    pub(crate) fn event_log() -> Arc<EventLog> {
+        Arc::new(EventLog::default())
     }
 
     pub(crate) fn channel(&self) -> &dyn Channel {
@@ -72,18 +72,18 @@ impl Contender {
 
     pub(crate) async fn hears(&self, news: Heard) {
         let what = format!("{news:?} is heard");
-        eventually(&what, || self.ears.0.lock().unwrap().contains(&news)).await;
+        eventually(&what, || self.event_log.0.lock().unwrap().contains(&news)).await;
     }
 
     /// How many events came so far.
     pub(super) fn heard(&self) -> usize {
-        self.ears.0.lock().unwrap().len()
+        self.event_log.0.lock().unwrap().len()
     }
 }
 
 /// The events that a store delivered, in their order.
 #[derive(Default)]
-pub(crate) struct Ears(Mutex<Vec<Heard>>);
+pub(crate) struct EventLog(Mutex<Vec<Heard>>);
 
 /// An event, by the method of [`Events`] that was called.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,7 +108,7 @@ impl Heard {
     }
 }
 
-impl Events for Ears {
+impl Events for EventLog {
     fn granted(&self, key: &str, owner: &str) {
         let news = Heard::Granted { key: key.into(), owner: owner.into() };
         self.0.lock().unwrap().push(news);

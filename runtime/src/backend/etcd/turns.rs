@@ -17,7 +17,7 @@ type End = watch::Receiver<()>;
 
 /// A request's place behind all earlier requests for its keys. Dropping it lets the next ones run.
 #[derive(Debug)]
-pub(super) struct Turn {
+pub(super) struct RequestTurn {
     turns: Arc<Turns>,
     keys: Vec<Arc<str>>,
     before: Vec<End>,
@@ -25,7 +25,7 @@ pub(super) struct Turn {
 }
 
 impl Turns {
-    pub(super) fn queue_up(self: &Arc<Self>, mut keys: Vec<Arc<str>>) -> Turn {
+    pub(super) fn queue_up(self: &Arc<Self>, mut keys: Vec<Arc<str>>) -> RequestTurn {
         keys.sort_unstable();
         keys.dedup();
         let (end, over) = watch::channel(());
@@ -33,7 +33,7 @@ impl Turns {
         let before =
             keys.iter().filter_map(|key| last.insert(Arc::clone(key), over.clone())).collect();
         drop(last);
-        Turn { turns: Arc::clone(self), keys, before, end }
+        RequestTurn { turns: Arc::clone(self), keys, before, end }
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Arc<str>, End>> {
@@ -42,7 +42,7 @@ impl Turns {
     }
 }
 
-impl Turn {
+impl RequestTurn {
     /// Waits until the earlier requests are over.
     pub(super) async fn wait(&mut self) {
         for mut end in self.before.drain(..) {
@@ -52,7 +52,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for RequestTurn {
     fn drop(&mut self) {
         let over = self.end.subscribe();
         let mut last = self.turns.lock();

@@ -19,7 +19,7 @@ pub(super) struct Member {
 }
 
 /// The outcome of an attempt to join a group.
-pub(super) enum Entered {
+pub(super) enum GroupEntry {
     Granted,
     /// The group is full, or another contender comes first. `holder` is the member whose lease ends
     /// last; `remaining` is the time until the first lease ends.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use foldhash::fast::RandomState;
 use uuid::Uuid;
 
-use super::group::{Entered, Group, GroupLeft};
+use super::group::{Group, GroupEntry, GroupLeft};
 use super::message::Message;
 use super::place::{Place, forget_ended};
 use crate::backend::{
@@ -132,9 +132,9 @@ impl State {
     ) -> StoreResult<Acquired> {
         if limit_of(&lock.owner).is_some() {
             return Ok(match self.enter(lock, (lease, claim), now)? {
-                Entered::Granted => Acquired::Granted,
-                Entered::Held { holder, .. } => Acquired::HeldBy(holder),
-                Entered::Mine => Acquired::HeldBy(Arc::clone(&lock.owner)),
+                GroupEntry::Granted => Acquired::Granted,
+                GroupEntry::Held { holder, .. } => Acquired::HeldBy(holder),
+                GroupEntry::Mine => Acquired::HeldBy(Arc::clone(&lock.owner)),
             });
         }
         match self.value(&lock.key, now) {
@@ -158,9 +158,9 @@ impl State {
     ) -> StoreResult<Contended> {
         if limit_of(&lock.owner).is_some() {
             return Ok(match self.enter(lock, (lease, claim), now)? {
-                Entered::Granted => Contended::Granted,
-                Entered::Mine => Contended::Mine,
-                Entered::Held { holder, remaining } => {
+                GroupEntry::Granted => Contended::Granted,
+                GroupEntry::Mine => Contended::Mine,
+                GroupEntry::Held { holder, remaining } => {
                     let ahead = self.take_place(lock, now + keep, listener, now);
                     Contended::Queued { holder, remaining, ahead }
                 }

@@ -98,8 +98,8 @@ fn a_listener_may_ask_the_store_when_it_is_told() {
     let store = MemoryStore::new();
     let curious = Arc::new(Curious(store.clone(), OnceLock::new()));
     let backend = MemoryBackend::new(&store);
-    let ears = Arc::downgrade(&curious) as Weak<dyn Events>;
-    let channel = now(backend.open_listening(ears)).unwrap();
+    let event_log = Arc::downgrade(&curious) as Weak<dyn Events>;
+    let channel = now(backend.open_listening(event_log)).unwrap();
     let [holder, waiting] = ["holder", "waiting"].map(|owner| lock("k", owner));
     now(channel.acquire(&holder, LEASE)).unwrap();
     now(channel.contend(&waiting, LEASE, LEASE)).unwrap();
@@ -128,9 +128,9 @@ fn listening(store: &MemoryStore) -> (Arc<dyn Channel>, Arc<impl Events>) {
         fn interrupted(&self) {}
     }
 
-    let ears = Arc::new(Deaf);
-    let weak = Arc::downgrade(&ears) as Weak<dyn Events>;
-    (now(MemoryBackend::new(store).open_listening(weak)).unwrap(), ears)
+    let event_log = Arc::new(Deaf);
+    let weak = Arc::downgrade(&event_log) as Weak<dyn Events>;
+    (now(MemoryBackend::new(store).open_listening(weak)).unwrap(), event_log)
 }
 
 const LEASE: Duration = Duration::from_secs(10);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::group::{Entered, Group, GroupLeft, Member};
+use super::group::{Group, GroupEntry, GroupLeft, Member};
 use super::message::News;
 use super::place::forget_ended;
 use super::state::{State, Value, foreign, remaining};
@@ -18,37 +18,37 @@ impl State {
         lock: &Lock,
         (lease, claim): (Duration, Duration),
         now: Timestamp,
-    ) -> StoreResult<Entered> {
+    ) -> StoreResult<GroupEntry> {
         let mut group = match self.value(&lock.key, now) {
             None => Group::default(),
             Some((Value::Group(group), _)) => group,
             Some((Value::Text(holder), _)) if holder == lock.owner => {
                 self.forget_place(lock);
-                return Ok(Entered::Mine);
+                return Ok(GroupEntry::Mine);
             }
             Some((Value::Text(holder), Some(expires))) => {
-                return Ok(Entered::Held { holder, remaining: expires.since(now) });
+                return Ok(GroupEntry::Held { holder, remaining: expires.since(now) });
             }
             Some((Value::Text(holder), None)) if is_owner(contender_of(&holder)) => {
-                return Ok(Entered::Held { holder, remaining: Duration::MAX });
+                return Ok(GroupEntry::Held { holder, remaining: Duration::MAX });
             }
             Some((Value::Text(_), None)) => return Err(foreign("a string without TTL")),
             Some((Value::OtherType, _)) => return Err(foreign("a value that is no string")),
         };
         if group.find(&lock.owner).is_some() {
             self.forget_place(lock);
-            return Ok(Entered::Mine);
+            return Ok(GroupEntry::Mine);
         }
         // A free lock is taken whatever the queue says.
         let is_free = group.members.is_empty();
         if !is_free && (!group.has_room_for(&lock.owner) || self.is_behind_others(lock, now)) {
             let holder = group.holder();
-            return Ok(Entered::Held { holder, remaining: remaining(group.first_end(), now) });
+            return Ok(GroupEntry::Held { holder, remaining: remaining(group.first_end(), now) });
         }
         group.members.push(Member { owner: Arc::clone(&lock.owner), ends: now + lease });
         self.forget_place(lock);
         self.admit(&lock.key, group, claim, now);
-        Ok(Entered::Granted)
+        Ok(GroupEntry::Granted)
     }
 
     /// Renews the lease of a member of a group.

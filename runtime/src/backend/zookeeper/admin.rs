@@ -17,7 +17,7 @@ impl Session {
         let Some((head, waiting)) = queue.split_first() else { return Ok(Occupancy::default()) };
         Ok(Occupancy {
             holders: vec![self.holder(head)],
-            waiting: waiting.iter().take(most).map(place::Place::owner).collect(),
+            waiting: waiting.iter().take(most).map(place::QueueNode::owner).collect(),
             waiting_total: waiting.len(),
         })
     }

@@ -12,7 +12,7 @@ use zookeeper_client::{CreateMode, Error, MultiWriteError, MultiWriteResult, Sta
 
 use super::error::{of_request, unavailable};
 use super::node::NodeState;
-use super::place::{self, Place};
+use super::place::{self, QueueNode};
 use super::session::Session;
 use crate::backend::{
     Acquired, Contended, Drawn, Holder, Lock, Released, Renewal, Renewed, StoreError, StoreResult,
@@ -24,10 +24,10 @@ type Listed = Result<(Vec<String>, Stat), Error>;
 
 /// A node that was just made.
 struct QueuedNode {
-    place: Place,
+    place: QueueNode,
     path: String,
     /// The queue, read after the node was created.
-    queue: Vec<Place>,
+    queue: Vec<QueueNode>,
     /// The fencing token, if the lock is held with this node.
     token: Option<u64>,
 }
@@ -197,7 +197,7 @@ impl Session {
             Err(error) => return Err(self.failed(&error)),
         };
         // The next owner is only a hint, so ignore errors: its own watch also reports the grant.
-        let next = place::queue(listed.await.unwrap_or_default()).first().map(Place::owner);
+        let next = place::queue(listed.await.unwrap_or_default()).first().map(QueueNode::owner);
         Ok(match next {
             Some(owner) if was_there && is_held => Released::Granted { owner },
             None if was_there && is_held => Released::Freed,
@@ -211,17 +211,17 @@ impl Session {
     }
 
     /// Describes the owner of `place` as a holder. `remaining` assumes that its process dies now.
-    pub(super) fn holder(&self, place: &Place) -> Holder {
+    pub(super) fn holder(&self, place: &QueueNode) -> Holder {
         Holder { owner: place.owner(), remaining: self.config.session }
     }
 
     /// Reads the holder and the waiters.
-    pub(super) async fn queue(&self, key: &str) -> StoreResult<Vec<Place>> {
+    pub(super) async fn queue(&self, key: &str) -> StoreResult<Vec<QueueNode>> {
         self.look_at_queue(key).await.map(Option::unwrap_or_default)
     }
 
     /// Like `queue`, but returns `None` if the key has no node.
-    async fn look_at_queue(&self, key: &str) -> StoreResult<Option<Vec<Place>>> {
+    async fn look_at_queue(&self, key: &str) -> StoreResult<Option<Vec<QueueNode>>> {
         let directory = self.directory(key);
         let synced = self.client.sync(&self.config.root);
         let listed = self.client.list_children(&directory);
@@ -234,7 +234,7 @@ impl Session {
     }
 
     /// Finds the owner's place in `queue`, even if the reply to its creation was lost.
-    async fn find(&self, lock: &Lock, queue: &[Place]) -> StoreResult<Option<Place>> {
+    async fn find(&self, lock: &Lock, queue: &[QueueNode]) -> StoreResult<Option<QueueNode>> {
         let Some(place) = queue.iter().find(|place| place.is_of(&lock.owner)) else {
             return Ok(None);
         };
@@ -368,7 +368,7 @@ impl Session {
         format!("{}/{}", self.config.root, place::hash(key))
     }
 
-    pub(super) fn path(&self, key: &str, place: &Place) -> String {
+    pub(super) fn path(&self, key: &str, place: &QueueNode) -> String {
         format!("{}/{}", self.directory(key), place.name)
     }
 
@@ -387,6 +387,6 @@ impl Session {
     }
 }
 
-fn not_held(head: Option<&Place>) -> Drawn {
+fn not_held(head: Option<&QueueNode>) -> Drawn {
     head.map_or(Drawn::Gone, |head| Drawn::HeldBy(head.owner()))
 }

@@ -8,7 +8,7 @@ use redis::Value;
 
 use super::channel::ClusterChannel;
 use super::router::{ClusterRouter, Reply, RouteError};
-use super::send_order::Turn;
+use super::send_order::SendPosition;
 use crate::backend::redis::channel::not_listening;
 use crate::backend::redis::command::reply::drawn;
 use crate::backend::redis::command::request::Request;
@@ -156,7 +156,7 @@ async fn draw_in_steps(
     router: &ClusterRouter,
     lock: &Lock,
     take: Option<Duration>,
-    turn: Turn<'_>,
+    turn: SendPosition<'_>,
 ) -> Result<Drawn, RouteError> {
     let key = &lock.key;
     if let Some(lease) = take {
@@ -180,7 +180,7 @@ async fn send(
     router: &ClusterRouter,
     key: &str,
     request: &Request,
-    turn: Turn<'_>,
+    turn: SendPosition<'_>,
 ) -> Result<Reply, RouteError> {
     let slot = slot(key.as_bytes());
     match router.request(slot, request, turn).await {

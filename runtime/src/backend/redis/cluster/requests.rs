@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::batch::{NodeAcquire, NodeBatches, NodeRelease};
 use super::router::{ClusterRouter, RouteError};
-use super::send_order::Turn;
+use super::send_order::SendPosition;
 use crate::backend::redis::command::fence::FenceKey;
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
@@ -67,7 +67,7 @@ impl ClusterRouter {
         &self,
         lock: &Lock,
         lease: Duration,
-        turn: Turn<'_>,
+        turn: SendPosition<'_>,
     ) -> Result<Acquired, RouteError> {
         let slot = slot(lock.key.as_bytes());
         if limit_of(&lock.owner).is_some() {
@@ -121,7 +121,7 @@ impl ClusterRouter {
         &self,
         lock: &Lock,
         lease: Duration,
-        turn: Turn<'_>,
+        turn: SendPosition<'_>,
     ) -> Result<Contended, RouteError> {
         let holder = match self.acquire(lock, lease, turn).await? {
             Acquired::Granted => return Ok(Contended::Granted),
@@ -159,7 +159,7 @@ impl ClusterRouter {
         &self,
         lock: &Lock,
         take: Option<Duration>,
-        turn: Turn<'_>,
+        turn: SendPosition<'_>,
     ) -> Result<Drawn, RouteError> {
         if let Some(lease) = take
             && let Acquired::HeldBy(owner) = self.acquire(lock, lease, turn).await?
@@ -210,14 +210,18 @@ impl ClusterRouter {
 
     /// Admits waiters to a group after an exclusive waiter ahead of them has left the queue. If
     /// this request fails, they find out at their next poll.
-    async fn let_others_in(&self, lock: &Lock, freed: &Freed, turn: Turn<'_>) {
+    async fn let_others_in(&self, lock: &Lock, freed: &Freed, turn: SendPosition<'_>) {
         if freed.released == Released::Taken && freed.is_awaited {
             drop(Box::pin(self.leave(lock, turn.late())).await);
         }
     }
 
     /// Removes an owner from a group of holders. `None` if an ordinary release must follow.
-    async fn leave(&self, lock: &Lock, turn: Turn<'_>) -> Result<Option<Released>, RouteError> {
+    async fn leave(
+        &self,
+        lock: &Lock,
+        turn: SendPosition<'_>,
+    ) -> Result<Option<Released>, RouteError> {
         let request = Request::leave(lock, self.claim());
         let (reply, address) = self.request(slot(lock.key.as_bytes()), &request, turn).await?;
         Ok(reply::left(&reply, &address)?)

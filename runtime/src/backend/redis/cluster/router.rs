@@ -11,7 +11,7 @@ use redis::Value;
 use super::connection_set::ConnectionSet;
 use super::node_connections::Purpose;
 use super::nodes::Nodes;
-use super::send_order::Turn;
+use super::send_order::SendPosition;
 use super::subscriptions::Subscription;
 use super::topology::Address;
 use crate::backend::redis::command::error::Redirect;
@@ -54,7 +54,7 @@ impl ClusterRouter {
         &self,
         slot: u16,
         request: &Request,
-        turn: Turn<'_>,
+        turn: SendPosition<'_>,
     ) -> Result<Reply, RouteError> {
         let primary = self.primary_of(slot)?;
         let address = &self.connections.topology().primaries()[primary];
@@ -84,7 +84,7 @@ impl ClusterRouter {
         address: &Address,
         mut redirect: Option<Redirect>,
         request: &Request,
-        turn: Turn<'_>,
+        turn: SendPosition<'_>,
     ) -> Result<Reply, RouteError> {
         let mut address = address.clone();
         for _ in 0..MOST_REDIRECTS {
@@ -116,7 +116,7 @@ impl ClusterRouter {
         connection: &Connection,
         request: &Request,
         mode: SendMode,
-        turn: Turn<'_>,
+        turn: SendPosition<'_>,
     ) -> Result<Answer, RouteError> {
         let sent = turn.send(connection.send(request, mode)).await;
         let failure = match sent.unwrap_or_else(|| Err(overtaken().into())) {

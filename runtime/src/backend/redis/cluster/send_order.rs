@@ -24,7 +24,7 @@ pub(super) struct SendOrder {
 
 /// The position of a request among its owner's requests, taken at its first poll.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Turn<'a> {
+pub(super) struct SendPosition<'a> {
     counter: &'a Mutex<u64>,
     /// The count at the first poll, if the request must not be overtaken.
     noted: Option<u64>,
@@ -38,7 +38,7 @@ impl SendOrder {
         Self { hasher: RandomState::default(), counters }
     }
 
-    pub(super) fn turn(&self, owner: &str, role: Role) -> Turn<'_> {
+    pub(super) fn turn(&self, owner: &str, role: Role) -> SendPosition<'_> {
         let index = self.hasher.hash_one(owner) as usize % COUNTERS;
         let counter = &self.counters[index];
         let noted = match role {
@@ -49,11 +49,11 @@ impl SendOrder {
             Role::Harmless => None,
             Role::Takes => Some(*count(counter)),
         };
-        Turn { counter, noted, is_first_poll: true }
+        SendPosition { counter, noted, is_first_poll: true }
     }
 }
 
-impl Turn<'_> {
+impl SendPosition<'_> {
     /// Marks the request as delayed beyond its first poll.
     pub(super) fn late(self) -> Self {
         Self { is_first_poll: false, ..self }

@@ -321,8 +321,8 @@ fn outside_a_runtime_there_is_an_error_and_no_panic() {
     let cluster = Visit::begin();
     let backend = cluster.backend();
     assert!(backend.channel().is_none());
-    let ears = Arc::downgrade(&Contender::ears()) as Weak<dyn Events>;
-    for mut opening in [backend.open(), backend.open_listening(ears)] {
+    let event_log = Arc::downgrade(&Contender::event_log()) as Weak<dyn Events>;
+    for mut opening in [backend.open(), backend.open_listening(event_log)] {
         let outcome = match opening.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(outcome) => outcome,
             Poll::Pending => panic!("it waits for a runtime that is not there"),

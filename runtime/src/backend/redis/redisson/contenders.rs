@@ -16,13 +16,13 @@ pub(crate) struct Contenders(Mutex<Waiting>);
 
 #[derive(Debug, Default)]
 struct Waiting {
-    by_channel: HashMap<String, Vec<Place>>,
+    by_channel: HashMap<String, Vec<WaitingOwner>>,
     /// The size of `by_channel` at which expired entries are next removed.
     tidy_at: usize,
 }
 
 #[derive(Debug)]
-struct Place {
+struct WaitingOwner {
     lock: Lock,
     until: Instant,
 }
@@ -42,7 +42,7 @@ impl Contenders {
         }
         let places = waiting.by_channel.entry(channel_of(&lock.key)).or_default();
         retain(places, &|place| place.lock != *lock && place.until > now);
-        places.push(Place { lock: lock.clone(), until: now + keep });
+        places.push(WaitingOwner { lock: lock.clone(), until: now + keep });
     }
 
     /// Interprets the reply to a contender's acquire. `holder` is `None` if the lock was free.
@@ -104,7 +104,7 @@ impl Contenders {
 }
 
 /// `Vec::retain`, compiled once for all conditions.
-fn retain(places: &mut Vec<Place>, keep: &dyn Fn(&Place) -> bool) {
+fn retain(places: &mut Vec<WaitingOwner>, keep: &dyn Fn(&WaitingOwner) -> bool) {
     places.retain(keep);
 }
 

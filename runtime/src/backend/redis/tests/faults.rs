@@ -29,9 +29,9 @@ async fn a_server_that_never_answers_costs_the_connect_time_out() {
     let limit = 2 * config.connect_timeout;
     config.connect_timeout = limit;
     let backend = RedisBackend::new(config);
-    let ears = Arc::downgrade(&Contender::ears()) as Weak<dyn Events>;
+    let event_log = Arc::downgrade(&Contender::event_log()) as Weak<dyn Events>;
     let started = Instant::now();
-    let (commands, listening) = tokio::join!(backend.open(), backend.open_listening(ears));
+    let (commands, listening) = tokio::join!(backend.open(), backend.open_listening(event_log));
     assert_eq!(kind_of(commands), StoreErrorKind::Unavailable);
     assert_eq!(kind_of(listening), StoreErrorKind::Unavailable);
     let elapsed = started.elapsed();

@@ -133,8 +133,8 @@ async fn none_of_the_documented_commands_can_be_spared() {
 
 /// Sends every variant of every request.
 async fn everything(server: &RedisServer, backend: &RedisBackend) -> StoreResult<()> {
-    let ears = Contender::ears();
-    let weak = Arc::downgrade(&ears);
+    let event_log = Contender::event_log();
+    let weak = Arc::downgrade(&event_log);
     let channel = backend.open_listening(weak).await?;
     let [first, second, third] = ["first", "second", "third"].map(|owner| lock("stock:7", owner));
     channel.acquire(&first, LEASE).await?;
