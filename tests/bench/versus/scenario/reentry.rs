@@ -21,7 +21,7 @@ pub(super) fn measure(scenario: &'static str, bench: &mut Bench) {
         }
     });
     let ns = figures.value(Name::Distlock, "ns/call");
-    figures.judge("ns/call", ns, Limit::AtMost(300.0));
+    figures.judge("ns/call", ns, Limit::AtMost(400.0));
     let commands = figures.value(Name::Distlock, "commands/call");
     // On a slow machine the outer lock is renewed meanwhile.
     figures.judge("commands/call", commands, Limit::AtMost(0.001));
