@@ -342,6 +342,16 @@ async fn one_lock_of_a_batch_may_be_unknown_while_others_are_renewed() {
 
 #[tokio::test(start_paused = true)]
 async fn tokens_grow_from_majority_to_majority() {
+    assert_tokens_grow(Some(LEASE)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn tokens_drawn_after_the_acquire_grow_from_majority_to_majority() {
+    assert_tokens_grow(None).await;
+}
+
+/// With `take`, the first draw of each hold also acquires the lock.
+async fn assert_tokens_grow(take: Option<Duration>) {
     let nodes = nodes::<3>();
     let quorum = quorum(&nodes);
     // Simulate a node whose clock, and thus its token counter, is far ahead.
@@ -357,7 +367,10 @@ async fn tokens_grow_from_majority_to_majority() {
     for (round, down) in [2, 0, 1, 0, 2].into_iter().enumerate() {
         nodes[down].cut(true);
         let (channel, ours) = (channel(&quorum).await, lock("k", &format!("owner {round}")));
-        let Drawn::Token(token) = channel.draw(&ours, Some(LEASE)).await.unwrap() else {
+        if take.is_none() {
+            assert_eq!(channel.acquire(&ours, LEASE).await.unwrap(), Acquired::Granted);
+        }
+        let Drawn::Token(token) = channel.draw(&ours, take).await.unwrap() else {
             panic!("no token");
         };
         assert!(token > ahead && token > last, "{token} after {last}");
