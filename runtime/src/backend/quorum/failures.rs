@@ -55,7 +55,7 @@ impl Failures {
         }
         let (count, nodes) = (self.errors.len(), self.nodes);
         let text = if reasons.is_empty() {
-            format!("no {} of the {nodes} nodes of the quorum agree", majority(nodes))
+            format!("fewer than {} of the {nodes} nodes of the quorum agree", majority(nodes))
         } else {
             format!(
                 "{count} of the {nodes} nodes of the quorum gave no answer, {} are needed: {}",

@@ -51,6 +51,8 @@ pub(super) fn release(
         }
         // Whether a reply since the last wake suggests that contenders are queued.
         let mut must_wake = false;
+        // The nodes' queues may differ, so a wake after a late reply could reach a second contender.
+        let mut has_woken = false;
         let mut verdict = None;
         loop {
             verdict = verdict.or_else(|| tally::released(connections.len(), &answers));
@@ -58,10 +60,10 @@ pub(super) fn release(
                 if known.is_some() && decide.is_open() {
                     quorum.ballots().forget(&lock);
                 }
-                if must_wake && known.is_some() {
+                if must_wake && !has_woken && known.is_some() {
                     must_wake = false;
                     // Wake before returning to the caller, whose process may exit right afterwards.
-                    wake(&round, &answered_by, &lock.key, claim).await;
+                    has_woken = wake(&round, &answered_by, &lock.key, claim).await;
                 }
                 if decide.is_open() {
                     let outcome = known.clone();

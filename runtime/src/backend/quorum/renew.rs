@@ -1,7 +1,11 @@
 //! Renewals. Once more than half of the nodes confirm a lock, it is set again on those that have lost it.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+
+use tokio::select;
+use tokio::time::sleep;
 
 use super::ask::{Answer, Ask, send};
 use super::ballot::Ballot;
@@ -82,29 +86,43 @@ impl Renewing {
     }
 
     async fn collect(&mut self, mut decide: Decide<Vec<Renewed>>) {
-        while let Some((node, answer)) = self.requests.next().await {
-            match answer {
-                Ok((channel, answers)) => {
-                    for (index, answer) in answers.iter().enumerate() {
-                        if *answer == Renewed::Gone {
-                            self.gone.push((node, Arc::clone(&channel), index));
-                        }
-                    }
-                    self.answers.push(Some(answers));
-                }
-                Err(error) => {
-                    self.failures.add(error);
-                    self.answers.push(None);
-                }
+        // A connect may take longer than a request. The caller waits for one node timeout at most,
+        // and the connect then continues in the background.
+        let mut overdue = pin!(sleep(self.round.connections[0].node.answers_within()));
+        loop {
+            let mut if_uncertain = None;
+            // All are awaited together, so that a node that hangs holds up no other.
+            select! {
+                biased;
+                Some(_) = self.restores.next() => continue,
+                Some((node, answer)) = self.requests.next() => self.count(node, answer),
+                () = &mut overdue, if decide.is_open() => if_uncertain = Some(Renewed::Unanswered),
+                else => return,
             }
             let verdicts = self.verdicts();
             if decide.is_open()
-                && let Some(outcome) = self.outcome(&verdicts)
+                && let Some(outcome) = self.outcome(&verdicts, if_uncertain)
             {
                 decide.decide(outcome);
             }
             self.restore(&verdicts);
-            while self.restores.next().await.is_some() {}
+        }
+    }
+
+    fn count(&mut self, node: usize, answer: BatchAnswer) {
+        match answer {
+            Ok((channel, answers)) => {
+                for (index, answer) in answers.iter().enumerate() {
+                    if *answer == Renewed::Gone {
+                        self.gone.push((node, Arc::clone(&channel), index));
+                    }
+                }
+                self.answers.push(Some(answers));
+            }
+            Err(error) => {
+                self.failures.add(error);
+                self.answers.push(None);
+            }
         }
     }
 
@@ -123,11 +141,15 @@ impl Renewing {
         verdicts
     }
 
-    /// The answer to the whole batch, once every lock has one.
-    fn outcome(&self, verdicts: &[Option<Renewed>]) -> Option<StoreResult<Vec<Renewed>>> {
+    /// The answer to the whole batch, once every lock has a verdict or `if_uncertain` stands in for it.
+    fn outcome(
+        &self,
+        verdicts: &[Option<Renewed>],
+        if_uncertain: Option<Renewed>,
+    ) -> Option<StoreResult<Vec<Renewed>>> {
         let mut renewed = Vec::with_capacity(verdicts.len());
         for verdict in verdicts {
-            renewed.push((*verdict)?);
+            renewed.push(verdict.or(if_uncertain)?);
         }
         let is_unanswered = renewed.iter().all(|verdict| *verdict == Renewed::Unanswered);
         Some(if is_unanswered { Err(self.failures.no_majority()) } else { Ok(renewed) })

@@ -53,6 +53,8 @@ struct Network {
     oracle: Mutex<Oracle>,
     /// Whether new connections are refused.
     refused: Mutex<bool>,
+    /// How long `open` takes.
+    open_delay: Mutex<Option<Duration>>,
     channels: Mutex<Vec<Weak<Link>>>,
 }
 
@@ -67,6 +69,7 @@ impl Faulty {
         let network = Network {
             oracle: Mutex::new(Arc::new(|_| Fate::PROMPT)),
             refused: Mutex::new(false),
+            open_delay: Mutex::new(None),
             channels: Mutex::default(),
         };
         Self { store: MemoryStore::new(), network: Arc::new(network) }
@@ -88,6 +91,12 @@ impl Faulty {
                 let _ = link.closed.set(());
             }
         }
+    }
+
+    /// Closes all connections, and makes each `open` take `delay`.
+    pub(super) fn cut_and_open_after(&self, delay: Duration) {
+        self.cut(false);
+        *self.network.open_delay.lock().unwrap() = Some(delay);
     }
 
     /// A backend through which one client reaches the node.
@@ -148,7 +157,13 @@ impl Backend for FaultyBackend {
 
     fn open(&self) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
         let opened = self.now();
-        Box::pin(async move { opened })
+        let delay = *self.network.open_delay.lock().unwrap();
+        Box::pin(async move {
+            if let Some(delay) = delay {
+                tokio::time::sleep(delay).await;
+            }
+            opened
+        })
     }
 
     fn open_listening(&self, events: Weak<dyn Events>) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {

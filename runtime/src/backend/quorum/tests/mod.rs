@@ -17,6 +17,8 @@ use crate::backend::{
 mod client;
 mod faulty;
 mod nemesis;
+mod renew;
+mod wake;
 
 const TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -407,7 +409,7 @@ async fn a_contender_is_queued_on_the_nodes_of_the_holder_and_told_once_they_are
         let queued = contender.contend(lock).await;
         assert!(matches!(queued, Contended::Queued { remaining, .. } if remaining > LEASE / 2));
     }
-    // The first node cannot tell anybody any more.
+    // The first node can no longer notify contenders.
     nodes[0].cut(true);
     a.release(&held, CLAIM).await.unwrap();
     for (contender, (lock, claim)) in

@@ -1,0 +1,56 @@
+//! Tests of which contender a release wakes when the nodes have different queues and one of them
+//! replies late.
+
+use std::sync::{Mutex, Weak};
+
+use super::*;
+use crate::backend::Events;
+
+#[tokio::test(start_paused = true)]
+async fn a_late_reply_to_a_release_wakes_no_second_contender() {
+    assert_eq!(woken([&["c", "b"], &["b", "c"], &["b", "c"]]).await, ["b"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_reply_to_a_release_wakes_a_contender_if_no_other_node_had_one() {
+    assert_eq!(woken([&["c"], &[], &[]]).await, ["c"]);
+}
+
+/// The contenders that a release wakes, given the queue of each node. The first node is late.
+async fn woken(queues: [&[&str]; 3]) -> Vec<String> {
+    let nodes = nodes::<3>();
+    let (holder, held) = (channel(&quorum(&nodes)).await, lock("k", "a"));
+    holder.acquire(&held, LEASE).await.unwrap();
+    let woken = Arc::new(Woken::default());
+    let mut listening = Vec::new();
+    for (node, queue) in nodes.iter().zip(queues) {
+        let (backend, events) = (node.backend(), Arc::downgrade(&woken) as Weak<dyn Events>);
+        let channel = backend.open_listening(events).await.unwrap();
+        for owner in queue {
+            channel.contend(&lock("k", owner), LEASE, LEASE).await.unwrap();
+        }
+        listening.push((backend, channel));
+    }
+    nodes[0].all(Fate { back: Some(ms(10)), ..Fate::PROMPT });
+
+    holder.release(&held, CLAIM).await.unwrap();
+
+    sleep(TIMEOUT).await;
+    woken.0.lock().unwrap().clone()
+}
+
+/// The contenders that were told to try at once.
+#[derive(Default)]
+struct Woken(Mutex<Vec<String>>);
+
+impl Events for Woken {
+    fn granted(&self, _key: &str, _owner: &str) {}
+
+    fn next_in_line(&self, _key: &str, owner: &str, claim: Duration) {
+        if claim.is_zero() {
+            self.0.lock().unwrap().push(owner.to_owned());
+        }
+    }
+
+    fn interrupted(&self) {}
+}
