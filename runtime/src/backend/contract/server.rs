@@ -46,7 +46,7 @@ impl RedisServer {
     }
 
     pub(crate) fn config(&self) -> RedisConfig {
-        config_from_url(&self.url()).unwrap()
+        patient(config_from_url(&self.url()).unwrap())
     }
 
     pub(crate) fn backend(&self) -> RedisBackend {
@@ -195,6 +195,12 @@ impl Drop for RedisServer {
         let _ = process.wait();
         let _ = fs::remove_dir_all(&self.directory);
     }
+}
+
+/// Gives `config` timeouts that outlast a stall of a busy machine.
+pub(crate) fn patient(config: RedisConfig) -> RedisConfig {
+    let timeout = Duration::from_secs(5);
+    config.with_timeouts(timeout, timeout)
 }
 
 /// Creates the data folder, in memory if possible. A cluster node saves its configuration before it

@@ -76,9 +76,10 @@ pub(crate) async fn open(
             sleep(NEXT_TRY).await;
         }
     };
-    let opened = within(limit, pin!(opening)).await;
-    let opened =
-        opened.unwrap_or_else(|| Err(last.unwrap_or_else(|| timed_out(server, known.as_ref()))))?;
+    let Some(opened) = within(limit, pin!(opening)).await else {
+        return Err(last.unwrap_or_else(|| timed_out(server, known.as_ref())));
+    };
+    let opened = opened?;
     opened.connection.state().open()?;
     Ok(opened)
 }
@@ -90,21 +91,20 @@ async fn attempt(
     channels: &[&str],
     replicas: &[SocketAddr],
 ) -> Result<Opened, Failed> {
-    let new_state = || {
+    let (state, (mut redis, io_task, peer)) = loop {
         let in_flight = InFlight::new(server.config.response_timeout);
-        Arc::new(ConnectionState::new(found, Arc::clone(owner), in_flight))
-    };
-    let mut state = new_state();
-    let connected = match connect(server, found, &state, replicas).await {
-        Err(error) if server.speaks_resp3() && error::lacks_resp3(&error) => {
-            server.mark_resp2();
-            // The failed attempt has closed the old state.
-            state = new_state();
-            connect(server, found, &state, replicas).await
+        let state = Arc::new(ConnectionState::new(found, Arc::clone(owner), in_flight));
+        // Read first: another connection may find out meanwhile that the server lacks RESP3.
+        let tries_resp3 = server.speaks_resp3();
+        match connect(server, found, &state, replicas).await {
+            Ok(connected) => break (state, connected),
+            // The failed attempt has closed its state, so the next one gets a new state.
+            Err(error) if tries_resp3 && error::lacks_resp3(&error) => {
+                server.mark_resp2();
+            }
+            Err(error) => return Err(explain(&error, found).into()),
         }
-        connected => connected,
     };
-    let (mut redis, io_task, peer) = connected.map_err(|error| explain(&error, found))?;
     // Count the handshake as a request, to get a first round-trip time.
     let sent = state.in_flight.begin(Role::Harmless);
     let is_replica = introduce(server, &mut redis, &found.address).await?;
@@ -140,21 +140,24 @@ async fn connect(
         .set_connection_timeout(None)
         .set_response_timeout(None)
         .set_pipeline_buffer_size(PIPELINE_BUFFER);
-    if server.speaks_resp3() {
-        // The reading task has the receiver, and drops it when the connection ends.
-        let options = options.set_push_sender(receiver);
-        let Dialed { redis, io, peer } =
-            dialer.dial(&found.info, &options, Some(&state.in_flight)).await?;
-        return Ok((redis, IoTask::spawn(io), peer));
+    let mut info = found.info.clone();
+    // The reading task has the receiver, and drops it when the connection ends.
+    let (options, receiver) = if server.speaks_resp3() {
+        (options.set_push_sender(receiver), None)
+    } else {
+        let settings = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP2);
+        info = info.set_redis_settings(settings);
+        (options, Some(receiver))
+    };
+    let Dialed { redis, mut io, peer } =
+        dialer.dial(&info, &options, Some(&state.in_flight)).await?;
+    if let Some(receiver) = receiver {
+        io = Box::pin(async move {
+            io.await;
+            drop(receiver);
+        });
     }
-    let settings = found.info.redis_settings().clone().set_protocol(ProtocolVersion::RESP2);
-    let info = found.info.clone().set_redis_settings(settings);
-    let Dialed { redis, io, peer } = dialer.dial(&info, &options, Some(&state.in_flight)).await?;
-    let io_task = IoTask::spawn(Box::pin(async move {
-        io.await;
-        drop(receiver);
-    }));
-    Ok((redis, io_task, peer))
+    Ok((redis, IoTask::spawn(io), peer))
 }
 
 /// Sends `HELLO`, loads the scripts and checks the user's rights, in one round trip. Returns
@@ -180,9 +183,8 @@ async fn introduce(
     // Once per address: after a failover the new server may grant other rights.
     let asks_rights = server.wants_rights(address);
     if asks_rights {
-        for question in rights::questions(server.is_clustered()) {
-            introduction.add_command(question);
-        }
+        let [in_full, by_hash] = rights::questions(server.is_clustered());
+        introduction.add_command(in_full).add_command(by_hash);
     }
     if server.wants_eviction() {
         introduction.cmd("INFO").arg("memory");
@@ -190,8 +192,7 @@ async fn introduce(
     let count = introduction.len();
     let replies = redis.send_packed_commands(&introduction, 0, count).await;
     let replies = replies.map_err(|error| error::explain(&error, address))?;
-    let mut replies = replies.iter();
-    let greeting = Greeting::read(replies.next().unwrap_or(&Value::Nil));
+    let greeting = Greeting::read(replies.first().unwrap_or(&Value::Nil));
     server.greeted(&greeting);
     if greeting.is_sentinel {
         let text = format!(
@@ -203,7 +204,7 @@ async fn introduce(
     if !greeting.has_role {
         server.mark_role_hidden();
     }
-    let mut replies = replies.skip(scripts.len());
+    let mut replies = replies.get(1 + scripts.len()..).unwrap_or_default().iter();
     let mut is_replica = greeting.is_replica;
     if asks_rights && let (Some(in_full), Some(by_hash)) = (replies.next(), replies.next()) {
         let rights = Rights::read([in_full, by_hash], address)?;
@@ -259,7 +260,7 @@ fn timed_out(server: &Server, found: Option<&FoundServer>) -> StoreError {
     // A plaintext server takes a TLS handshake for an incomplete command, and waits for the rest.
     let is_tls = found.is_some_and(|found| matches!(found.info.addr(), TcpTls { .. }));
     let hint = if is_tls { ": does it speak TLS on this port?" } else { "" };
-    let message = format!("redis at {address} did not let us in within {limit:?}{hint}");
+    let message = format!("could not connect to redis at {address} within {limit:?}{hint}");
     StoreError::new(StoreErrorKind::Unavailable, message)
 }
 
@@ -272,7 +273,7 @@ impl From<StoreError> for Failed {
 /// The delay before the next attempt, after an attempt reached a replica.
 const NEXT_TRY: Duration = Duration::from_millis(20);
 
-/// The capacity of the queue to the I/O task: more than are ever sent within a timeout. With a full
-/// queue a request would not be sent at its first poll, and could be overtaken. Unused capacity
-/// takes no memory.
+/// The capacity of the queue to the I/O task: more requests than are ever sent within a timeout.
+/// With a full queue a request would not be sent at its first poll, and could be overtaken. Unused
+/// capacity takes no memory.
 const PIPELINE_BUFFER: usize = 1 << 24;

@@ -17,7 +17,7 @@ async fn a_list_needs_one_more_right_than_locks_do() {
     let server = RedisServer::start();
     server.run::<()>(&documented("app"));
     let url = format!("redis://app:password@{}", server.address());
-    let admin = admin(RedisBackend::new(config_from_url(&url).unwrap())).await;
+    let admin = admin(backend_at(&url)).await;
     hold(&*admin, &lock("stock:7", &owner(7))).await;
     let everywhere = || admin.list(&"".into(), ListPosition::default());
     let error = everywhere().await.unwrap_err();

@@ -42,7 +42,7 @@ async fn a_server_that_never_answers_costs_the_connect_time_out() {
 #[tokio::test]
 async fn a_channel_closes_when_the_server_falls_silent() {
     let server = RedisServer::start();
-    let backend = impatient(server.config());
+    let backend = impatient(server.config(), PATIENCE);
     let contender = Contender::on(Arc::new(backend)).await;
     let ours = lock("k", "ours");
     hold(contender.channel(), &ours).await;
@@ -63,7 +63,7 @@ async fn a_channel_closes_when_the_server_falls_silent() {
 #[tokio::test]
 async fn a_late_answer_keeps_the_channel_open() {
     let server = RedisServer::start();
-    let backend = impatient(server.config());
+    let backend = impatient(server.config(), PATIENCE);
     let channel = backend.open().await.unwrap();
     hold(&*channel, &lock("first", "ours")).await;
     for round in 0..3 {
@@ -79,14 +79,14 @@ async fn a_late_answer_keeps_the_channel_open() {
 #[tokio::test]
 async fn an_answer_that_a_blocked_runtime_did_not_read_is_no_time_out() {
     let server = RedisServer::start();
-    let backend = impatient(server.config());
+    let backend = impatient(server.config(), PATIENCE / 2);
     let channel = backend.open().await.unwrap();
     for round in 0..5 {
         let mut acquiring = channel.acquire(&lock("k", &format!("owner {round}")), LEASE);
         assert!(poll_once(&mut acquiring).await.is_none());
         // Yield once, so that the request is written.
         tokio::task::yield_now().await;
-        std::thread::sleep(2 * PATIENCE);
+        std::thread::sleep(PATIENCE);
         acquiring.await.unwrap();
     }
 }

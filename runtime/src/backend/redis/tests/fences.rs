@@ -154,8 +154,8 @@ async fn a_draw_in_two_steps_takes_no_longer_than_one() {
     // After this round trip the server has polled `pausing` and found it empty. If frozen earlier,
     // it would read that connection first on resuming.
     assert_eq!(server.run::<String>(&["PING"]), "PONG");
-    let begun = std::time::Instant::now();
     server.freeze();
+    let begun = std::time::Instant::now();
     let ours = lock("k", "ours");
     let drawing = channel.draw(&ours, Some(LEASE));
     let meanwhile = async {

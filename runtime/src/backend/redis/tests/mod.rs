@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::backend::contract::server::RedisServer;
+use crate::backend::contract::server::{RedisServer, patient};
 use crate::backend::contract::{
     CLAIM, Contender, Heard, KEEP, LEASE, eventually, granted_to, hold, kind_of, lock,
 };
@@ -27,7 +27,7 @@ async fn a_unix_socket_serves_as_well() {
     let server = RedisServer::start_with(&["--unixsocket", "socket"]);
     let directory: Vec<String> = server.run(&["CONFIG", "GET", "dir"]);
     let config = config_from_url(&format!("unix://{}/socket?db=1", directory[1])).unwrap();
-    let contender = Contender::on(Arc::new(RedisBackend::new(config))).await;
+    let contender = Contender::on(Arc::new(RedisBackend::new(patient(config)))).await;
     let [first, second] = ["first", "second"].map(|owner| lock("k", owner));
     hold(contender.channel(), &first).await;
     assert!(matches!(contender.contend(&second).await, Contended::Queued { .. }));
@@ -42,7 +42,7 @@ impl RedisServer {
         words.extend(rules);
         self.run::<()>(&words);
         let url = format!("redis://{name}:secret@{}", self.address());
-        RedisBackend::new(config_from_url(&url).unwrap())
+        backend_at(&url)
     }
 }
 
@@ -56,14 +56,18 @@ impl RedisServer {
     }
 }
 
-/// A backend with short timeouts, for tests that silence the server.
-fn impatient(mut config: RedisConfig) -> RedisBackend {
-    config.connect_timeout = PATIENCE;
-    config.response_timeout = PATIENCE;
+fn backend_at(url: &str) -> RedisBackend {
+    RedisBackend::new(patient(config_from_url(url).unwrap()))
+}
+
+/// A backend with a short response timeout, for tests that silence the server.
+fn impatient(mut config: RedisConfig, timeout: Duration) -> RedisBackend {
+    config.response_timeout = timeout;
     RedisBackend::new(config)
 }
 
-const PATIENCE: Duration = Duration::from_millis(500);
+/// Short enough to wait out, and long enough for the requests that must be answered.
+const PATIENCE: Duration = Duration::from_millis(1_200);
 
 /// The extra delay allowed for a busy machine.
 const SLACK: Duration = Duration::from_secs(3);

@@ -11,7 +11,7 @@ use crate::backend::redis::command::request::AcquireMode;
 async fn an_old_server_is_remembered_and_asked_by_script() {
     let server = RedisServer::start();
     let proxy = OldServer::Secretly.in_front_of(&server);
-    let backend = RedisBackend::new(config_from_url(&proxy).unwrap());
+    let backend = backend_at(&proxy);
     let channel = backend.open().await.unwrap();
     let [ours, theirs] = ["ours", "theirs"].map(|owner| lock("k", owner));
     assert_ne!(backend.server.acquire_mode(), AcquireMode::Script);
@@ -33,7 +33,7 @@ async fn an_acquire_said_again_never_takes_what_a_later_release_gave_back() {
     let server = RedisServer::start();
     let proxy = OldServer::Secretly.in_front_of(&server);
     for _ in 0..20 {
-        let backend = RedisBackend::new(config_from_url(&proxy).unwrap());
+        let backend = backend_at(&proxy);
         let channel = backend.open().await.unwrap();
         let ours = lock("k", "ours");
         let acquiring = channel.acquire(&ours, LEASE);
@@ -48,8 +48,7 @@ async fn an_acquire_said_again_never_takes_what_a_later_release_gave_back() {
 #[tokio::test]
 async fn a_server_that_says_that_it_is_old_is_asked_by_script_from_the_start() {
     let server = RedisServer::start();
-    let backend =
-        RedisBackend::new(config_from_url(&OldServer::Openly.in_front_of(&server)).unwrap());
+    let backend = backend_at(&OldServer::Openly.in_front_of(&server));
     let channel = backend.open().await.unwrap();
     assert_eq!(backend.server.acquire_mode(), AcquireMode::Script);
     server.run::<()>(&["CONFIG", "RESETSTAT"]);

@@ -8,7 +8,7 @@ async fn a_wrong_password_is_refused_at_once_and_not_repeated_in_the_message() {
     let server = RedisServer::start();
     server.backend_as("app", &["+@all", "~*", "&*"]);
     let url = format!("redis://app:not-that@{}", server.address());
-    let error = RedisBackend::new(config_from_url(&url).unwrap()).open().await.unwrap_err();
+    let error = backend_at(&url).open().await.unwrap_err();
     assert_eq!(error.kind, StoreErrorKind::Refused);
     let expected = format!(
         "wrong password for redis at {}: check the user and password in the URL",
@@ -32,7 +32,7 @@ async fn a_password_alone_signs_in_as_the_default_user() {
     let server = RedisServer::start();
     server.run::<()>(&["ACL", "SETUSER", "default", "resetpass", ">se:cr/et"]);
     let url = format!("redis://:se%3Acr%2Fet@{}", server.address());
-    let channel = RedisBackend::new(config_from_url(&url).unwrap()).open().await.unwrap();
+    let channel = backend_at(&url).open().await.unwrap();
     hold(&*channel, &lock("k", "ours")).await;
 }
 
@@ -77,7 +77,7 @@ async fn the_documented_rights_are_enough() {
     let server = RedisServer::start();
     server.run::<()>(&documented("app"));
     let url = format!("redis://app:password@{}", server.address());
-    let backend = RedisBackend::new(config_from_url(&url).unwrap());
+    let backend = backend_at(&url);
     let contender = Contender::on(Arc::new(backend)).await;
     assert!(contender.channel().delivers_events());
     for key in ["stock:7", "stock:{7}", "stock:}{"] {
@@ -122,7 +122,7 @@ async fn none_of_the_documented_commands_can_be_spared() {
         words.insert(3, "reset");
         server.run::<()>(&words);
         let url = format!("redis://app:password@{}", server.address());
-        let backend = RedisBackend::new(config_from_url(&url).unwrap());
+        let backend = backend_at(&url);
         let outcome = everything(&server, &backend).await;
         server.run::<()>(&["FLUSHALL"]);
         assert!(outcome.is_err(), "{word} is not needed");

@@ -141,7 +141,8 @@ fn a_driver_does_not_wait_for_a_runtime_that_stands_still() {
     let server = RedisServer::start();
     let standing = runtime();
     {
-        let client = LockClient::on(Arc::new(server.backend()));
+        // The driver may wait one response timeout for the request that gets no answer.
+        let client = LockClient::on(Arc::new(impatient(server.config(), PATIENCE)));
         let key = || LockKey::literal("k");
         standing.block_on(client.lock(key()).run(|_| async {})).unwrap();
         let _entered = standing.enter();
