@@ -39,7 +39,7 @@ pub(crate) fn cluster_from_url(url: &str) -> StoreResult<ClusterConfig> {
     }
     let mut node = None;
     let mut seeds = Vec::new();
-    for host in hosts.split(',') {
+    for (number, host) in (1..).zip(hosts.split(',')) {
         if host.is_empty() {
             return fail("a host is empty");
         }
@@ -50,11 +50,13 @@ pub(crate) fn cluster_from_url(url: &str) -> StoreResult<ClusterConfig> {
             Err(error) if error.message.contains("feature") => return Err(error),
             Err(_) => {
                 return fail(&format!(
-                    "{host:?} is no host[:port], or what is before it no user:password"
+                    "node {number} is not host[:port], or the login is not user:password"
                 ));
             }
         };
-        let Some((host, port)) = config.host_and_port() else { return fail("a host is none") };
+        let Some((host, port)) = config.host_and_port() else {
+            return fail(&format!("node {number} is not host[:port]"));
+        };
         seeds.push(Address::new(&host, port));
         node.get_or_insert(config);
     }

@@ -66,7 +66,11 @@ impl Answers {
             StoreErrorKind::Unavailable
         };
         let reasons: Vec<_> = failures.iter().map(|error| &*error.message).collect();
-        let text = format!("nobody told the master of {sentinels}: {}", reasons.join("; "));
+        let mut text = format!("no sentinel named the master of {sentinels}");
+        // Each reason names its sentinel.
+        if !sentinels.may_show_password {
+            text = format!("{text}: {}", reasons.join("; "));
+        }
         Err(StoreError::new(kind, text))
     }
 
@@ -88,10 +92,10 @@ impl Answers {
             .collect();
         let known = known.pop()?;
         let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+        let service = if sentinels.may_show_password { "***" } else { &sentinels.service };
         let text = format!(
-            "the sentinels do not know a service {:?}, but: {known} (a service is what a sentinel's \
-             configuration monitors; asked for {sentinels})",
-            sentinels.service
+            "the sentinels do not know a service {service:?}, but: {known} (a service is what a \
+             sentinel's configuration monitors; asked for {sentinels})"
         );
         Some(StoreError::new(StoreErrorKind::Refused, text))
     }
@@ -152,6 +156,19 @@ mod tests {
             let mut answers = Answers::of(2, 0);
             kinds.into_iter().for_each(|kind| answers.add(Answer::Failed(failure(kind))));
             assert_eq!(answers.master(&sentinels()).unwrap_err().kind, expected);
+        }
+    }
+
+    #[test]
+    fn errors_show_no_host_or_service_that_may_be_part_of_a_password() {
+        let url = "app:p@secret/secret?protocol=@h/orders";
+        let sentinels = crate::backend::redis::sentinel::read_url(url, false).unwrap();
+        let unreachable = StoreError::new(StoreErrorKind::Unavailable, "secret:26379 is down");
+        for answer in [Answer::Failed(unreachable), Answer::Unknown(vec!["orders".into()])] {
+            let mut answers = Answers::of(1, 0);
+            answers.add(answer);
+            let error = answers.master(&sentinels).unwrap_err();
+            assert!(!error.message.contains("secret"), "{error}");
         }
     }
 

@@ -98,7 +98,7 @@ fn field(master: &Value, name: &str) -> Option<String> {
 fn explain(error: &RedisError, sentinel: &ConnectionInfo) -> StoreError {
     let address = sentinel.addr();
     let remedy = match error::code(error) {
-        "WRONGPASS" => "takes another password: check sentinel_user and sentinel_password",
+        "WRONGPASS" => "rejected the password: check sentinel_user and sentinel_password",
         "NOAUTH" => "asks for a password: write it into the URL as ?sentinel_password=..",
         "NOPERM" => {
             "denies this user a right: grant HELLO, SENTINEL GET-MASTER-ADDR-BY-NAME and SENTINEL \

@@ -87,7 +87,8 @@ impl RecentReleases {
 
 /// Longer than a promotion takes to be noticed.
 const KEPT_FOR: Duration = Duration::from_secs(10);
-/// Covers the last moments of the busiest clients. Older releases have been replicated.
+/// The maximum number of releases kept. If an older release was not replicated, its lock stays on
+/// the new master until the lease expires.
 const MOST: usize = 1024;
 
 #[cfg(test)]

@@ -10,12 +10,15 @@ use redis::{ConnectionAddr, ConnectionInfo};
 use crate::backend::redis::found::FoundServer;
 
 /// The sentinels of a service.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct Sentinels {
     pub(super) service: Arc<str>,
     pub(super) sentinels: Arc<[ConnectionInfo]>,
     /// How to connect to and sign in at the service's servers. The address is a placeholder.
     pub(super) server: Arc<ConnectionInfo>,
+    /// Whether the URL has an `@` after the hosts. That is valid, but hosts and service may then be
+    /// parts of an unencoded password, as in `app:1/secret?@host/service`.
+    pub(super) may_show_password: bool,
 }
 
 /// The master of a service, as one sentinel names it.
@@ -52,8 +55,19 @@ impl Sentinels {
     }
 }
 
+impl fmt::Debug for Sentinels {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
 impl fmt::Display for Sentinels {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.may_show_password {
+            return f.write_str(
+                "*** (the url has an @ after a /: percent-encode special characters in a password)",
+            );
+        }
         let addresses: Vec<_> =
             self.sentinels.iter().map(|sentinel| sentinel.addr().to_string()).collect();
         write!(f, "{:?} by the sentinels {}", self.service, addresses.join(", "))

@@ -15,8 +15,9 @@ pub(crate) fn read(rest: &str, tls: bool) -> Result<Sentinels, String> {
         return Err("a # has no meaning in it".to_owned());
     }
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-    let query = Query::read(query)?;
     let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+    let may_show_password = path.contains('@') || query.contains('@');
+    let query = Query::read(query)?;
     let (user, hosts) = match authority.rsplit_once('@') {
         Some((user, hosts)) => (format!("{user}@"), hosts),
         None => (String::new(), authority),
@@ -26,7 +27,7 @@ pub(crate) fn read(rest: &str, tls: bool) -> Result<Sentinels, String> {
     }
     let (service, database) = path.split_once('/').unwrap_or((path, ""));
     if service.is_empty() {
-        return Err("the name of the service is missing, which the sentinels know it by".to_owned());
+        return Err("the name of the monitored service is missing".to_owned());
     }
     let server = info(&format!("{user}server/{database}"), tls)?;
     let sentinels: Result<Vec<_>, _> = hosts
@@ -41,7 +42,12 @@ pub(crate) fn read(rest: &str, tls: bool) -> Result<Sentinels, String> {
             info(&format!("{}{host}{port}", query.user), query.tls.unwrap_or(tls))
         })
         .collect();
-    Ok(Sentinels { service: service.into(), sentinels: sentinels?.into(), server: server.into() })
+    Ok(Sentinels {
+        service: service.into(),
+        sentinels: sentinels?.into(),
+        server: server.into(),
+        may_show_password,
+    })
 }
 
 /// The settings of the sentinels, from the query.
@@ -64,10 +70,10 @@ impl Query {
                     return Err("sentinel_tls needs the feature \"tls\" of distlock".to_owned());
                 }
                 ("sentinel_tls", "no") => tls = Some(false),
-                ("sentinel_tls", _) => return Err("sentinel_tls is yes or no".to_owned()),
+                ("sentinel_tls", _) => return Err("sentinel_tls must be yes or no".to_owned()),
                 // Ignored: the library chooses the protocol.
                 ("protocol", _) => {}
-                (name, _) => return Err(format!("{name:?} is no setting of it")),
+                _ => return Err("a setting after the ? is unknown".to_owned()),
             }
         }
         if user.contains(['@', '/', ':']) || password.is_some_and(|text| text.contains(['@', '/']))
@@ -113,6 +119,11 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_service_may_have_an_at_sign_in_its_name() {
+        assert_eq!(&*read("h:1/orders@eu/2", false).unwrap().service, "orders@eu");
+    }
+
     #[cfg(feature = "tls")]
     #[test]
     fn tls_is_for_both_kinds_unless_the_query_says_otherwise() {
@@ -141,7 +152,7 @@ mod tests {
             ("h/s/x", "database"),
             ("h:99999/s", "parse"),
             ("h/s?sentinel_tls=maybe", "yes or no"),
-            ("h/s?sentinal_user=x", "\"sentinal_user\" is no setting"),
+            ("h/s?sentinal_user=x", "setting after the ? is unknown"),
             ("h/s?sentinel_user=x", "no sentinel_password"),
             ("h/s?sentinel_password=a@b", "percent-encoded"),
             ("h/s#insecure", "no meaning"),
