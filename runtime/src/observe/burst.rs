@@ -20,7 +20,7 @@ struct Window {
     suppressed: usize,
 }
 
-/// What to do with a message.
+/// The decision to log or suppress a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Log,

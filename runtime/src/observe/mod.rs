@@ -5,6 +5,10 @@ pub(crate) mod attempt;
 #[cfg(not(any(feature = "metrics", feature = "tracing")))]
 #[path = "no_attempt.rs"]
 pub(crate) mod attempt;
+#[cfg(feature = "tracing")]
+mod burst;
+#[cfg(not(feature = "tracing"))]
+#[path = "no_burst.rs"]
 mod burst;
 pub(crate) mod by_name;
 #[cfg(feature = "metrics")]

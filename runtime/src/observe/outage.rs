@@ -1,6 +1,7 @@
 //! Logs the start and the end of a store outage once, however many calls fail.
 
 use std::fmt::Display;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -9,7 +10,13 @@ use crate::util::clock::{Clock, Timestamp};
 
 /// The current outage of a client's store, if any.
 #[derive(Debug, Default)]
-pub(crate) struct StoreHealth(Mutex<Option<Outage>>);
+pub(crate) struct StoreHealth {
+    outage: Mutex<Option<Outage>>,
+    /// Whether there is an outage, so that calls to a healthy store need not take the mutex.
+    ///
+    /// Written under the mutex. Relaxed: a call that misses a change leaves the log entry to the next.
+    is_down: AtomicBool,
+}
 
 #[derive(Debug)]
 struct Outage {
@@ -21,26 +28,31 @@ struct Outage {
 impl StoreHealth {
     /// Records that a call failed because of the store.
     pub(crate) fn failed(&self, now: Timestamp, error: &dyn Display) {
-        let mut outage = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut outage = self.outage.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(outage) = &mut *outage {
             outage.last_failure_at = now;
             outage.failures += 1;
             return;
         }
         *outage = Some(Outage { began_at: now, last_failure_at: now, failures: 1 });
+        self.is_down.store(true, Ordering::Relaxed);
         drop(outage);
         telemetry::store_lost(error);
     }
 
     /// The store served a call.
     pub(crate) fn served(&self, clock: Clock) {
-        let mut outage = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if !self.is_down.load(Ordering::Relaxed) {
+            return;
+        }
+        let mut outage = self.outage.lock().unwrap_or_else(PoisonError::into_inner);
         // The outage continues while some calls still fail.
         let Some(over) =
             outage.take_if(|outage| clock.now().since(outage.last_failure_at) >= RECOVERY_TIME)
         else {
             return;
         };
+        self.is_down.store(false, Ordering::Relaxed);
         drop(outage);
         telemetry::store_back(over.failures, over.last_failure_at.since(over.began_at));
     }
