@@ -1,4 +1,4 @@
-//! What the layer does with one request: lock it, run it unlocked, or answer it itself.
+//! The layer's decision for one request: lock it, run it unlocked, or answer it directly.
 
 use std::sync::Arc;
 

@@ -115,7 +115,8 @@ where
                 StateProj::Acquiring { acquire, call } => {
                     match ready!(Pin::new(acquire).poll(cx)) {
                         Ok(entries) => {
-                            // Both are taken only once, here.
+                            // Both are `Some`: only this line takes `call`, and `responder` is
+                            // taken after the state becomes `Done`.
                             let (Some(call), Some(responder)) =
                                 (call.take(), this.responder.as_ref())
                             else {
@@ -171,7 +172,8 @@ where
                 // Polled again after it was ready.
                 StateProj::Done => return Poll::Pending,
             };
-            // The call is dropped first, then the lock is released, then the answer is made.
+            // Drops the call, then any lock that it still has. The response does not wait for that
+            // release, which runs in the background.
             this.state.set(State::Done);
             let Some(responder) = this.responder.take() else { return Poll::Pending };
             let answer = responder.answer(error, handler);

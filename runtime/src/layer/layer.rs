@@ -195,8 +195,9 @@ impl LockLayer {
         self
     }
 
-    /// Locks only requests for which `condition` holds. The others are passed on without a lock, and
-    /// without a [`HeldLock`](crate::HeldLock) in their extensions.
+    /// Locks only requests for which `condition` holds. The others are passed on unchanged: they
+    /// have a [`HeldLock`](crate::HeldLock) in their extensions only if an outer layer has locked
+    /// them.
     ///
     /// Defaults to all requests.
     ///
@@ -229,7 +230,7 @@ impl LockLayer {
     /// Also locks requests that match no route. Use this when the router's fallback does real work.
     ///
     /// Defaults to off: such requests pass through without contacting the store. The first one that
-    /// gets a response other than 404 or 405 is logged as a warning.
+    /// gets a response other than 404, 405 or gRPC's `UNIMPLEMENTED` is logged as a warning.
     pub fn lock_unmatched(mut self) -> Self {
         self.settings_mut().unmatched = UnmatchedRequests::Locked;
         self

@@ -31,8 +31,8 @@ impl From<LockError> for Status {
             Bytes::from(status_with_retry_info(description.grpc_code, &message, delay))
         });
         let mut metadata = MetadataMap::new();
-        // After other errors the method may not have done anything, so the client's retry policy
-        // decides.
+        // Forbid automatic retries, since the method may have done part of its work. For other
+        // errors, the client's retry policy decides.
         if let LockErrorKind::HoldLimit | LockErrorKind::Lost { .. } = error.kind() {
             metadata.insert(RETRY_PUSHBACK, MetadataValue::from_static(DO_NOT_RETRY));
         }

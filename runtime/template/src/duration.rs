@@ -98,7 +98,7 @@ impl<'t> Part<'t> {
                 fraction.is_empty() || fraction.contains('.') || fraction.len() > 9
             });
         if malformed {
-            return Err(DurationError::new(format!("`{text}` is no duration; {EXAMPLES}")));
+            return Err(DurationError::new(format!("`{text}` is not a duration; {EXAMPLES}")));
         }
         let before = &text[..text.len() - rest.len()];
         let (unit, rest) = split_at_first(after, |c| c.is_ascii_digit());
@@ -145,7 +145,8 @@ fn previous_unit_below(before: &str) -> Option<&'static str> {
     UNITS.get(at + 1).map(|unit| unit.name)
 }
 
-/// `whole.fraction` of `unit`. Whole numbers only: an `f64` would make 0.1s one nanosecond off.
+/// Multiplies `whole.fraction` by `unit`; `None` on overflow. Uses integers, because an `f64`
+/// cannot represent a fraction such as 0.1 exactly.
 fn scale(whole: &str, fraction: Option<&str>, unit: &Unit) -> Option<Duration> {
     let mut nanos = whole.parse::<u128>().ok()?.checked_mul(unit.nanos)?;
     if let Some(fraction) = fraction {

@@ -64,7 +64,8 @@ fn is_plain(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.')
 }
 
-/// Whether a character of a value is percent-encoded; such characters separate placeholders.
+/// Whether a character of a value is percent-encoded; any such character except `%` can separate
+/// placeholders.
 pub fn is_encoded(character: char) -> bool {
     !(character.is_alphanumeric() || matches!(character, '-' | '_' | '.'))
 }

@@ -130,7 +130,7 @@ fn find_type(part: &str, name: &str) -> Result<ValueType, Refusal> {
     let meant =
         meant.map_or_else(String::new, |meant| format!("did you mean `<{part} as {meant}>`? "));
     Err((
-        format!("`{name}` is no type that a part of a request can be read as"),
+        format!("`{name}` is not a type that a part of a request can be read as"),
         format!("{meant}there are i8 to i128, u8 to u128, isize, usize, uuid and str"),
     ))
 }
@@ -140,7 +140,7 @@ fn header_name(name: &str) -> Result<&str, Refusal> {
     if !name.is_empty() && name.bytes().all(is_token) {
         return Ok(name);
     }
-    Err((format!("`{name}` is no name of a header"), "as in `<header:x-tenant>`".into()))
+    Err((format!("`{name}` is not a header name"), "as in `<header:x-tenant>`".into()))
 }
 
 fn is_name(part: &str) -> bool {
@@ -150,12 +150,12 @@ fn is_name(part: &str) -> bool {
 fn unknown_kind(kind: &str, name: &str) -> Refusal {
     let remedy = nearest(kind, ["header", "query"])
         .map_or_else(|| PARTS.to_owned(), |meant| format!("did you mean `<{meant}:{name}>`?"));
-    (format!("`{kind}:` is no part of a request"), remedy)
+    (format!("`{kind}:` is not a part of a request"), remedy)
 }
 
 fn no_part(part: &str) -> Refusal {
     (
-        format!("`{part}` is no part of a request: a route knows no variables of the handler"),
+        format!("`{part}` is not a part of a request: a route knows no variables of the handler"),
         format!("{PARTS}; for anything else give the layer a function"),
     )
 }

@@ -34,11 +34,11 @@ fn what_is_no_part_is_refused_with_what_to_write() {
         ("<order.id>", "a route knows no variables"),
         ("<sku_id as u65>", "did you mean `<sku_id as u64>`?"),
         ("<sku_id as String>", "did you mean `<sku_id as str>`?"),
-        ("<sku_id as>", "is no part of a request"),
+        ("<sku_id as>", "is not a part of a request"),
         ("<headers:x-tenant>", "did you mean `<header:x-tenant>`?"),
-        ("<cookie:session>", "`cookie:` is no part of a request"),
-        ("<header:>", "is no name of a header"),
-        ("<header:x tenant>", "is no name of a header"),
+        ("<cookie:session>", "`cookie:` is not a part of a request"),
+        ("<header:>", "is not a header name"),
+        ("<header:x tenant>", "is not a header name"),
         ("<query:>", "names no field"),
         ("<method as u64>", "write `<method>` without a type"),
     ];
@@ -53,7 +53,7 @@ fn the_error_points_into_the_template() {
     assert_eq!(
         part("stock:lock:<sku_id as u65>").unwrap_err(),
         "\
-`u65` is no type that a part of a request can be read as
+`u65` is not a type that a part of a request can be read as
   stock:lock:<sku_id as u65>
              ^^^^^^^^^^^^^^^
 did you mean `<sku_id as u64>`? there are i8 to i128, u8 to u128, isize, usize, uuid and str"

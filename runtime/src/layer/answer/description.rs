@@ -43,7 +43,7 @@ pub(crate) enum Handler {
 pub(crate) enum MountPoint {
     /// On a route. Also used when the mount point is irrelevant to the error.
     Route,
-    /// Where the router names no route, so that parameters of the path may be missing.
+    /// Around a router, a nested service or a fallback, where path parameters may be missing.
     Unrouted,
 }
 

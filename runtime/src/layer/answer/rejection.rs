@@ -121,7 +121,7 @@ impl Rejection {
         &self.head.headers
     }
 
-    /// Traces this rejection.
+    /// Logs this rejection.
     pub(crate) fn report(&self) {
         self.describe().report(&self.error);
     }

@@ -59,7 +59,7 @@ impl<'a> RequestHead<'a> {
         let mut values = self.parts.headers.get_all(name).iter();
         let (first, second) = (values.next(), values.next());
         let value = only(first, second, format_args!("header `{name}`"))?;
-        value.to_str().map_err(|_| invalid(format!("the header `{name}` is no ASCII text")))
+        value.to_str().map_err(|_| invalid(format!("the header `{name}` is not ASCII text")))
     }
 
     /// Returns the single value of a query field, decoded.

@@ -52,7 +52,7 @@ where
 
 /// A type that a key function may return.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is no lock key",
+    message = "`{Self}` is not a lock key",
     note = "return a `LockKey`, or a `Result<LockKey, LockError>`"
 )]
 pub trait IntoKey {
@@ -79,7 +79,7 @@ impl IntoKey for Result<LockKey, LockError> {
 /// The template argument of [`LockLayer::new`](crate::layer::LockLayer::new): a string, or a lock
 /// declared by [`lock_template!`](crate::lock_template).
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is no template of a lock key",
+    message = "`{Self}` is not a lock key template",
     note = "write the template as a text (`\"stock:lock:<sku_id as u64>\"`), name a lock declared by \
             `lock_template!`, or give a function to `LockLayer::with_key`"
 )]
@@ -284,10 +284,9 @@ fn unusable(error: TemplateError) -> LockError {
 fn parameters_of(path: &str) -> Vec<&str> {
     let mut names = Vec::new();
     for segment in path.split('/') {
-        // `{{` is a literal brace.
-        if let Some(rest) = segment.strip_prefix('{')
+        // A parameter ends its segment, and may follow text, in which `{{` is a literal brace.
+        if let Some((_, rest)) = segment.split("{{").find_map(|text| text.split_once('{'))
             && let Some(name) = rest.strip_suffix('}')
-            && !name.starts_with('{')
         {
             names.push(name.strip_prefix('*').unwrap_or(name));
         }

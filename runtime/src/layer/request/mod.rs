@@ -1,4 +1,4 @@
-//! What the layer reads from a request: the parts that a key is made of, its route and its deadline.
+//! The data that the layer reads from a request: the parts of its key, its route and its deadline.
 
 pub(crate) mod deadline;
 pub(crate) mod head;
