@@ -36,7 +36,7 @@ pub(crate) struct Boxed {
 }
 
 impl Boxed {
-    /// Recognises the shape; `None` for any other.
+    /// Takes a method apart. Returns `None` unless it has the shape shown in the module docs.
     pub(crate) fn find(sig: &Signature, body: &TokenStream) -> Option<Self> {
         if !is_boxed(sig) {
             return None;
@@ -78,7 +78,7 @@ pub(crate) fn is_boxed(sig: &Signature) -> bool {
     sig.generics.lifetimes().any(|param| param.lifetime.ident == "async_trait")
 }
 
-/// Whether `Pin<Box<dyn Future<…> + Send>>` has that bound.
+/// Whether the return type, a `Pin<Box<dyn Future<…>>>`, has a `Send` bound.
 fn is_sent(output: &ReturnType) -> bool {
     struct Find(bool);
     impl VisitMut for Find {
@@ -97,7 +97,8 @@ fn is_sent(output: &ReturnType) -> bool {
     find.0
 }
 
-/// Finds the statements that end in the body, from the outside to the inside.
+/// Finds the block whose last `let` has the user's body as its value, trying outer blocks first.
+/// Returns the `path`, `statements` and `body_at` of a `Boxed`.
 fn locate(tokens: &TokenStream) -> Option<(Vec<usize>, Vec<Stmt>, usize)> {
     let groups = || {
         tokens.clone().into_iter().enumerate().filter_map(|(at, token)| match token {

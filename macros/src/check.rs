@@ -36,7 +36,7 @@ pub(crate) enum Keys {
     Several(TokenStream),
 }
 
-/// What the function returns when it has no lock.
+/// The function's return value when it does not have the lock.
 pub(crate) enum Fallback {
     /// An error, if the return type can carry one.
     Error,
@@ -100,8 +100,12 @@ pub(crate) const KNOWN: Known = Known {
 /// Checks the options that do not need a function.
 pub(crate) fn settings(args: &Args, errors: &mut Errors) -> Settings {
     // A key from an expression may bring a lease of its own.
-    let has_template = args.get("key").is_none_or(|key| key.literal().is_some());
-    Settings::read(args, has_template.then_some(DEFAULT_LEASE), errors)
+    let has_only_templates = args.get("key").is_none_or(|key| key.literal().is_some())
+        && args.get("keys").is_none_or(|keys| match &keys.value {
+            Expr::Array(list) => list.elems.iter().all(|key| crate::args::literal(key).is_some()),
+            _ => false,
+        });
+    Settings::read(args, has_only_templates.then_some(DEFAULT_LEASE), errors)
 }
 
 /// Validates all options and builds the `Plan`.
@@ -276,7 +280,7 @@ fn guard(arg: &Arg, params: &Params, errors: &mut Errors) -> Option<Ident> {
         let written = source(&arg.value);
         errors.at(
             &arg.value,
-            format!("`guard` names a variable for the body, as in `guard = held`; `{written}` is no name"),
+            format!("`guard` names a variable for the body, as in `guard = held`; `{written}` is not a name"),
         );
         return None;
     };

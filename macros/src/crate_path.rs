@@ -24,7 +24,7 @@ pub(crate) fn read<'a>(arg: &'a Arg, errors: &mut Errors) -> Option<&'a Path> {
             let written = other.to_token_stream();
             errors.at(
                 other,
-                format!("`crate` is the path of distlock, as in `crate = my_prelude::distlock`; `{written}` is no path"),
+                format!("`crate` is the path of distlock, as in `crate = my_prelude::distlock`; `{written}` is not a path"),
             );
             None
         }

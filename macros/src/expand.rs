@@ -10,8 +10,8 @@
 //!
 //! A function that is not async gives a closure to `run_blocking`, which needs no `start`.
 //!
-//! Everything that the function owns is in the one future that is the body, which the runtime drops
-//! before it releases.
+//! The body's future captures every owned parameter. The library drops that future before it
+//! releases the lock, so the parameters are dropped under the lock.
 
 use proc_macro2::{Delimiter, Group, Ident, Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote, quote_spanned};
@@ -32,13 +32,13 @@ pub(crate) struct Site<'a> {
     pub(crate) output: Option<&'a Type>,
     /// Whether the future of the call has to be `Send`, although the value may not be.
     pub(crate) is_sent: bool,
-    /// Where to point if there is no return type to point at.
+    /// The function's name. Type errors point at it if there is no return type.
     pub(crate) at: &'a Ident,
     pub(crate) body: TokenStream,
     pub(crate) body_span: Span,
 }
 
-/// The written return type of an async function.
+/// The declared return type of a function, if it has one.
 pub(crate) fn output(sig: &Signature) -> Option<&Type> {
     match &sig.output {
         ReturnType::Default => None,

@@ -3,14 +3,14 @@
 use proc_macro2::{Ident, Span, TokenStream, TokenTree};
 use quote::{ToTokens, TokenStreamExt};
 use syn::parse::{ParseStream, Parser};
-use syn::spanned::Spanned;
 use syn::{
-    Attribute, Error, GenericArgument, Meta, PathArguments, Result, ReturnType, Signature, Token,
-    Type, TypeParamBound, Visibility, braced, token,
+    Attribute, Error, GenericArgument, PathArguments, Result, ReturnType, Signature, Token, Type,
+    TypeParamBound, Visibility, braced, token,
 };
 
 use crate::boxed::is_boxed;
 use crate::diagnostics::Errors;
+use crate::params::allow_expected;
 
 /// How a function runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,8 +70,8 @@ impl Function {
         } else if let Some(abi) = &sig.abi {
             errors.at(
                 abi,
-                "an `extern` function is called by foreign code, which knows no locks; lock another \
-                 function and call that from it",
+                "an `extern` function cannot be locked; move its body into a locked function and call \
+                 that",
             );
         } else if !is_async && let Some((at, message)) = self.refuse_sync() {
             errors.at(at, message);
@@ -90,14 +90,14 @@ impl Function {
         if starts_runtime && by_tokio.iter().any(|word| contains_all(&self.body, &mut vec![word])) {
             return Some((
                 self.sig.ident.to_token_stream(),
-                "this is what `#[tokio::test]` or `#[tokio::main]` made of an `async fn`; put \
+                "`#[tokio::test]` or `#[tokio::main]` has already expanded this `async fn`; put \
                  `#[distributed_lock]` above that attribute",
             ));
         }
         if boxes_async(&self.body) || is_boxed(&self.sig) {
             return Some((
                 fn_token,
-                "this function boxes a future in a way that is not known here, and the lock has to \
+                "this function boxes a future in an unknown way, and the lock has to \
                  be held while the body runs; put `#[distributed_lock]` above the other attributes \
                  of the function, or on an `async fn` that this one calls",
             ));
@@ -149,21 +149,10 @@ fn is_named(attr: &Attribute, name: &str) -> bool {
     attr.path().segments.last().is_some_and(|segment| segment.ident == name)
 }
 
-/// Turns `#[expect(..)]` into `#[allow(..)]`. Some lints no longer fire on the expanded function,
-/// and an unfulfilled expectation is a warning.
-pub(crate) fn allow_expected(attr: &mut Attribute) {
-    if let Meta::List(list) = &mut attr.meta
-        && list.path.is_ident("expect")
-    {
-        let span = list.path.span();
-        list.path = Ident::new("allow", span).into();
-    }
-}
-
 /// Fails with a specific message if the item is not a function.
 fn refuse_other_item(input: ParseStream<'_>) -> Result<()> {
     let ahead = input.fork();
-    // Of the keywords that may come before `fn`, only `unsafe` starts other items as well.
+    // Skip `unsafe`, so that `unsafe impl` and `unsafe trait` are recognised too.
     let _unsafe: Option<Token![unsafe]> = ahead.parse()?;
     let Ok(word) = ahead.call(<Ident as syn::ext::IdentExt>::parse_any) else { return Ok(()) };
     let item = word.to_string();

@@ -223,7 +223,7 @@ fn argument(
         return Err(TemplateError::new(
             text,
             placeholder.span(),
-            format!("`{written}` is no name"),
+            format!("`{written}` is not a name"),
             "name what `key(..)` is called with, as in `<sku_id>`; for a route, give its type as \
              well: `<sku_id as u64>`",
         ));

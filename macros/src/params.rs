@@ -7,9 +7,10 @@ use proc_macro2::{Ident, Span, TokenStream, TokenTree};
 use quote::{quote, quote_spanned};
 use syn::parse::Parser;
 use syn::spanned::Spanned;
-use syn::{Attribute, FnArg, Pat, PatIdent, PatType, Receiver, ReceiverKind, Signature, Type};
+use syn::{
+    Attribute, FnArg, Meta, Pat, PatIdent, PatType, Receiver, ReceiverKind, Signature, Type,
+};
 
-use crate::function::allow_expected;
 use crate::pattern;
 
 /// The variables that the signature brings into scope.
@@ -29,7 +30,7 @@ pub(crate) struct Params {
     opened_inside: Vec<Opened>,
 }
 
-/// A variable that may own something.
+/// A variable that may have a destructor, and so must be dropped under the lock.
 pub(crate) struct Owned {
     pub(crate) attrs: Vec<Attribute>,
     pub(crate) name: Ident,
@@ -117,7 +118,8 @@ impl Params {
         let opened = self.opened.iter().filter(|opened| !matches!(opened.pat, Pat::Wild(_)));
         let opened =
             opened.map(|Opened { attrs, argument, pat }| quote!(#(#attrs)* let #pat = #argument;));
-        // Being captured counts as a use; the compiler should still be able to say "unused".
+        // The capture counts as a use, which hides the warning for an unused parameter. An unused
+        // dummy variable with the same name and span brings the warning back.
         let unused = self.owned.iter().filter(|Owned { name, .. }| {
             *name != "self" && !is_underscored(name) && !used.contain(&name.to_string())
         });
@@ -265,5 +267,16 @@ impl Words {
             !self.identifiers.contains(&name) && self.contain(&name)
         };
         names.iter().any(guessed).then(|| quote!(#[allow(unused_variables)]))
+    }
+}
+
+/// Turns `#[expect(..)]` into `#[allow(..)]`. Some lints no longer fire on the expanded function,
+/// and an unfulfilled expectation is a warning.
+pub(crate) fn allow_expected(attr: &mut Attribute) {
+    if let Meta::List(list) = &mut attr.meta
+        && list.path.is_ident("expect")
+    {
+        let span = list.path.span();
+        list.path = Ident::new("allow", span).into();
     }
 }

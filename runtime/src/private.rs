@@ -168,7 +168,7 @@ impl<T: FromLockError> FromLostLock for T {
 
 /// The type that `<… as uuid>` accepts in a `lock_template!`.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is no `uuid::Uuid`",
+    message = "`{Self}` is not a `uuid::Uuid`",
     label = "the template reads this as a UUID",
     note = "another spelling of the same UUID would be another lock: parse it first"
 )]
@@ -290,7 +290,7 @@ pub fn keys<K: IntoLockKeys>(keys: K) -> Vec<LockKey> {
 
 /// The types that `keys = ...` accepts besides a list of templates.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is no list of lock keys",
+    message = "`{Self}` is not a list of lock keys",
     label = "expected `LockKey`s",
     note = "write the templates: `keys = [\"from:<from>\", \"to:<to>\"]`, or make the keys: `keys = ids.iter().map(|id| lock_key!(\"order:<id>\"))`"
 )]

@@ -3,6 +3,7 @@
 //! | file | what is tried |
 //! |---|---|
 //! | `options` | each option once |
+//! | `every_option` | many options together, in any order |
 //! | `option_values` | options with a choice, in each of their values; what wins over what |
 //! | `parameters` | patterns, placeholders into them, and when arguments are dropped |
 //! | `shapes` | receivers, generics, borrows, every way out of a function |
@@ -19,6 +20,7 @@ mod port;
 mod async_trait;
 #[cfg(feature = "web")]
 mod axum;
+mod every_option;
 mod jobs;
 mod option_values;
 mod options;

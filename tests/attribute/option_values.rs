@@ -203,3 +203,17 @@ async fn release_is_awaited_or_goes_on_in_the_background() {
     let (strict, _) = strict_shop();
     assert_eq!(kind(in_background(&strict).await), LockErrorKind::Config);
 }
+
+#[tokio::test(start_paused = true)]
+async fn max_hold_of_several_keys_is_compared_with_the_lease_that_they_declare() {
+    distlock::lock_template! { SHORT = "values:short", lease = "2s" }
+
+    #[distributed_lock(client = client, keys = ["values:other", SHORT.key()], max_hold = "5s")]
+    async fn endless(client: &LockClient) -> Result<(), LockError> {
+        std::future::pending().await
+    }
+
+    let error = endless(&LockClient::in_memory()).await.unwrap_err();
+
+    assert_eq!(error.kind(), LockErrorKind::HoldLimit);
+}

@@ -206,7 +206,7 @@ async fn owns_much(
     let local = field_only.0.clone();
     if fail {
         client.lock(LockKey::literal("")).try_acquire().await?;
-        panic!("an empty key is no key");
+        panic!("an empty key is not a valid key");
     }
     drop(local);
     Ok(())

@@ -1,10 +1,11 @@
-//! What `#[distributed_lock]` adds to a future: at most its arguments and 256 bytes.
+//! The size that `#[distributed_lock]` adds to a future: at most its arguments and 256 bytes.
 
 use distlock::{LockError, distributed_lock};
 
 type Big = [u8; 1000];
 
-/// The same body plain, locked, and locked with a fallback that needs an argument.
+/// Defines three functions with one body: plain, locked, and locked with a fallback that needs an
+/// argument.
 macro_rules! pair {
     ($name:ident or $first:expr, ($($param:pat => $ty:ty),*) $body:block) => {
         mod $name {

@@ -1,4 +1,4 @@
-//! What each option does to a call that blocks.
+//! The effect of each option on a blocking call.
 
 #![deny(warnings)]
 

@@ -22,7 +22,7 @@ pub struct Order {
 /// Extractor.
 #[derive(Clone, Debug)]
 pub struct Json<T>(
-    /// What was extracted.
+    /// The extracted value.
     pub T,
 );
 

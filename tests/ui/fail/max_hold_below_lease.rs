@@ -20,4 +20,9 @@ async fn fine() -> Result<(), LockError> {
     Ok(())
 }
 
+#[distributed_lock(keys = ["a", "b"], max_hold = "5s")]
+async fn several_below_default_lease() -> Result<(), LockError> {
+    Ok(())
+}
+
 fn main() {}

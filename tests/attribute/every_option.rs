@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use distlock::{HeldLock, LockClient, LockError, distributed_lock, lock_template};
 
+use crate::with_default;
+
 #[distributed_lock(
     on_unavailable = "run_unlocked",
     client = &locks,
     crate = distlock,
-    fallback_with = |error| Err(error),
+    fallback_with = |_| Ok(None),
     guard = held,
     key = "all:<id>",
     lease = "5s",
@@ -23,8 +25,7 @@ use distlock::{HeldLock, LockClient, LockError, distributed_lock, lock_template}
     when = id > 0,
 )]
 async fn all(locks: LockClient, id: u64) -> Result<Option<HeldLock>, LockError> {
-    let _ = locks;
-    println!("{id}");
+    let _ = (locks, id);
     Ok(held)
 }
 
@@ -33,7 +34,14 @@ async fn several(a: u64, b: u64) -> Result<u64, LockError> {
     Ok(a + b)
 }
 
-#[distributed_lock(key = "job", min_hold = "30s", retry_errors = "5s", wait = "0s", shared = false, fencing = true)]
+#[distributed_lock(
+    key = "job",
+    min_hold = "30s",
+    retry_errors = "5s",
+    wait = "0s",
+    shared = false,
+    fencing = true
+)]
 async fn job() -> Result<(), LockError> {
     Ok(())
 }
@@ -59,9 +67,21 @@ lock_template! {
     JOB = "job", min_hold = "30s", retry_errors = "5s";
 }
 
-fn main() {
-    drop(all(LockClient::in_memory(), 1));
-    drop(several(1, 2));
-    drop((job(), read(1), pay(2), alone()));
-    drop([READ.key(&1), PAY.key(), JOB.key()]);
+#[tokio::test]
+async fn functions_with_many_options_run() {
+    with_default(async |locks| {
+        assert_eq!(all(locks, 1).await.unwrap().unwrap().key(), "all:1");
+        assert_eq!(several(1, 2).await.unwrap(), 3);
+        job().await.unwrap();
+        assert_eq!(read(1).await.unwrap(), 1);
+        assert_eq!(pay(2).await.unwrap(), 2);
+        alone().await.unwrap();
+    })
+    .await;
+}
+
+#[test]
+fn templates_with_options_make_their_keys() {
+    let keys = [READ.key(&1), PAY.key(), JOB.key()];
+    assert_eq!(keys.map(|key| key.to_string()), ["read:1", "pay", "job"]);
 }
