@@ -1,5 +1,5 @@
-//! Rooms of the runtime: each file imports from its own room and from rooms below, never upward, and files
-//! do not import each other in circles.
+//! Rooms of the runtime: each file imports from its own room and from rooms below, never upward, and in no
+//! published crate do files import each other in circles.
 //!
 //! The test reads the paths that start with `crate`, `super` or `self`. Code for tests is left out: it may
 //! use the whole library.
@@ -30,7 +30,7 @@ const ROOMS: &[&[&str]] = &[
 
 #[test]
 fn rooms_import_downwards_only() {
-    let files = Files::read();
+    let files = Files::read("runtime/src");
     let mut upward = Vec::new();
     for (file, imports) in &files.imports {
         for import in imports {
@@ -44,8 +44,10 @@ fn rooms_import_downwards_only() {
 
 #[test]
 fn files_do_not_import_each_other_in_circles() {
-    let circles = Files::read().circles();
-    assert!(circles.is_empty(), "files that import each other in a circle: {circles:#?}");
+    for folder in ["runtime/src", "runtime/cli/src", "runtime/template/src", "macros/src"] {
+        let circles = Files::read(folder).circles();
+        assert!(circles.is_empty(), "files in {folder} that import each other: {circles:#?}");
+    }
 }
 
 /// The index of `module`'s room in `ROOMS`.
@@ -62,8 +64,8 @@ struct Files {
 }
 
 impl Files {
-    fn read() -> Self {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("runtime/src");
+    fn read(folder: &str) -> Self {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
         let mut paths = Vec::new();
         collect(&root, &mut paths);
         let sources: BTreeMap<String, TokenStream> = paths
@@ -78,7 +80,8 @@ impl Files {
             .iter()
             .map(|(module, tokens)| {
                 let mut paths = Vec::new();
-                let place = if module == "lib" { Vec::new() } else { split(module) };
+                let place =
+                    if module == "lib" || module == "main" { Vec::new() } else { split(module) };
                 find_paths(tokens.clone(), &place, &mut paths);
                 let imported = paths.iter().filter_map(|path| file_of(path, &sources));
                 (module.clone(), imported.filter(|import| import != module).collect())

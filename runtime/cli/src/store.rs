@@ -40,7 +40,7 @@ fn set_url(arguments: &StoreArguments) -> Result<String, String> {
     }
     match env::var(URL) {
         Ok(url) if !url.trim().is_empty() => return Ok(url.trim().to_owned()),
-        Err(VarError::NotUnicode(_)) => return Err(format!("{URL} is no text")),
+        Err(VarError::NotUnicode(_)) => return Err(format!("{URL} is not valid UTF-8")),
         _ => {}
     }
     match env::var_os(URL_FILE).filter(|file| !file.is_empty()) {

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use super::finding::Finding;
 use crate::text::time;
 
-/// Takes a lock, lets another client wait for it, and releases it.
+/// Checks that a lock passes from one client to another, and times that and a round trip.
 pub(super) async fn check(
     builder: impl Fn() -> Result<LockClientBuilder, String>,
 ) -> Result<Vec<Finding>, String> {

@@ -2,12 +2,21 @@
 
 use std::time::Duration;
 
+use tokio::time::timeout;
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 
 use super::finding::Finding;
 use super::redis::compare_clocks;
+use crate::text::time;
 
 pub(super) async fn check(url: &str) -> Vec<Finding> {
+    // One limit for all checks: a query that timed out alone would look like a missing right.
+    timeout(PATIENCE, check_server(url)).await.unwrap_or_else(|_| {
+        vec![Finding::note("server", format!("not checked: no answer within {}", time(PATIENCE)))]
+    })
+}
+
+async fn check_server(url: &str) -> Vec<Finding> {
     // `locks::check` reports a failed connection, with a better message.
     let Ok((client, connection)) = tokio_postgres::connect(&without_direct(url), NoTls).await
     else {
@@ -83,3 +92,4 @@ const STANDBYS: &str = "SELECT string_agg(coalesce(nullif(application_name, ''),
                         coalesce(', ' || round(extract(epoch FROM replay_lag)::numeric, 1) || ' s behind', '') || ')', \
                         ', ') FROM pg_stat_replication";
 const OLDEST: u32 = 14;
+const PATIENCE: Duration = Duration::from_secs(10);

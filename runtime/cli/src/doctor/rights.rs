@@ -1,4 +1,5 @@
-//! Checks the user's rights on a Redis server. Each command is tried in a way that changes nothing.
+//! Checks the user's rights on a Redis server. Each command is tried in a way that leaves no data
+//! behind.
 
 use redis::aio::MultiplexedConnection;
 use redis::{RedisResult, cmd};

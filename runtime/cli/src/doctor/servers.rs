@@ -10,7 +10,7 @@ use tokio::time::timeout;
 type Found<T> = Result<T, Box<dyn Error>>;
 
 pub(super) struct Server {
-    /// Host and port, where the store has several servers.
+    /// Host and port, for the report. `None` if the URL is for a single server.
     pub(super) name: Option<String>,
     /// The URL, with the plain scheme even if `has_tls` is set.
     url: String,

@@ -13,7 +13,7 @@ use super::job::kill_all;
 use super::outcome::{Outcome, StatusFile};
 use super::signals::{self, NOTICE, STOPPED, stopping};
 use super::terminal::Terminal;
-use super::{keeper, processes};
+use super::{names, processes};
 use crate::args::RunArguments;
 use crate::exit;
 use crate::say::say;
@@ -142,9 +142,9 @@ fn start_keeper() -> io::Result<Child> {
         if cfg!(target_os = "linux") { "/proc/self/exe".into() } else { env::current_exe()? };
     let mut command = Command::new(program);
     command
-        .arg0(keeper::NAME)
+        .arg0(names::KEEPER)
         .args(env::args_os().skip(1))
-        .env(keeper::FRONT, std::process::id().to_string())
+        .env(names::FRONT, std::process::id().to_string())
         .process_group(0);
     // If the keeper were stopped before it is in its own process group, it would never run.
     let _ = stopping().thread_block();
@@ -159,7 +159,7 @@ fn end(status: ExitStatus, options: &RunArguments) -> u8 {
         return u8::try_from(code).unwrap_or(exit::FAILED);
     }
     let left = || processes::below(&processes::all(), |one| one.parent == Pid::this());
-    kill_all(left, |_| ());
+    kill_all(left, |_, _| ());
     let signal = status.signal().unwrap_or_default();
     say(format_args!(
         "the process that held the lock was killed by signal {signal}: the command was stopped"

@@ -9,21 +9,21 @@ use std::process::{Child, Command};
 use std::thread;
 use std::time::Duration;
 
-use nix::errno::Errno;
 use nix::sys::signal::{Signal, killpg, raise};
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpgid, getsid};
+use rustix::io::retry_on_intr;
+use rustix::process::{WaitOptions, WaitStatus, wait};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::outcome::Outcome;
 use super::processes::{self, Process};
 use super::signals::stopping;
-use super::{keeper, terminal};
+use super::{names, terminal};
 use crate::say::say;
 
 /// The processes that run under the lock: the command and its descendants, including orphans.
-/// Orphans in a session of their own, such as daemons, are excluded.
+/// Orphans in another session, such as daemons, are excluded.
 #[derive(Debug)]
 pub(super) struct Job {
     command: Pid,
@@ -46,7 +46,7 @@ impl Job {
             return Err(Outcome::Interrupted(Signal::SIGKILL));
         };
         let mut command = Command::new(program);
-        command.args(arguments).env_remove(keeper::FRONT).process_group(group.as_raw());
+        command.args(arguments).env_remove(names::FRONT).process_group(group.as_raw());
         for (name, value) in variables {
             match value {
                 Some(value) => command.env(name, value),
@@ -92,23 +92,21 @@ impl Job {
 
     /// Collects the status changes of all children, without blocking.
     pub(super) fn look(&mut self) {
-        while let Some(status) = next_change() {
-            self.note(status);
+        while let Some((child, status)) = next_change() {
+            self.note(child, status);
         }
     }
 
-    fn note(&mut self, status: WaitStatus) {
-        if status.pid() != Some(self.command) {
+    fn note(&mut self, child: Pid, status: WaitStatus) {
+        if child != self.command {
             return;
         }
-        match status {
-            WaitStatus::Exited(_, code) => {
-                self.end = Some(Outcome::Exited(u8::try_from(code).unwrap_or(u8::MAX)));
-            }
-            WaitStatus::Signaled(_, signal, _) => self.end = Some(Outcome::Killed(signal)),
-            WaitStatus::Stopped(..) => (self.is_stopped, self.is_newly_stopped) = (true, true),
-            WaitStatus::Continued(_) => (self.is_stopped, self.is_newly_stopped) = (false, false),
-            _ => {}
+        if let Some(code) = status.exit_status() {
+            self.end = Some(Outcome::Exited(u8::try_from(code).unwrap_or(u8::MAX)));
+        } else if let Some(signal) = status.terminating_signal() {
+            self.end = Some(Outcome::Killed(signal));
+        } else {
+            (self.is_stopped, self.is_newly_stopped) = (status.stopped(), status.stopped());
         }
     }
 
@@ -120,7 +118,7 @@ impl Job {
     /// Kills all processes of the job, and waits until they are dead.
     pub(super) fn kill(&mut self) {
         let command = self.command;
-        kill_all(|| members(command), |status| self.note(status));
+        kill_all(|| members(command), |child, status| self.note(child, status));
     }
 
     /// Sends SIGHUP to the stopped processes that the command left behind, as the kernel does for
@@ -180,7 +178,7 @@ fn members(command: Pid) -> Vec<Process> {
 
 /// Kills the processes that `left` returns until none remain. Passes our children's statuses to
 /// `note`.
-pub(super) fn kill_all(left: impl Fn() -> Vec<Process>, mut note: impl FnMut(WaitStatus)) {
+pub(super) fn kill_all(left: impl Fn() -> Vec<Process>, mut note: impl FnMut(Pid, WaitStatus)) {
     loop {
         let processes = left();
         if processes.is_empty() {
@@ -188,23 +186,18 @@ pub(super) fn kill_all(left: impl Fn() -> Vec<Process>, mut note: impl FnMut(Wai
         }
         processes::signal(&processes, Signal::SIGKILL);
         thread::sleep(Duration::from_millis(2));
-        while let Some(status) = next_change() {
-            note(status);
+        while let Some((child, status)) = next_change() {
+            note(child, status);
         }
     }
 }
 
 /// The next pending status change of a child: exited, stopped or continued.
-fn next_change() -> Option<WaitStatus> {
-    let looking = WaitPidFlag::WNOHANG | WaitPidFlag::WUNTRACED | WaitPidFlag::WCONTINUED;
-    loop {
-        match waitpid(None, Some(looking)) {
-            Ok(WaitStatus::StillAlive) => return None,
-            Ok(status) => return Some(status),
-            Err(Errno::EINTR) => {}
-            Err(_) => return None,
-        }
-    }
+fn next_change() -> Option<(Pid, WaitStatus)> {
+    let looking = WaitOptions::NOHANG | WaitOptions::UNTRACED | WaitOptions::CONTINUED;
+    // nix's `waitpid` would reap a child that a real-time signal killed, and return only an error.
+    let (child, status) = retry_on_intr(|| wait(looking)).ok()??;
+    Some((Pid::from_raw(child.as_raw_nonzero().get()), status))
 }
 
 /// Longer than a spawn takes, unless the child is stopped.

@@ -12,6 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::job::Job;
 use super::lock::{Lock, endangered, obtain, patience};
+use super::names::FRONT;
 use super::nested::variables;
 use super::outcome::{Outcome, StatusFile};
 use super::processes::is_stopped;
@@ -20,12 +21,6 @@ use crate::args::{RunArguments, StoreArguments};
 use crate::exit;
 use crate::say::say;
 use crate::store;
-
-/// The keeper's process name. `killall -9 distlock` misses it, so it can still end the command.
-pub(super) const NAME: &str = "lock-keeper";
-
-/// The environment variable with the front's process id.
-pub(super) const FRONT: &str = "DISTLOCK_FRONT";
 
 struct Keeper<'a> {
     options: &'a RunArguments,
@@ -165,7 +160,7 @@ impl Keeper<'_> {
             Err(outcome) => return outcome,
         };
         let _ = kill(self.front, NOTICE);
-        self.attend(&mut job, lock.own.as_ref()).await
+        self.supervise(&mut job, lock.own.as_ref()).await
     }
 
     /// Waits until the front allows the start. Returns the signal if one ends the run first.
@@ -181,7 +176,7 @@ impl Keeper<'_> {
     }
 
     /// Supervises the job until all of its processes have exited.
-    async fn attend(&mut self, job: &mut Job, lock: Option<&LockGuard>) -> Outcome {
+    async fn supervise(&mut self, job: &mut Job, lock: Option<&LockGuard>) -> Outcome {
         let lease = self.options.lease;
         let mut is_lost = false;
         let mut kill_at: Option<Instant> = None;
@@ -308,7 +303,8 @@ fn is_orphaned(front: Pid) -> bool {
     Pid::parent() != front
 }
 
-/// The timeout for the first connection, which may be slow while a machine boots.
+/// The timeout for the first connection, which may be slow while a machine boots. A shorter,
+/// non-zero `--wait` replaces it.
 const TO_CONNECT: Duration = Duration::from_secs(3);
 
 /// The polling interval for changes that no signal reports.

@@ -12,7 +12,8 @@ use super::outcome::Outcome;
 use crate::args::RunArguments;
 use crate::say::say;
 
-/// A lock of our own, or one that the command joins.
+/// The lock that the command runs under. `own` is `None` if an enclosing `distlock run` holds it.
+/// In both cases, `outer` has the owner and token for the command's environment.
 pub(super) struct Lock {
     pub(super) own: Option<LockGuard>,
     pub(super) outer: Outer,

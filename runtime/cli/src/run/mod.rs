@@ -25,6 +25,7 @@ mod front;
 mod job;
 mod keeper;
 mod lock;
+mod names;
 mod nested;
 mod outcome;
 mod processes;
@@ -32,7 +33,7 @@ mod signals;
 mod terminal;
 
 pub(crate) fn run(store: &StoreArguments, options: &RunArguments) -> u8 {
-    if env::args_os().next().is_some_and(|name| name == keeper::NAME) {
+    if env::args_os().next().is_some_and(|name| name == names::KEEPER) {
         keeper::keep(store, options)
     } else {
         front::stand(options)

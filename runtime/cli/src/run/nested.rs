@@ -60,8 +60,8 @@ pub(super) async fn join(
         };
         if at_once(owner.kind()) > wanted(options) {
             return Err(format!(
-                "the command above holds {:?} together with others, so it would wait for itself: take the stricter lock \
-                 there",
+                "an enclosing `distlock run` shares the lock {:?} with other holders, so this command would wait for \
+                 it forever: take the stricter lock in the enclosing command",
                 options.key
             ));
         }
@@ -99,5 +99,6 @@ fn wanted(options: &RunArguments) -> u32 {
 const KEY: &str = "DISTLOCK_KEY";
 const OWNER: &str = "DISTLOCK_OWNER";
 const TOKEN: &str = "DISTLOCK_TOKEN";
-/// The owners of the enclosing locks, each followed by `#` and its token if it has one.
+/// The owners of the enclosing locks other than `OWNER`, separated by spaces. Each is followed by
+/// `#` and its token if it has one.
 const OUTER: &str = "DISTLOCK_OUTER";

@@ -14,8 +14,8 @@ use crate::say::say;
 pub(super) enum Outcome {
     /// The command ended by itself.
     Exited(u8),
-    /// A signal ended the command.
-    Killed(Signal),
+    /// A signal ended the command. It is a number, since `Signal` lacks the real-time signals.
+    Killed(i32),
     /// Somebody else has the lock.
     Busy,
     /// A signal came before the command was started.
@@ -32,11 +32,11 @@ pub(super) enum Outcome {
 impl Outcome {
     /// `busy` is the code for a lock that somebody else has.
     pub(super) fn code(self, busy: u8) -> u8 {
+        let by_signal = |signal: i32| exit::BY_SIGNAL + u8::try_from(signal).unwrap_or_default();
         match self {
             Self::Exited(code) => code,
-            Self::Killed(signal) | Self::Interrupted(signal) => {
-                exit::BY_SIGNAL + u8::try_from(signal as i32).unwrap_or_default()
-            }
+            Self::Killed(signal) => by_signal(signal),
+            Self::Interrupted(signal) => by_signal(signal as i32),
             Self::Busy => busy,
             Self::Lost => exit::LOST,
             Self::Failed => exit::FAILED,
@@ -51,7 +51,7 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Exited(code) => write!(f, "exited {code}"),
-            Self::Killed(signal) => write!(f, "killed {}", *signal as i32),
+            Self::Killed(signal) => write!(f, "killed {signal}"),
             Self::Busy => f.write_str("busy"),
             Self::Interrupted(signal) => write!(f, "interrupted {}", *signal as i32),
             Self::Lost => f.write_str("lost"),

@@ -1,5 +1,6 @@
 //! The process tree of this machine.
 
+use std::fmt::Display;
 use std::fs;
 
 use nix::sys::signal::{Signal, kill};
@@ -67,6 +68,13 @@ pub(super) fn is_held_by_child(id: Pid) -> bool {
     is_blocked() && all().iter().any(|one| one.parent == id && one.is_stopped) && is_blocked()
 }
 
+/// Reads `/proc/<process>/<file>`. The name of the process in it need not be UTF-8: Linux cuts it
+/// after 15 bytes, even within a character.
+pub(super) fn proc_file(process: impl Display, file: &str) -> Option<String> {
+    let bytes = fs::read(format!("/proc/{process}/{file}")).ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
+}
+
 fn from_proc() -> Vec<Process> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
@@ -74,7 +82,7 @@ fn from_proc() -> Vec<Process> {
 }
 
 fn read(id: i32) -> Option<Process> {
-    let stat = fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
+    let stat = proc_file(id, "stat")?;
     // `<id> (<name>) <state> <parent> ...`, where the name may have anything in it.
     let mut rest = stat.rsplit_once(')')?.1.split_ascii_whitespace();
     let (state, parent) = (rest.next()?, rest.next()?.parse().ok()?);

@@ -1,6 +1,5 @@
 //! Receives signals together with their senders.
 
-use std::fs;
 use std::io;
 use std::thread;
 
@@ -11,12 +10,15 @@ use signal_hook::iterator::exfiltrator::WithOrigin;
 use signal_hook::low_level::siginfo::Origin;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-use super::processes;
+use super::{names, processes};
 
-/// The signal that the front and the keeper exchange. It is ignored by default.
+/// The signal that the front and the keeper exchange. From the keeper, it announces the next
+/// `Stage`. From the front, the first allows the command to start, and a second cancels the start.
+/// The keeper also gets it when the front dies. A process without a handler ignores it.
 pub(super) const NOTICE: Signal = Signal::SIGURG;
 
-/// The keeper's signal to the front that the command has stopped. Nothing else sends it.
+/// The keeper's signal to the front that the command has stopped. The front ignores it from any
+/// other sender.
 pub(super) const STOPPED: Signal = Signal::SIGIO;
 
 /// The signals with which a terminal stops programs.
@@ -100,7 +102,7 @@ pub(super) fn is_caught_by(process: Pid, signal: Signal) -> bool {
 
 /// Whether the signal is in the mask `list` of `/proc/<process>/status`.
 fn is_in(process: &str, list: &str, signal: Signal) -> bool {
-    let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
+    let status = processes::proc_file(process, "status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix(list)?.strip_prefix(':'));
     // A bit for each signal, the lowest for signal 1.
     let bits = line.and_then(|bits| u64::from_str_radix(bits.trim(), 16).ok()).unwrap_or_default();
@@ -108,6 +110,5 @@ fn is_in(process: &str, list: &str, signal: Signal) -> bool {
 }
 
 fn is_keeper(process: Pid) -> bool {
-    fs::read_to_string(format!("/proc/{process}/comm"))
-        .is_ok_and(|name| name.trim_end() == super::keeper::NAME)
+    processes::proc_file(process, "comm").is_some_and(|name| name.trim_end() == names::KEEPER)
 }

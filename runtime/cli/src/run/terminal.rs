@@ -1,4 +1,4 @@
-//! Saves the terminal's state, and restores it after the command.
+//! Saves the terminal's state, and restores it if the command may have been killed.
 
 use std::fs::File;
 

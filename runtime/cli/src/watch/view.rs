@@ -248,5 +248,5 @@ impl Lock {
     }
 }
 
-/// Title, heading, and three lines below.
+/// The lines that show no lock: the title, the table's heading, and three status lines.
 const LINES_AROUND: usize = 5;

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::kit::{Place, output, text};
+use crate::kit::{Place, Running, output, text};
 use crate::support::postgres_server::{PostgresServer, query};
 use crate::support::redis_server::RedisServer;
 
@@ -44,6 +44,16 @@ fn redis_that_evicts_locks_is_mended() {
     assert!(!is_well && said.contains("WRONG  eviction"), "{said}");
     mend(&place, &said);
     assert!(examine(&place, &url).1);
+}
+
+#[test]
+fn postgres_that_never_answers_is_reported() {
+    let (place, silent) = (Place::shared(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let url = format!("postgres://app@{}/shop", silent.local_addr().unwrap());
+    let mut doctor = place.shell("exec distlock doctor > said");
+    assert_eq!(Running::start(doctor.env("DISTLOCK_URL", url)).code(), 1);
+    let said = place.read("said");
+    assert!(said.contains("not checked: no answer within"), "{said}");
 }
 
 #[test]

@@ -123,8 +123,22 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
+        // The id of a process that has been waited for may belong to another one by now.
+        if !matches!(self.0.try_wait(), Ok(None)) {
+            return;
+        }
         let _ = kill_process(Pid::from_child(&self.0), Signal::TERM);
-        let _ = self.0.wait();
+        let start = Instant::now();
+        while matches!(self.0.try_wait(), Ok(None)) {
+            if start.elapsed() > LIMIT {
+                let _ = self.0.kill();
+                let _ = self.0.wait();
+                // A second panic would abort all tests.
+                assert!(thread::panicking(), "in vain: it ends after SIGTERM");
+                return;
+            }
+            thread::sleep(Duration::from_millis(5));
+        }
     }
 }
 

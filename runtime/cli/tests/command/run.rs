@@ -19,6 +19,15 @@ fn exit_code_of_the_command_is_passed_on_and_told_from_our_own() {
     assert_eq!(place.read("status"), "killed 9\n");
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn real_time_signal_that_kills_the_command_ends_the_run() {
+    let place = Place::shared();
+    assert_eq!(Running::start(&mut place.run("--status status", "kill -40 $$")).code(), 128 + 40);
+    assert_eq!(place.read("status"), "killed 40\n");
+    assert!(place.is_free());
+}
+
 #[test]
 fn own_exit_codes_are_those_of_timeout() {
     let place = Place::shared();
@@ -63,7 +72,8 @@ fn busy_lock_is_waited_for_as_long_as_is_said() {
     assert_eq!(code(&mut place.run("-n --status status", "echo > wrong")), 124);
     assert_eq!(place.read("status"), "busy\n");
     assert_eq!(code(&mut place.run("-n -E 7", "echo > wrong")), 7);
-    let late = output(&mut place.run("-w 0.2", "echo > wrong"));
+    // The wait also limits connecting. If the store has not answered by its end, the code is 125.
+    let late = output(&mut place.run("-w 1.8", "echo > wrong"));
     assert_eq!(late.status.code(), Some(124));
     assert!(text(&late.stderr).contains(&place.key), "{late:?}");
 
@@ -150,6 +160,17 @@ fn signals_reach_the_command_and_its_children() {
         assert_eq!(run.code(), 128 + number);
         assert_eq!(place.read("status"), format!("killed {number}\n"));
     }
+}
+
+/// Linux cuts the name of a process after 15 bytes, here in the middle of a letter.
+#[test]
+fn signals_reach_a_command_whose_name_is_not_utf_8() {
+    let place = Place::shared();
+    let script = "ln -s /bin/sh резервная; exec ./резервная -c 'echo > up; for _ in $(seq 200); do sleep 0.1; done'";
+    let mut run = Running::start(&mut place.run("", script));
+    place.wait_for("up");
+    run.signal(Signal::TERM);
+    assert_eq!(run.code(), 128 + 15);
 }
 
 #[test]

@@ -2,6 +2,8 @@
 
 #![allow(dead_code)]
 
+#[path = "../../../../tests/support/at_exit.rs"]
+mod at_exit;
 #[cfg(feature = "etcd")]
 #[path = "../../../../tests/support/etcd_server.rs"]
 pub(crate) mod etcd_server;
