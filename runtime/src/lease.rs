@@ -94,34 +94,31 @@ impl Lease {
     /// How the hold ended, if it has. Looks at the clock, so that this is right even if the process
     /// was frozen until now.
     pub(crate) fn over(&self) -> Option<Ended> {
-        self.over_by(|| self.now())
+        self.over_at(self.now())
     }
 
     /// As [`over`](Self::over), for a caller that has just looked at the clock of the lease.
     pub(crate) fn over_at(&self, now: Timestamp) -> Option<Ended> {
-        self.over_by(|| now)
-    }
-
-    fn over_by(&self, now: impl FnOnce() -> Timestamp) -> Option<Ended> {
-        let mut state = self.state.load(Ordering::Acquire);
-        if state == HELD {
-            let now = now();
-            if now >= self.limit {
-                self.end(End::Limit);
-            } else if now >= self.deadline() {
-                self.end(End::Expired);
-            } else {
-                return None;
-            }
-            state = self.state.load(Ordering::Acquire);
+        let is_held = self.state.load(Ordering::Acquire) == HELD;
+        if is_held && now < self.limit && now < self.deadline() {
+            return None;
         }
-        Some(match state {
+        if is_held {
+            self.run_out(now);
+        }
+        Some(match self.state.load(Ordering::Acquire) {
             LIMIT => Ended::Lost(End::Limit),
             SHUT_DOWN => Ended::Lost(End::ShutDown),
             TAKEN => Ended::Lost(End::Taken),
             RELEASED => Ended::Released,
             _ => Ended::Lost(End::Expired),
         })
+    }
+
+    /// Ends a hold whose time is up at `now`.
+    #[cold]
+    fn run_out(&self, now: Timestamp) {
+        self.end(if now >= self.limit { End::Limit } else { End::Expired });
     }
 
     /// How long the hold is valid without another renewal.
@@ -232,6 +229,7 @@ pub(crate) enum Ended {
 
 impl Ended {
     /// The error for a body that was stopped by this end, or with `completed` ran past it.
+    #[cold]
     pub(crate) fn error(self, key: &Arc<str>, completed: bool) -> LockError {
         let (kind, message) = match self {
             Self::Lost(End::Expired) => {

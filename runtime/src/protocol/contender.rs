@@ -223,7 +223,7 @@ impl Contender {
             // The claim has expired, or the message was about an earlier grant: contend again.
             Ok(Renewed::Gone | Renewed::Taken | Renewed::Unanswered) => self.state = State::Start,
             Ok(Renewed::Foreign) => {
-                let text = "the key holds a value that is no lock";
+                let text = "the key holds a value that is not a lock";
                 self.state = State::Start;
                 return Err(StoreError::new(StoreErrorKind::Foreign, text));
             }

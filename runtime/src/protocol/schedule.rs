@@ -1,6 +1,7 @@
 //! A set of keys, ordered by the time at which they are due.
 
 use std::collections::BTreeSet;
+use std::mem;
 
 use crate::util::clock::Timestamp;
 
@@ -8,12 +9,15 @@ use crate::util::clock::Timestamp;
 /// `set` keeps up to date and uses to find the key's entry.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Schedule<K> {
-    entries: BTreeSet<(Timestamp, K)>,
+    /// The earliest entry. It is kept out of the tree, since every change of a client's state reads
+    /// it, and a lock that passes from waiter to waiter is often the only entry.
+    first: Option<(Timestamp, K)>,
+    later: BTreeSet<(Timestamp, K)>,
 }
 
 impl<K: Ord> Schedule<K> {
     pub(crate) const fn new() -> Self {
-        Self { entries: BTreeSet::new() }
+        Self { first: None, later: BTreeSet::new() }
     }
 
     /// Moves `key` from `slot`, its current time, to `at`. Keys that are never due are not stored.
@@ -21,26 +25,71 @@ impl<K: Ord> Schedule<K> {
         if *slot == at {
             return;
         }
-        let mut entry = (*slot, key);
-        if *slot != Timestamp::NEVER {
-            self.entries.remove(&entry);
+        let entry = (mem::replace(slot, at), key);
+        if self.first.as_ref() == Some(&entry) {
+            self.take_first();
+        } else if entry.0 != Timestamp::NEVER {
+            self.later.remove(&entry);
         }
-        *slot = at;
         if at != Timestamp::NEVER {
-            entry.0 = at;
-            self.entries.insert(entry);
+            self.insert((at, entry.1));
         }
     }
 
     /// Removes one key that is due at `now`. The caller must set its slot to [`Timestamp::NEVER`].
     pub(crate) fn pop(&mut self, now: Timestamp) -> Option<K> {
-        if self.next() > now {
-            return None;
-        }
-        self.entries.pop_first().map(|(_, key)| key)
+        if self.next() > now { None } else { self.take_first() }
     }
 
     pub(crate) fn next(&self) -> Timestamp {
-        self.entries.first().map_or(Timestamp::NEVER, |(at, _)| *at)
+        self.first.as_ref().map_or(Timestamp::NEVER, |(at, _)| *at)
+    }
+
+    fn insert(&mut self, mut entry: (Timestamp, K)) {
+        match &mut self.first {
+            None => self.first = Some(entry),
+            Some(first) => {
+                if entry < *first {
+                    mem::swap(first, &mut entry);
+                }
+                self.later.insert(entry);
+            }
+        }
+    }
+
+    fn take_first(&mut self) -> Option<K> {
+        let (_, key) = mem::replace(&mut self.first, self.later.pop_first())?;
+        Some(key)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMES: [Timestamp; 3] = [Timestamp::ZERO, Timestamp::from_nanos(1), Timestamp::NEVER];
+
+    /// Compares `schedule` with its `slots`, now and after every sequence of up to `moves` moves.
+    fn check(schedule: &Schedule<usize>, slots: [Timestamp; 3], moves: u32) {
+        assert_eq!(Some(schedule.next()), slots.into_iter().min());
+        let mut drained = schedule.clone();
+        for now in &TIMES[..2] {
+            let popped: Vec<_> = std::iter::from_fn(|| drained.pop(*now)).collect();
+            let due: Vec<_> = (0..slots.len()).filter(|key| slots[*key] == *now).collect();
+            assert_eq!(popped, due, "{slots:?}");
+        }
+        let Some(moves) = moves.checked_sub(1) else { return };
+        for key in 0..slots.len() {
+            for at in TIMES {
+                let (mut schedule, mut slots) = (schedule.clone(), slots);
+                schedule.set(&mut slots[key], key, at);
+                check(&schedule, slots, moves);
+            }
+        }
+    }
+
+    #[test]
+    fn keys_come_once_and_in_order_however_they_were_moved() {
+        check(&Schedule::new(), [Timestamp::NEVER; 3], 5);
     }
 }

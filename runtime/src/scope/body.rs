@@ -115,28 +115,34 @@ impl Watch {
     /// Registers the task to be woken when one of `frames` ends. Pass the same frames each time.
     pub(crate) fn poll(&mut self, frames: Frames<'_>, cx: &mut Context<'_>) {
         if self.ends.is_empty() {
-            for frame in frames {
-                let ended = frame.lease().ended();
-                // Timers need a runtime. Without one, the next poll still checks the limit.
-                let limit = frame.until_limit().filter(|_| Handle::try_current().is_ok());
-                self.ends.push(match limit {
-                    None => Box::pin(ended),
-                    Some(limit) => Box::pin(async move {
-                        // The woken task checks the lock in both cases.
-                        let _ = timeout(limit, ended).await;
-                    }),
-                });
-                // A lock that ended before `ended()` was called sends no more wake-ups.
-                if frame.over().is_some() {
-                    cx.waker().wake_by_ref();
-                }
-            }
+            self.register(frames, cx);
         }
         if self.ends.iter_mut().any(|end| end.as_mut().poll(cx).is_ready()) {
             // The next poll registers again: a timer may fire just before the lock's clock reaches
             // the limit.
             self.ends.clear();
             cx.waker().wake_by_ref();
+        }
+    }
+
+    /// Not inlined: this runs once, and `poll` each time that the body is pending.
+    #[inline(never)]
+    fn register(&mut self, frames: Frames<'_>, cx: &Context<'_>) {
+        for frame in frames {
+            let ended = frame.lease().ended();
+            // Timers need a runtime. Without one, the next poll still checks the limit.
+            let limit = frame.until_limit().filter(|_| Handle::try_current().is_ok());
+            self.ends.push(match limit {
+                None => Box::pin(ended),
+                Some(limit) => Box::pin(async move {
+                    // The woken task checks the lock in both cases.
+                    let _ = timeout(limit, ended).await;
+                }),
+            });
+            // A lock that ended before `ended()` was called sends no more wake-ups.
+            if frame.over().is_some() {
+                cx.waker().wake_by_ref();
+            }
         }
     }
 }

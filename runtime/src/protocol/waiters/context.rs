@@ -77,7 +77,7 @@ impl<E: Environment> QueueContext<E> {
             let contender = Contender::new(owner, start_at, self.pace);
             state.contention().contender = Some(contender.into());
         }
-        if state.is_idle() {
+        if !wanted && state.is_idle() {
             self.schedule(queue, state, Timestamp::NEVER);
             return KeyUse::Idle;
         }

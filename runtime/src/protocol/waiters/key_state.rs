@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
+use super::queue_id::is_same_text;
 use super::waiter_queue::{Ticket, WaitError, Waiter, WaiterQueue};
 use super::wakers::Wakers;
 use crate::backend::StoreError;
@@ -139,7 +140,7 @@ impl KeyState {
     /// Removes a hold. False if there is none of `owner`.
     pub(super) fn remove_hold(&mut self, owner: &str) -> bool {
         let contention = self.contention.as_deref_mut();
-        if self.hold.take_if(|hold| *hold.owner == *owner).is_some() {
+        if self.hold.take_if(|hold| is_same_text(&hold.owner, owner)).is_some() {
             self.hold = contention.and_then(|contention| contention.earlier_holds.pop());
             return true;
         }
@@ -152,7 +153,7 @@ impl KeyState {
     /// The turn of a hold.
     pub(super) fn turn_of(&self, owner: &str) -> Option<Turn> {
         if let Some(hold) = &self.hold
-            && *hold.owner == *owner
+            && is_same_text(&hold.owner, owner)
         {
             return Some(hold.turn);
         }
@@ -183,7 +184,7 @@ impl KeyState {
     /// Whether this process has the lock or is waiting for it, so that a single try would fail.
     /// Waiters that are about to leave, or are no longer polled, do not count.
     pub(super) fn is_busy(&self) -> bool {
-        let busy = |it: &Contention| it.offer.is_some() || it.waiters.awake().next().is_some();
+        let busy = |it: &Contention| it.offer.is_some() || it.waiters.nth_awake(0).is_some();
         self.is_held() || self.contention.as_deref().is_some_and(busy)
     }
 
@@ -200,11 +201,7 @@ impl KeyState {
     /// The waiter that the contender works for: the first awake waiter without an offer.
     pub(super) fn wanted(&self) -> Option<&Waiter> {
         let contention = self.contention.as_ref()?;
-        let mut awake = contention.waiters.awake();
-        if contention.offer.is_some() {
-            awake.next();
-        }
-        awake.next()
+        contention.waiters.nth_awake(contention.offer.is_some().into())
     }
 
     /// When the driver has something to do for the offer, or for the contender if the lock is
@@ -216,7 +213,7 @@ impl KeyState {
         match &contention.offer {
             None => next,
             // An offer that nobody can take is given back at once.
-            Some(_) if contention.waiters.awake().next().is_none() => Timestamp::ZERO,
+            Some(_) if !wanted && contention.waiters.nth_awake(0).is_none() => Timestamp::ZERO,
             Some(offer) => next.min(offer.until()),
         }
     }

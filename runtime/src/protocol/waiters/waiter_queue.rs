@@ -77,12 +77,6 @@ impl WaiterQueue {
         (lease, since, until): (Duration, Timestamp, Timestamp),
         waker: Option<Waker>,
     ) {
-        let at = match self.waiters.back() {
-            // A caller that asked the store first has an earlier ticket than those who came
-            // meanwhile.
-            Some(last) if last.ticket > ticket => self.position(ticket),
-            _ => self.waiters.len(),
-        };
         let waiters = &mut self.waiters;
         if waiters.len() == waiters.capacity() {
             // Grow by half instead of doubling: with many waiters, the unused capacity matters.
@@ -90,7 +84,15 @@ impl WaiterQueue {
         }
         let lease = nanos(lease);
         let state = WaiterState::Awake;
-        waiters.insert(at, Waiter { ticket, lease, since, until, waker, state });
+        let waiter = Waiter { ticket, lease, since, until, waker, state };
+        match waiters.back() {
+            // A caller that asked the store first has an earlier ticket than those who came
+            // meanwhile.
+            Some(last) if last.ticket > ticket => {
+                self.waiters.insert(self.position(ticket), waiter);
+            }
+            _ => waiters.push_back(waiter),
+        }
     }
 
     /// Removes a caller. Returns its waker, to be dropped outside of the mutex.
@@ -127,9 +129,26 @@ impl WaiterQueue {
         self.waiters.iter().filter(|waiter| waiter.is_awake())
     }
 
+    /// The waiter that would take an offer after `ahead` others.
+    pub(super) fn nth_awake(&self, ahead: usize) -> Option<&Waiter> {
+        self.waiters.get(self.index_of_awake(ahead)?)
+    }
+
     /// The first waiter that would take an offer.
     pub(super) fn first_awake(&mut self) -> Option<&mut Waiter> {
-        self.waiters.iter_mut().find(|waiter| waiter.is_awake())
+        self.waiters.get_mut(self.index_of_awake(0)?)
+    }
+
+    /// Goes by index: the search nearly always ends at the front, sooner than an iterator is set up.
+    fn index_of_awake(&self, mut ahead: usize) -> Option<usize> {
+        for at in 0..self.waiters.len() {
+            match self.waiters[at].state {
+                WaiterState::Awake if ahead == 0 => return Some(at),
+                WaiterState::Awake => ahead -= 1,
+                WaiterState::Asleep | WaiterState::Refused | WaiterState::Gone => {}
+            }
+        }
+        None
     }
 
     /// Refuses all waiters with `error`, and moves their wakers to `wakers`.
