@@ -23,9 +23,11 @@ on_every_store_without_a_runtime! {
     works_on_a_thread_of_a_runtime,
 }
 
-/// A new client that is on no runtime.
+/// A new client that is on no runtime. Its timeouts are long, because a single try that has to
+/// connect fails with them.
 fn client(store: &Store) -> BlockingClient {
-    store.client().blocking()
+    let slow = Duration::from_secs(20);
+    store.builder().connect_timeout(slow).response_timeout(slow).build().unwrap().blocking()
 }
 
 fn key(text: &str) -> LockKey {
@@ -69,9 +71,11 @@ fn a_wait_ends_in_time(store: &Store) {
     let guard = client(store).lock(key(&name)).acquire().unwrap();
     // Long enough for the store to reply, however busy the machine is.
     let wait = Duration::from_secs(1);
+    let other = client(store);
+    // Connect first: that alone may take longer than the wait.
+    assert!(other.lock(key(&name)).try_acquire().unwrap().is_none());
 
     let started = Instant::now();
-    let other = client(store);
     let error = other.lock(key(&name)).options(waiting(wait)).acquire().unwrap_err();
 
     assert_eq!(error.kind(), LockErrorKind::Timeout);
@@ -117,12 +121,14 @@ fn a_panic_releases(store: &Store) {
 
 fn max_hold_ends_renewal_but_not_the_body(store: &Store) {
     let (locks, name) = (client(store), unique_key("blocking"));
-    let short = Duration::from_secs(1);
-    let capped = LockOptions::new().lease(short).max_hold(2 * short).strict();
+    // The lock must be renewed once to reach its limit, and two seconds are left for that.
+    let (lease, limit) = (Duration::from_secs(3), Duration::from_millis(3_500));
+    let capped = LockOptions::new().lease(lease).max_hold(limit).strict();
+    let long = Duration::from_secs(20);
 
     let mut went_on = false;
     let outcome = locks.lock(key(&name)).options(capped).run(|held| {
-        let deadline = Instant::now() + 20 * short;
+        let deadline = Instant::now() + long;
         while !held.is_lost() {
             assert!(Instant::now() < deadline, "renewed past max_hold");
             thread::sleep(Duration::from_millis(1));
@@ -132,7 +138,7 @@ fn max_hold_ends_renewal_but_not_the_body(store: &Store) {
 
     assert!(went_on);
     assert_eq!(outcome.unwrap_err().kind(), LockErrorKind::HoldLimit);
-    let patient = waiting(20 * short);
+    let patient = waiting(long);
     client(store).lock(key(&name)).options(patient).acquire().unwrap().release().unwrap();
 }
 

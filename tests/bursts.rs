@@ -77,15 +77,18 @@ async fn store_that_is_lost_is_told_once_and_once_when_it_is_back() {
     drop(warnings());
     let server = RedisServer::start();
     let proxy = Proxy::start(server.address());
-    let wait = Duration::from_millis(200);
-    let client = LockClient::builder().url(proxy.url()).wait(wait).build().unwrap();
-    let call = || client.lock(LockKey::literal(unique_key("outage"))).run(|_| async {});
-    call().await.unwrap();
+    // Only the calls that must fail have a short wait.
+    let (short, long) = (Duration::from_millis(200), Duration::from_secs(20));
+    let client = LockClient::builder().url(proxy.url()).build().unwrap();
+    let call = |wait: Duration| {
+        client.lock(LockKey::literal(unique_key("outage"))).wait(wait).run(|_| async {})
+    };
+    call(long).await.unwrap();
 
     proxy.refuse();
     proxy.cut();
     for _ in 0..20 {
-        assert_eq!(call().await.unwrap_err().kind(), LockErrorKind::Backend);
+        assert_eq!(call(short).await.unwrap_err().kind(), LockErrorKind::Backend);
     }
     let lost = about("the lock store is lost");
     assert_eq!(lost.len(), 1, "{lost:?}");
@@ -93,12 +96,12 @@ async fn store_that_is_lost_is_told_once_and_once_when_it_is_back() {
 
     proxy.heal();
     eventually("it is back", Duration::from_secs(20), async || {
-        let _ = call().await;
+        let _ = call(long).await;
         !about("the lock store is back").is_empty()
     })
     .await;
     for _ in 0..20 {
-        call().await.unwrap();
+        call(long).await.unwrap();
     }
     let back = about("the lock store is back");
     assert_eq!(back.len(), 1, "{back:?}");

@@ -1,4 +1,4 @@
-//! What a scrape finds while locks are held and waited for, with a real exporter.
+//! The gauges that a scrape returns while locks are held and waited for, with a real exporter.
 //!
 //! This is a separate binary because a background thread records these metrics, which needs a
 //! global recorder. The exporter drops any series that is idle for a few seconds.
@@ -115,7 +115,8 @@ async fn clients_of_one_process_add_up() {
 async fn renewals_are_counted() {
     let locks = client();
     let renewed = || scraped(r#"distlock_renewals_total{lock="renewed",outcome="renewed"}"#);
-    let request = locks.lock(lock_key!("renewed")).lease(Duration::from_secs(1));
+    // Two seconds are left when a renewal is due, so a stall does not lose the lock.
+    let request = locks.lock(lock_key!("renewed")).lease(Duration::from_secs(3));
 
     let guard = request.acquire().await.unwrap();
 

@@ -37,14 +37,16 @@ struct Site {
 }
 
 impl Site {
-    fn new(wait: Duration) -> Self {
+    /// A site whose client gives the server `timeout` for a reply, and twice that to connect.
+    fn new(wait: Duration, timeout: Duration) -> Self {
         let server = RedisServer::start();
         let proxy = Proxy::start(server.address());
         let locks = LockClient::builder()
             .url(proxy.url())
             .instance(INSTANCE)
             .wait(wait)
-            .response_timeout(ANSWERED / 2)
+            .connect_timeout(2 * timeout)
+            .response_timeout(timeout)
             .build()
             .unwrap();
         Self {
@@ -97,10 +99,10 @@ impl Site {
 // The ways to run a body. Each says whether the call reports success.
 
 type Outcome = Pin<Box<dyn Future<Output = bool> + Send>>;
-type Way = fn(Site) -> Outcome;
+type RunBody = fn(Site) -> Outcome;
 
 /// Every way has a key of its own, which is its name.
-const WAYS: &[(&str, Way)] = &[
+const WAYS: &[(&str, RunBody)] = &[
     ("attribute", |site| Box::pin(async move { attribute(&site).await.is_ok() })),
     ("attribute-sync", |site| {
         Box::pin(
@@ -254,8 +256,8 @@ const ANSWERS: &[Answer] = &[
 
 impl Answer {
     /// A site that gets this answer.
-    fn site(self) -> Site {
-        let site = Site::new(ANSWERED);
+    fn site(self, wait: Duration, timeout: Duration) -> Site {
+        let site = Site::new(wait, timeout);
         match self {
             Self::HeldBy(owner) => site.hold_all(owner),
             Self::OtherType => site.ask_for_each(|name| vec!["RPUSH", name, "no lock"]),
@@ -281,10 +283,10 @@ fn key(name: &'static str) -> LockKey {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn body_runs_in_each_way_while_the_lock_is_free() {
-    let site = Site::new(LONG);
-    for (name, way) in WAYS {
+    let site = Site::new(LONG, LONG);
+    for (name, run_body) in WAYS {
         let before = site.counts().0;
-        assert!(way(site.clone()).await, "{name}");
+        assert!(run_body(site.clone()).await, "{name}");
         assert_eq!(site.counts(), (before + 1, 0), "{name}");
     }
 }
@@ -292,8 +294,8 @@ async fn body_runs_in_each_way_while_the_lock_is_free() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_body_runs_whatever_the_store_answers() {
     for answer in ANSWERS {
-        let site = answer.site();
-        let calls = WAYS.iter().map(async |(name, way)| (name, way(site.clone()).await));
+        let site = answer.site(ANSWERED, HASTY);
+        let calls = WAYS.iter().map(async |(name, run_body)| (name, run_body(site.clone()).await));
         for (name, succeeded) in join_all(calls).await {
             assert!(!succeeded, "{name} reports success: {answer:?}");
         }
@@ -313,10 +315,10 @@ async fn grant_that_was_not_heard_of_starts_no_body_without_its_lock() {
         ("never sent", |proxy| proxy.cut_at_next_request(acquire_command())),
     ];
     for (fault, make) in faults {
-        for (name, way) in WAYS.iter().filter(|(name, _)| *name != "try") {
-            let site = Site::new(LONG);
+        for (name, run_body) in WAYS.iter().filter(|(name, _)| *name != "try") {
+            let site = Site::new(LONG, HASTY);
             make(&site.proxy);
-            assert!(way(site.clone()).await, "{name}, {fault}");
+            assert!(run_body(site.clone()).await, "{name}, {fault}");
             assert_eq!(site.counts(), (1, 0), "(bodies, without their lock): {name}, {fault}");
         }
     }
@@ -330,7 +332,9 @@ async fn site_that_says_so_runs_its_body_if_the_store_fails_and_not_if_the_lock_
         (Answer::Refused, true),
         (Answer::Silence, true),
     ] {
-        let site = answer.site();
+        // A store that works must not pass for a failed one because it is slow.
+        let (wait, timeout) = if fails { (ANSWERED, HASTY) } else { (2 * ANSWERED, LONG) };
+        let site = answer.site(wait, timeout);
 
         let held = open_attribute(&site).await;
 
@@ -352,5 +356,7 @@ async fn site_that_says_so_runs_its_body_if_the_store_fails_and_not_if_the_lock_
 const INSTANCE: &str = "till:1";
 /// A wait within which a server answers, however busy the machine is.
 const ANSWERED: Duration = Duration::from_secs(1);
-/// A wait that outlasts any test.
+/// A timeout for replies that may never come.
+const HASTY: Duration = Duration::from_millis(500);
+/// A wait or timeout that outlasts any test.
 const LONG: Duration = Duration::from_secs(60);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use distlock::{LockClient, LockErrorKind, LockKey};
 use tokio::time::Instant;
 
-use crate::common::{LONG, LOOKS_AGAIN, LockText, bound, literal, ms, slack};
+use crate::common::{LONG, LOOKS_AGAIN, LockText, SOON, bound, connected, literal, ms, slack};
 use crate::support::{Store, on_every_store, unique_key};
 
 on_every_store! {
@@ -177,7 +177,7 @@ async fn other_type_is_a_foreign_value_and_stays(store: Store) {
     let (key, client) = (unique_key("foreign-type"), store.client());
     store.put_other_type(&key).await;
 
-    for wait in [ms(0), ms(1_000)] {
+    for wait in [ms(0), SOON] {
         let error = client.on(&key).wait(wait).acquire().await.unwrap_err();
         assert_eq!(error.kind(), LockErrorKind::ForeignValue, "{error}");
     }
@@ -187,7 +187,7 @@ async fn other_type_is_a_foreign_value_and_stays(store: Store) {
 }
 
 async fn text_with_a_ttl_is_a_holder_that_is_waited_for(store: Store) {
-    let (key, client) = (unique_key("foreign-ttl"), store.client());
+    let (key, client) = (unique_key("foreign-ttl"), connected(&store).await);
     let (start, ttl) = (Instant::now(), ms(1_500));
     store.put_foreign(&key, "other program", Some(ttl)).await;
 
@@ -203,7 +203,7 @@ async fn text_with_a_ttl_is_a_holder_that_is_waited_for(store: Store) {
 }
 
 async fn foreign_value_that_turns_up_while_waiting_is_told(store: Store) {
-    let (key, client) = (unique_key("foreign-late"), store.client());
+    let (key, client) = (unique_key("foreign-late"), connected(&store).await);
     store.put_foreign(&key, "other program", Some(ms(2_000))).await;
     let waiter = tokio::spawn(client.on(&key).wait(LONG).acquire());
     crate::common::queued(&store, &key, 1).await;

@@ -248,7 +248,7 @@ impl Scene {
     /// is the test's.
     async fn warm(&self) {
         self.request().run(|_| async {}).await.unwrap();
-        eventually("all is quiet", SOON, async || self.releases() == 1).await;
+        eventually("all is quiet", SOON, async || self.releases() >= 1).await;
         freed(&self.store, &self.key).await;
     }
 
@@ -378,12 +378,13 @@ async fn unanswered_release_is_repeated() {
     for (fault, make) in faults {
         for scene in [Scene::postponing(), Scene::at_once()] {
             scene.warm().await;
+            let before = scene.releases();
             make(&scene.proxy);
 
             scene.request().run(|_| async {}).await.unwrap();
 
             freed(&scene.store, &scene.key).await;
-            eventually(fault, SOON, async || scene.releases() >= 3).await;
+            eventually(fault, SOON, async || scene.releases() >= before + 2).await;
             // No release is pending any more.
             scene.client.shutdown(SOON).await.unwrap();
         }

@@ -326,7 +326,7 @@ async fn dropped_nested_call_leaves_the_outer_hold_alone(store: Store) {
     let guard = client.on(&key).acquire().await.unwrap();
     let call = || {
         guard.scope(async {
-            // A sibling is inside at first, so that the call waits at the gate, too.
+            // A sibling runs first, so that the call is also dropped while it waits for its turn.
             let sibling = client.on(&key).run(|_| tokio::time::sleep(ms(5)));
             tokio::join!(sibling, client.on(&key).run(|_| body(&client, &key)))
         })
@@ -337,7 +337,7 @@ async fn dropped_nested_call_leaves_the_outer_hold_alone(store: Store) {
         assert_eq!(owner.as_deref(), Some(guard.owner()), "n = {n}");
         assert!(!guard.is_lost());
         let next = guard.scope(client.on(&key).wait(ms(0)).run(|_| async {}));
-        next.await.unwrap().expect("the gate is open");
+        next.await.unwrap().expect("the next nested call enters at once");
     })
     .await;
 

@@ -18,7 +18,7 @@ use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use crate::support::{RedisServer, Store, eventually};
+use crate::support::{RedisServer, Store, eventually, unique_key};
 
 pub(crate) const fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
@@ -41,8 +41,8 @@ pub(crate) const RENEWED: Duration = ms(3_000);
 /// Longer than [`RENEWED`], so a lock that is still held afterwards was renewed.
 pub(crate) const PAST_ONE_LEASE: Duration = ms(3_500);
 
-/// A wait within which a store answers, however busy the machine is.
-pub(crate) const ANSWERED: Duration = ms(1_000);
+/// A wait within which a store answers a [`connected`] client, however busy the machine is.
+pub(crate) const ANSWERED: Duration = ms(2_000);
 
 /// The earliest that a waiter polls the store without a wake-up, unless the holder's lease ends
 /// sooner: the contender's interval minus its jitter.
@@ -60,6 +60,19 @@ pub(crate) fn bound(store: &Store, paused: Duration, real: Duration) -> Duration
 /// The tolerance for durations on `store`: one millisecond of rounding if time is paused.
 pub(crate) fn slack(store: &Store) -> Duration {
     bound(store, ms(1), SLACK)
+}
+
+/// A new client for a step that has little time. A first connection can take seconds on a busy
+/// machine, so the callers' connection is open already and the driver's is under way. The timeouts
+/// are long, so that a slow answer does not count as a failure of the store.
+pub(crate) async fn connected(store: &Store) -> LockClient {
+    if store.has_paused_time() {
+        return store.client();
+    }
+    let client = store.builder().connect_timeout(LONG).response_timeout(LONG).build().unwrap();
+    client.listen();
+    client.holder(literal(&unique_key("connects"))).await.unwrap();
+    client
 }
 
 pub(crate) trait LockText {

@@ -7,11 +7,12 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use distlock::{Credentials, LockClient, LockErrorKind, LockKey};
+use futures_util::future::join_all;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
-use crate::common::{LONG, LockText, SLACK, SOON, ms, queued_at};
+use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, SLACK, SOON, ms, queued_at};
 use crate::support::{Proxy, RedisServer, eventually, free_port, unique_key};
 
 async fn run(server: &RedisServer, words: &[&str]) {
@@ -103,19 +104,21 @@ async fn replica_is_never_taken_for_the_server() {
     .await;
     // Point the replica at a dead port, so that no further writes reach it.
     run(&replica, &["REPLICAOF", "127.0.0.1", &free_port().to_string()]).await;
-    for first in [[&replica, &master], [&master, &replica]] {
+    let master = &master;
+    join_all([[&replica, master], [master, &replica]].map(|first| async move {
         let address = in_turns(first.map(RedisServer::address)).await;
         let locks = LockClient::connect(&format!("redis://{address}/")).await.unwrap();
         let key = unique_key("replica");
 
         // The driver renews this lock, on a separate connection.
-        let guard = locks.on(&key).lease(ms(600)).acquire().await.unwrap();
-        assert!(timeout(ms(1200), guard.lost()).await.is_err(), "lost");
-        assert!(owner_of(&master, &key).await.is_some());
+        let guard = locks.on(&key).lease(RENEWED).acquire().await.unwrap();
+        assert!(timeout(PAST_ONE_LEASE, guard.lost()).await.is_err(), "lost");
+        assert!(owner_of(master, &key).await.is_some());
         drop(guard);
 
-        eventually("it is free", SOON, async || owner_of(&master, &key).await.is_none()).await;
-    }
+        eventually("it is free", SOON, async || owner_of(master, &key).await.is_none()).await;
+    }))
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -149,6 +152,27 @@ async fn first_single_try_succeeds_on_a_server_that_speaks_resp2_only() {
     let guard = locks.on(&unique_key("resp2")).wait(Duration::ZERO).acquire().await.unwrap();
 
     guard.release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_first_connections_both_fall_back_to_resp2() {
+    let server = RedisServer::with_arguments(&["--rename-command", "HELLO", ""]);
+    let proxy = Proxy::start(server.address());
+    let builder = LockClient::builder().url(proxy.url());
+    let locks = builder.connect_timeout(LONG).response_timeout(LONG).build().unwrap();
+    let single_try = || locks.on(&unique_key("resp2")).wait(Duration::ZERO).run(|_| async {});
+    let refusal = proxy.hold_next_reply("HELLO");
+    // Another runtime opens a connection of its own.
+    let slow = single_try();
+    let slow = tokio::task::spawn_blocking(move || {
+        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(slow)
+    });
+    refusal.reached().await;
+
+    single_try().await.unwrap();
+    refusal.open();
+
+    slow.await.unwrap().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

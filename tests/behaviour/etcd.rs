@@ -227,7 +227,7 @@ async fn login_that_is_not_enough_is_refused_at_once_with_the_remedy() {
     let etcd = with_users(&[]).await;
     for (login, remedy) in [
         ("", "etcd://user:password@host/"),
-        ("app:wrong@", "refuses user or password"),
+        ("app:wrong@", "rejected the user name or password"),
         ("guest:g@", "--prefix=true distlock/"),
     ] {
         let locks = client(format!("etcd://{login}{}", etcd.address(0)));

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use distlock::{DetachedLock, LockErrorKind, LockOptions, LockScope};
-use tokio::time::sleep;
 
 use crate::common::{LONG, LockText, SOON, begun, freed, literal, ms, queued};
 use crate::support::{Store, on_every_store, unique_key};
@@ -108,13 +107,15 @@ async fn guard_that_others_are_inside_of_is_not_detached(store: Store) {
 
     let guard = client.on(&key).acquire().await.unwrap();
     let (started, is_started) = tokio::sync::oneshot::channel();
+    let (end, may_end) = tokio::sync::oneshot::channel();
     let scope = guard.scope(async { LockScope::current() }).await.unwrap();
     let spawned = tokio::spawn(scope.instrument(async move {
         started.send(()).unwrap();
-        sleep(ms(50)).await;
+        may_end.await.unwrap();
     }));
     is_started.await.unwrap();
     assert_eq!(guard.detach(LONG).await.unwrap_err().kind(), LockErrorKind::Config);
+    end.send(()).unwrap();
     spawned.await.unwrap().expect("it keeps the lock to its end");
 }
 

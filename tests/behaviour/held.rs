@@ -1,4 +1,4 @@
-//! What a body or a guard sees of its lock.
+//! The lock state that is visible to a body or a guard.
 
 use std::time::Duration;
 

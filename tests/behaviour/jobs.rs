@@ -7,7 +7,7 @@ use distlock::{LockErrorKind, LockOptions, Release};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use crate::common::{LONG, LockText, bound, freed_within, ms, queued, slack};
+use crate::common::{LONG, LockText, bound, connected, freed_within, ms, queued, slack};
 use crate::support::{
     Data, Proxy, RedisServer, Store, acquire_command, on_every_store, unique_key,
 };
@@ -30,7 +30,7 @@ fn once_a_tick() -> LockOptions {
 }
 
 async fn key_stays_for_its_minimum_however_the_body_ends(store: Store) {
-    let (client, other) = (store.client(), store.client());
+    let (client, other) = (connected(&store).await, connected(&store).await);
     for end in ["returns", "is dropped", "panics"] {
         let (key, start) = (unique_key("stays"), Instant::now());
         let request = client.on(&key).options(once_a_tick()).lease(ms(1_000));
@@ -59,7 +59,7 @@ async fn key_stays_for_its_minimum_however_the_body_ends(store: Store) {
 }
 
 async fn key_stays_when_its_client_is_shut_down(store: Store) {
-    let (key, client, start) = (unique_key("shut-down"), store.client(), Instant::now());
+    let (key, client, start) = (unique_key("shut-down"), connected(&store).await, Instant::now());
     let (begins, has_begun) = oneshot::channel();
     let body = |_| async {
         begins.send(()).unwrap();
@@ -107,7 +107,9 @@ async fn lock_is_passed_on_at_its_time(store: Store) {
     for waiting in [&client, &other] {
         let key = unique_key("passed-on");
         let request = client.on(&key).options(once_a_tick()).lease(LONG);
-        let guard = request.acquire().await.unwrap();
+        // The hold begins somewhere between `asked` and `start`.
+        let asked = Instant::now();
+        let guard = request.wait(LONG).acquire().await.unwrap();
         let start = Instant::now();
         let waiter = tokio::spawn(waiting.on(&key).wait(LONG).acquire());
         queued(&store, &key, 1).await;
@@ -115,7 +117,7 @@ async fn lock_is_passed_on_at_its_time(store: Store) {
         drop(waiter.await.unwrap());
         let after = start.elapsed();
         assert!(
-            after >= MINIMUM - ms(10) && after < MINIMUM + slack(&store) + ms(10),
+            asked.elapsed() >= MINIMUM - ms(10) && after < MINIMUM + slack(&store) + ms(10),
             "after {after:?}"
         );
     }

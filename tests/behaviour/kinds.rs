@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use distlock::{LockErrorKind, LockOptions, Release, lock_template};
+use futures_util::future::join_all;
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::common::{
-    Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, begun, freed, literal, ms, never_ends,
-    queued, slack,
+    ANSWERED, Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, begun, bound, connected,
+    freed, literal, ms, never_ends, queued, slack,
 };
 use crate::support::{Store, eventually, on_every_store, unique_key};
 
@@ -188,20 +189,24 @@ async fn there_are_no_fencing_tokens(store: Store) {
 }
 
 async fn wait_is_a_bound(store: Store) {
-    let (key, client) = (unique_key("bound"), store.client());
-    let full = [(); 2].map(|()| client.on(&key).options(limited(2)).acquire());
-    let [first, second] = full.map(|guard| async { guard.await.unwrap() });
-    let (first, second) = (first.await, second.await);
-    for (options, wait) in [(limited(2), ms(300)), (SHARED, ms(300)), (limited(2), Duration::ZERO)]
-    {
+    let (store, wait) = (&store, bound(&store, ms(300), ANSWERED));
+    let cases = [(limited(2), wait), (SHARED, wait), (limited(2), Duration::ZERO)];
+    // Each case has its own key, so that they can wait side by side.
+    join_all(cases.map(|(options, wait)| async move {
+        let (key, client) = (unique_key("bound"), store.client());
+        let take = || client.on(&key).options(limited(2)).wait(LONG).acquire();
+        let (first, second) = (take().await.unwrap(), take().await.unwrap());
+        let other = connected(store).await;
+
         let start = tokio::time::Instant::now();
-        let error =
-            store.client().on(&key).options(options).wait(wait).acquire().await.unwrap_err();
+        let error = other.on(&key).options(options).wait(wait).acquire().await.unwrap_err();
+
         assert_eq!(error.kind(), LockErrorKind::Timeout, "{error}");
         let owners = [first.owner(), second.owner()];
         assert!(owners.contains(&error.owner().unwrap()), "{error}");
-        assert!(start.elapsed() >= wait && start.elapsed() <= wait + slack(&store));
-    }
+        assert!(start.elapsed() >= wait && start.elapsed() <= wait + slack(store));
+    }))
+    .await;
 }
 
 async fn waiter_that_is_dropped_leaves_nothing_behind(store: Store) {

@@ -186,8 +186,8 @@ async fn lost_hold_that_is_still_in_hand_is_not_in_the_way_of_others(store: Stor
 
 async fn body_is_cancelled_at_max_hold(store: Store) {
     let (key, client, inside) = (unique_key("max-hold"), store.client(), Inside::default());
-    let (start, cap) = (Instant::now(), ms(2_500));
-    let call = client.on(&key).lease(ms(2_000)).max_hold(cap).run(|held| {
+    let (start, cap) = (Instant::now(), PAST_ONE_LEASE);
+    let call = client.on(&key).lease(RENEWED).max_hold(cap).run(|held| {
         let visit = inside.enter();
         async move {
             let _visit = visit;

@@ -6,7 +6,9 @@ use distlock::{LockClient, LockErrorKind, LockGuard};
 use redis::AsyncCommands;
 use tokio::time::{Instant, timeout};
 
-use crate::common::{ANSWERED, LONG, LockText, SOON, WOKEN, bound, ms, queued, waits_for_its_own};
+use crate::common::{
+    ANSWERED, LONG, LockText, SOON, WOKEN, bound, connected, ms, queued, waits_for_its_own,
+};
 use crate::support::{
     Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, unique_key,
 };
@@ -26,7 +28,7 @@ async fn holder_and_waiter(
     key: &str,
 ) -> (LockGuard, tokio::task::JoinHandle<Result<LockGuard, distlock::LockError>>) {
     let guard = store.client().on(key).lease(LONG).acquire().await.unwrap();
-    let waiter = tokio::spawn(store.client().on(key).acquire());
+    let waiter = tokio::spawn(connected(store).await.on(key).acquire());
     queued(store, key, 1).await;
     (guard, waiter)
 }
@@ -73,7 +75,7 @@ async fn timeout_on_a_lock_without_ttl_says_what_to_do(store: Store) {
     let owner = "gone:1/0123456789abcdef0123456789abcdef";
     store.put_foreign(&key, owner, None).await;
 
-    let error = store.client().on(&key).wait(ANSWERED).acquire().await.unwrap_err();
+    let error = connected(&store).await.on(&key).wait(ANSWERED).acquire().await.unwrap_err();
 
     assert_eq!((error.kind(), error.owner()), (LockErrorKind::Timeout, Some(owner)));
     assert_eq!(error.retry_after(), None);

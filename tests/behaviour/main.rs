@@ -1,4 +1,4 @@
-//! What the library promises, tried through its public API on every store.
+//! The library's guarantees, tested through its public API on every store.
 //!
 //! A test in `on_every_store!` runs on every store that supports it. Tests for a single store are
 //! in a module named after it (`file`). Fault tests run on Redis only: through a proxy (`network`),

@@ -10,7 +10,7 @@ use crate::support::{
 };
 use crate::support::{eventually, unique_key};
 
-/// What a child does: calls on one key, with a body that reports to the witness.
+/// A child's workload: calls on one key, with a body that reports to the witness.
 #[derive(Clone, Debug)]
 pub(crate) struct Play {
     key: String,

@@ -9,7 +9,7 @@ use distlock::{LockClient, LockClientBuilder, LockErrorKind, MemoryStore};
 use redis::AsyncCommands;
 use tokio::time::Instant;
 
-use crate::common::{Inside, LockText, RENEWED, SLACK, SOON, WOKEN, ms};
+use crate::common::{Inside, LONG, LockText, RENEWED, SLACK, SOON, WOKEN, ms};
 use crate::support::{Data, RedisServer, eventually, unique_key};
 
 /// The timeout for one node: a quarter of the client's response timeout.
@@ -104,7 +104,8 @@ async fn hold_outlasts_nodes_that_restart_without_data() {
         nodes.all_have("restarts", guard.owner(), SOON).await;
     }
     assert!(!guard.is_lost());
-    let other = nodes.client();
+    // A single try has no second chance if the nodes are slow.
+    let other = nodes.builder().connect_timeout(LONG).response_timeout(LONG).build().unwrap();
     assert!(other.on("restarts").try_acquire().await.unwrap().is_none());
     guard.release().await.unwrap();
     nodes.are_empty(SOON).await;
@@ -115,7 +116,7 @@ async fn majority_that_is_down_is_an_error_within_the_wait() {
     let nodes = Nodes::start(3);
     let (client, inside) = (nodes.client(), Inside::default());
     let call = || client.on("majority").wait(ms(700)).run(|_| async { drop(inside.enter()) });
-    call().await.unwrap();
+    client.on("majority").wait(LONG).run(|_| async { drop(inside.enter()) }).await.unwrap();
     nodes.0[0].kill();
     nodes.0[1].pause();
     for _ in 0..2 {

@@ -28,7 +28,7 @@ use futures_util::{FutureExt, StreamExt};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::common::{ANSWERED, Inside, LONG, LockText, RENEWED, SOON, freed, ms, slack};
+use crate::common::{ANSWERED, Inside, LONG, LockText, RENEWED, SOON, connected, freed, ms, slack};
 use crate::support::{Store, eventually, on_every_store, unique_key};
 
 on_every_store! {
@@ -236,7 +236,7 @@ async fn panic_in_a_nested_call_lets_its_sibling_in(store: Store) {
 async fn ancestor_never_blocks_a_descendant(store: Store) {
     let (key, client) = (unique_key("descendant"), store.client());
     let outer = client.on(&key).run(|_| async {
-        // A sibling waits at the gate while the other branch goes deeper.
+        // A sibling waits for its turn while the other branch goes deeper.
         let deep = client.on(&key).run(|_| async {
             let deeper = client.on(&key).wait(ms(0)).run(|_| async {
                 tokio::time::sleep(ms(20)).await;
@@ -419,7 +419,7 @@ async fn nested_call_after_the_loss_does_not_enter(store: Store) {
 
 async fn another_client_in_the_same_chain_is_another_owner(store: Store) {
     let key = unique_key("other-client");
-    let (client, other) = (store.client(), store.client());
+    let (client, other) = (store.client(), connected(&store).await);
     let outer =
         client.on(&key).run(|_| async { other.on(&key).wait(ANSWERED).acquire().await.map(drop) });
 

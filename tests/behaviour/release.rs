@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use distlock::{HeldLock, LockErrorKind};
 use futures_util::FutureExt;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::common::{LONG, LockText, SOON, StandsNow, freed, ms, never_ends};
@@ -145,8 +146,15 @@ async fn body_is_dropped_before_its_lock_is_released(store: Store) {
     assert!(AssertUnwindSafe(call).catch_unwind().await.is_err());
     freed(&store, &key).await;
     let end = ends();
-    let call = client.on(&key).run(|held| body(look(held, end), "pending"));
-    assert!(tokio::time::timeout(ms(500), call).await.is_err());
+    let (begins, has_begun) = oneshot::channel();
+    let call = client.on(&key).run(|held| async {
+        begins.send(()).unwrap();
+        body(look(held, end), "pending").await;
+    });
+    tokio::select! {
+        outcome = call => panic!("it ended by itself: {outcome:?}"),
+        begun = has_begun => begun.unwrap(),
+    }
     freed(&store, &key).await;
     // At `max_hold`. Our deadline comes one per cent before the key expires in the store.
     let end = ends();

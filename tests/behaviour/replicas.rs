@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockClientBuilder, LockErrorKind, MemoryStore};
 use redis::AsyncCommands;
+use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 
-use crate::common::{Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SLACK, SOON, ms};
+use crate::common::{Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SLACK, SOON, begun, ms};
 use crate::support::{Cluster, Plan, RedisServer, SentinelSetup, eventually, unique_key};
 
 struct Pair {
@@ -39,14 +40,15 @@ impl Pair {
     }
 
     /// Stops replication, as just before the replica is promoted.
-    async fn part(&self) {
+    async fn stop_replication(&self) {
         run(&self.replica, &["REPLICAOF", "NO", "ONE"]).await;
     }
 
     /// Kills the primary, and returns a client of the promoted replica.
     fn fail_over(&self) -> LockClient {
         self.primary.kill();
-        LockClient::builder().url(self.replica.url()).build().unwrap()
+        let builder = LockClient::builder().url(self.replica.url());
+        builder.connect_timeout(LONG).response_timeout(LONG).build().unwrap()
     }
 }
 
@@ -107,11 +109,11 @@ async fn lock_that_the_replica_does_not_get_is_an_error_and_leaves_nothing() {
 async fn failover_to_a_replica_that_lags_forgets_a_lock_that_was_not_waited_for() {
     let pair = Pair::start().await;
     let client = pair.client(0);
-    pair.part().await;
+    pair.stop_replication().await;
     let first = client.on("forgotten").lease(ms(20_000)).acquire().await.unwrap();
     let new = pair.fail_over();
 
-    let second = new.on("forgotten").wait(ms(500)).acquire().await.unwrap();
+    let second = new.on("forgotten").wait(Duration::ZERO).acquire().await.unwrap();
 
     assert!(!first.is_lost() && !second.is_lost(), "this is what min_replicas is for");
 }
@@ -122,31 +124,26 @@ async fn failover_to_a_replica_that_lags_forgets_a_lock_that_was_not_waited_for(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failover_to_a_replica_that_was_waited_for_makes_no_two_holders() {
     let pair = Pair::start().await;
-    let (client, inside) = (pair.client(1), Inside::default());
+    let client = pair.client(1);
     let lease = ms(1_500);
-    let holder = tokio::spawn({
-        let (client, inside) = (client.clone(), inside.clone());
-        async move {
-            let body = |_| async move {
-                let _visit = inside.enter();
-                std::future::pending::<()>().await;
-            };
-            client.on("held").lease(lease).run(body).await
-        }
-    });
-    eventually("it is held", SOON, async || inside.now() == 1).await;
-    pair.part().await;
+    let (tell, told) = oneshot::channel();
+    let holder = begun(client.on("held").lease(lease), move |held| {
+        assert!(tell.send(held).is_ok(), "the test waits");
+        std::future::pending::<()>()
+    })
+    .await;
+    let first = told.await.unwrap();
+    pair.stop_replication().await;
     let error = client.on("late").wait(ms(400)).lease(lease).acquire().await.unwrap_err();
     assert_eq!(error.kind(), LockErrorKind::Backend, "{error}");
 
     let new = pair.fail_over();
-    let _late = new.on("late").wait(ms(500)).acquire().await.unwrap();
-    let meet = |_| async {
-        let _visit = inside.enter();
-    };
-    new.on("held").wait(ms(10_000)).run(meet).await.unwrap();
+    let _late = new.on("late").wait(Duration::ZERO).acquire().await.unwrap();
+    // Ask the hold, not its body: a lost body is not polled any more, but dropped only when its
+    // task has its turn.
+    let was_lost = new.on("held").wait(ms(10_000)).run(|_| async { first.is_lost() }).await;
 
-    assert_eq!((inside.most(), inside.total()), (1, 2));
+    assert!(was_lost.unwrap(), "two holders at once");
     let error = holder.await.unwrap().unwrap_err();
     assert_eq!(error.kind(), LockErrorKind::Lost { completed: false }, "{error}");
 }

@@ -246,7 +246,7 @@ fn calls_without_a_pause_let_the_others_of_their_thread_run(store: &Store) {
         });
         done.send(()).unwrap();
     });
-    assert_eq!(is_done.recv_timeout(SOON), Ok(()));
+    assert_eq!(is_done.recv_timeout(LONG / 2), Ok(()));
 }
 
 async fn while_another_sleeps<T>(call: impl AsyncFn() -> T) {

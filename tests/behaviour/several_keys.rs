@@ -4,7 +4,8 @@ use distlock::{LockClient, LockErrorKind, LockRequest};
 use tokio::time::Instant;
 
 use crate::common::{
-    ANSWERED, Inside, LONG, LockText, SOON, bound, freed, literal, ms, never_ends, queued,
+    ANSWERED, Inside, LONG, LockText, SOON, bound, connected, freed, literal, ms, never_ends,
+    queued,
 };
 use crate::support::{Store, eventually, on_every_store, unique_key};
 
@@ -80,7 +81,7 @@ async fn overlapping_sets_in_any_order_all_get_done(store: Store) {
 }
 
 async fn failing_leaves_none_of_them(store: Store) {
-    let ((a, b), client) = (keys(), store.client());
+    let ((a, b), client) = (keys(), connected(&store).await);
     let _guard = store.client().on(&b).acquire().await.unwrap();
 
     let error = on_all(&client, &[&a, &b]).wait(ANSWERED).acquire().await.unwrap_err();
@@ -104,8 +105,9 @@ async fn dropping_while_waiting_leaves_none_of_them(store: Store) {
 }
 
 async fn one_wait_bounds_them_all(store: Store) {
-    let ((a, b), client) = (keys(), store.client());
-    let (until_free, wait) = (ms(2_000), ms(3_000));
+    let ((a, b), client) = (keys(), connected(&store).await);
+    let until_free = ms(2_000);
+    let wait = until_free + ANSWERED;
     store.put_foreign(&a, "other program", Some(until_free)).await;
     store.put_foreign(&b, "other program", Some(ms(60_000))).await;
     let start = Instant::now();

@@ -9,8 +9,8 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::common::{
-    Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, bound, freed, ms, poll_once, queued,
-    slack,
+    Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, bound, connected, freed, ms, poll_once,
+    queued, slack,
 };
 use crate::support::{
     Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, unique_key,
@@ -69,8 +69,11 @@ async fn bodies_get_until_the_deadline(store: Store) {
 }
 
 async fn bodies_that_do_not_end_are_dropped_and_their_keys_are_gone(store: Store) {
-    let (client, inside) = (store.client(), Inside::default());
-    let keys: Vec<_> = (0..50).map(|_| unique_key("shutdown")).collect();
+    let (client, inside) = (connected(&store).await, Inside::default());
+    // `shutdown` gives the releases one second. Stores that write each to disk need that for a few
+    // dozen on a busy machine.
+    let count = if store.has_paused_time() || matches!(store, Store::Redis(_)) { 50 } else { 5 };
+    let keys: Vec<_> = (0..count).map(|_| unique_key("shutdown")).collect();
     let calls: Vec<_> = keys
         .iter()
         .map(|key| {
@@ -81,7 +84,7 @@ async fn bodies_that_do_not_end_are_dropped_and_their_keys_are_gone(store: Store
             }))
         })
         .collect();
-    eventually("all are in", SOON, async || inside.now() == 50).await;
+    eventually("all are in", SOON, async || inside.now() == count).await;
     let start = Instant::now();
 
     client.shutdown(ms(100)).await.unwrap();

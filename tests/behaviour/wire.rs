@@ -1,15 +1,18 @@
-//! What is sent to Redis, command by command.
+//! The traffic to Redis, command by command.
 
 use std::time::Duration;
 
 use distlock::{LockClient, LockScope};
 use futures_util::future::join_all;
 
-use crate::common::{ANSWERED, LONG, LockText, PAST_ONE_LEASE, RENEWED, ms, queued_at};
+use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, ms, queued_at};
 use crate::support::{CommandLog, RedisServer, unique_key};
 
 /// Long enough that no call here reaches a renewal.
 const LEASE: Duration = ms(12_000);
+
+/// The longest wait in which a queued waiter asks only once more, just before the end.
+const ONE_LOOK: Duration = ms(1_000);
 
 struct Scene {
     server: RedisServer,
@@ -108,7 +111,7 @@ async fn waiter_that_times_out_leaves_with_one_script() {
     let guard = client.on(key).lease(LONG).acquire().await.unwrap();
     let mark = log.mark();
 
-    other.on(key).wait(ANSWERED).acquire().await.unwrap_err();
+    other.on(key).wait(ONE_LOOK).acquire().await.unwrap_err();
     queued_at(server, key, 0).await;
 
     let sent: Vec<_> = log.since(mark).into_iter().filter(|sent| !sent.contains("ZCARD")).collect();
@@ -125,7 +128,7 @@ async fn waiters_of_one_client_ask_once_for_all_of_them() {
     let other = client_of(server).await;
     let mark = log.mark();
     let waiters: Vec<_> =
-        (0..40).map(|_| tokio::spawn(other.on(key).wait(ANSWERED).acquire())).collect();
+        (0..40).map(|_| tokio::spawn(other.on(key).wait(ONE_LOOK).acquire())).collect();
     for waiter in waiters {
         waiter.await.unwrap().unwrap_err();
     }

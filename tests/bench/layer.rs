@@ -1,4 +1,4 @@
-//! What the layer costs a request: the same handler with and without it, on both stores.
+//! The layer's cost per request: the same handler with and without it, on both stores.
 //!
 //! ```sh
 //! cargo bench -p distlock-bench --bench layer

@@ -1,4 +1,4 @@
-//! What operators read in their logs.
+//! The layer's log events.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

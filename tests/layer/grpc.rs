@@ -18,7 +18,7 @@ use tower::{Layer, ServiceBuilder};
 use crate::grpc_stock::stock::stock_client::StockClient;
 use crate::grpc_stock::stock::stock_server::{Stock, StockServer};
 use crate::grpc_stock::stock::{CountReply, CountRequest, DeductReply, DeductRequest};
-use crate::kit::{ANSWERED, Door, LONG, SOON, freed, hold};
+use crate::kit::{Door, LONG, QUEUED, SOON, connected, freed, hold};
 use crate::support::{Store, unique_key};
 
 /// A service that reports the key of the lock that it runs under.
@@ -102,7 +102,7 @@ async fn whole_server_and_single_service_can_be_locked() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refusal_is_a_status_that_says_when_to_try_again() {
     let (store, prefix) = (Store::redis(), unique_key("layer"));
-    let lock = layer(&store.client(), &prefix).wait(ANSWERED);
+    let lock = layer(&connected(&store).await, &prefix).wait(QUEUED);
     let service = lock.named_layer(StockServer::new(Probe(Door::open())));
     let mut client = connect(serve(Server::builder().add_service(service)).await).await;
     let holder = store.builder().lease(LONG).build().unwrap();

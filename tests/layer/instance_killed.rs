@@ -162,6 +162,6 @@ async fn instances_of_the_grpc_example_sell_each_item_once_though_one_is_killed(
         assert!(begun.elapsed() < Duration::from_secs(30));
     };
     assert_eq!(left, 59);
-    // Two thirds of ten seconds at least, had the last renewal been in time.
-    assert!(begun.elapsed() > Duration::from_secs(3), "the lease of the dead one was respected");
+    // If the last renewal was on time, at least two thirds of the 10 s lease remained at the kill.
+    assert!(begun.elapsed() > Duration::from_secs(3), "the killed instance's lease was respected");
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::response::IntoResponse;
 use bytes::Bytes;
-use distlock::{LockClient, LockGuard, LockKey};
+use distlock::{LockClient, LockClientBuilder, LockGuard, LockKey};
 use http::{HeaderMap, Request, StatusCode};
 use http_body_util::BodyExt;
 use tokio::sync::Semaphore;
@@ -77,6 +77,18 @@ where
 /// Acquires `key` with `client`, as a rival of the request under test.
 pub(crate) async fn hold(client: &LockClient, key: &str) -> LockGuard {
     client.lock(LockKey::literal(key.to_owned())).acquire().await.unwrap()
+}
+
+/// A builder whose timeouts outlast a stall. A request without a wait has a single try, which fails
+/// if connecting or the reply takes longer than they allow.
+pub(crate) fn patient(store: &Store) -> LockClientBuilder {
+    let slow = Duration::from_secs(20);
+    store.builder().connect_timeout(slow).response_timeout(slow)
+}
+
+/// A [`patient`] client that is connected, so that connecting takes nothing from a short wait.
+pub(crate) async fn connected(store: &Store) -> LockClient {
+    patient(store).wait(SOON).connect().await.unwrap()
 }
 
 /// A gate at which handlers wait until the test lets them continue.
@@ -173,6 +185,10 @@ pub(crate) const SOON: Duration = Duration::from_secs(5);
 
 /// A wait within which a store answers, however busy the machine is.
 pub(crate) const ANSWERED: Duration = Duration::from_secs(1);
+
+/// A wait within which a client also opens the connection for its waiters, and learns over it when
+/// the holder's lease ends.
+pub(crate) const QUEUED: Duration = Duration::from_secs(2);
 
 /// Long enough for a release to take effect, if there was any.
 pub(crate) const A_WHILE: Duration = Duration::from_millis(350);

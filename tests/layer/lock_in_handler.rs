@@ -10,7 +10,7 @@ use distlock::layer::LockLayer;
 use distlock::{HeldLock, LockClient, LockError, LockErrorKind, LockKey, OnLost, distributed_lock};
 use http::{Extensions, StatusCode};
 
-use crate::kit::{ask, hold, post};
+use crate::kit::{ask, hold, patient, post};
 use crate::support::{RedisServer, on_every_store, unique_key};
 
 on_every_store! {
@@ -104,7 +104,7 @@ async fn attributed(client: &LockClient) -> Result<&'static str, LockError> {
 on_every_store! {
     async fn error_of_an_attribute_is_answered_like_one_of_the_layer(store: Store) {
         // Use a unique namespace: the attribute's key is fixed, and tests share a server.
-        let client = store.builder().namespace(unique_key("layer")).build().unwrap();
+        let client = patient(&store).namespace(unique_key("layer")).build().unwrap();
         let inner = client.clone();
         let handler = move || {
             let client = inner.clone();

@@ -25,7 +25,7 @@ use tower::retry::{Policy, RetryLayer};
 use tower::{Layer, ServiceBuilder, ServiceExt, service_fn};
 use tower_http::timeout::TimeoutLayer;
 
-use crate::kit::{A_WHILE, Door, SOON, ask, freed, hold, post, with_header};
+use crate::kit::{A_WHILE, Door, SOON, ask, connected, freed, hold, post, with_header};
 use crate::support::{CommandLog, RedisServer, eventually, on_every_store, unique_key};
 
 /// A policy that retries on 503, each time only after the test allows it.
@@ -128,7 +128,7 @@ on_every_store! {
 on_every_store! {
     async fn retry_around_the_lock_also_tries_again_for_the_lock(store: Store) {
         let key = unique_key("layer");
-        let lock = LockLayer::new(&store.client(), key.clone()).wait(Duration::ZERO);
+        let lock = LockLayer::new(&connected(&store).await, key.clone()).wait(Duration::ZERO);
         // Turn the layer's rejections into 503, so that the policy retries them, and count them.
         let (refusals, retry) = (Arc::new(AtomicU64::new(0)), WhenTold::new());
         let refused = Arc::clone(&refusals);

@@ -9,8 +9,10 @@ use distlock::layer::LockLayer;
 use distlock::{HeldLock, LockClient, LockErrorKind, LockOptions};
 use http::{Request, Response, StatusCode};
 
-use crate::kit::{ANSWERED, Answer, Door, LONG, ask, grpc, hold, post, with_header};
-use crate::support::{RedisServer, on_every_store, unique_key};
+use crate::kit::{
+    Answer, Door, LONG, QUEUED, ask, connected, grpc, hold, patient, post, slack, with_header,
+};
+use crate::support::{RedisServer, Store, on_every_store, unique_key};
 
 async fn key_of(held: Option<HeldLock>) -> String {
     held.map_or_else(|| "unlocked".to_owned(), |held| held.key().to_owned())
@@ -51,23 +53,35 @@ fn seen(status: u16, headers: &[(&str, &str)], body: &str) -> Seen {
     Seen { status, headers, body: body.into() }
 }
 
-/// A lease that has nine to ten seconds left after a wait of `ANSWERED`, even on a busy machine.
-const TEN_SECONDS_LATER: Duration = ANSWERED.saturating_add(Duration::from_millis(9_800));
+/// A lease that has just under twenty seconds left after a wait of `QUEUED`. Its first renewal is
+/// due long after two such waits.
+const TWENTY_SECONDS_LATER: Duration = QUEUED.saturating_add(Duration::from_millis(19_800));
+
+/// Checks that `answer` asks to retry when that lease ends, and returns the header. It is exactly
+/// 20 if time is paused; otherwise the delays of a busy machine have used up some of the lease.
+fn retry_after(answer: &Answer, store: &Store) -> String {
+    let seconds = answer.header("retry-after").unwrap_or_else(|| panic!("{answer:?}"));
+    let expected = (20 - slack(store).as_secs())..=20;
+    assert!(expected.contains(&seconds.parse::<u64>().unwrap()), "{answer:?}");
+    seconds.to_owned()
+}
 
 on_every_store! {
     async fn busy_lock_is_423_and_aborted(store: Store): leases short {
         let key = unique_key("layer");
-        let app = app(LockLayer::new(&store.client(), key.clone()).wait(ANSWERED));
-        let holder = store.builder().lease(TEN_SECONDS_LATER).build().unwrap();
+        let app = app(LockLayer::new(&connected(&store).await, key.clone()).wait(QUEUED));
+        let holder = patient(&store).lease(TWENTY_SECONDS_LATER).build().unwrap();
         let _held = hold(&holder, &key).await;
 
+        let answer = ask(&app, post("/")).await;
+        let seconds = retry_after(&answer, &store);
         assert_eq!(
-            Seen::from(ask(&app, post("/")).await),
+            Seen::from(answer),
             seen(
                 423,
                 &[
                     ("content-type", "application/problem+json"),
-                    ("retry-after", "10"),
+                    ("retry-after", seconds.as_str()),
                     ("content-length", "169"),
                 ],
                 "{\"type\":\"urn:distlock:busy\",\"title\":\"Busy\",\"status\":423,\
@@ -86,7 +100,7 @@ on_every_store! {
         assert!(answer.header("grpc-status-details-bin").is_some());
         // For clients that retry by themselves.
         let pushback: i32 = answer.header("grpc-retry-pushback-ms").unwrap().parse().unwrap();
-        assert!((1..=9_800).contains(&pushback), "{pushback}");
+        assert!((1..=19_800).contains(&pushback), "{pushback}");
     }
 }
 
@@ -106,7 +120,7 @@ on_every_store! {
         let key = unique_key("layer");
         let _held = hold(&store.client(), &key).await;
 
-        let layer = LockLayer::new(&store.client(), key).wait(Duration::ZERO);
+        let layer = LockLayer::new(&connected(&store).await, key).wait(Duration::ZERO);
         expect(&app(layer), (423, "busy", "10")).await;
     }
 }
@@ -114,7 +128,7 @@ on_every_store! {
 on_every_store! {
     async fn full_queue_is_429_and_resource_exhausted(store: Store) {
         let key = unique_key("layer");
-        let client = store.client();
+        let client = connected(&store).await;
         let door = Door::closed();
         let app = slow_app(LockLayer::new(&client, key).max_waiters(0), &door);
         let first = tokio::spawn({
@@ -204,9 +218,10 @@ on_every_store! {
 
 on_every_store! {
     async fn hold_limit_is_503_and_deadline_exceeded(store: Store) {
-        let layer = LockLayer::new(&store.client(), unique_key("layer"))
-            .lease(Duration::from_millis(2_000))
-            .max_hold(Duration::from_millis(2_100));
+        // The lock must be renewed once to reach its limit, and two seconds are left for that.
+        let layer = LockLayer::new(&connected(&store).await, unique_key("layer"))
+            .lease(Duration::from_millis(3_000))
+            .max_hold(Duration::from_millis(3_100));
 
         expect(&slow_app(layer, &Door::closed()), (503, "hold-limit", "4")).await;
     }
@@ -285,7 +300,7 @@ on_every_store! {
 on_every_store! {
     async fn answers_name_key_and_owner_only_if_asked_to(store: Store) {
         let key = unique_key("layer\"");
-        let layer = LockLayer::new(&store.client(), key.clone()).wait(Duration::ZERO);
+        let layer = LockLayer::new(&connected(&store).await, key.clone()).wait(Duration::ZERO);
         let other = store.client();
         let _held = hold(&other, &key).await;
 
@@ -303,7 +318,7 @@ on_every_store! {
 on_every_store! {
     async fn answer_can_be_replaced(store: Store) {
         let key = unique_key("layer");
-        let layer = LockLayer::new(&store.client(), key.clone()).wait(Duration::ZERO);
+        let layer = LockLayer::new(&connected(&store).await, key.clone()).wait(Duration::ZERO);
         let layer = layer.on_rejected(|rejection| {
             let wants_german = rejection.headers().get("accept-language").is_some();
             let text = if wants_german { "Besetzt." } else { "System busy, please retry." };
@@ -324,7 +339,7 @@ on_every_store! {
 on_every_store! {
     async fn own_answer_may_start_from_the_usual_one(store: Store) {
         let key = unique_key("layer");
-        let layer = LockLayer::new(&store.client(), key.clone()).wait(Duration::ZERO);
+        let layer = LockLayer::new(&connected(&store).await, key.clone()).wait(Duration::ZERO);
         let layer = layer.on_rejected(|rejection| {
             let mut response = rejection.response();
             if !rejection.is_grpc() {
@@ -357,7 +372,7 @@ on_every_store! {
     async fn options_are_taken_over_as_a_whole(store: Store) {
         let key = unique_key("layer");
         let options = LockOptions::new().wait(Duration::ZERO);
-        let layer = LockLayer::new(&store.client(), key.clone()).options(options).name("n");
+        let layer = LockLayer::new(&connected(&store).await, key.clone()).options(options).name("n");
         let _held = hold(&store.client(), &key).await;
 
         assert_eq!(ask(&app(layer), post("/")).await.status, StatusCode::LOCKED);
@@ -366,14 +381,14 @@ on_every_store! {
 
 on_every_store! {
     async fn holder_of_this_very_process_is_known_as_well(store: Store): leases short {
-        let client = store.builder().lease(TEN_SECONDS_LATER).build().unwrap();
+        let client = patient(&store).lease(TWENTY_SECONDS_LATER).build().unwrap();
         let key = unique_key("layer");
         let _held = hold(&client, &key).await;
-        let layer = LockLayer::new(&client, key).wait(ANSWERED);
+        let layer = LockLayer::new(&client, key).wait(QUEUED);
 
         let answer = ask(&app(layer), post("/")).await;
 
         assert_eq!(answer.status, StatusCode::LOCKED);
-        assert_eq!(answer.header("retry-after"), Some("10"));
+        retry_after(&answer, &store);
     }
 }

@@ -8,7 +8,7 @@ use distlock::layer::{Deadline, LockLayer};
 use http::StatusCode;
 use tokio::time::Instant;
 
-use crate::kit::{ANSWERED, Door, LONG, ask, grpc, hold, post, slack, with_header};
+use crate::kit::{ANSWERED, Door, LONG, ask, connected, grpc, hold, post, slack, with_header};
 use crate::support::{CommandLog, RedisServer, on_every_store, unique_key};
 
 fn app(layer: LockLayer, door: &Door) -> Router {
@@ -21,7 +21,7 @@ on_every_store! {
     async fn grpc_timeout_cuts_the_wait(store: Store) {
         let key = unique_key("layer");
         let door = Door::open();
-        let app = app(LockLayer::new(&store.client(), key.clone()).wait(LONG), &door);
+        let app = app(LockLayer::new(&connected(&store).await, key.clone()).wait(LONG), &door);
         let _held = hold(&store.client(), &key).await;
 
         let begun = Instant::now();
@@ -40,7 +40,7 @@ on_every_store! {
 on_every_store! {
     async fn deadline_of_a_middleware_cuts_the_wait(store: Store) {
         let key = unique_key("layer");
-        let app = app(LockLayer::new(&store.client(), key.clone()).wait(LONG), &Door::open());
+        let app = app(LockLayer::new(&connected(&store).await, key.clone()).wait(LONG), &Door::open());
         let _held = hold(&store.client(), &key).await;
 
         let mut request = post("/");
@@ -58,7 +58,8 @@ on_every_store! {
 on_every_store! {
     async fn nearest_deadline_counts_and_a_far_one_changes_nothing(store: Store) {
         let key = unique_key("layer");
-        let layer = LockLayer::new(&store.client(), key.clone()).wait(ANSWERED);
+        let layer = LockLayer::new(&connected(&store).await, key.clone()).wait(ANSWERED);
+        let unhurried = app(layer.clone().wait(LONG), &Door::open());
         let app = app(layer, &Door::open());
         let _held = hold(&store.client(), &key).await;
 
@@ -66,8 +67,9 @@ on_every_store! {
         far.extensions_mut().insert(Deadline::after(Duration::MAX));
         assert_eq!(ask(&app, far).await.header("grpc-status"), Some("10"));
         let mut near = with_header(grpc("/"), "grpc-timeout", "1H");
-        near.extensions_mut().insert(Deadline::after(ANSWERED / 2));
-        assert_eq!(ask(&app, near).await.header("grpc-status"), Some("4"));
+        // The store must answer before the deadline, or it counts as unavailable.
+        near.extensions_mut().insert(Deadline::after(Duration::from_millis(1_500)));
+        assert_eq!(ask(&unhurried, near).await.header("grpc-status"), Some("4"));
         // `grpc-timeout` sets no deadline on a request that is not gRPC.
         let plain = with_header(post("/"), "grpc-timeout", "1n");
         assert_eq!(ask(&app, plain).await.status, StatusCode::LOCKED);
@@ -95,12 +97,12 @@ async fn request_whose_deadline_has_passed_is_not_worth_a_command() {
 on_every_store! {
     async fn deadline_does_not_end_a_handler_that_has_begun(store: Store) {
         let door = Door::closed();
-        let app = app(LockLayer::new(&store.client(), unique_key("layer")), &door);
+        let app = app(LockLayer::new(&connected(&store).await, unique_key("layer")), &door);
         let mut request = post("/");
-        request.extensions_mut().insert(Deadline::after(ANSWERED));
+        request.extensions_mut().insert(Deadline::after(2 * ANSWERED));
         let asked = tokio::spawn(async move { ask(&app, request).await });
         door.wait_for_entry(1).await;
-        tokio::time::sleep(ANSWERED).await;
+        tokio::time::sleep(2 * ANSWERED).await;
 
         door.let_in(1);
 

@@ -7,7 +7,7 @@ use distlock::layer::LockCallsLayer;
 use distlock::{LockClient, LockError, LockErrorKind, LockKey, LockOptions, lock_key};
 use tower::{Layer, ServiceExt, service_fn};
 
-use crate::kit::{Door, SOON, hold};
+use crate::kit::{Door, SOON, connected, hold};
 use crate::support::{eventually, on_every_store, unique_key};
 
 on_every_store! {
@@ -54,7 +54,7 @@ on_every_store! {
             }
         });
         let layer = LockCallsLayer::new(
-            &store.client(),
+            &connected(&store).await,
             move |(): &()| Ok::<_, LockError>(LockKey::literal(fixed.clone())),
             |error: LockError| Ok(error.kind()),
         );

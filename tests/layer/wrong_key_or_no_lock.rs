@@ -9,7 +9,7 @@ use distlock::layer::{LockLayer, RequestHead};
 use distlock::{HeldLock, LockClient, LockError, distributed_lock, lock_key};
 use http::{Method, StatusCode};
 
-use crate::kit::{Door, ask, get, hold, post, request, with_header};
+use crate::kit::{Door, ask, connected, get, hold, post, request, with_header};
 use crate::support::{CommandLog, RedisServer, on_every_store, unique_key};
 
 /// Answers with the key that the request is locked by.
@@ -254,6 +254,9 @@ async fn misspelt_parameter_names_those_that_exist() {
     }
     assert!(layer.check_path("/skus/{skuid}").is_ok());
     assert!(layer.check_path("/files/{*skuid}").is_ok());
+    assert!(layer.check_path("/sku_{skuid}").is_ok());
+    assert!(layer.check_path("/{{{skuid}").is_ok());
+    assert!(layer.check_path("/{{skuid}}").is_err(), "double braces are text");
     let mistaken = LockLayer::new(&client, "layer:$sku_id").check_path(path).unwrap_err();
     assert!(mistaken.to_string().contains("write `<sku_id>`"), "{mistaken}");
 }
@@ -284,7 +287,7 @@ async fn fallback_is_locked_if_the_layer_says_so() {
 
 on_every_store! {
     async fn condition_and_switch_leave_requests_unlocked(store: Store) {
-        let (client, key) = (store.client(), unique_key("layer"));
+        let (client, key) = (connected(&store).await, unique_key("layer"));
         let layer = LockLayer::new(&client, key.clone()).wait(Duration::ZERO);
         let not_get = |request: &RequestHead<'_>| request.method() != Method::GET;
         let app = |layer| Router::new().route("/", any(key_of).layer(layer));

@@ -1,4 +1,4 @@
-//! What an operator sees of locks: which series there are, and what each of them counts.
+//! The lock metrics: which series exist, and what each of them counts.
 //!
 //! Each test has its own thread-local recorder. With the memory store, everything happens on that
 //! thread.

@@ -1,4 +1,4 @@
-//! What the page answers to requests of any kind.
+//! The page's responses to requests of any kind.
 
 use std::time::Duration;
 

@@ -12,7 +12,7 @@ use redis::{FromRedisValue, RedisResult};
 use super::proxy::Proxy;
 use super::redis_server::{Data, RedisServer};
 
-/// A running cluster; dropping it stops its servers. Its methods block for a few milliseconds.
+/// A running cluster; dropping it stops its servers. Its methods block, some for seconds.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     /// The initial primaries, then their replicas in the same order.

@@ -45,8 +45,7 @@ impl CommandLog {
         let seen = Arc::new(Seen::default());
         let for_thread = Arc::clone(&seen);
         thread::spawn(move || {
-            // Not `lines()`: invalid UTF-8 must not end the log. It cannot occur, since `MONITOR`
-            // escapes its output, but an error here would be silent.
+            // Invalid UTF-8 would silently end the log, but `MONITOR` escapes its output.
             let mut line = String::new();
             while lines.read_line(&mut line).is_ok_and(|length| length > 0) {
                 if let Some(command) = command_of_client(line.trim_end()) {

@@ -4,7 +4,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -14,6 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
+use super::at_exit;
 use super::folder::server_folder;
 use super::port::free_port;
 use super::process::freeze;
@@ -22,7 +23,7 @@ use super::process::freeze;
 #[derive(Debug)]
 pub(crate) struct Etcd {
     members: Vec<Member>,
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 #[derive(Debug)]
@@ -93,27 +94,30 @@ impl Etcd {
             member.start();
             member
         });
-        let etcd = Self { members: members.collect(), _folder: folder };
+        let etcd = Self { members: members.collect(), folder };
         for at in 0..count {
             etcd.answers(at).await;
         }
         etcd
     }
 
-    /// The server that the tests of this process share. It ends with its last user.
+    /// The server that the tests of this process share. It runs until the process ends.
     pub(crate) fn shared() -> Arc<Self> {
-        static SHARED: Mutex<Weak<Etcd>> = Mutex::new(Weak::new());
-        let mut shared = SHARED.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-        shared.upgrade().unwrap_or_else(|| {
+        static SHARED: LazyLock<Arc<Etcd>> = LazyLock::new(|| {
             // On a thread of its own, since a test may already run in a runtime.
             let starting = std::thread::spawn(|| {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-                runtime.expect("a runtime").block_on(Self::start(&[]))
+                runtime.expect("a runtime").block_on(Etcd::start(&[]))
             });
-            let server = Arc::new(starting.join().expect("etcd starts"));
-            *shared = Arc::downgrade(&server);
-            server
-        })
+            let server = starting.join().expect("etcd starts");
+            at_exit::stop(
+                server.members[0].child().as_ref().expect("it runs"),
+                "KILL",
+                server.folder.path(),
+            );
+            Arc::new(server)
+        });
+        Arc::clone(&SHARED)
     }
 
     /// The URL for a client, with all members.

@@ -1,4 +1,5 @@
-//! The kit tests itself: a fault that does not happen would make every test that relies on it pass.
+//! Tests of the test support code. If it failed to inject a fault, every test that relies on that
+//! fault would pass without checking anything.
 
 #[path = "mod.rs"]
 mod support;

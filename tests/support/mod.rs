@@ -7,6 +7,7 @@
 // Every test binary includes the whole kit but uses only part of it.
 #![allow(dead_code, unused_imports, unused_macros)]
 
+mod at_exit;
 mod cluster;
 mod commands;
 #[cfg(feature = "etcd")]

@@ -5,13 +5,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{self, Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, LazyLock, Mutex, Once, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use tokio_postgres::{NoTls, SimpleQueryMessage, SimpleQueryRow};
 
-use super::storage;
+use super::{at_exit, storage};
 
 /// A running server with a Unix socket in its folder. It stops on drop.
 #[derive(Debug)]
@@ -19,19 +19,17 @@ pub(crate) struct PostgresServer {
     folder: PathBuf,
     settings: Vec<String>,
     process: Mutex<Child>,
-    pooler: OnceLock<Program>,
 }
 
 impl PostgresServer {
-    /// The server that the tests of this process share.
+    /// The server that the tests of this process share. It runs until the process ends.
     pub(crate) fn shared() -> Arc<Self> {
-        static SHARED: Mutex<Weak<PostgresServer>> = Mutex::new(Weak::new());
-        let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
-        shared.upgrade().unwrap_or_else(|| {
-            let server = Arc::new(Self::start());
-            *shared = Arc::downgrade(&server);
-            server
-        })
+        static SHARED: LazyLock<Arc<PostgresServer>> = LazyLock::new(|| {
+            let server = PostgresServer::start();
+            at_exit::stop(&server.process.lock().unwrap(), "INT", &server.folder);
+            Arc::new(server)
+        });
+        Arc::clone(&SHARED)
     }
 
     /// Starts a server on a Unix socket only, so it cannot collide with another test's port.
@@ -62,7 +60,7 @@ impl PostgresServer {
         assert!(made.expect("postgresql is installed").success());
         let settings: Vec<_> = settings.iter().map(ToString::to_string).collect();
         let process = Mutex::new(run(&folder, &settings));
-        let server = Self { folder, settings, process, pooler: OnceLock::new() };
+        let server = Self { folder, settings, process };
         server.wait();
         server
     }
@@ -87,10 +85,13 @@ impl PostgresServer {
         self.url_at(5432, database)
     }
 
-    /// Like [`url`](Self::url), but through a pooler that assigns a session per transaction.
-    pub(crate) fn pooled_url(&self, database: &str) -> String {
-        self.pooler.get_or_init(|| start_pooler(&self.folder));
-        let url = self.url_at(POOLER_PORT, database);
+    /// The URL of a database on the [shared](Self::shared) server, through a pooler that assigns a
+    /// session per transaction.
+    pub(crate) fn pooled_url(database: &str) -> String {
+        static POOLER: Once = Once::new();
+        let server = Self::shared();
+        POOLER.call_once(|| at_exit::stop(&start_pooler(&server.folder), "KILL", &server.folder));
+        let url = server.url_at(POOLER_PORT, database);
         eventually("the pooler answers", || try_query(&url, "SELECT 1").is_ok());
         url
     }
@@ -110,20 +111,9 @@ impl PostgresServer {
 
 impl Drop for PostgresServer {
     fn drop(&mut self) {
-        drop(self.pooler.take());
         let process = self.process.get_mut().unwrap_or_else(PoisonError::into_inner);
         stop(process);
         let _ = fs::remove_dir_all(&self.folder);
-    }
-}
-
-/// A child process that is stopped on drop.
-#[derive(Debug)]
-struct Program(Child);
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        stop(&mut self.0);
     }
 }
 
@@ -138,7 +128,7 @@ fn run(folder: &Path, settings: &[String]) -> Child {
     log_to(&mut server, &folder.join("log")).spawn().unwrap()
 }
 
-fn start_pooler(folder: &Path) -> Program {
+fn start_pooler(folder: &Path) -> Child {
     let settings = folder.join("pgbouncer.ini");
     let folder = folder.display();
     let text = format!(
@@ -150,7 +140,7 @@ fn start_pooler(folder: &Path) -> Program {
     let mut pooler = as_postgres(Path::new("pgbouncer"));
     let pooler = pooler.arg(&settings);
     let log = settings.with_extension("log");
-    Program(log_to(pooler, &log).spawn().expect("pgbouncer is installed"))
+    log_to(pooler, &log).spawn().expect("pgbouncer is installed")
 }
 
 fn log_to<'a>(program: &'a mut Command, path: &Path) -> &'a mut Command {

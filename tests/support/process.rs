@@ -128,7 +128,7 @@ impl Orders {
     }
 
     pub(crate) fn number(&self, name: &str) -> u64 {
-        self.text(name).parse().unwrap_or_else(|_| panic!("order {name:?} is no number"))
+        self.text(name).parse().unwrap_or_else(|_| panic!("order {name:?} is not a number"))
     }
 
     /// Waits for a word from the test. Blocks.

@@ -34,7 +34,7 @@ pub(crate) struct RedisServer {
 /// Environment variables.
 type Environment = Vec<(&'static str, PathBuf)>;
 
-/// What a restart does with the data.
+/// The effect of a restart on the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Data {
     /// The server reloads its data from disk: all of it, if [`RedisServer::durable`].

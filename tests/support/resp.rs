@@ -1,5 +1,5 @@
-//! As much of the Redis protocol as the proxy and the command log need: where a frame ends, what
-//! words a request has, and whether a frame from the server answers a request.
+//! As much of the Redis protocol as the proxy needs: where a frame ends, what words a request has,
+//! and whether a frame from the server answers a request.
 
 /// The length of the first complete frame in `bytes`, RESP2, RESP3 or an inline request; `None` if it
 /// is not complete yet.

@@ -21,7 +21,7 @@ use super::zookeeper_server::ZookeeperServer;
 #[derive(Debug)]
 pub(crate) enum StoreServer {
     Redis(RedisServer),
-    Quorum([RedisServer; 3]),
+    Quorum(Box<[RedisServer; 3]>),
     #[cfg(feature = "postgres")]
     Postgres(PostgresServer, SocketAddr),
     #[cfg(feature = "mysql")]
@@ -54,7 +54,7 @@ impl StoreServer {
         Some(match name {
             "redis" => Self::Redis(RedisServer::start()),
             // A node that forgets its locks at a restart lets a second holder in.
-            "quorum" => Self::Quorum([(); 3].map(|()| RedisServer::durable())),
+            "quorum" => Self::Quorum(Box::new([(); 3].map(|()| RedisServer::durable()))),
             #[cfg(feature = "postgres")]
             "postgres" => {
                 let port = free_port();

@@ -167,6 +167,13 @@ pub(crate) fn run(test: Pin<Box<dyn Future<Output = ()>>>, has_paused_time: bool
     runtime.enable_all().build().expect("a runtime").block_on(test);
 }
 
+/// A builder for a client of a database or a coordination service. On a busy machine, connecting
+/// to one or its reply can take longer than the default timeouts allow.
+fn patient(url: &str) -> LockClientBuilder {
+    let slow = Duration::from_secs(20);
+    LockClient::builder().url(url).connect_timeout(slow).response_timeout(slow)
+}
+
 /// A store, as the test sees it.
 #[derive(Clone, Debug)]
 pub(crate) enum Store {
@@ -198,7 +205,7 @@ pub(crate) trait OtherStore: Debug + Send + Sync {
     }
 
     /// With a `ttl`, makes `value` the owner of `key`, replacing any holder (needs `leases`).
-    /// Without a `ttl`, sets `key` to a string that is not a lock (needs `foreign`).
+    /// Without a `ttl`, sets `key` to a value that never expires (needs `foreign`).
     async fn put_foreign(&self, _key: &str, _value: &str, _ttl: Option<Duration>) {
         panic!("the test needs `leases` or `foreign`, and does not say so");
     }
@@ -276,7 +283,7 @@ impl Store {
         }
     }
 
-    /// Overwrites `key` with a string, as another program could.
+    /// Overwrites `key` with the owner `value`, as another program could.
     pub(crate) async fn put_foreign(&self, key: &str, value: &str, ttl: Option<Duration>) {
         match self {
             Self::Memory(store) => store.insert_foreign(key, value, ttl),

@@ -1,4 +1,4 @@
-//! What differs between the servers that the tests can run on.
+//! Differences between the servers that the tests can run on.
 
 use std::process::Command;
 use std::sync::OnceLock;

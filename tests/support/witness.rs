@@ -6,10 +6,10 @@
 //! locked call, taken before the library checked the lock. This separates the faults that a lock
 //! must prevent from those that no lock can:
 //!
-//! - a tick after another body's enter is an **overlap**, and so is any tick from a poll that began
-//!   after the local deadline;
-//! - unless the process was frozen within that very poll: such a tick is counted apart. No lock can
-//!   prevent it; a fenced storage refuses its write.
+//! - a tick after a later body has started is an **overlap**, and so is any tick from a poll that
+//!   began after the local deadline;
+//! - a tick of the first kind is counted separately if the process was frozen within its poll. No
+//!   lock can prevent it; a fenced storage refuses its write.
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -73,7 +73,7 @@ pub(crate) struct Testimony {
     pub(crate) most_at_once: usize,
     /// A description of each overlap. Must be empty.
     pub(crate) overlaps: Vec<String>,
-    /// Ticks from inside a poll in which the process was frozen, after another body's enter.
+    /// Ticks from inside a poll in which the process was frozen, after a later body had started.
     pub(crate) frozen_ticks: usize,
     /// Writes with a token lower than one seen before, which a fenced storage refuses.
     pub(crate) refused_writes: usize,
@@ -129,14 +129,14 @@ impl Witness {
         self.seen.state().words.iter().filter(|said| *said == word).count()
     }
 
-    /// Waits until a body of `process` has ticked after its `count`-th enter.
+    /// Waits until `count` bodies of `process` have started.
     pub(crate) fn wait_for_body(&self, process: u32, count: usize) {
         self.wait(&format!("body {count} of process {process}"), |state| {
             state.bodies_of(process) >= count
         });
     }
 
-    /// Waits until `process` has run `count` more bodies than it has so far.
+    /// Waits until `process` has started `count` more bodies than it has so far.
     pub(crate) fn wait_for_more_bodies(&self, process: u32, count: usize) {
         let so_far = self.seen.state().bodies_of(process);
         self.wait_for_body(process, so_far + count);

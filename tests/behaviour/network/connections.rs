@@ -47,7 +47,7 @@ async fn dead_connection_is_replaced_however_early_the_callers_leave() {
 fn single_try_is_not_spent_on_a_connection_that_ended_while_idle() {
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     let scene = Scene::new();
-    let client = scene.builder().build().unwrap();
+    let client = scene.patient().build().unwrap();
 
     for round in 0..10 {
         let tried = runtime.block_on(async {

@@ -14,7 +14,7 @@ use distlock::{LockClient, LockClientBuilder};
 use redis::AsyncCommands;
 use tokio::time::Instant;
 
-use crate::common::{LockText, SOON, literal, ms};
+use crate::common::{LONG, LockText, SOON, literal, ms};
 use crate::support::{Proxy, RedisServer, eventually, unique_key};
 
 /// A timeout that detects a lost reply quickly, but rarely fires on a merely busy machine.
@@ -42,6 +42,11 @@ impl Scene {
             .url(self.proxy.url())
             .response_timeout(RESPONSE)
             .connect_timeout(RESPONSE)
+    }
+
+    /// A builder for tests that lose no reply, where a timeout could only fire on a busy machine.
+    fn patient(&self) -> LockClientBuilder {
+        self.builder().response_timeout(LONG).connect_timeout(LONG)
     }
 
     /// A client behind the proxy, with its connections already open.

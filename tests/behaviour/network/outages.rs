@@ -131,7 +131,7 @@ async fn waiters_of_very_many_keys_all_learn_of_an_outage() {
     let client = scene.warm(scene.builder().connect_timeout(ms(2_000))).await;
     let (holder, wait) = (scene.direct(), ms(16_000));
     let keys: Vec<_> = (0..1000).map(|i| format!("{}:{i}", scene.key)).collect();
-    let held = join_all(keys.iter().map(|key| holder.on(key).acquire())).await;
+    let held = join_all(keys.iter().map(|key| holder.on(key).wait(LONG).acquire())).await;
     assert!(held.iter().all(Result::is_ok));
     let calls = keys.iter().map(|key| tokio::spawn(client.on(key).wait(wait).acquire()));
     let calls: Vec<_> = calls.collect();

@@ -11,7 +11,7 @@ use crate::support::{CommandLog, acquire_command};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refusals_that_pass_are_outwaited() {
     let scene = Scene::new();
-    let client = scene.client().await;
+    let client = scene.warm(scene.patient()).await;
     for answer in [
         "-LOADING Redis is loading the dataset in memory",
         "-BUSY Redis is busy running a script",
@@ -49,7 +49,7 @@ async fn refusals_that_pass_are_outwaited() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn server_that_takes_no_writes_is_told_without_a_storm() {
     let scene = Scene::new();
-    let client = scene.client().await;
+    let client = scene.warm(scene.patient()).await;
     let mut connection = scene.server.connection().await;
     let set = |count: u32| {
         let mut command = redis::cmd("CONFIG");

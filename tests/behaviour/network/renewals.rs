@@ -71,12 +71,17 @@ async fn renewal_that_is_refused_for_a_moment_is_tried_again() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn client_connects_for_renewals_as_soon_as_a_short_lease_begins() {
     let scene = Scene::new();
-    let client = scene.builder().build().unwrap();
+    let client = scene.patient().build().unwrap();
 
     let guard = client.on(&scene.key).lease(ms(2_500)).acquire().await.unwrap();
     guard.release().await.unwrap();
 
-    let connected = async || scene.proxy.connections() == 2;
+    // There may be more than two: a reply that is 100 ms late makes the client probe the server on
+    // another connection. Only the driver's connection subscribes.
+    let connected = async || {
+        let subscribes = |request: &String| request.starts_with("SUBSCRIBE");
+        scene.proxy.connections() >= 2 && scene.proxy.requests().iter().any(subscribes)
+    };
     eventually("it has a connection for renewals beside the caller's", SOON, connected).await;
 }
 
@@ -85,8 +90,11 @@ async fn client_connects_for_renewals_as_soon_as_a_short_lease_begins() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lease_too_short_for_its_renewal_does_not_cost_the_others_their_connection() {
     let scene = Scene::new();
-    let client = scene.warm(scene.builder().response_timeout(LONG)).await;
-    scene.proxy.delay_replies(ms(50));
+    let client = scene.warm(scene.patient()).await;
+    // After three round trips of silence the client rightly opens another connection. With a long
+    // round trip, a busy machine does not add that much.
+    let trip = ms(200);
+    scene.proxy.delay_replies(trip);
     let long = client.on(&scene.key).lease(RENEWED).acquire().await.unwrap();
     // Wait for one renewal, so that the driver is connected and has measured the round trip.
     eventually("it is to be renewed", SOON, async || long.remaining() < ms(2_400)).await;
@@ -95,7 +103,7 @@ async fn lease_too_short_for_its_renewal_does_not_cost_the_others_their_connecti
 
     // On a busy machine the first answers may come too late for so short a lease.
     let short = loop {
-        if let Ok(guard) = client.on("short").lease(ms(160)).wait(LONG).acquire().await {
+        if let Ok(guard) = client.on("short").lease(trip * 16 / 5).wait(LONG).acquire().await {
             break guard;
         }
     };

@@ -127,8 +127,11 @@ async fn cancelled_call_over_a_slow_network_is_settled_by_one_answer() {
     let scene = Scene::new();
     let client = scene.warm(scene.builder().response_timeout(ms(1_000))).await;
     scene.proxy.delay_replies(ms(180));
-    let call = client.on(&scene.key).lease(ms(20_000)).acquire();
-    assert!(tokio::time::timeout(ms(50), call).await.is_err());
+    let mut call = Box::pin(client.on(&scene.key).lease(ms(20_000)).acquire());
+    assert!(poll_once(call.as_mut()).await.is_pending());
+    // Not a `timeout`: one that fires late polls the call again, and finds the reply.
+    tokio::time::sleep(ms(50)).await;
+    drop(call);
     scene.freed().await;
     let log = CommandLog::start(&scene.server);
 

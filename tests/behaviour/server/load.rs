@@ -117,8 +117,13 @@ async fn many_keys_cost_two_connections_and_leave_nothing() {
         .collect();
     queued_at(&server, &keys[199], 1).await;
     let mut connection = server.connection().await;
-    let list: String = redis::cmd("CLIENT").arg("LIST").query_async(&mut connection).await.unwrap();
-    assert!(list.lines().count() <= 6, "{list}");
+    // After a slow reply a client probes the server on another connection, which ends by itself.
+    eventually("a handful of connections serve all waiters", SOON, async || {
+        let list: String =
+            redis::cmd("CLIENT").arg("LIST").query_async(&mut connection).await.unwrap();
+        list.lines().count() <= 6
+    })
+    .await;
     drop(guards);
     for waiter in waiters {
         waiter.await.unwrap().unwrap();

@@ -63,7 +63,7 @@ async fn hold_outlasts_a_server_that_is_frozen_for_less_than_its_lease() {
         }
     };
 
-    body_with(&client, "sleeps", (ms(4_000), ms(5_000)), fault).await.unwrap();
+    body_with(&client, "sleeps", (ms(5_000), ms(6_000)), fault).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,7 +7,7 @@ use distlock::LockErrorKind;
 use tokio::time::Instant;
 
 use crate::common::{
-    ANSWERED, Inside, LONG, LockText, bound, freed, literal, ms, poll_once, slack,
+    ANSWERED, Inside, LONG, LockText, bound, connected, freed, literal, ms, poll_once, slack,
 };
 use crate::support::{Store, on_every_store, unique_key};
 
@@ -25,9 +25,10 @@ on_every_store! {
 async fn wait_of_zero_is_one_try(store: Store) {
     let key = unique_key("zero");
     let guard = store.client().on(&key).acquire().await.unwrap();
+    let client = connected(&store).await;
     let start = Instant::now();
 
-    let error = store.client().on(&key).wait(Duration::ZERO).acquire().await.unwrap_err();
+    let error = client.on(&key).wait(Duration::ZERO).acquire().await.unwrap_err();
 
     assert_eq!(error.kind(), LockErrorKind::Timeout);
     assert_eq!(error.owner(), Some(guard.owner()));
@@ -37,7 +38,7 @@ async fn wait_of_zero_is_one_try(store: Store) {
 async fn wait_is_a_hard_bound(store: Store) {
     let (key, inside) = (unique_key("bound"), Inside::default());
     let _guard = store.client().on(&key).acquire().await.unwrap();
-    let client = store.client();
+    let client = connected(&store).await;
     assert!(client.holder(literal(&key)).await.unwrap().is_some(), "connected");
     for wait in [ms(20), ms(200), ANSWERED] {
         let start = Instant::now();
@@ -61,7 +62,7 @@ async fn timeout_says_key_owner_time_and_when_to_come_back(store: Store) {
     let holder = store.builder().instance("till-3").build().unwrap();
     let guard = holder.on(&key).lease(LONG).acquire().await.unwrap();
 
-    let error = store.client().on(&key).wait(ANSWERED).acquire().await.unwrap_err();
+    let error = connected(&store).await.on(&key).wait(ANSWERED).acquire().await.unwrap_err();
 
     assert_eq!(error.kind(), LockErrorKind::Timeout);
     assert_eq!(error.key(), Some(&*key));
@@ -108,7 +109,7 @@ async fn full_queue_refuses_at_once(store: Store) {
 async fn queue_for_nobody_refuses_at_once(store: Store) {
     let key = unique_key("full-at-zero");
     let guard = store.client().on(&key).acquire().await.unwrap();
-    let client = store.client();
+    let client = connected(&store).await;
     let start = Instant::now();
 
     let error = client.on(&key).max_waiters(0).wait(LONG).acquire().await.unwrap_err();
@@ -150,17 +151,21 @@ async fn time_out_and_grant_at_the_same_moment_leave_nothing(store: Store) {
 /// A call that times out in the middle of a hand-over reports contention, not a failed store.
 async fn time_out_under_contention_is_no_failure_of_the_store(store: Store) {
     let (key, inside) = (unique_key("contended"), Inside::default());
-    let clients = [store.client(), store.client()];
+    let clients = [connected(&store).await, connected(&store).await];
     for client in &clients {
         client.on(&key).run(|_| async {}).await.unwrap();
     }
+    // A wait in which the store never answers rightly ends with `Backend`. So a real server needs a
+    // longer wait, and more callers to keep the queue longer than the wait.
+    let wait = bound(&store, ms(200), ANSWERED);
+    let callers: usize = if store.has_paused_time() { 12 } else { 120 };
     let end = Instant::now() + ms(2_000);
-    let tasks: Vec<_> = (0..12_usize)
+    let tasks: Vec<_> = (0..callers)
         .map(|number| {
             let (client, key, inside) = (clients[number % 2].clone(), key.clone(), inside.clone());
             tokio::spawn(async move {
                 while Instant::now() < end {
-                    let call = client.on(&key).wait(ms(200)).run(|_| async {
+                    let call = client.on(&key).wait(wait).run(|_| async {
                         let _visit = inside.enter();
                         tokio::time::sleep(ms(25)).await;
                     });

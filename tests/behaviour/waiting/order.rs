@@ -8,7 +8,9 @@ use std::time::Duration;
 use distlock::LockClient;
 use tokio::time::Instant;
 
-use crate::common::{Inside, LONG, LockText, SOON, WOKEN, bound, ms, poll_once, queued};
+use crate::common::{
+    Inside, LONG, LockText, SLACK, SOON, WOKEN, bound, connected, ms, poll_once, queued,
+};
 use crate::support::{Store, eventually, on_every_store, unique_key};
 
 on_every_store! {
@@ -19,6 +21,12 @@ on_every_store! {
     many_waiters_of_many_clients_are_never_inside_together,
     other_client_gets_its_turn_beside_a_busy_one: order,
     other_client_is_not_starved_by_a_busy_one,
+}
+
+/// A client whose grants last long enough on a busy machine. A waiter that does not claim its grant
+/// in time rightly loses its turn.
+fn unhurried(store: &Store) -> LockClient {
+    store.builder().claim_lease(bound(store, ms(500), SLACK)).build().unwrap()
 }
 
 /// Queues one waiter per client, in order. Each records its number when it gets the lock.
@@ -43,7 +51,7 @@ async fn queue_up(
 }
 
 async fn waiters_of_one_client_are_served_in_order_of_arrival(store: Store) {
-    let (key, client) = (unique_key("fifo"), store.client());
+    let (key, client) = (unique_key("fifo"), unhurried(&store));
     let guard = client.on(&key).acquire().await.unwrap();
     let order = Arc::new(Mutex::new(Vec::new()));
     // Poll each waiter once, in order, to put it in the client's queue.
@@ -70,9 +78,9 @@ async fn waiters_of_one_client_are_served_in_order_of_arrival(store: Store) {
 
 async fn clients_are_served_in_order_of_arrival(store: Store) {
     let key = unique_key("fair");
-    let guard = store.client().on(&key).acquire().await.unwrap();
+    let guard = unhurried(&store).on(&key).acquire().await.unwrap();
     let order = Arc::new(Mutex::new(Vec::new()));
-    let clients: Vec<_> = (0..5).map(|_| store.client()).collect();
+    let clients: Vec<_> = (0..5).map(|_| unhurried(&store)).collect();
     let tasks = queue_up(&store, &key, &clients, &order).await;
 
     guard.release().await.unwrap();
@@ -106,8 +114,8 @@ async fn waiters_that_leave_do_not_hold_up_the_others(store: Store) {
 
 async fn local_waiter_inherits_the_place_of_the_first_one(store: Store) {
     let key = unique_key("inherit");
-    let guard = store.client().on(&key).acquire().await.unwrap();
-    let (early, late) = (store.client(), store.client());
+    let guard = unhurried(&store).on(&key).acquire().await.unwrap();
+    let (early, late) = (unhurried(&store), unhurried(&store));
     let order = Arc::new(Mutex::new(Vec::new()));
     let waiter = |client: &LockClient, name: &'static str| {
         let (request, order) = (client.on(&key).wait(LONG), Arc::clone(&order));
@@ -168,7 +176,7 @@ async fn other_client_is_not_starved_by_a_busy_one(store: Store) {
 
 async fn gets_in_beside_a_busy_client(store: &Store, within: Duration) {
     let (key, inside) = (unique_key("turns"), Inside::default());
-    let (busy, other) = (store.client(), store.client());
+    let (busy, other) = (store.client(), connected(store).await);
     let tasks: Vec<_> = (0..6)
         .map(|_| {
             let (busy, key, inside) = (busy.clone(), key.clone(), inside.clone());

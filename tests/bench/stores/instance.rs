@@ -20,7 +20,7 @@ pub(crate) struct Instance {
     _folder: TempDir,
 }
 
-/// What an instance does.
+/// An instance's role in a measurement.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Role {
     /// Holds the lock until it is lost.

@@ -1,4 +1,4 @@
-//! What a lock costs on each store, and how long others wait when its holder is in trouble.
+//! The cost of a lock on each store, and how long others wait when its holder fails.
 //!
 //! ```sh
 //! cargo bench --all-features --bench stores                # all stores: three minutes

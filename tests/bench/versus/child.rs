@@ -15,7 +15,7 @@ pub(crate) struct Child {
     output: BufReader<ChildStdout>,
 }
 
-/// What a child measured: rows of numbers by name.
+/// A child's measurements: rows of numbers by name.
 #[derive(Debug, Default)]
 pub(crate) struct Report(BTreeMap<String, Vec<Vec<f64>>>);
 

@@ -1,4 +1,4 @@
-//! What a child process is told to do.
+//! The instructions for a child process.
 
 use std::collections::BTreeMap;
 

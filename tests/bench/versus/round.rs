@@ -5,7 +5,7 @@ use crate::child::{Child, Report};
 use crate::job::Job;
 use crate::monitor::Monitor;
 
-/// What a round is for.
+/// The purpose of a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Round {
     /// Commands are counted, which costs the server time.

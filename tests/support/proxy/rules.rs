@@ -44,9 +44,9 @@ pub(super) struct Rules {
     pub(super) forget_idle: Option<Duration>,
     pub(super) requests: Vec<String>,
     next: Vec<(Vec<String>, RequestFault)>,
-    /// Whether a rule was added that delays or holds a single request or reply. Every `PING` is
-    /// then cut, because the library considers a slow connection dead if a `PING` succeeds on
-    /// another connection.
+    /// Whether a rule was added that delays or holds a single request or reply. Until `heal`, a
+    /// `PING` then cuts its connection, because the library considers a slow connection dead if a
+    /// `PING` succeeds on another connection.
     is_slow: bool,
     /// Fake replies for all matching requests, until `heal`.
     replies: Vec<(Vec<String>, Vec<u8>)>,

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use distlock::{LockClient, LockClientBuilder};
+use distlock::LockClientBuilder;
 
 use super::super::etcd_server::Etcd;
-use super::{OtherStore, Store};
+use super::{OtherStore, Store, patient};
 
 impl Store {
     pub(crate) fn etcd() -> Self {
@@ -18,7 +18,7 @@ impl Store {
 #[async_trait]
 impl OtherStore for Etcd {
     fn builder(&self) -> LockClientBuilder {
-        LockClient::builder().url(self.url())
+        patient(&self.url())
     }
 
     async fn owner_of(&self, key: &str) -> Option<String> {

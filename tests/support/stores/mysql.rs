@@ -5,11 +5,11 @@ use std::thread;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use distlock::{LockClient, LockClientBuilder};
+use distlock::LockClientBuilder;
 use tokio::runtime::Builder;
 
 use super::super::mariadb::{MariadbServer, Rows, run};
-use super::{OtherStore, Store};
+use super::{OtherStore, Store, patient};
 
 /// The URL of a database with the tables of distlock.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub(crate) fn mysql_url() -> &'static str {
         let server = MariadbServer::shared();
         run(&server.url("mysql"), "CREATE DATABASE locks");
         let url = server.url("locks");
-        let client = LockClient::builder().url(&url).build().unwrap();
+        let client = patient(&url).build().unwrap();
         // On a thread of its own, since the caller may be on a runtime.
         let migrating = thread::spawn(move || {
             let runtime = Builder::new_current_thread().enable_all().build().unwrap();
@@ -51,7 +51,7 @@ impl Database {
 #[async_trait]
 impl OtherStore for Database {
     fn builder(&self) -> LockClientBuilder {
-        LockClient::builder().url(self.0)
+        patient(self.0)
     }
 
     async fn owner_of(&self, key: &str) -> Option<String> {

@@ -1,24 +1,27 @@
 //! Locks in PostgreSQL: one database for all tests of a process.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use distlock::{LockClient, LockClientBuilder};
+use distlock::LockClientBuilder;
 use tokio::runtime::Builder;
 
 use super::super::postgres_server::{PostgresServer, query};
-use super::{OtherStore, Store};
+use super::{OtherStore, Store, patient};
 
 #[derive(Debug)]
 struct Database(Arc<PostgresServer>);
 
 impl Store {
     pub(crate) fn postgres() -> Self {
+        static TABLES: Once = Once::new();
         let database = Database(PostgresServer::shared());
-        let client = database.builder().connect_timeout(Duration::from_secs(20)).build().unwrap();
-        let runtime = Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(client.migrate()).unwrap();
+        TABLES.call_once(|| {
+            let client = database.builder().build().unwrap();
+            let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+            runtime.block_on(client.migrate()).unwrap();
+        });
         Self::Other(Arc::new(database))
     }
 }
@@ -33,7 +36,7 @@ impl Database {
 #[async_trait]
 impl OtherStore for Database {
     fn builder(&self) -> LockClientBuilder {
-        LockClient::builder().url(self.0.url("postgres"))
+        patient(&self.0.url("postgres"))
     }
 
     async fn owner_of(&self, key: &str) -> Option<String> {

@@ -1,74 +1,44 @@
 //! Locks in ZooKeeper: a path of its own for each test, on a server that the tests of this process share.
 
-use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use distlock::{LockClient, LockClientBuilder};
+use distlock::LockClientBuilder;
 use percent_encoding::percent_decode_str;
 use tokio::runtime::{Builder, Runtime};
 use zookeeper_client::{Client, Error};
 
 use super::super::ZookeeperServer;
-use super::{OtherStore, Store};
+use super::{OtherStore, Store, patient};
 
 #[derive(Debug)]
 struct LockPath {
-    shared: Arc<Shared>,
     root: String,
-}
-
-/// The server, and a session for inspecting it.
-struct Shared {
-    server: ZookeeperServer,
-    observer: Client,
-    /// The runtime that drives the session of `observer`. Taken in `drop`.
-    home: Option<Runtime>,
 }
 
 impl Store {
     pub(crate) fn zookeeper() -> Self {
         static PATHS: AtomicUsize = AtomicUsize::new(0);
+        LazyLock::force(&OBSERVER);
         let root = format!("/locks-{}", PATHS.fetch_add(1, Ordering::Relaxed));
-        Self::Other(Arc::new(LockPath { shared: Shared::get(), root }))
+        Self::Other(Arc::new(LockPath { root }))
     }
 }
 
-impl Shared {
-    /// Returns the shared server, which stops when its last user drops it.
-    fn get() -> Arc<Self> {
-        static SHARED: Mutex<Weak<Shared>> = Mutex::new(Weak::new());
-        let mut shared = SHARED.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-        shared.upgrade().unwrap_or_else(|| {
-            let started = Arc::new(Self::start());
-            *shared = Arc::downgrade(&started);
-            started
-        })
-    }
-
-    fn start() -> Self {
-        let server = ZookeeperServer::start();
-        let home = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let observer = home.block_on(Client::connect(&server.address())).unwrap();
-        Self { server, observer, home: Some(home) }
-    }
-}
-
-impl Drop for Shared {
-    fn drop(&mut self) {
-        // The last user may be a task, where nothing may block.
-        if let Some(home) = self.home.take() {
-            home.shutdown_background();
-        }
-    }
-}
+/// A session for inspecting the server, and the runtime that drives it.
+static OBSERVER: LazyLock<(Client, Runtime)> = LazyLock::new(|| {
+    let home = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    // All tests need this session, so it must outlast any stall.
+    let connector = Client::connector().with_session_timeout(Duration::from_secs(300));
+    (home.block_on(connector.connect(&ZookeeperServer::shared().address())).unwrap(), home)
+});
 
 impl LockPath {
     /// The paths of the nodes in the queue of `key`, the holder's first.
     async fn queue(&self, key: &str) -> Vec<String> {
-        let observer = &self.shared.observer;
+        let observer = &OBSERVER.0;
         observer.sync("/").await.unwrap();
         for name in there(observer.list_children(&self.root).await).unwrap_or_default() {
             let directory = format!("{}/{name}", self.root);
@@ -94,10 +64,9 @@ fn there<T>(answer: Result<T, Error>) -> Option<T> {
 #[async_trait]
 impl OtherStore for LockPath {
     fn builder(&self) -> LockClientBuilder {
-        let url = format!("zookeeper://{}{}?session=60s", self.shared.server.address(), self.root);
-        // Long timeouts: on a busy machine each request waits for nine threads, five of them in the
-        // JVM.
-        LockClient::builder().url(url).connect_timeout(SLOW).response_timeout(SLOW)
+        let url =
+            format!("zookeeper://{}{}?session=60s", ZookeeperServer::shared().address(), self.root);
+        patient(&url)
     }
 
     async fn owner_of(&self, key: &str) -> Option<String> {
@@ -108,19 +77,11 @@ impl OtherStore for LockPath {
 
     async fn remove(&self, key: &str) {
         if let Some(holder) = self.queue(key).await.first() {
-            there(self.shared.observer.delete(holder, None).await);
+            there(OBSERVER.0.delete(holder, None).await);
         }
     }
 
     async fn waiting(&self, key: &str) -> usize {
         self.queue(key).await.len().saturating_sub(1)
-    }
-}
-
-const SLOW: Duration = Duration::from_secs(20);
-
-impl fmt::Debug for Shared {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.server.fmt(f)
     }
 }

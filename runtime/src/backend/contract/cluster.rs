@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use redis::{FromRedisValue, RedisResult};
 
-use super::server::RedisServer;
+use super::server::{RedisServer, patient};
 use super::{Ability, CLAIM, TestStore};
 use crate::backend::Backend;
 use crate::backend::redis::{ClusterBackend, cluster_from_url};
@@ -86,7 +86,9 @@ impl Cluster {
     }
 
     pub(crate) fn backend(&self) -> ClusterBackend {
-        ClusterBackend::new(cluster_from_url(&self.url()).unwrap())
+        let mut config = cluster_from_url(&self.url()).unwrap();
+        config.node = patient(config.node);
+        ClusterBackend::new(config)
     }
 
     /// Runs a command on the node that serves its key.
@@ -115,6 +117,7 @@ impl TestStore for Visit {
 
     fn backend(&self) -> Arc<dyn Backend> {
         let mut config = cluster_from_url(&self.url()).unwrap();
+        config.node = patient(config.node);
         config.node.claim = CLAIM;
         Arc::new(ClusterBackend::new(config))
     }

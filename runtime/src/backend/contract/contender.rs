@@ -70,9 +70,9 @@ impl Contender {
         self.backend
     }
 
-    pub(crate) async fn hears(&self, news: Heard) {
-        let what = format!("{news:?} is heard");
-        eventually(&what, || self.event_log.0.lock().unwrap().contains(&news)).await;
+    pub(crate) async fn hears(&self, event: Heard) {
+        let what = format!("{event:?} is heard");
+        eventually(&what, || self.event_log.0.lock().unwrap().contains(&event)).await;
     }
 
     /// How many events came so far.
@@ -110,13 +110,13 @@ impl Heard {
 
 impl Events for EventLog {
     fn granted(&self, key: &str, owner: &str) {
-        let news = Heard::Granted { key: key.into(), owner: owner.into() };
-        self.0.lock().unwrap().push(news);
+        let event = Heard::Granted { key: key.into(), owner: owner.into() };
+        self.0.lock().unwrap().push(event);
     }
 
     fn next_in_line(&self, key: &str, owner: &str, claim: Duration) {
-        let news = Heard::NextInLine { key: key.into(), owner: owner.into(), claim };
-        self.0.lock().unwrap().push(news);
+        let event = Heard::NextInLine { key: key.into(), owner: owner.into(), claim };
+        self.0.lock().unwrap().push(event);
     }
 
     fn replaced(&self, key: &str) {

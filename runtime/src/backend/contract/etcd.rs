@@ -6,11 +6,11 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{Ability, TestStore};
+use super::{Ability, TestStore, at_exit};
 use crate::backend::Backend;
 use crate::backend::etcd::tests::Probe;
 use crate::backend::etcd::{EtcdBackend, EtcdConfig};
@@ -24,7 +24,6 @@ pub(crate) struct EtcdServer {
 
 /// A test's own part of the shared server.
 pub(crate) struct Visit {
-    _server: Arc<EtcdServer>,
     url: String,
     probe: Probe,
 }
@@ -96,17 +95,15 @@ impl Drop for EtcdServer {
 
 impl Visit {
     pub(crate) fn begin() -> Self {
-        static SHARED: Mutex<Weak<EtcdServer>> = Mutex::new(Weak::new());
-        static VISITS: AtomicU32 = AtomicU32::new(0);
-        let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
-        let server = shared.upgrade().unwrap_or_else(|| {
-            let server = Arc::new(EtcdServer::start());
-            *shared = Arc::downgrade(&server);
+        static SHARED: LazyLock<EtcdServer> = LazyLock::new(|| {
+            let server = EtcdServer::start();
+            at_exit::stop(&server.process, "KILL", &server.folder);
             server
         });
-        let url = format!("{}/visit/{}", server.url(), VISITS.fetch_add(1, Relaxed));
+        static VISITS: AtomicU32 = AtomicU32::new(0);
+        let url = format!("{}/visit/{}", SHARED.url(), VISITS.fetch_add(1, Relaxed));
         let probe = Probe::at(&url);
-        Self { _server: server, url, probe }
+        Self { url, probe }
     }
 }
 

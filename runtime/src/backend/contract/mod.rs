@@ -11,6 +11,9 @@ use tokio::time::{Instant, sleep};
 
 use super::{Acquired, Backend, Channel, Contended, Lock, Released, StoreErrorKind, StoreResult};
 
+#[cfg(any(feature = "etcd", feature = "postgres", feature = "zookeeper"))]
+#[path = "../../../../tests/support/at_exit.rs"]
+pub(crate) mod at_exit;
 #[cfg(feature = "cluster")]
 pub(crate) mod cluster;
 mod contender;

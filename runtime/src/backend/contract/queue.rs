@@ -32,7 +32,7 @@ async fn a_lock_that_lost_its_ttl_is_a_lock(store: &dyn TestStore) {
         store.put("k", &owner, None);
         let ours = lock("k", "ours");
         let Contended::Queued { holder, remaining, .. } = contender.contend(&ours).await else {
-            panic!("{owner} is no holder")
+            panic!("{owner} is not a holder")
         };
         assert_eq!((&*holder, remaining), (&*owner, Duration::MAX));
         assert_eq!(contender.channel.release(&ours, CLAIM).await.unwrap(), Released::Taken);

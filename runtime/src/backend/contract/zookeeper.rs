@@ -1,6 +1,7 @@
 //! A ZooKeeper server that the tests of this process share, each with a path of its own.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::Arc;
+use std::time::Duration;
 
 use uuid::Uuid;
 
@@ -9,29 +10,27 @@ use super::{Ability, LEASE, TestStore};
 use crate::backend::Backend;
 use crate::backend::zookeeper::{ZookeeperBackend, ZookeeperConfig, owners};
 
-/// A test's root path on the shared server. The server runs as long as any `Path` exists.
+/// A test's root path on the shared server.
 pub(crate) struct Path {
-    pub(crate) server: Arc<ZookeeperServer>,
+    pub(crate) server: &'static ZookeeperServer,
     pub(crate) root: String,
 }
 
 impl Path {
     pub(crate) fn new() -> Self {
-        static SHARED: Mutex<Weak<ZookeeperServer>> = Mutex::new(Weak::new());
-        let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
-        let server = shared.upgrade().unwrap_or_else(|| {
-            let server = Arc::new(ZookeeperServer::start());
-            *shared = Arc::downgrade(&server);
-            server
-        });
-        Self { server, root: format!("/{}", Uuid::new_v4().simple()) }
+        Self { server: ZookeeperServer::shared(), root: format!("/{}", Uuid::new_v4().simple()) }
     }
 
     pub(crate) fn config(&self) -> ZookeeperConfig {
         // Make the session as long as `LEASE`, so that remaining times match the other stores.
         let (address, root, session) = (self.server.address(), &self.root, LEASE.as_secs());
         let url = format!("zookeeper://{address}{root}?session={session}s");
-        ZookeeperConfig::from_url(&url).unwrap()
+        let mut config = ZookeeperConfig::from_url(&url).unwrap();
+        // Longer than the busiest machine needs, also for a page of a list: a thousand requests
+        // that share one timeout.
+        let timeout = Duration::from_secs(20);
+        (config.connect_timeout, config.response_timeout) = (timeout, timeout);
+        config
     }
 }
 

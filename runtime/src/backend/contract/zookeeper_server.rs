@@ -5,11 +5,11 @@ use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::storage;
+use super::{at_exit, storage};
 
 /// A running server, killed on drop.
 #[derive(Debug)]
@@ -20,6 +20,16 @@ pub(crate) struct ZookeeperServer {
 }
 
 impl ZookeeperServer {
+    /// The server that the tests of this process share. It runs until the process ends.
+    pub(crate) fn shared() -> &'static Self {
+        static SHARED: LazyLock<ZookeeperServer> = LazyLock::new(|| {
+            let server = ZookeeperServer::start();
+            at_exit::stop(&server.process(), "KILL", &server.directory);
+            server
+        });
+        &SHARED
+    }
+
     pub(crate) fn start() -> Self {
         // Retry, since another process may take a free port before the server binds it.
         for _ in 0..10 {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::thread;
+use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
 
@@ -29,7 +30,10 @@ pub(crate) struct Written {
 impl Probe {
     pub(crate) fn at(url: &str) -> Self {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let members = Members::new(EtcdConfig::from_url(url).unwrap());
+        // Longer than the busiest machine needs.
+        let timeout = Duration::from_secs(10);
+        let config = EtcdConfig::from_url(url).unwrap().with_timeouts(timeout, timeout);
+        let members = Members::new(config);
         Self { members, session: Default::default(), runtime: Some(runtime) }
     }
 

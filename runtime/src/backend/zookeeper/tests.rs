@@ -18,6 +18,10 @@ const KEY: &str = "stock:lock:7";
 /// Far longer than anything takes here.
 const SOON: Duration = Duration::from_secs(60);
 
+/// A session that a test can wait out. The client drops a connection that is silent for a quarter
+/// of it, which must outlast a stall of the server.
+const SHORT_SESSION: Duration = Duration::from_secs(6);
+
 fn client(path: &Path) -> LockClient {
     LockClient::on(Arc::new(ZookeeperBackend::new(path.config())))
 }
@@ -117,7 +121,7 @@ async fn a_token_of_one_who_waited_is_greater_than_all_of_the_holder() {
 #[tokio::test]
 async fn nothing_stays_of_an_owner_that_is_never_heard_of_again() {
     let path = Path::new();
-    let config = ZookeeperConfig { session: Duration::from_secs(4), ..path.config() };
+    let config = ZookeeperConfig { session: SHORT_SESSION, ..path.config() };
     let channel = ZookeeperBackend::new(config).open().await.unwrap();
     let [kept, forgotten, dropped] = ["kept", "forgotten", "dropped"].map(|key| lock(key, "ours"));
     for lock in [&kept, &forgotten] {
@@ -255,7 +259,7 @@ async fn a_server_that_is_not_there_is_named() {
 #[tokio::test]
 async fn an_abandoned_node_is_removed_although_its_watch_was_refused_for_a_while() {
     let path = Path::new();
-    let config = ZookeeperConfig { session: Duration::from_secs(4), ..path.config() };
+    let config = ZookeeperConfig { session: SHORT_SESSION, ..path.config() };
     let contender = Contender::on(Arc::new(ZookeeperBackend::new(config))).await;
     let channel = contender.channel();
     let stranger = stranger(path.config()).await;

@@ -31,9 +31,9 @@ pub(super) async fn connect_with_time_out(url: &str) -> MultiplexedConnection {
 
 pub(super) async fn connect_listening(
     url: &str,
-    ear: impl AsyncPushSender,
+    push_sender: impl AsyncPushSender,
 ) -> MultiplexedConnection {
-    open(url, &options().set_push_sender(ear)).await
+    open(url, &options().set_push_sender(push_sender)).await
 }
 
 async fn open(url: &str, options: &AsyncConnectionConfig) -> MultiplexedConnection {

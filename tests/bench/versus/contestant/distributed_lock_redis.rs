@@ -1,4 +1,5 @@
-//! distributed-lock-redis: with one server neither its plain lock nor its readers wait.
+//! The `distributed-lock-redis` crate. On a single server, its plain lock and its read lock do not
+//! wait for a held lock.
 
 use std::time::Duration;
 

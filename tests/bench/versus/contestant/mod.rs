@@ -81,7 +81,7 @@ pub(crate) enum Contestant {
 }
 
 /// A lock that is held until it is released.
-pub(crate) enum Hold {
+pub(crate) enum Guard {
     Distlock(::distlock::LockGuard),
     Raw(raw::Held),
     RawGrant(raw_grant::Held),
@@ -305,64 +305,64 @@ impl Contestant {
     pub(crate) fn small_hold(
         self: &Arc<Self>,
         key: u64,
-    ) -> Pin<Box<dyn Future<Output = Hold> + Send>> {
+    ) -> Pin<Box<dyn Future<Output = Guard> + Send>> {
         let this = Arc::clone(self);
         match &**self {
             Self::Distlock(locks) => {
                 let request = locks.request(key);
                 Box::pin(async move {
-                    Hold::Distlock(request.acquire().await.expect("waits long enough"))
+                    Guard::Distlock(request.acquire().await.expect("waits long enough"))
                 })
             }
             Self::AsyncRedisLock(_) => Box::pin(async move {
                 let Self::AsyncRedisLock(locks) = &*this else { unreachable!("it is one") };
-                Hold::AsyncRedisLock(Box::new(locks.hold(key).await))
+                Guard::AsyncRedisLock(Box::new(locks.hold(key).await))
             }),
             _ => Box::pin(async move { this.hold(key).await }),
         }
     }
 
     /// Takes the lock, however long that takes.
-    pub(crate) async fn hold(&self, key: u64) -> Hold {
+    pub(crate) async fn hold(&self, key: u64) -> Guard {
         match self {
-            Self::Distlock(locks) => Hold::Distlock(locks.hold(key).await),
-            Self::Raw(locks) => Hold::Raw(locks.hold(key).await),
-            Self::RawGrant(locks) => Hold::RawGrant(locks.hold(key).await),
-            Self::RawLimited(locks) => Hold::RawLimited(locks.hold(key).await),
-            Self::Blpop(locks) => Hold::Blpop(locks.hold(key).await),
-            Self::AsyncRedisLock(locks) => Hold::AsyncRedisLock(Box::new(locks.hold(key).await)),
+            Self::Distlock(locks) => Guard::Distlock(locks.hold(key).await),
+            Self::Raw(locks) => Guard::Raw(locks.hold(key).await),
+            Self::RawGrant(locks) => Guard::RawGrant(locks.hold(key).await),
+            Self::RawLimited(locks) => Guard::RawLimited(locks.hold(key).await),
+            Self::Blpop(locks) => Guard::Blpop(locks.hold(key).await),
+            Self::AsyncRedisLock(locks) => Guard::AsyncRedisLock(Box::new(locks.hold(key).await)),
             Self::DistributedLockRedis(locks) => {
-                Hold::DistributedLockRedis(Box::new(locks.hold(key).await))
+                Guard::DistributedLockRedis(Box::new(locks.hold(key).await))
             }
-            Self::Rslock(locks) => Hold::Rslock(locks.hold(key).await),
+            Self::Rslock(locks) => Guard::Rslock(locks.hold(key).await),
         }
     }
 
     /// Acquires a reader-writer lock exclusively.
-    pub(crate) async fn hold_alone(&self, key: u64) -> Hold {
+    pub(crate) async fn hold_alone(&self, key: u64) -> Guard {
         match self {
-            Self::Distlock(locks) => Hold::Distlock(locks.hold_alone(key).await),
+            Self::Distlock(locks) => Guard::Distlock(locks.hold_alone(key).await),
             Self::DistributedLockRedis(locks) => {
-                Hold::DistributedLockRedis(Box::new(locks.hold_alone(key).await))
+                Guard::DistributedLockRedis(Box::new(locks.hold_alone(key).await))
             }
             _ => unreachable!("it has no shared locks"),
         }
     }
 
     /// Releases the lock and waits for the reply.
-    pub(crate) async fn release(&self, hold: Hold) {
+    pub(crate) async fn release(&self, hold: Guard) {
         match (self, hold) {
-            (_, Hold::Distlock(guard)) => guard.release().await.expect("no loss"),
-            (Self::Raw(locks), Hold::Raw(held)) => locks.release(held).await,
-            (Self::RawGrant(locks), Hold::RawGrant(held)) => locks.release(held).await,
-            (Self::RawLimited(locks), Hold::RawLimited(held)) => locks.release(held).await,
-            (Self::Blpop(locks), Hold::Blpop(held)) => locks.release(held).await,
-            (_, Hold::AsyncRedisLock(lock)) => lock.release().await.expect("no loss"),
-            (_, Hold::DistributedLockRedis(handle)) => {
+            (_, Guard::Distlock(guard)) => guard.release().await.expect("no loss"),
+            (Self::Raw(locks), Guard::Raw(held)) => locks.release(held).await,
+            (Self::RawGrant(locks), Guard::RawGrant(held)) => locks.release(held).await,
+            (Self::RawLimited(locks), Guard::RawLimited(held)) => locks.release(held).await,
+            (Self::Blpop(locks), Guard::Blpop(held)) => locks.release(held).await,
+            (_, Guard::AsyncRedisLock(lock)) => lock.release().await.expect("no loss"),
+            (_, Guard::DistributedLockRedis(handle)) => {
                 distributed_lock_redis::release(*handle).await;
             }
-            (_, Hold::Rslock(guard)) => guard.release().await,
-            (_, Hold::Raw(_) | Hold::RawGrant(_) | Hold::RawLimited(_) | Hold::Blpop(_)) => {
+            (_, Guard::Rslock(guard)) => guard.release().await,
+            (_, Guard::Raw(_) | Guard::RawGrant(_) | Guard::RawLimited(_) | Guard::Blpop(_)) => {
                 unreachable!("a hold of this contestant")
             }
         }
@@ -375,9 +375,9 @@ impl fmt::Debug for Contestant {
     }
 }
 
-impl fmt::Debug for Hold {
+impl fmt::Debug for Guard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Hold").finish_non_exhaustive()
+        f.debug_struct("Guard").finish_non_exhaustive()
     }
 }
 

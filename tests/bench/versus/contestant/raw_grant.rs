@@ -16,7 +16,7 @@ use super::key_text;
 pub(crate) struct RawGrant {
     commands: MultiplexedConnection,
     /// Keeps the subscription.
-    _ear: MultiplexedConnection,
+    _subscriber: MultiplexedConnection,
     channel: String,
     waiting: Arc<Waiting>,
     lease_ms: u64,
@@ -39,14 +39,20 @@ impl RawGrant {
         }
         let waiting = Arc::new(Waiting::default());
         let told = Arc::clone(&waiting);
-        let mut ear = connect_listening(url, move |push: PushInfo| -> Result<(), ()> {
+        let mut subscriber = connect_listening(url, move |push: PushInfo| -> Result<(), ()> {
             told.hear(&push);
             Ok(())
         })
         .await;
         let channel = Uuid::new_v4().simple().to_string();
-        ear.subscribe(&channel).await.expect("the server takes subscriptions");
-        Self { commands, _ear: ear, channel, waiting, lease_ms: lease.as_millis() as u64 }
+        subscriber.subscribe(&channel).await.expect("the server takes subscriptions");
+        Self {
+            commands,
+            _subscriber: subscriber,
+            channel,
+            waiting,
+            lease_ms: lease.as_millis() as u64,
+        }
     }
 
     pub(super) async fn hold(&self, key: u64) -> Held {

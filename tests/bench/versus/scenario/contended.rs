@@ -16,7 +16,7 @@ use crate::station;
 use crate::statistics::jain;
 
 /// A number of processes and of waiters in each, with distlock's targets for that load.
-struct Crowd {
+struct Contention {
     processes: u64,
     waiters: u64,
     of_ideal: f64,
@@ -28,18 +28,18 @@ struct Crowd {
 /// Each waiter must get a fixed share of sections with some work in them.
 pub(super) fn measure_share(scenario: &'static str, bench: &mut Bench) {
     let share = bench.options.pick(16, 4);
-    for crowd in &CROWDS {
-        let Crowd { processes, waiters, .. } = *crowd;
+    for contention in &CONTENTIONS {
+        let Contention { processes, waiters, .. } = *contention;
         let title = format!("{scenario}-{processes}x{waiters}");
         let mut figures =
             observe_share(title, bench, (processes, waiters, share), 0, &Name::SHARING);
         figures.add_worst_run("of ideal", bench.options.rounds, f64::max);
         let value = |metric| figures.value(Name::Distlock, metric);
         let judged = [
-            ("of ideal", value("of ideal"), Limit::AtMost(crowd.of_ideal)),
-            ("commands/section", value("commands/section"), Limit::AtMost(crowd.commands)),
+            ("of ideal", value("of ideal"), Limit::AtMost(contention.of_ideal)),
+            ("commands/section", value("commands/section"), Limit::AtMost(contention.commands)),
             ("Jain", value("Jain"), Limit::AtLeast(0.99)),
-            ("max/mean wait", value("max/mean wait"), Limit::AtMost(crowd.of_mean_wait)),
+            ("max/mean wait", value("max/mean wait"), Limit::AtMost(contention.of_mean_wait)),
         ];
         for (what, value, limit) in judged {
             figures.judge(what, value, limit);
@@ -90,8 +90,8 @@ pub(super) fn observe_share(
 /// Measures the throughput of empty sections.
 pub(super) fn measure_rate(scenario: &'static str, bench: &mut Bench) {
     let window_ms = bench.options.pick(2_000, 1_000);
-    for crowd in &CROWDS {
-        let Crowd { processes, waiters, .. } = *crowd;
+    for contention in &CONTENTIONS {
+        let Contention { processes, waiters, .. } = *contention;
         let mut figures = Figures::new(format!("{scenario}-{processes}x{waiters}"));
         bench.take_turns(&Name::WAITING, |bench, name, round| {
             let job = bench.job(scenario, name).with("waiters", waiters);
@@ -110,7 +110,7 @@ pub(super) fn measure_rate(scenario: &'static str, bench: &mut Bench) {
         if let Some(best) = figures.best_peer("sections/s", |one, other| one > other) {
             let what = format!("sections/s of {}", best.text());
             let of_best = figures.ratio(Name::Distlock, best, "sections/s");
-            figures.judge(what, of_best, Limit::AtLeast(crowd.of_best_peer));
+            figures.judge(what, of_best, Limit::AtLeast(contention.of_best_peer));
         }
         figures.judge("Jain", figures.value(Name::Distlock, "Jain"), Limit::AtLeast(0.99));
         figures.print();
@@ -167,8 +167,8 @@ pub(super) async fn warm_up(contestant: &Contestant) {
 
 const KEYS_OF_WARM_UP: u64 = 1 << 32;
 
-static CROWDS: [Crowd; 2] = [
-    Crowd {
+static CONTENTIONS: [Contention; 2] = [
+    Contention {
         processes: 1,
         waiters: 64,
         of_ideal: 1.12,
@@ -176,7 +176,7 @@ static CROWDS: [Crowd; 2] = [
         of_mean_wait: 2.0,
         of_best_peer: 30.0,
     },
-    Crowd {
+    Contention {
         processes: 4,
         waiters: 16,
         of_ideal: 1.15,

@@ -12,7 +12,7 @@ use super::with_contestant;
 use crate::bench::Bench;
 use crate::child::{Child, Report};
 use crate::clock::now_ns;
-use crate::contestant::{Contestant, Hold, Name};
+use crate::contestant::{Contestant, Guard, Name};
 use crate::figures::{Figures, Limit};
 use crate::job::Job;
 use crate::monitor::Monitor;
@@ -99,7 +99,7 @@ async fn hold(contestant: &Contestant, keys: u64, wait: Duration) {
 }
 
 /// Acquires the locks `0..keys`.
-pub(super) async fn hold_all(contestant: &Contestant, keys: u64) -> Vec<Hold> {
+pub(super) async fn hold_all(contestant: &Contestant, keys: u64) -> Vec<Guard> {
     let mut holds = Vec::new();
     for key in 0..keys {
         holds.push(contestant.hold(key).await);

@@ -65,7 +65,7 @@ pub(super) fn work(job: &Job) {
     });
 }
 
-/// What a task did in one turn.
+/// A task's totals for one turn.
 #[derive(Default)]
 struct Task {
     sections: u64,

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use super::{LEASE, with_contestant};
 use crate::bench::Bench;
 use crate::clock::cpu_ns;
-use crate::contestant::{Contestant, Hold, Name, Raw};
+use crate::contestant::{Contestant, Guard, Name, Raw};
 use crate::figures::{Figures, Limit};
 use crate::job::Job;
 use crate::memory::resident_bytes;
@@ -120,7 +120,7 @@ async fn count(raw: &Raw, locks: u64, window: Duration) {
 
 /// Acquires `locks` locks and returns each task's holds. The vectors are sized exactly, since spare
 /// capacity would count as the contestant's memory.
-async fn take(contestant: &Arc<Contestant>, locks: u64) -> Vec<Vec<Hold>> {
+async fn take(contestant: &Arc<Contestant>, locks: u64) -> Vec<Vec<Guard>> {
     let mut taking = JoinSet::new();
     for first in 0..TAKERS {
         let contestant = Arc::clone(contestant);
@@ -136,7 +136,7 @@ async fn take(contestant: &Arc<Contestant>, locks: u64) -> Vec<Vec<Hold>> {
 }
 
 /// The largest fraction of a lease that elapsed before its renewal, as distlock reports it.
-async fn latest_renewal(holds: &[Vec<Hold>]) -> f64 {
+async fn latest_renewal(holds: &[Vec<Guard>]) -> f64 {
     let until = tokio::time::Instant::now() + WATCHED;
     let mut least = LEASE;
     // Check one task's holds at a time: checking all would take a core from the server for
@@ -147,7 +147,7 @@ async fn latest_renewal(holds: &[Vec<Hold>]) -> f64 {
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
         for hold in holds {
-            let Hold::Distlock(guard) = hold else { return f64::NAN };
+            let Guard::Distlock(guard) = hold else { return f64::NAN };
             least = least.min(guard.remaining());
         }
     }

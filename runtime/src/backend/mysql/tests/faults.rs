@@ -62,9 +62,14 @@ async fn the_next_caller_is_in_when_the_lease_of_a_frozen_one_ends() {
             it.into_admin().unwrap().replace(None, &lock("replaced", "new"), lease)
         }),
     ];
-    let is_held = |key| database.get(key).is_some();
+    // Read the rows whether or not their leases have ended: opening the connections above may take
+    // longer than a lease.
+    let is_written = |key: &str| {
+        let row = format!("SELECT 1 FROM distlock_locks WHERE name = '{key}' AND owner = 'frozen'");
+        !database.run(&row).is_empty()
+    };
     eventually("all steps take effect", || {
-        is_held("taken") && is_held("drawn") && !is_held("released")
+        is_written("taken") && is_written("drawn") && database.get("released").is_none()
     })
     .await;
 

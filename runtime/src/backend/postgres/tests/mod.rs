@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use tokio_postgres::NoTls;
 
-use self::server::{PostgresServer, query};
+use self::server::{PostgresServer, query, try_query};
 use super::call::owner;
 use super::{PostgresBackend, PostgresConfig, migrate};
 use crate::backend::Backend;
-use crate::backend::contract::{Ability, Contender, TestStore, storage};
+use crate::backend::contract::{Ability, CLAIM, Contender, TestStore, at_exit, storage};
 
 mod rights;
 mod rows;
@@ -23,8 +23,7 @@ pub(crate) struct Database {
     url: String,
     /// The URL that clients use, if they connect through a pooler.
     pooled_url: Option<String>,
-    /// Keeps the server running.
-    _server: Arc<PostgresServer>,
+    server: Arc<PostgresServer>,
 }
 
 impl Database {
@@ -34,16 +33,17 @@ impl Database {
 
     /// A database behind a pooler that gives each transaction another session.
     pub(crate) fn pooled() -> Self {
-        let database = Self::new();
-        let name = database.url.rsplit('/').next().unwrap();
-        Self { pooled_url: Some(database._server.pooled_url(name)), ..database }
+        let mut database = Self::new();
+        database.pooled_url = Some(PostgresServer::pooled_url(database.name()));
+        database
+    }
+
+    fn name(&self) -> &str {
+        self.url.rsplit('/').next().unwrap()
     }
 
     pub(super) fn config(&self) -> PostgresConfig {
-        let config = PostgresConfig::from_url(self.pooled_url.as_ref().unwrap_or(&self.url));
-        // Longer than the busiest machine needs.
-        let timeout = Duration::from_secs(20);
-        PostgresConfig { connect_timeout: timeout, response_timeout: timeout, ..config.unwrap() }
+        patient(self.pooled_url.as_ref().unwrap_or(&self.url))
     }
 
     /// A new database with `options` of `CREATE DATABASE`, and with the tables.
@@ -58,7 +58,16 @@ impl Database {
         let name = format!("test_{}", COUNT.fetch_add(1, Ordering::Relaxed));
         query(&server.url("postgres"), &format!("CREATE DATABASE {name} {options}"));
         let url = server.url(&name);
-        Self { url, pooled_url: None, _server: server }
+        Self { url, pooled_url: None, server }
+    }
+}
+
+impl Drop for Database {
+    /// Frees the megabytes that each database takes, since the server's folder is in memory.
+    fn drop(&mut self) {
+        let statement = format!("DROP DATABASE {} WITH (FORCE)", self.name());
+        // This fails on a server that a test has demoted, whose whole folder goes with it.
+        let _ = try_query(&self.server.url("postgres"), &statement);
     }
 }
 
@@ -98,4 +107,11 @@ impl TestStore for Database {
                          WHERE datname = current_database() AND application_name = 'distlock listener'";
         query(&self.url, listening)[0].get(0)?.parse().ok()
     }
+}
+
+/// The settings of `url`, with timeouts and a time to confirm grants that are longer than the
+/// busiest machine needs.
+fn patient(url: &str) -> PostgresConfig {
+    let (config, timeout) = (PostgresConfig::from_url(url).unwrap(), Duration::from_secs(20));
+    PostgresConfig { connect_timeout: timeout, response_timeout: timeout, claim: CLAIM, ..config }
 }

@@ -1,7 +1,7 @@
 //! Tests with a user that has only the documented rights.
 
 use super::*;
-use crate::backend::contract::{CLAIM, LEASE, hold, kind_of, lock};
+use crate::backend::contract::{LEASE, hold, kind_of, lock};
 use crate::backend::{ListPosition, Renewal, Renewed, StoreErrorKind};
 
 /// Returns the statement in `docs/postgres.md` that starts with `beginning`.
@@ -12,7 +12,7 @@ fn documented(beginning: &str) -> &'static str {
 
 fn as_user(name: &str, database: &Database) -> Arc<dyn Backend> {
     let url = database.url.replace("postgres@", &format!("{name}:secret@"));
-    Arc::new(PostgresBackend::new(PostgresConfig::from_url(&url).unwrap()))
+    Arc::new(PostgresBackend::new(patient(&url)))
 }
 
 #[tokio::test]
@@ -58,7 +58,7 @@ async fn who_takes_locks_reaches_nothing_else() {
         "SELECT distlock.take('k', 'o', 1)",
         "CREATE TABLE distlock.mine ()",
     ] {
-        let error = server::try_query(&url, statement).unwrap_err();
+        let error = try_query(&url, statement).unwrap_err();
         let is_denied =
             error.code() == Some(&tokio_postgres::error::SqlState::INSUFFICIENT_PRIVILEGE);
         assert!(is_denied, "{statement}: {error}");

@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::time::{Instant, sleep};
 
 use super::*;
-use crate::backend::contract::{CLAIM, LEASE, eventually, hold, lock};
+use crate::backend::contract::{LEASE, eventually, hold, lock};
 use crate::backend::{Acquired, Drawn, Released};
 use crate::util::join::all;
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::LockClient;
-use crate::backend::contract::{CLAIM, LEASE, eventually, hold, lock};
+use crate::backend::contract::{LEASE, eventually, hold, lock};
 use crate::backend::{Acquired, Released, StoreErrorKind};
 use crate::key::LockKey;
 use crate::util::join::all;
@@ -33,14 +33,14 @@ async fn lock_and_release(database: &Database) {
 #[tokio::test]
 async fn defaults_of_the_role_do_no_harm() {
     let database = Database::new();
-    let name = database.url.rsplit('/').next().unwrap();
+    let name = database.name();
     for setting in STRANGE.split("; SET ") {
         let set = format!("ALTER ROLE postgres IN DATABASE {name} SET {setting}");
         query(&PostgresServer::shared().url("postgres"), &set);
     }
     lock_and_release(&database).await;
     // `migrate` also works with these defaults, and finds nothing to do.
-    migrate::migrate(&PostgresConfig::from_url(&database.url).unwrap()).await.unwrap();
+    migrate::migrate(&database.config()).await.unwrap();
 }
 
 #[tokio::test]
@@ -65,7 +65,7 @@ async fn what_others_set_behind_a_pooler_does_no_harm() {
 async fn many_instances_make_the_tables_at_once() {
     for _ in 0..3 {
         let database = Database::empty(PostgresServer::shared(), "");
-        let config = PostgresConfig::from_url(&database.url).unwrap();
+        let config = database.config();
         let made = (0..10).map(|_| Box::pin(migrate::migrate(&config)));
         for outcome in all(made.collect()).await {
             outcome.unwrap();
@@ -118,7 +118,7 @@ async fn a_client_with_a_direct_way_hears_of_grants_behind_a_pooler() {
     let pooled = database.pooled_url.clone().unwrap();
     let folder = pooled.split(['@', ':']).nth(2).unwrap();
     for (url, hears) in [(pooled.clone(), false), (format!("{pooled}?direct={folder}"), true)] {
-        let backend = PostgresBackend::new(PostgresConfig::from_url(&url).unwrap());
+        let backend = PostgresBackend::new(patient(&url));
         let contender = Contender::on(Arc::new(backend)).await;
         assert_eq!(contender.channel().delivers_events(), hears, "{url}");
     }
@@ -162,11 +162,11 @@ async fn a_standby_is_left_for_the_primary() {
         let (_, host) = database.url.split_once('@').unwrap();
         host.split_once('/').unwrap().0.to_owned()
     };
-    let path = new.url.rsplit('/').next().unwrap();
+    let path = new.name();
     query(&former.url("postgres"), &format!("CREATE DATABASE {path}"));
     let open = async |hosts: &[String]| {
         let url = format!("postgres://postgres@{}/{path}", hosts.join(","));
-        PostgresBackend::new(PostgresConfig::from_url(&url).unwrap()).open().await
+        PostgresBackend::new(patient(&url)).open().await
     };
     former.demote();
     let error = open(&[at(&old)]).await.unwrap_err();

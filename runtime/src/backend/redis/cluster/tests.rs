@@ -7,7 +7,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::*;
 use crate::backend::contract::cluster::{Cluster, Visit};
-use crate::backend::contract::server::RedisServer;
+use crate::backend::contract::server::{RedisServer, patient};
 use crate::backend::contract::{
     CLAIM, Contender, Heard, LEASE, eventually, granted_to, hold, kind_of, lock,
 };
@@ -94,9 +94,14 @@ async fn a_batch_of_renewals_costs_one_script_for_each_node() {
 #[tokio::test]
 async fn a_silent_node_spoils_no_renewal_of_the_others() {
     let cluster = Cluster::start(&["--cluster-require-full-coverage", "no"]);
+    // The other nodes must not declare the silent one failed while the timeouts run.
+    for node in cluster.nodes() {
+        node.run::<()>(&["CONFIG", "SET", "cluster-node-timeout", "60000"]);
+    }
     let mut config = cluster_from_url(&cluster.url()).unwrap();
-    config.node.response_timeout = Duration::from_millis(300);
-    config.node.connect_timeout = Duration::from_millis(300);
+    // The nodes that answer have the same timeouts, so these must outlast a stall.
+    config.node.response_timeout = Duration::from_millis(1_200);
+    config.node.connect_timeout = Duration::from_millis(1_200);
     let backend = ClusterBackend::new(config);
     let channel = backend.open().await.unwrap();
     let locks = [0, 1, 2].map(|index| lock_at(index, "ours"));
@@ -135,7 +140,11 @@ async fn a_lost_connection_ends_the_channel_but_not_the_other_connections() {
     cluster.nodes()[0].run::<u64>(&["CLIENT", "KILL", "TYPE", "normal"]);
     eventually("it is noticed", || !channel.is_open()).await;
     let lost = channel.release(&locks[0], CLAIM).await;
-    assert_eq!(kind_of(lost), StoreErrorKind::Unavailable, "its order is lost with the line");
+    assert_eq!(
+        kind_of(lost),
+        StoreErrorKind::Unavailable,
+        "the order of requests is lost with the connection"
+    );
     // The other connections still work, and keep their order.
     assert_eq!(channel.release(&locks[1], CLAIM).await.unwrap(), Released::Freed);
     let next = backend.channel().unwrap();
@@ -193,7 +202,9 @@ async fn a_subscription_whose_slot_moves_away_is_told_as_an_interruption() {
 async fn subscriptions_end_when_nobody_waits_any_more() {
     let cluster = Visit::begin();
     let mut config = cluster_from_url(&cluster.url()).unwrap();
-    config.subscribed_for = Duration::from_millis(500);
+    config.node = patient(config.node);
+    // Long enough for the second subscription to last until the grant, even on a busy machine.
+    config.subscribed_for = Duration::from_secs(2);
     let contender = Contender::on(Arc::new(ClusterBackend::new(config))).await;
     let [first, second] = ["first", "second"].map(|owner| lock_at(0, owner));
     hold(contender.channel(), &first).await;
@@ -227,7 +238,9 @@ async fn the_documented_rights_are_enough() {
         }
         cluster.nodes().iter().for_each(|node| node.run::<()>(&["ACL", "LOG", "RESET"]));
         let url = cluster.url().replace("://", "://app:secret@");
-        let backend = Arc::new(ClusterBackend::new(cluster_from_url(&url).unwrap()));
+        let mut config = cluster_from_url(&url).unwrap();
+        config.node = patient(config.node);
+        let backend = Arc::new(ClusterBackend::new(config));
         let contender = Contender::on(Arc::clone(&backend) as Arc<dyn Backend>).await;
         assert!(contender.channel().delivers_events());
         for index in 0..3 {
