@@ -71,7 +71,7 @@ pub mod redisson {}
 #[doc = include_str!("../docs/fencing.md")]
 pub mod fencing {}
 
-/// What you can rely on, and what no lock can do.
+/// The guarantees, and the limits of any lock.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/guarantees.md")]
@@ -142,6 +142,12 @@ pub mod postgres {}
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/shutdown.md")]
 pub mod shutdown {}
+
+/// The guarantees of each store, and locks in files.
+///
+#[doc = include_str!("links.md")]
+#[cfg_attr(any(not(doctest), feature = "file"), doc = include_str!("../docs/stores.md"))]
+pub mod stores {}
 
 /// Testing without Redis: [`MemoryStore`](crate::MemoryStore).
 ///

@@ -165,7 +165,7 @@ impl LockKey {
 ///
 /// Strings do not implement it: `format!` can produce the same text from different values.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is no lock key",
+    message = "`{Self}` is not a lock key",
     label = "expected a `LockKey`",
     note = "a key with values: `lock_key!(\"stock:lock:<sku_id>\")`; a fixed one: `LockKey::literal(\"jobs:nightly\")`",
     note = "in the attribute write the template itself: `key = \"stock:lock:<sku_id>\"`"
@@ -220,7 +220,7 @@ impl Fault {
     message = "`{Self}` cannot be a part of a lock key",
     label = "has a placeholder whose value is not `Display`",
     note = "a part of a key is rendered by `Display`; name a field or a method that has it, as in `<order.id>` or `<name.as_str()>`",
-    note = "an `Option` has no text of its own: unwrap it before, so that `None` is no shared lock"
+    note = "an `Option` does not implement `Display`: unwrap it first, so that calls with `None` do not all share one lock"
 )]
 pub trait KeyPart: Display {}
 

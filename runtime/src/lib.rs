@@ -42,12 +42,6 @@ mod util;
 #[cfg_attr(any(not(doctest), feature = "tls"), doc = include_str!("../docs/servers.md"))]
 pub mod servers {}
 
-/// What each store can promise, and locks in files.
-///
-#[doc = include_str!("links.md")]
-#[cfg_attr(any(not(doctest), feature = "file"), doc = include_str!("../docs/stores.md"))]
-pub mod stores {}
-
 /// A quorum of servers, and waiting for replicas.
 ///
 #[doc = include_str!("links.md")]
@@ -60,7 +54,7 @@ pub mod topologies {}
 #[doc = include_str!("../docs/costs.md")]
 pub mod costs {}
 
-/// What happens when slots move and nodes fail.
+/// Locks in a cluster, while slots move and nodes fail.
 ///
 #[cfg(feature = "cluster")]
 #[doc = include_str!("links.md")]

@@ -65,8 +65,8 @@ pub(crate) enum Drawn {
 pub(crate) struct Renewal {
     pub(crate) lock: Lock,
     pub(crate) lease: Duration,
-    /// Whether a lease that lasts longer is shortened to this one. Otherwise it stays, so that renewals may
-    /// arrive late and in any order.
+    /// Whether a longer remaining lease is shortened to `lease`. Otherwise it is kept, so that
+    /// renewals may arrive late and in any order.
     pub(crate) shortens: bool,
 }
 
@@ -122,7 +122,7 @@ pub(crate) enum Released {
     Freed,
     /// Nobody holds it: the hold had ended, or had never begun.
     Gone,
-    /// The owner had the lock, which is the next contender's now.
+    /// The owner had the lock, and the release granted it to the next contender.
     Granted { owner: Arc<str> },
     /// Another owner holds it.
     Taken,
@@ -140,7 +140,7 @@ pub(crate) struct Freed {
 /// The answer to [`AdminChannel::look`](super::AdminChannel::look).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Occupancy {
-    /// The holders, the one whose lease ends last first.
+    /// The holders, sorted by remaining time, longest first.
     pub(crate) holders: Vec<Holder>,
     /// The owners that queue for the lock, the next one first.
     pub(crate) waiting: Vec<Arc<str>>,

@@ -105,7 +105,7 @@ impl Tls {
             None => Arc::clone(&self.config),
             Some(ask) => {
                 let client = ask().map_err(|error| {
-                    io::Error::other(format!("the client certificate could not be had: {error}"))
+                    io::Error::other(format!("cannot get the client certificate: {error}"))
                 })?;
                 let config = config(&self.provider, &self.roots, Some(&client));
                 let mut config = config.map_err(io::Error::other)?;
@@ -154,7 +154,7 @@ fn private_roots(pem: &[u8]) -> StoreResult<RootCertStore> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(pem, "tls_root_cert")? {
         roots.add(certificate).map_err(|error| {
-            unusable("tls_root_cert has a certificate that nothing can be checked by", &error)
+            unusable("tls_root_cert has a certificate that cannot be used as a root", &error)
         })?;
     }
     Ok(roots)
@@ -170,8 +170,8 @@ fn machine_roots() -> StoreResult<RootCertStore> {
         let reasons: Vec<_> = found.errors.iter().map(ToString::to_string).collect();
         let reasons = reasons.join(", ");
         let text = format!(
-            "this machine has no certificates to check a server by ({reasons}): install them (a \
-             package such as ca-certificates), or give your CA by the builder's tls_root_cert"
+            "this machine has no certificates to verify a server with ({reasons}): install them (a \
+             package such as ca-certificates), or pass your CA to the builder's tls_root_cert"
         );
         return Err(StoreError::new(StoreErrorKind::Refused, text));
     }
@@ -180,7 +180,8 @@ fn machine_roots() -> StoreResult<RootCertStore> {
 
 fn certificates(pem: &[u8], setting: &str) -> StoreResult<Vec<CertificateDer<'static>>> {
     let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let parsed = parsed.map_err(|error| unusable(&format!("{setting} is no PEM"), &error))?;
+    let parsed =
+        parsed.map_err(|error| unusable(&format!("{setting} is not valid PEM"), &error))?;
     if parsed.is_empty() {
         let text = format!("{setting} has no certificate: -----BEGIN CERTIFICATE----- is expected");
         return Err(StoreError::new(StoreErrorKind::Refused, text));
@@ -200,13 +201,13 @@ pub(crate) fn explain(error: &io::Error, server: &str) -> Option<StoreError> {
     let text = match error.get_ref()?.downcast_ref::<rustls::Error>()? {
         InvalidCertificate(CertificateError::UnknownIssuer) => format!(
             "the certificate of {server} comes from an issuer that is not trusted here: \
-             give your CA by the builder's tls_root_cert"
+             pass your CA to the builder's tls_root_cert"
         ),
         InvalidCertificate(
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
         ) => format!(
-            "the certificate of {server} is for another host ({error}): write a name or \
-             address that stands in the certificate into the URL"
+            "the certificate of {server} is for another host ({error}): in the URL, use \
+             a name or address that the certificate lists"
         ),
         InvalidCertificate(
             CertificateError::Expired
@@ -219,16 +220,16 @@ pub(crate) fn explain(error: &io::Error, server: &str) -> Option<StoreError> {
         ),
         InvalidCertificate(reason) if format!("{reason:?}").contains("CaUsedAsEndEntity") => {
             format!(
-                "the certificate of {server} is that of an authority, as openssl req -x509 makes \
-             it by default, and no server's: make it with -addext basicConstraints=critical,CA:FALSE \
-             -addext subjectAltName=DNS:<host>, or issue one by an authority"
+                "the certificate of {server} is a CA certificate (the default of openssl req \
+             -x509), not a server certificate: make it with -addext basicConstraints=critical,CA:FALSE \
+             -addext subjectAltName=DNS:<host>, or have a CA issue one"
             )
         }
         InvalidCertificate(_) => {
             format!("the certificate of {server} cannot be accepted: {error}")
         }
         AlertReceived(AlertDescription::CertificateRequired) => format!(
-            "{server} asks for a client certificate: give one by the builder's \
+            "{server} asks for a client certificate: pass one to the builder's \
              tls_client_cert"
         ),
         AlertReceived(

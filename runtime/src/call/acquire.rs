@@ -34,7 +34,7 @@ pub struct Acquire {
     slots: Slots,
 }
 
-/// What happens to a call whose store cannot be asked.
+/// The behaviour of a call when its store is unavailable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OnUnavailable {
     Error,

@@ -58,7 +58,7 @@ impl FromStr for DetachedLock {
             Some((owner, key)) => Ok(Self { key: key.into(), owner: owner.into() }),
             None => Err(LockError::new(
                 LockErrorKind::InvalidKey,
-                "the text is no lock that a guard was detached to: pass on the whole text of the DetachedLock",
+                "the text is not a detached lock: pass on the whole text of the DetachedLock",
             )),
         }
     }

@@ -58,7 +58,7 @@ impl StoreSettings {
         else {
             // A connection string of another form may contain a password.
             let shown = if url.contains(['=', '@']) { "***" } else { url };
-            return Err(LockError::config(format!("{shown:?} is no URL: {SCHEMES}")));
+            return Err(LockError::config(format!("{shown:?} is not a URL: {SCHEMES}")));
         };
         match scheme {
             "memory" => self.memory(&MemoryStore::new()),
@@ -124,7 +124,7 @@ impl StoreSettings {
             "zookeeper" => {
                 Err(LockError::config("zookeeper: URLs need the feature \"zookeeper\" of distlock"))
             }
-            _ => Err(LockError::config(format!("{scheme:?} is no known store: {SCHEMES}"))),
+            _ => Err(LockError::config(format!("{scheme:?} is not a known store: {SCHEMES}"))),
         }
     }
 

@@ -68,20 +68,8 @@ struct Handle {
 impl LockClient {
     /// Connects to the store at `url`, with default settings.
     ///
-    /// | URL | store |
-    /// |---|---|
-    /// | `redis://[user:password@]host[:port][/db]` | one Redis server (feature `redis`) |
-    /// | `rediss://[user:password@]host[:port][/db]` | the same over TLS (feature `tls`) |
-    /// | `redis-sentinel://[user:password@]host[:port],.../service[/db]` | the master of a service, as the sentinels at these hosts name it (feature `sentinel`) |
-    /// | `rediss-sentinel://...` | the same over TLS (features `sentinel` and `tls`) |
-    /// | `redlock://[user:password@]h1[:p1],h2,h3[/db]` | a quorum of Redis servers (feature `redis`) |
-    /// | `redis-cluster://[user:password@]host[:port],host[:port]...` | a Redis Cluster, of which some nodes are named (feature `cluster`) |
-    /// | `postgres://[user[:password]@]host[:port][/database]` | a PostgreSQL database, in which [`migrate`](Self::migrate) has made the tables (feature `postgres`) |
-    /// | `mysql://[user[:password]@]host[:port]/database` or `mariadb://...` | a MariaDB or MySQL database, in which [`migrate`](Self::migrate) has made the tables (feature `mysql`) |
-    /// | `etcd://[user:password@]host[:port],host[:port].../path` | an etcd cluster (feature `etcd`) |
-    /// | `zookeeper://[user:password@]host[:port],host[:port].../path` | a ZooKeeper (feature `zookeeper`) |
-    /// | `file:///folder/for/locks` | the processes of one Linux machine, without a server (feature `file`) |
-    /// | `memory:` | this process |
+    /// The URL's scheme selects the store, as in `redis://127.0.0.1/`, `postgres://host/database` or
+    /// `memory:`. [Servers](crate::servers) lists every scheme and the feature that it needs.
     ///
     /// # Cancel safety
     ///

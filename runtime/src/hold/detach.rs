@@ -59,7 +59,7 @@ impl Hold {
 
 /// The error for detaching a guard while other code still runs under its lock.
 pub(crate) fn still_entered(key: &Arc<str>) -> LockError {
-    let text = "the lock cannot be left to another process while other code is inside it: wait for nested calls and \
-                for tasks that have its scope, and detach the guard of the outermost call";
+    let text = "the lock cannot be detached while other code runs under it: wait for nested calls and \
+                for tasks that use its scope, and detach the guard of the outermost call";
     LockError::new(LockErrorKind::Config, text).with_key(key)
 }

@@ -110,7 +110,7 @@ pub(crate) fn store(error: StoreError) -> LockError {
     match error.kind {
         StoreErrorKind::Foreign => LockError::new(
             LockErrorKind::ForeignValue,
-            "the key holds a value that is no lock of this client's format, and is left untouched: it may be data, \
+            "the key holds a value that is not a lock in this client's format, and is left untouched: it may be data, \
              or the lock of another library",
         ),
         StoreErrorKind::Refused => {

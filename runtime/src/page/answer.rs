@@ -52,7 +52,7 @@ pub(super) struct LockRow {
     pub(super) waiters: usize,
 }
 
-/// How long a lock is held.
+/// How long a lock has been held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Age {
     /// The time since the lock was first seen; it may be older.

@@ -150,7 +150,7 @@ pub(super) fn finite(remaining: Duration) -> Option<Duration> {
     (remaining < WITHOUT_END).then_some(remaining)
 }
 
-/// The maximum number of cached locks, at about 300 bytes each.
+/// A search adds no more locks once this many are cached, at about 300 bytes each.
 const MOST: usize = 50_000;
 
 /// Longer than any lease.

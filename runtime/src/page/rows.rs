@@ -17,7 +17,8 @@ use crate::util::instance::{instance_of, limit_of};
 /// A viewer's filter and sort order.
 #[derive(Debug, Default)]
 pub(super) struct Wanted {
-    /// A part of a key, a name or a holder, in any case. Empty for everything.
+    /// The text to find in a key, a name or an owner, ignoring case. It must be in lower case. An
+    /// empty text matches everything.
     pub(super) text: String,
     pub(super) order: Order,
 }
@@ -133,7 +134,7 @@ fn sort(rows: &mut [LockRow], order: Order) {
     rows.sort_unstable_by(|one, other| {
         let first = match order {
             Order::Oldest => other.age.duration().cmp(&one.age.duration()),
-            // A lock without an end comes last.
+            // A lock that never expires comes last.
             Order::LeastLeft => {
                 (one.left.is_none(), one.left).cmp(&(other.left.is_none(), other.left))
             }

@@ -53,7 +53,7 @@ impl Search {
         drop(progress);
         let running = Running(Arc::downgrade(self));
         task::spawn(Box::pin(async move {
-            // Both loops end when no viewer is left; the next viewer restarts them.
+            // The task ends when no viewer is left; the next viewer starts a new task.
             tokio::select! {
                 () = running.search() => {}
                 () = running.look_at_viewed() => {}

@@ -20,7 +20,7 @@ use crate::error::LockErrorKind;
 pub(super) async fn unlock<B: Body>(search: &Arc<Search>, body: B) -> Result<String, Refused> {
     let body = read(body).await?;
     let (Some(key), Some(owner)) = (field(&body, "key"), field(&body, "owner")) else {
-        return Err(refused(StatusCode::BAD_REQUEST, "the request names no lock and its holder"));
+        return Err(refused(StatusCode::BAD_REQUEST, "the request must name a key and an owner"));
     };
     let unlocked = search.client.free_from(&key, &owner).await.map_err(|error| {
         let status = match error.kind() {
@@ -70,7 +70,8 @@ async fn read<B: Body>(body: B) -> Result<String, Refused> {
             data.advance(length);
         }
     }
-    String::from_utf8(read).map_err(|_| refused(StatusCode::BAD_REQUEST, "the request is no text"))
+    String::from_utf8(read)
+        .map_err(|_| refused(StatusCode::BAD_REQUEST, "the request body is not UTF-8"))
 }
 
 /// Enough for a key and an owner of 4096 bytes each, which percent-encoding can triple.

@@ -20,9 +20,9 @@ pub(crate) struct EtcdConfig {
     /// Encrypts connections, if the URL asks for it.
     #[cfg(feature = "tls")]
     pub(super) tls: Option<Tls>,
-    /// Bounds connecting to any of the members, and signing in there.
+    /// The total timeout for finding a member, connecting to it and signing in.
     pub(super) connect_timeout: Duration,
-    /// Bounds each request.
+    /// The timeout of each request.
     pub(super) response_timeout: Duration,
 }
 
@@ -100,7 +100,7 @@ impl Member {
             return Err(wrong("a host is missing"));
         }
         let port = port.map_or(Ok(DEFAULT_PORT), |port| {
-            port.parse().map_err(|_| wrong(&format!("{port:?} is no port")))
+            port.parse().map_err(|_| wrong(&format!("{port:?} is not a port")))
         })?;
         Ok(Self { host: host.to_owned(), port })
     }
@@ -117,7 +117,7 @@ impl Login {
     fn read(text: &str) -> Result<Self, String> {
         let (user, password) =
             text.split_once(':').filter(|(user, _)| !user.is_empty()).ok_or_else(|| {
-                wrong("before the @ stand a user and a password, with a colon between them")
+                wrong("the @ must follow a user and a password, with a colon between them")
             })?;
         Ok(Self { user: decoded(user, "the user")?, password: decoded(password, "the password")? })
     }
@@ -131,7 +131,7 @@ impl fmt::Debug for Login {
 
 fn decoded(text: &str, what: &str) -> Result<String, String> {
     let decoded = percent_decode_str(text).decode_utf8();
-    decoded.map(Into::into).map_err(|_| wrong(&format!("{what} is no text in UTF-8")))
+    decoded.map(Into::into).map_err(|_| wrong(&format!("{what} is not valid UTF-8")))
 }
 
 fn wrong(reason: &str) -> String {
@@ -168,8 +168,8 @@ mod tests {
             ("etcd:h1", "//"),
             ("etcd://", "host is missing"),
             ("etcd://h1,,h2", "host is missing"),
-            ("etcd://h1:x", "no port"),
-            ("etcd://h1:70000", "no port"),
+            ("etcd://h1:x", "not a port"),
+            ("etcd://h1:70000", "not a port"),
             ("etcd://secret@h1", "a user and a password"),
             ("etcd://:secret@h1", "a user and a password"),
             ("etcd://u:secret?@h1", "%3F"),

@@ -322,7 +322,7 @@ async fn connect(requests: &Requests) -> StoreResult<Stream> {
         Some(answer) => answer.cancel_reason,
         None => "it ended the stream".to_owned(),
     };
-    let text = format!("etcd at {} tells no changes: {refusal}", session.address());
+    let text = format!("etcd at {} did not start a watch: {refusal}", session.address());
     Err(StoreError::new(StoreErrorKind::Unavailable, text))
 }
 

@@ -54,7 +54,9 @@ impl LoggedIn {
             // The caller may be gone.
             drop(sender.send(outcome));
         }));
-        outcome.await.unwrap_or_else(|_| Err(Status::unavailable("its runtime has ended")))
+        outcome
+            .await
+            .unwrap_or_else(|_| Err(Status::unavailable("the runtime shut down during login")))
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Token>> {
@@ -72,7 +74,7 @@ async fn sign_in(wire: &Wire, request: AuthenticateRequest) -> Result<Option<Tok
         Err(status) if status.message().contains("authentication is not enabled") => Ok(None),
         answer => {
             let token = answer?.token.parse();
-            token.map(Some).map_err(|_| Status::internal("its token is no text"))
+            token.map(Some).map_err(|_| Status::internal("its auth token is not valid text"))
         }
     }
 }

@@ -83,7 +83,7 @@ impl Backend for EtcdBackend {
                 "locks in etcd have one holder: use redis:// for locks that several hold at once"
             }
             SpecialKind::Lasting => {
-                "a lock in etcd is free as soon as it is released, so none lasts for a min_hold: use redis://"
+                "a lock in etcd is free as soon as it is released, so min_hold is not supported: use redis://"
             }
             SpecialKind::Inherited => return None,
         })
@@ -135,7 +135,7 @@ impl Backend for EtcdBackend {
             let requests = Requests { session: Arc::new(members.connect().await?), grants };
             let opening = timeout_at(until, Listener::open(requests.clone(), events));
             let listener = opening.await.unwrap_or_else(|_| {
-                let text = format!("etcd did not say within {limit:?} that it tells changes");
+                let text = format!("etcd did not confirm a watch within {limit:?}");
                 Err(StoreError::new(StoreErrorKind::Unavailable, text))
             })?;
             let listener = task::spawn(Box::pin(listener.run()));

@@ -64,7 +64,7 @@ impl Session {
         let closed = Closed(Arc::new(watch::Sender::new(false)));
         let ended = closed.clone();
         let origin = Uri::try_from(format!("http://{address}")).map_err(|error| {
-            let text = format!("{address:?} is no address of etcd: {error}");
+            let text = format!("{address:?} is not a valid etcd address: {error}");
             StoreError::new(StoreErrorKind::Refused, text)
         })?;
         let (limit, ended) = (config.response_timeout, move || ended.close());

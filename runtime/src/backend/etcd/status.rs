@@ -32,9 +32,10 @@ pub(super) fn explain(status: &Status, address: &str, prefix: &str) -> StoreErro
             StoreErrorKind::Refused,
             format!("etcd at {address} asks for a login: write etcd://user:password@host/"),
         ),
-        Code::InvalidArgument if message.contains("authentication failed") => {
-            (StoreErrorKind::Refused, format!("etcd at {address} refuses user or password"))
-        }
+        Code::InvalidArgument if message.contains("authentication failed") => (
+            StoreErrorKind::Refused,
+            format!("etcd at {address} rejected the user name or password"),
+        ),
         Code::Unimplemented => (
             StoreErrorKind::Refused,
             format!(
@@ -46,9 +47,12 @@ pub(super) fn explain(status: &Status, address: &str, prefix: &str) -> StoreErro
         }
         Code::ResourceExhausted => (
             StoreErrorKind::Unavailable,
-            format!("etcd at {address} takes nothing more ({message}): compact and defragment it"),
+            format!("etcd at {address} is out of resources ({message}): compact and defragment it"),
         ),
-        _ => (StoreErrorKind::Unavailable, format!("etcd at {address} did not do it: {message}")),
+        _ => (
+            StoreErrorKind::Unavailable,
+            format!("etcd at {address} failed to handle a request: {message}"),
+        ),
     };
     StoreError::new(kind, text)
 }

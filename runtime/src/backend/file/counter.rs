@@ -81,7 +81,7 @@ impl Opened {
         file.read_exact_at(&mut first, 0)?;
         let counts_from = str::from_utf8(&first).ok().and_then(|digits| digits.parse().ok());
         let counts_from = counts_from.ok_or_else(|| {
-            let text = "it does not begin with a number, so it is no counter: remove it";
+            let text = "it does not begin with a number, so it is not a counter: remove it";
             io::Error::new(ErrorKind::InvalidData, text)
         })?;
         let metadata = file.metadata()?;

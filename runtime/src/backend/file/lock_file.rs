@@ -74,7 +74,7 @@ impl LockFile {
         if let Some(holder) = found {
             return Ok(Attempt::HeldBy(holder));
         }
-        Err(io::Error::other("it was made and removed again and again in the meantime"))
+        Err(io::Error::other("other processes kept creating and removing it"))
     }
 
     /// Creates and locks the file. Returns `None` if it already exists, or if another process

@@ -78,7 +78,7 @@ impl Backend for FileBackend {
                 "locks in files have one holder: use a server for locks that several hold at once"
             }
             SpecialKind::Lasting => {
-                "locks in files end with their process, so none lasts for a min_hold: use a server"
+                "locks in files end with their process, so min_hold is not supported: use a server"
             }
             SpecialKind::Inherited => BOUND_TO_PROCESS,
         })

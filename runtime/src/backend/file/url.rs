@@ -33,9 +33,8 @@ pub(crate) fn folder_of(url: &str) -> Result<PathBuf, String> {
         ));
     }
     let bytes = decode(path).filter(|bytes| !bytes.contains(&0));
-    let bytes = bytes.ok_or_else(|| {
-        format!("{url:?} has a % that begins no character: write %25 for the sign itself")
-    })?;
+    let bytes = bytes
+        .ok_or_else(|| format!("{url:?} has an invalid % escape: write %25 for a literal %"))?;
     Ok(OsString::from_vec(bytes).into())
 }
 
@@ -54,7 +53,7 @@ fn decode(text: &str) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-const EXAMPLE: &str = "write file:///var/lib/app/locks, say";
+const EXAMPLE: &str = "write file:///var/lib/app/locks, for example";
 
 #[cfg(test)]
 mod tests {

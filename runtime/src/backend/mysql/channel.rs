@@ -123,7 +123,7 @@ impl Channel for MysqlChannel {
                 (0, None) => Ok(Some(Drawn::Gone)),
                 (0, Some(holder)) if holder == owner => Err(StoreError::new(
                     StoreErrorKind::Refused,
-                    "the table distlock_tokens has lost its row: call migrate() of the client",
+                    "the table distlock_tokens has lost its row: call the client's migrate()",
                 )),
                 (0, Some(holder)) => Ok(Some(Drawn::HeldBy(holder))),
                 (token, _) => Ok(Some(Drawn::Token(token))),
@@ -280,10 +280,7 @@ fn new_request_id() -> u64 {
 }
 
 fn malformed() -> StoreError {
-    StoreError::new(
-        StoreErrorKind::Unavailable,
-        "the database answered what no statement of distlock asks for",
-    )
+    StoreError::new(StoreErrorKind::Unavailable, "the database sent an unexpected reply")
 }
 
 /// On average, one in this many releases runs a cleanup, which can delete far more rows than were

@@ -35,13 +35,13 @@ impl MysqlConfig {
             let name = setting.split('=').next().unwrap_or_default();
             if name.contains("ssl") || name.contains("tls") {
                 return Err(format!(
-                    "the setting {name:?} in a mysql: URL: distlock has no TLS to a database; reach it by a socket, a \
+                    "the setting {name:?} in a mysql: URL: distlock has no TLS for MariaDB and MySQL; connect through a socket, a \
                      private network or a tunnel"
                 ));
             }
             if !SETTINGS.contains(&name) {
                 return Err(format!(
-                    "the setting {name:?} in a mysql: URL is not known here: there is {}",
+                    "the setting {name:?} in a mysql: URL is unknown (supported: {})",
                     SETTINGS.join(", ")
                 ));
             }

@@ -15,17 +15,17 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
         }
         Error::Driver(DriverError::UnknownAuthPlugin { name: plugin }) => {
             return refused(format!(
-                "the database at {name} wants this user to sign in by {plugin}, which distlock cannot: give it a \
+                "the database at {name} wants this user to sign in with {plugin}, which distlock does not support: give the user a \
                  password (IDENTIFIED BY)"
             ));
         }
         // Other errors may quote part of a reply, but never the URL.
-        error => return unavailable(format!("no answer of the database at {name}: {error}")),
+        error => return unavailable(format!("no answer from the database at {name}: {error}")),
     };
     match code {
         // No such table, or no such column in it.
         1146 | 1054 => refused(format!(
-            "the database {name} has no tables of distlock, or other ones: call migrate() of the client once, or run \
+            "the database {name} has no distlock tables, or incompatible ones: call the client's migrate() once, or run \
              its statements ({message})"
         )),
         // A right on a table, on a column, or on the database is missing.
@@ -39,8 +39,8 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
         }
         // The server's setting require_secure_transport.
         3159 => refused(format!(
-            "the database at {name} wants TLS, which distlock does not have to databases: reach it by a socket of the \
-             machine, or by a tunnel to one ({message})"
+            "the database at {name} wants TLS, which distlock does not support for MariaDB and MySQL: connect through \
+             a Unix socket, or a tunnel to one ({message})"
         )),
         // Data too long for a column.
         1406 => refused(format!(

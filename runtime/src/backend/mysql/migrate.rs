@@ -20,7 +20,8 @@ pub(super) async fn migrate(config: &MysqlConfig) -> StoreResult<()> {
         make_tables(&mut conn).await
     };
     let Some(outcome) = within(limit, pin!(migrating)).await else {
-        let text = format!("the database at {} made no tables within {limit:?}", config.name);
+        let text =
+            format!("the database at {} did not create the tables within {limit:?}", config.name);
         return Err(StoreError::new(StoreErrorKind::Unavailable, text));
     };
     outcome.map_err(|error| explain(&error, &config.name))

@@ -67,7 +67,7 @@ impl Backend for MysqlBackend {
                 "locks in MariaDB and MySQL have one holder: use Redis for locks that several hold at once"
             }
             SpecialKind::Lasting => {
-                "locks in MariaDB and MySQL are free as soon as they are released, so none lasts for a min_hold: use \
+                "locks in MariaDB and MySQL are free as soon as they are released, so min_hold is not supported: use \
                  Redis"
             }
             SpecialKind::Inherited => return None,

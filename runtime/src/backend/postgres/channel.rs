@@ -222,5 +222,5 @@ pub(super) fn duration(millis: i64) -> Duration {
     Duration::from_millis(u64::try_from(millis).unwrap_or_default())
 }
 
-/// More than any lease.
+/// The longest duration sent to the database: over 1,000 years, so longer than any real lease.
 const MAX_MILLIS: i64 = 1 << 45;

@@ -97,7 +97,7 @@ impl<'a> Url<'a> {
     fn split(url: &'a str) -> Result<Self, String> {
         let (_, rest) = url.split_once("://").unwrap_or(("", url));
         let (login, rest) = rest.split_at(rest.find('@').map_or(0, |at| at + 1));
-        // A login that has swallowed the query, as in `host/db?password=a@b`.
+        // The `@` may be in the query instead of ending a login, as in `host/db?password=a@b`.
         if login.contains('?') && login.contains('=') {
             check_after_login("postgres", login)?;
         }
@@ -117,7 +117,7 @@ impl<'a> Url<'a> {
                 Some(("direct", host)) => this.direct = Some(host),
                 Some(("sslmode", mode)) => this.encryption = encryption(mode)?,
                 Some(("sslcert" | "sslkey" | "sslrootcert", _)) => {
-                    return Err("a postgres: URL names no certificates: give them to the builder, by tls_root_cert \
+                    return Err("a postgres: URL cannot name certificates: pass them to the builder's tls_root_cert \
                                 and tls_client_cert"
                         .to_owned());
                 }
@@ -160,7 +160,7 @@ fn encryption(mode: &str) -> Result<SslMode, String> {
         "require" | "verify-ca" | "verify-full" => {
             Err("sslmode in a postgres: URL needs the feature \"tls\" of distlock".to_owned())
         }
-        _ => Err("sslmode in a postgres: URL is \"require\", which also checks the server's certificate, or \
+        _ => Err("sslmode in a postgres: URL must be \"require\", which also checks the server's certificate, or \
                   \"disable\""
             .to_owned()),
     }
@@ -175,7 +175,7 @@ impl std::fmt::Debug for PostgresConfig {
 /// The default time that a waiter has to confirm a grant.
 const DEFAULT_CLAIM: Duration = Duration::from_millis(500);
 
-const EXAMPLE: &str = "write postgres://user:password@host:5432/database, and percent-encode what is special in the \
+const EXAMPLE: &str = "write postgres://user:password@host:5432/database, and percent-encode special characters in the \
                        password";
 
 #[cfg(test)]

@@ -149,10 +149,10 @@ impl Connection {
 /// that it is dropped last, after the connection has closed.
 async fn read(_lost: Lost, mut reader: Reader, events: Option<Weak<dyn Events>>) {
     while let Some(Ok(message)) = poll_fn(|cx| reader.poll_message(cx)).await {
-        if let AsyncMessage::Notification(news) = message
+        if let AsyncMessage::Notification(notification) = message
             && let Some(events) = events.as_ref().and_then(Weak::upgrade)
         {
-            messages::deliver(news.payload(), &*events);
+            messages::deliver(notification.payload(), &*events);
         }
     }
 }

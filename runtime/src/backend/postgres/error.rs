@@ -27,7 +27,7 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
         .contains(code)
     {
         return refused(format!(
-            "the database {name} has no tables of distlock, or older ones: call migrate() of the client once \
+            "the database {name} has no distlock tables, or outdated ones: call the client's migrate() once \
              ({message})"
         ));
     }
@@ -45,14 +45,16 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
     }
     if is_login && message.contains("client certificate") {
         return refused(format!(
-            "postgres at {name} asks for a client certificate: give one by the builder's tls_client_cert ({message})"
+            "postgres at {name} asks for a client certificate: pass one to the builder's tls_client_cert ({message})"
         ));
     }
     if is_login || *code == SqlState::UNDEFINED_DATABASE {
         return refused(format!("postgres at {name} refuses this client: {message}"));
     }
     if is_read_only(error) {
-        let text = format!("postgres at {name} takes no writes: it is no primary now ({message})");
+        let text = format!(
+            "postgres at {name} rejects writes: it is not currently the primary ({message})"
+        );
         return StoreError::new(StoreErrorKind::Unavailable, text);
     }
     let text = format!("postgres at {name} answered {}: {message}", code.code());

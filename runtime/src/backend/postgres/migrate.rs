@@ -30,7 +30,8 @@ pub(super) async fn migrate(config: &PostgresConfig) -> StoreResult<()> {
         dial::drive(&mut reader, making).await.map_err(|error| explain(&error, &config.name))
     };
     within(limit, pin!(migrating)).await.unwrap_or_else(|| {
-        let text = format!("postgres at {} made no tables within {limit:?}", config.name);
+        let text =
+            format!("postgres at {} did not create the tables within {limit:?}", config.name);
         Err(StoreError::new(StoreErrorKind::Unavailable, text))
     })
 }
@@ -39,7 +40,7 @@ pub(super) async fn migrate(config: &PostgresConfig) -> StoreResult<()> {
 pub(super) fn statements() -> String {
     let turn = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; \
                 SELECT pg_catalog.pg_advisory_xact_lock(1684632686, 0);";
-    // A newer client may have had its turn since the version was checked.
+    // A newer client may have migrated since the version was checked.
     let guard = format!(
         "DO $$ BEGIN
            IF EXISTS (SELECT FROM pg_catalog.pg_proc JOIN pg_catalog.pg_namespace n ON n.oid = pronamespace

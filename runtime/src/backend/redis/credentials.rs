@@ -51,7 +51,7 @@ impl AskCredentials {
     /// Replaces the credentials from the URL with fresh ones from the callback.
     pub(crate) async fn fill_in(&self, info: ConnectionInfo) -> StoreResult<ConnectionInfo> {
         let Credentials { username, password } = (self.0)().await.map_err(|error| {
-            let text = format!("the credentials for redis could not be had: {error}");
+            let text = format!("could not get the credentials for redis: {error}");
             StoreError::new(StoreErrorKind::Unavailable, text)
         })?;
         let settings = info.redis_settings().clone().set_password(password);

@@ -24,7 +24,7 @@ impl LockFormat {
                  LockFormat::Redisson"
             }
             SpecialKind::Lasting => {
-                "min_hold is not for locks that are shared with Redisson: use a client without LockFormat::Redisson"
+                "min_hold is not supported for locks shared with Redisson: use a client without LockFormat::Redisson"
             }
             SpecialKind::Inherited => {
                 "a lock that is shared with Redisson cannot be handed over: use a client without LockFormat::Redisson"

@@ -23,7 +23,7 @@ pub(crate) fn remember(
     let epoch = connection.state().epoch();
     if was_ours && !connection.server.recent_releases.add(epoch, lock, claim) {
         let address = connection.address();
-        let text = format!("redis at {address} released the lock, but had been replaced before");
+        let text = format!("redis at {address} released the lock, but was no longer the master");
         return Err(StoreError::new(StoreErrorKind::Unavailable, text));
     }
     Ok(())

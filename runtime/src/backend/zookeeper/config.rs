@@ -76,7 +76,7 @@ fn digest(credentials: &str) -> Result<String, String> {
     let decoded =
         decoded.filter(|text| text.split_once(':').is_some_and(|(user, _)| !user.is_empty()));
     decoded.map(Into::into).ok_or_else(|| {
-        "a zookeeper: URL has something before the @ that is no user and password: write \
+        "a zookeeper: URL has something before the @ that is not a user and password: write \
          zookeeper://user:password@h1,h2/path"
             .to_owned()
     })
@@ -117,7 +117,9 @@ fn session(query: &str) -> Result<Duration, String> {
     }
     let text =
         query.strip_prefix("session=").filter(|text| !text.contains('&')).ok_or_else(|| {
-            format!("{query:?} is no setting of a zookeeper: URL, which has one: ?session=10s")
+            format!(
+                "{query:?} is not a setting of a zookeeper: URL: the only setting is ?session=10s"
+            )
         })?;
     let session = distlock_template::duration(text)
         .map_err(|error| format!("session of a zookeeper: URL: {error}"))?;

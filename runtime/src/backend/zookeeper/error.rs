@@ -14,7 +14,7 @@ pub(super) fn of_request(error: &Error, config: &ZookeeperConfig) -> StoreError 
              the rights to create, read, write and delete",
         ),
         Error::AuthFailed | Error::InvalidAcl => {
-            (StoreErrorKind::Refused, ": check user and password of the zookeeper: URL")
+            (StoreErrorKind::Refused, ": check the user and password of the zookeeper: URL")
         }
         Error::Unimplemented => (StoreErrorKind::Refused, ": ZooKeeper 3.5.3 or newer is needed"),
         Error::QuotaExceeded => (StoreErrorKind::Refused, ": raise the quota of this path"),

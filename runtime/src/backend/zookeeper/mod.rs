@@ -58,7 +58,7 @@ impl Backend for ZookeeperBackend {
                 "locks in ZooKeeper have one holder: use Redis for locks that several hold at once"
             }
             SpecialKind::Lasting => {
-                "a lock in ZooKeeper ends with its process, so none lasts for a min_hold: use Redis for this"
+                "a lock in ZooKeeper ends with its process, so min_hold is not supported: use Redis for this"
             }
             SpecialKind::Inherited => {
                 "a lock in ZooKeeper ends with its process, so it cannot be left to another one: use Redis for this"

@@ -22,13 +22,13 @@ use crate::util::join::all;
 /// The result of listing a node's children.
 type Listed = Result<(Vec<String>, Stat), Error>;
 
-/// A node that was just made.
+/// An owner's node, newly created or found in the queue.
 struct QueuedNode {
     place: QueueNode,
     path: String,
     /// The queue, read after the node was created.
     queue: Vec<QueueNode>,
-    /// The fencing token, if the lock is held with this node.
+    /// The node's creation zxid, if it is known to be valid as a fencing token.
     token: Option<u64>,
 }
 
@@ -311,7 +311,7 @@ impl Session {
         match written.await {
             Ok(mut results) => match results.pop() {
                 Some(MultiWriteResult::Create { path, .. }) => Ok(Some((path, listed.await))),
-                _ => Err(unavailable(format!("{:?} answered something else", self.config))),
+                _ => Err(unavailable(format!("{:?} sent an unexpected reply", self.config))),
             },
             Err(MultiWriteError::OperationFailed { source: Error::NodeExists, .. }) => Ok(None),
             Err(MultiWriteError::OperationFailed { source: Error::NoNode, .. }) => {
@@ -329,7 +329,7 @@ impl Session {
         self.delete(path).await?;
         match self.client.delete(&self.directory(&lock.key), None).await {
             Ok(()) | Err(Error::NotEmpty | Error::NoNode) => Ok(unavailable(format!(
-                "the queue of {:?} has to end before another begins",
+                "the queue of {:?} has run out of sequence numbers, which restart once it is empty",
                 lock.key
             ))),
             Err(error) => Err(self.failed(&error)),

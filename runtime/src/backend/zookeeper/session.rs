@@ -97,7 +97,7 @@ impl Sessions {
         if matches!(&*slot, SessionSlot::Opening(other, _) if other.is_same_as(&attempt)) {
             *slot = SessionSlot::None;
         }
-        let text = "the system has no thread for a session with ZooKeeper";
+        let text = "cannot start a thread for the ZooKeeper session";
         Err(unavailable(text.to_owned()))
     }
 
@@ -108,7 +108,8 @@ impl Sessions {
             let runtime = match Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => runtime,
                 Err(error) => {
-                    return report.tell(Err(unavailable(format!("no runtime for it: {error}"))));
+                    return report
+                        .tell(Err(unavailable(format!("cannot build a runtime: {error}"))));
                 }
             };
             runtime.block_on(async {
@@ -206,10 +207,10 @@ impl Listener {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(events);
     }
 
-    pub(super) fn tell(&self, news: impl FnOnce(&dyn Events)) {
+    pub(super) fn tell(&self, deliver: impl FnOnce(&dyn Events)) {
         let events = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if let Some(events) = events.as_ref().and_then(Weak::upgrade) {
-            news(&*events);
+            deliver(&*events);
         }
     }
 }
@@ -222,7 +223,7 @@ fn check_session(config: &ZookeeperConfig, given: Duration) -> Result<(), StoreE
     }
     let (asked, setting) = (config.session, if given < config.session { "max" } else { "min" });
     Err(refused(format!(
-        "{config:?} has no sessions of {asked:?}: write ?session={}ms in the URL, or change {setting}SessionTimeout of \
+        "{config:?} does not allow a session timeout of {asked:?}: write ?session={}ms in the URL, or change {setting}SessionTimeout of \
          the servers",
         given.as_millis()
     )))
@@ -236,8 +237,8 @@ fn check_fork() -> StoreResult<()> {
     let me = process::id();
     match USED_BY.compare_exchange(0, me, Ordering::Relaxed, Ordering::Relaxed) {
         Err(other) if other != me => Err(refused(
-            "ZooKeeper was used before this process forked, and its threads stayed behind: fork first, or start a \
-             program of its own",
+            "ZooKeeper was used before this process forked, and a child does not inherit its threads: fork first, \
+             or start a separate program",
         )),
         _ => Ok(()),
     }

@@ -52,7 +52,7 @@ function duration(milliseconds) {
   return `${Math.floor(seconds / 86400)} days`;
 }
 
-// The last seconds pass visibly.
+// Shows tenths of a second below ten seconds, so that the countdown is visible.
 function timeLeft(milliseconds) {
   return milliseconds < 10000 ? `${(milliseconds / 1000).toFixed(1)} s` : duration(milliseconds);
 }
@@ -237,7 +237,7 @@ async function load() {
     }
     if (!response.ok) throw new Error(`status ${response.status}`);
     const latest = await response.json();
-    // Another search was begun meanwhile.
+    // Ignore this response if a newer request has been sent.
     if (number !== asked) return false;
     answer = latest;
     receivedAt = performance.now();

@@ -360,7 +360,7 @@ fn fail_all<T>(error: &StoreError, count: usize) -> Vec<StoreResult<T>> {
 }
 
 fn runtime_ended() -> StoreError {
-    StoreError::new(StoreErrorKind::Unavailable, "the request ended unanswered with its runtime")
+    StoreError::new(StoreErrorKind::Unavailable, "the runtime shut down before the reply arrived")
 }
 
 /// The number of requests in flight from which a multi-thread runtime batches. Measured on two

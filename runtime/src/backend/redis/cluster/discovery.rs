@@ -49,11 +49,11 @@ struct State {
 /// How soon the topology is needed.
 #[derive(Clone, Copy, Debug)]
 enum Urgency {
-    /// A node is out of reach.
+    /// After the current backoff: a node is unreachable, or this is a routine poll.
     InTurn,
-    /// There is no topology.
+    /// Immediately: there is no topology yet.
     Now,
-    /// A node says that the topology is wrong.
+    /// Within `FIRST_PAUSE`: a redirect has shown that the topology is outdated.
     Soon,
 }
 
@@ -188,7 +188,7 @@ impl Discovery {
         };
         let asked = timeout(limit, first_success(self.candidates(hint, count), ask)).await;
         let Ok(layout) = asked else {
-            let text = format!("no node of the cluster told where the slots are within {limit:?}");
+            let text = format!("no cluster node reported the slot map within {limit:?}");
             return Err(StoreError::new(StoreErrorKind::Unavailable, text));
         };
         Ok(if cluster.update(layout?) { Found::Changes } else { Found::Nothing })
@@ -235,14 +235,14 @@ async fn ask_node(connections: &Arc<NodeConnections>, address: &Address) -> Stor
     let reply = reply.map_err(|error| {
         if error::is_no_cluster(&error) {
             let text = format!(
-                "redis at {address} is no node of a cluster: write redis:// for a single server"
+                "redis at {address} is not a cluster node: write redis:// for a single server"
             );
             return StoreError::new(StoreErrorKind::Refused, text);
         }
         error::explain(&error, &address.to_string())
     })?;
     Layout::read(&reply, address).ok_or_else(|| {
-        let text = format!("redis at {address} knows of no slots: its cluster is not set up");
+        let text = format!("redis at {address} reports no slots: its cluster is not set up");
         StoreError::new(StoreErrorKind::Unavailable, text)
     })
 }

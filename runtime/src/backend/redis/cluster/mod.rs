@@ -142,6 +142,6 @@ impl Backend for ClusterBackend {
 }
 
 fn no_topology() -> StoreError {
-    let text = "nobody told yet where the slots of the cluster are";
+    let text = "no cluster node has reported the slot map yet";
     StoreError::new(StoreErrorKind::Unavailable, text)
 }

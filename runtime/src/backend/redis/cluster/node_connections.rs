@@ -1,8 +1,9 @@
 //! The connections of one runtime to the nodes of a cluster, each opened when it is first needed.
 //!
-//! Invariant: a connection is in the pool from the end of the attempt that opened it until it closes, and the
-//! present [`ConnectionSet`] is closed with the first connection that closes. So if a channel is open, nothing
-//! was lost on it.
+//! Invariant: a connection is in the pool from the end of the attempt that opened it until it
+//! closes or a new topology no longer lists its node as a primary. The current [`ConnectionSet`] is
+//! closed as soon as a pooled `Purpose::Requests` connection closes. So an open channel has lost no
+//! requests.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};

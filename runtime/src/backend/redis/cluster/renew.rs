@@ -1,8 +1,9 @@
 //! Renewals of many locks: one script for each node, whatever slots their keys are in.
 //!
-//! A node lets a script use keys of any slots that it serves, if none of them is declared. Some providers refuse
-//! such scripts: there each slot gets a script that declares its keys. So do keys that the node does not serve,
-//! or whose slot is moving, and Redisson's locks.
+//! A node lets a script use keys of any slots that it serves, if none of them is declared. Some
+//! providers refuse such scripts: there each slot gets a script that declares its keys. Per-slot
+//! scripts are also used for keys that the node does not serve, for moving slots, and for
+//! Redisson's locks.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -198,6 +199,6 @@ async fn renew_in_slot(
 }
 
 fn unreadable(address: &Arc<str>) -> StoreError {
-    let text = format!("redis at {address} did not answer renewals one for one");
+    let text = format!("redis at {address} did not return one valid result per renewal");
     StoreError::new(StoreErrorKind::Unavailable, text)
 }

@@ -66,6 +66,6 @@ async fn wait(
 }
 
 fn lost(node: &str) -> StoreError {
-    let text = format!("redis at {node} renewed a lock, and cannot be asked for its replicas");
+    let text = format!("redis at {node} renewed a lock, but its replication cannot be checked");
     StoreError::new(StoreErrorKind::Unavailable, text)
 }

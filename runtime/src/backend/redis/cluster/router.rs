@@ -1,7 +1,8 @@
 //! Sends a request to the node that serves its slot.
 //!
-//! A node that does not serve a slot says so instead of executing the request (`MOVED`, `ASK`). The request is
-//! then sent to the node that it names. Nothing else is ever sent twice.
+//! A node that does not serve a slot says so instead of executing the request (`MOVED`, `ASK`). The
+//! request is then sent to the node that it names. The router never resends a request for any other
+//! reason.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +50,7 @@ pub(super) enum Answer {
 }
 
 impl ClusterRouter {
-    /// Sends `request` to the node of `slot`, and on to the node that it names if it does not serve the slot.
+    /// Sends `request` to the node of `slot`, and follows redirects.
     pub(super) async fn request(
         &self,
         slot: u16,
@@ -242,7 +243,7 @@ impl From<RouteError> for StoreError {
 
 fn redirected(to: &str, by: &Address) -> StoreResult<Address> {
     Address::of_redirection(to, by).ok_or_else(|| {
-        let text = format!("redis at {by} named a node that is no host:port: {to:?}");
+        let text = format!("redis at {by} redirected to an address that is not host:port: {to:?}");
         StoreError::new(StoreErrorKind::Unavailable, text)
     })
 }

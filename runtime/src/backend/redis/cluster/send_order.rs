@@ -14,8 +14,8 @@ use foldhash::fast::RandomState;
 
 use crate::backend::redis::command::role::Role;
 
-/// Counts the `Role::Ends` requests of each owner. Owners may share a counter: at worst, a harmless
-/// request is not sent.
+/// Counts the `Role::Ends` requests of each owner. Owners may share a counter: at worst, a delayed
+/// acquire fails because of another owner's release.
 #[derive(Debug)]
 pub(super) struct SendOrder {
     hasher: RandomState,

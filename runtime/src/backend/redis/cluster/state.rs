@@ -31,7 +31,7 @@ pub(super) trait TopologyReader: Send + Sync {
 
 struct Known {
     topology: Option<Arc<Topology>>,
-    /// The primaries, and nodes that they redirect to. A new topology drops those that are not in it.
+    /// The primaries, and nodes that they redirect to. A new topology keeps only its own primaries.
     servers: HashMap<Address, Arc<Server>>,
     messages: Messages,
     /// Whether a subscription of the kind in `messages` has succeeded.

@@ -296,7 +296,7 @@ impl Node {
     /// Closes the connection after the `redis` crate mistook another message for the confirmation,
     /// which leaves the state of its subscriptions unknown.
     fn close_out_of_sync(&self, address: &Address) -> StoreError {
-        let text = format!("redis at {address} ended subscriptions while others were made");
+        let text = format!("redis at {address} sent an unexpected reply to a subscribe command");
         self.connection.state().close(&text);
         StoreError::new(StoreErrorKind::Unavailable, text)
     }

@@ -17,7 +17,7 @@ pub(crate) fn explain(error: &RedisError, address: &str) -> StoreError {
         ("WRONGTYPE", _) => (
             Foreign,
             format!(
-                "at redis {address} a value of another type stands under the key: if Java locks it \
+                "at redis {address} the key holds a value of another type: if Java locks it \
                  with Redisson, write redisson+ before the URL; otherwise choose another key"
             ),
         ),
@@ -87,14 +87,14 @@ fn denied(detail: &str, address: &str) -> String {
 /// The error for a fencing counter whose key holds a value of another type.
 pub(crate) fn no_token(address: &str) -> StoreError {
     let message = format!(
-        "redis at {address} gives no fencing token: under the key of its counter, {FENCE}, stands a \
+        "redis at {address} cannot issue a fencing token: the counter's key, {FENCE}, holds a \
          value of another type; remove it"
     );
     StoreError::new(StoreErrorKind::Refused, message)
 }
 
-/// Whether the connection is of no more use: it is gone, it leads to a replica, or the server wants a new
-/// sign-in.
+/// Whether the connection is unusable: it is broken, it leads to a replica, or the server requires
+/// authentication again.
 pub(crate) fn ends_connection(error: &RedisError) -> bool {
     error.is_io_error()
         || error.is_unrecoverable_error()
@@ -131,7 +131,7 @@ pub(crate) fn is_unknown_command(error: &RedisError) -> bool {
 pub(crate) enum Redirect {
     /// `ASK`: send only this request to the node that is importing the slot.
     Ask(String),
-    /// `MOVED`: the slot now belongs to this node.
+    /// `MOVED`: the slot now belongs to the node at this address.
     Moved(String),
 }
 

@@ -7,7 +7,7 @@
 //! Physical Clocks", 2014.) The stream itself stays empty.
 //!
 //! Tokens are compared key by key, so one counter serves all locks of a server, or of a slot in a
-//! cluster. It is never forgotten, and memory does not grow with the keys.
+//! cluster. The counter never expires, and its size does not depend on the number of keys.
 
 use redis::{Cmd, RedisWrite, ToRedisArgs};
 

@@ -45,8 +45,8 @@ enum Message<'a> {
     RollCall { id: &'a str, prefix: &'a str },
 }
 
-/// Reads `grant\n<owner>\n<key>`, `next\n<claim_ms>\n<owner>\n<key>`, `replaced\n<key>` or `roll\n<id>\n<prefix>`.
-/// The key comes last, for it may contain anything.
+/// Reads `grant\n<owner>\n<key>`, `next\n<claim_ms>\n<owner>\n<key>`, `replaced\n<key>` or
+/// `roll\n<id>\n<prefix>`. The key comes last because it may contain anything.
 fn parse(payload: &[u8]) -> Option<Message<'_>> {
     let (what, rest) = std::str::from_utf8(payload).ok()?.split_once('\n')?;
     match what {

@@ -53,8 +53,8 @@ pub(crate) fn entered(reply: Value, lock: &Lock, address: &str) -> StoreResult<A
     })
 }
 
-/// Parses the reply to `Request::leave`. `None` means that the owner is the last holder, and must
-/// send an ordinary release.
+/// Parses the reply to `Request::leave`. `None` means that contenders are queued and no other
+/// holder is left, so the owner must send an ordinary release.
 pub(crate) fn left(reply: &Value, address: &str) -> StoreResult<Option<Released>> {
     if matches!(reply, Value::Int(7)) {
         return Ok(None);
@@ -79,7 +79,7 @@ pub(crate) fn drawn_alone(reply: &Value, address: &str) -> StoreResult<u64> {
         Some(CounterReply::Token(token)) => Ok(token),
         Some(CounterReply::Unready) => Err(StoreError::new(
             StoreErrorKind::Unavailable,
-            format!("the clock of redis at {address} has stood behind its fencing tokens for long"),
+            format!("the clock of redis at {address} has long been behind its fencing tokens"),
         )),
         None => Err(unexpected(reply, address)),
     }
@@ -109,7 +109,7 @@ pub(crate) fn released_one(reply: &Value, address: &str) -> StoreResult<Freed> {
 
 pub(crate) fn released(reply: &Value, count: usize, address: &str) -> StoreResult<Vec<Freed>> {
     if count == 1 || matches!(reply, Value::Int(1)) {
-        return released_one(reply, address).map(|released| vec![released; count]);
+        return Ok(vec![released_one(reply, address)?; count]);
     }
     each(reply, count, address, release_found)
 }
@@ -217,9 +217,9 @@ pub(super) fn foreign(address: &str) -> StoreError {
     StoreError::new(
         StoreErrorKind::Foreign,
         format!(
-            "at redis {address} no lock stands under the key, but a string without TTL or another \
-             type: give the lock of another library a TTL, write redisson+ before the URL for that of \
-             Redisson, or choose another key"
+            "at redis {address} the key holds a string without TTL or a value of another type, \
+             not a lock: give another library's lock a TTL, write redisson+ before the URL for a \
+             Redisson lock, or choose another key"
         ),
     )
 }
@@ -240,7 +240,7 @@ fn without_ttl(value: &str, address: &str) -> StoreError {
 pub(crate) fn unexpected(reply: &Value, address: &str) -> StoreError {
     StoreError::new(
         StoreErrorKind::Unavailable,
-        format!("redis at {address} sent a reply that no lock script gives: {reply:?}"),
+        format!("redis at {address} sent an unexpected reply: {reply:?}"),
     )
 }
 

@@ -51,7 +51,7 @@ enum Form {
 }
 
 impl Request {
-    /// Takes a free lock, or names its owner.
+    /// Acquires a free lock, or returns its holder.
     pub(crate) fn acquire(lock: &Lock, lease: Duration, mode: AcquireMode) -> Self {
         if mode != AcquireMode::Script {
             return Self { command: Self::set(lock, lease), role: Role::Takes, form: Form::SetGet };
@@ -161,7 +161,7 @@ impl Request {
         Self { command, role: Role::Harmless, form: Form::Script(&script::WAKE) }
     }
 
-    /// Asks how many replicas have all writes of this connection.
+    /// Waits at most `within` for `replicas` replicas to acknowledge this connection's writes.
     pub(crate) fn wait(replicas: u32, within: Duration) -> Self {
         let mut command = redis::cmd("WAIT");
         command.arg(replicas).arg(millis(within));
@@ -294,7 +294,7 @@ impl Request {
         Self { command, role: Role::Harmless, form: Form::Plain }
     }
 
-    /// Takes a free lock of Redisson's, or names its holder.
+    /// Acquires a free Redisson lock, or returns its holder.
     pub(crate) fn redisson_acquire(lock: &Lock, lease: Duration) -> Self {
         let mut command = script::REDISSON_ACQUIRE.call(1);
         command.arg(&*lock.key).arg(&*lock.owner).arg(millis(lease));

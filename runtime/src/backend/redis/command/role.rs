@@ -2,9 +2,10 @@
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// Ends a hold or a place in a queue: nothing of its owner may take effect after it.
+    /// Ends a hold or a place in a queue: no earlier `Takes` request of its owner may take effect
+    /// after it.
     Ends,
-    /// Changes nothing that a late arrival could spoil.
+    /// Is safe to execute late or out of order.
     Harmless,
     /// May begin a hold or a place in a queue.
     Takes,

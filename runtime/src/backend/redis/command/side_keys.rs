@@ -18,9 +18,10 @@ pub(crate) struct SideKey<'a> {
 /// How a side key gets into the slot of its lock.
 #[derive(Clone, Copy, Debug)]
 enum Form {
-    /// The lock's key in braces, which is hashed as it stands.
+    /// Braces around the lock's key make the whole key the hash tag.
     Braced,
-    /// A number of the same slot in braces, since braces around the key would end at its own `}`.
+    /// The hash tag is a number that hashes to the same slot, since braces around the key would end
+    /// at its own `}`.
     Numbered,
     /// The key has a hash tag of its own, which stays the first one.
     Tagged,
@@ -143,8 +144,8 @@ mod tests {
         }
     }
 
-    /// Every character of one byte and some of more, alone and around braces, and every short string
-    /// over the characters that matter here.
+    /// Every ASCII character and some multi-byte characters, alone and around braces, and every
+    /// short string over the characters that matter here.
     fn awkward_keys() -> Vec<String> {
         let mut keys: Vec<String> = Vec::new();
         for c in (0..=127_u8).map(char::from).chain(['é', '的', '🔒']) {

@@ -49,7 +49,7 @@ impl Dialer {
         in_flight: Option<&Arc<InFlight>>,
     ) -> RedisResult<Dialed> {
         let no_way = || {
-            let text = "there is no way to this kind of address";
+            let text = "this kind of address is not supported";
             RedisError::from((ErrorKind::InvalidClientConfig, text, info.addr().to_string()))
         };
         let (mut stream, peer): (Stream, _) = match info.addr() {

@@ -2,7 +2,7 @@
 //! connection.
 //!
 //! One timer watches all requests of a connection, since all have the same timeout. A timer for
-//! each request would cost it two system calls where it is the only one of its runtime.
+//! each request would cost two system calls whenever the runtime has no other timer.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -28,7 +28,7 @@ mod tests;
 pub(crate) struct InFlight {
     /// How long a request may wait for its reply.
     limit: Duration,
-    /// Whether the next write must not wait for others. Relaxed: it publishes nothing but itself.
+    /// Whether the next write must not wait for others. Relaxed: it guards no other data.
     is_urgent: AtomicBool,
     state: Mutex<State>,
     /// The number of reads from the socket so far. Relaxed: it orders nothing.
@@ -215,8 +215,9 @@ impl InFlight {
         state.last_trip = state.counted.since(sent.sent_at);
     }
 
-    /// Whether requests have waited in vain for much longer than the last reply took. If not, the server may
-    /// still answer, or is answering other requests at this moment.
+    /// Whether requests were cancelled or timed out since the last reply, and together waited much
+    /// longer than that reply took. If not, the server may still answer, or is answering other
+    /// requests at this moment.
     pub(crate) fn is_silent(&self) -> bool {
         let state = self.state();
         state.unanswered > 0 && state.silence > (state.last_trip * SILENT_TRIPS).max(READING_TIME)

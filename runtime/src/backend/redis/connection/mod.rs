@@ -144,7 +144,7 @@ impl Connection {
     /// Closes the connection if requests wait in vain: the server may answer on another one.
     pub(crate) fn close_if_silent(&self) {
         if self.state.in_flight.is_silent() {
-            let reason = "redis answers on other connections, perhaps, but not on this one";
+            let reason = "redis stopped answering on this connection";
             self.state.close(reason);
         }
     }
@@ -240,7 +240,7 @@ impl Connection {
                 both.cmd("ASKING").add_command(command.clone());
                 // Boxed so that this rare path does not enlarge every request's future.
                 let mut replies = Box::pin(redis.send_packed_commands(&both, 1, 1)).await?;
-                let nothing = (redis::ErrorKind::UnexpectedReturnType, "no reply but to ASKING");
+                let nothing = (redis::ErrorKind::UnexpectedReturnType, "only ASKING got a reply");
                 replies.pop().ok_or(nothing)?
             }
             // Boxed: this is by far the largest part of a request's future, which is moved several

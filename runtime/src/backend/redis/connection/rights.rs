@@ -1,7 +1,7 @@
 //! Checks the user's ACL rights when a connection is opened.
 //!
-//! A user who may take a lock, but not release it, would leave each lock to the end of its lease. So the rights
-//! are checked before any lock is taken.
+//! A user who may take a lock, but not release it, would leave each lock held until its lease
+//! expires. So the rights are checked before any lock is taken.
 
 use redis::{Cmd, RedisError, Value};
 

@@ -15,7 +15,7 @@ use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 pub(crate) struct ConnectionState {
     /// The server's address, for error messages.
     address: Arc<str>,
-    /// The number of the latest failover when the server was found there.
+    /// The sentinels' failover epoch at the time when `address` was resolved.
     #[cfg_attr(not(feature = "sentinel"), expect(dead_code))]
     epoch: u64,
     owner: Arc<dyn Owner>,
@@ -93,7 +93,7 @@ impl ConnectionState {
     #[cfg(feature = "sentinel")]
     pub(crate) fn close_if_replaced_by(&self, found: &FoundServer) {
         if found.epoch > self.epoch && found.address != self.address {
-            self.close(&format!("the sentinels name another server by now: {}", found.address));
+            self.close(&format!("the sentinels now report a different master: {}", found.address));
         }
     }
 
@@ -137,8 +137,8 @@ impl Drop for UnderWay<'_> {
     }
 }
 
-/// Takes messages and the end of a connection from the task that reads it. The task drops this at a disconnect,
-/// and when its runtime ends.
+/// Receives pub/sub messages and disconnects from the I/O task. The task drops this at a
+/// disconnect, and when its runtime ends.
 pub(crate) struct PushReceiver(Arc<ConnectionState>);
 
 impl PushReceiver {
@@ -155,7 +155,7 @@ impl AsyncPushSender for PushReceiver {
                 self.0.owner.message(&push.data);
             }
             // The library never unsubscribes.
-            PushKind::SUnsubscribe => self.0.close("a slot that was listened to moved away"),
+            PushKind::SUnsubscribe => self.0.close("a subscribed slot moved to another node"),
             _ => {}
         }
         Ok(())
@@ -164,6 +164,6 @@ impl AsyncPushSender for PushReceiver {
 
 impl Drop for PushReceiver {
     fn drop(&mut self) {
-        self.0.close("nobody reads it any more: its runtime ended");
+        self.0.close("its I/O task or its runtime ended");
     }
 }

@@ -43,8 +43,8 @@ fn foreign(address: &str) -> StoreError {
     StoreError::new(
         StoreErrorKind::Foreign,
         format!(
-            "at redis {address} no lock of Redisson stands under the key, but another value, perhaps a lock that was \
-             taken without LockFormat::Redisson: all who use the key must use one format"
+            "at redis {address} the key holds a value that is not a Redisson lock, perhaps a lock \
+             taken without LockFormat::Redisson: all clients must use the same format for a key"
         ),
     )
 }

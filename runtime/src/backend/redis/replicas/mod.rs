@@ -1,14 +1,15 @@
 //! Grants and renewals that count only once enough replicas have them.
 //!
-//! A failover to a replica that lags forgets a lock. This cannot happen if every replica that may be promoted
-//! has acknowledged the lock.
+//! A failover to a lagging replica can lose a lock. This cannot happen if every replica that may be
+//! promoted has acknowledged the lock.
 //!
 //! The command `WAIT` returns how many replicas have everything that its connection wrote. It holds up all
 //! later commands of that connection, so it gets a connection of its own, in a cluster one for each node.
 //! Locks that are taken during a `WAIT` share the next one.
 //!
-//! Before each `WAIT`, the locks are renewed on the same connection. Without a write of its own, `WAIT` returns
-//! at once that all replicas are up to date, even if they are not (seen on 7.0 with a frozen replica).
+//! Before each `WAIT`, the locks are renewed on the same connection. Without a write of its own,
+//! `WAIT` reports at once that all replicas are up to date, even if they are not (seen on 7.0 with
+//! a frozen replica).
 
 use std::fmt;
 use std::sync::{Arc, Weak};

@@ -313,7 +313,7 @@ fn unanswered() -> StoreError {
 }
 
 fn ended() -> StoreError {
-    let text = "waiting for replicas ended with its runtime";
+    let text = "the runtime shut down while waiting for replicas";
     StoreError::new(StoreErrorKind::Unavailable, text)
 }
 
