@@ -49,7 +49,7 @@ fn main() -> ExitCode {
     if let Some(code) = carry_out() {
         return code;
     }
-    let tell = || -> Result<(Ending, Ending)> {
+    let tell = || -> Result<(RunResult, RunResult)> {
         let program = env::current_exe()?;
         let program = || Command::new(&program);
         Ok((tell_the_story(Write::Plain, &program)?, tell_the_story(Write::Fenced, &program)?))
@@ -85,7 +85,7 @@ pub enum Write {
 
 /// The result of one run.
 #[derive(Debug)]
-pub struct Ending {
+pub struct RunResult {
     /// The number of items left in the database.
     pub items: i64,
     /// How many sales were written.
@@ -96,7 +96,7 @@ pub struct Ending {
 
 /// Runs the scenario with one kind of write. `program` starts this program again, which must call
 /// [`carry_out`].
-pub fn tell_the_story(write: Write, program: &dyn Fn() -> Command) -> Result<Ending> {
+pub fn tell_the_story(write: Write, program: &dyn Fn() -> Command) -> Result<RunResult> {
     println!("\n{write:?} write");
     let folder = TempDir::with_prefix("fenced-store-")?;
     let file = folder.path().join("shop.sqlite");
@@ -142,7 +142,7 @@ pub fn tell_the_story(write: Write, program: &dyn Fn() -> Command) -> Result<End
     println!("  its write is {}", answer.trim_start_matches("write: "));
     let stale_refused = answer.ends_with("refused");
     let items = items(&open(&file)?)?;
-    Ok(Ending { items, sold: 1 + u32::from(!stale_refused), stale_refused })
+    Ok(RunResult { items, sold: 1 + u32::from(!stale_refused), stale_refused })
 }
 
 /// The first process's side: carries out the order in the environment, if there is one.
@@ -150,7 +150,10 @@ pub fn carry_out() -> Option<ExitCode> {
     let order = env::var(VARIABLE).ok()?;
     let work = || -> Result<bool> {
         let [write, url, file] = order.splitn(3, ' ').collect::<Vec<_>>()[..] else {
-            return Err(format!("{VARIABLE} is for the example itself").into());
+            return Err(format!(
+                "{VARIABLE} is internal: the example sets it for its child processes"
+            )
+            .into());
         };
         let write = if write == "Plain" { Write::Plain } else { Write::Fenced };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -75,8 +75,8 @@ async fn measure(locks: usize, keys: usize) -> Result<bool> {
         let (mut plain, mut fenced) = (Vec::new(), Vec::new());
         // Alternate, so that other load on the machine affects both measurements equally.
         for _ in 0..ROUNDS {
-            plain.push(cost(locks, at_once, Way::Plain).await?);
-            fenced.push(cost(locks, at_once, Way::Fenced).await?);
+            plain.push(cost(locks, at_once, Locking::Plain).await?);
+            fenced.push(cost(locks, at_once, Locking::Fenced).await?);
         }
         let (plain, fenced) = (median(plain), median(fenced));
         let ratio = fenced / plain;
@@ -133,20 +133,20 @@ async fn show_sequence() -> Result<bool> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum Locking {
     Fenced,
     Plain,
 }
 
 /// The store's CPU time per acquire, in microseconds.
-async fn cost(count: usize, at_once: usize, way: Way) -> Result<f64> {
+async fn cost(count: usize, at_once: usize, locking: Locking) -> Result<f64> {
     let server = RedisServer::start();
     let locks = client(&server)?;
     // Warm up connections, scripts and memory pages.
-    drop(acquire(&locks, "warm", count / 10, at_once, way).await?);
+    drop(acquire(&locks, "warm", count / 10, at_once, locking).await?);
 
     let before = processor_seconds(&server).await?;
-    let guards = acquire(&locks, "measured", count, at_once, way).await?;
+    let guards = acquire(&locks, "measured", count, at_once, locking).await?;
     let seconds = processor_seconds(&server).await? - before;
 
     // Release the locks while the server is still running.
@@ -166,11 +166,11 @@ async fn acquire(
     name: &str,
     count: usize,
     at_once: usize,
-    way: Way,
+    locking: Locking,
 ) -> std::result::Result<Vec<LockGuard>, LockError> {
     let guards = stream::iter(0..count).map(|number| {
         let request = locks.lock(lock_key!("cost:<name>:<number>"));
-        let request = if way == Way::Fenced { request.fencing() } else { request };
+        let request = if locking == Locking::Fenced { request.fencing() } else { request };
         request.acquire()
     });
     guards.buffer_unordered(at_once).try_collect().await

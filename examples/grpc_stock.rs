@@ -75,7 +75,7 @@ impl Stock for Shop {
         let held = HeldLock::of_request(request.extensions())?;
         let items = self.all_items().map_err(|error| internal(&error))?;
         let mut reply = Response::new(CountReply { items });
-        let key = held.key().parse().map_err(|_| Status::internal("the key is no ASCII text"))?;
+        let key = held.key().parse().map_err(|_| Status::internal("the key is not ASCII text"))?;
         reply.metadata_mut().insert("x-counted-under", key);
         Ok(reply)
     }

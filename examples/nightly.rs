@@ -66,7 +66,7 @@ async fn tried_once(runs: &Runs, tick: u32) -> Result<()> {
     Ok(())
 }
 
-/// Another process runs the job, or has run it: that is no error.
+/// Another process runs the job, or has run it: that is not an error.
 fn skip(error: LockError) -> Result<()> {
     if error.kind() == LockErrorKind::Timeout { Ok(()) } else { Err(error.into()) }
 }

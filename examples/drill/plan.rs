@@ -48,7 +48,7 @@ impl Plan {
                 "--minutes" => {
                     let minutes: f64 = value.parse().map_err(|_| wrong("a number is needed"))?;
                     plan.time = Duration::try_from_secs_f64(minutes * 60.0)
-                        .map_err(|_| wrong("that is no time"))?;
+                        .map_err(|_| wrong("that is not a valid duration"))?;
                 }
                 "--processes" => plan.processes = count()?,
                 "--tasks" => plan.tasks = count()?,
@@ -58,7 +58,8 @@ impl Plan {
                         .split(',')
                         .map(|name| {
                             let kind = Kind::ALL.iter().find(|kind| kind.word() == name);
-                            kind.copied().ok_or_else(|| format!("{name:?} is no fault\n{USAGE}"))
+                            kind.copied()
+                                .ok_or_else(|| format!("{name:?} is not a known fault\n{USAGE}"))
                         })
                         .collect::<Result<_, _>>()?;
                 }

@@ -72,8 +72,8 @@ async fn work(order: Order) -> Result<(), String> {
     });
     let watch = Arc::clone(&worker);
     thread::spawn(move || watch.watch());
-    let ears = Arc::clone(&worker);
-    thread::spawn(move || ears.listen());
+    let listener = Arc::clone(&worker);
+    thread::spawn(move || listener.listen());
     let tasks: Vec<_> = (0..worker.order.tasks)
         .map(|task| tokio::spawn(Arc::clone(&worker).work_on(task as usize)))
         .collect();

@@ -10,7 +10,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 use crate::load::Load;
 use crate::topology::Topology;
 
-/// What to measure.
+/// The measurements to run, from the command line.
 pub(crate) struct Plan {
     pub(crate) topology: String,
     runs: usize,

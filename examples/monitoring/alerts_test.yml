@@ -69,7 +69,7 @@ tests:
         eval_time: 40m
         exp_samples: []
 
-  - name: a restart is no event
+  - name: a restart is not an event
     interval: 1m
     input_series:
       - series: 'distlock_lost_total{lock="stock", cause="taken", instance="a"}'

@@ -13,7 +13,7 @@ use crate::shop::Shop;
 
 /// How the instances of a run sell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum SaleMethod {
     Conditional,
     Locked,
     Unlocked,
@@ -25,14 +25,14 @@ pub(crate) struct Order {
     pub(crate) file: PathBuf,
     pub(crate) instance: u32,
     pub(crate) sku_id: u64,
-    pub(crate) way: Way,
+    pub(crate) method: SaleMethod,
     /// The number of the sale in which the instance hangs for good, between the read and the write.
     pub(crate) stop_in_sale: Option<u32>,
 }
 
 /// A message from an instance to the parent.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum News {
+pub(crate) enum Message {
     /// Nothing is left to sell. `refused`: writes that the store refused; `retries`: calls that were
     /// repeated since the lock was not obtained, or lost.
     Done {
@@ -50,7 +50,7 @@ pub(crate) struct Till {
     pub(crate) shop: Shop,
     sales: AtomicU32,
     stop_in_sale: Option<u32>,
-    tell: Box<dyn Fn(News) + Send + Sync>,
+    tell: Box<dyn Fn(Message) + Send + Sync>,
 }
 
 impl Order {
@@ -58,7 +58,7 @@ impl Order {
     pub(crate) async fn carry_out(
         self,
         go: impl Future<Output = ()>,
-        tell: impl Fn(News) + Send + Sync + Clone + 'static,
+        tell: impl Fn(Message) + Send + Sync + Clone + 'static,
     ) {
         let sell = async {
             let till = Till {
@@ -67,16 +67,16 @@ impl Order {
                 stop_in_sale: self.stop_in_sale,
                 tell: Box::new(tell.clone()),
             };
-            tell(News::Ready);
+            tell(Message::Ready);
             go.await;
             tokio::try_join!(till.sell_out(&self), till.sell_out(&self))
         };
         let result: Result<_, SellError> = sell.await;
         tell(match result {
             Ok((a, b)) => {
-                News::Done { refused: a.refused + b.refused, retries: a.retries + b.retries }
+                Message::Done { refused: a.refused + b.refused, retries: a.retries + b.retries }
             }
-            Err(error) => News::Failed(error.to_string()),
+            Err(error) => Message::Failed(error.to_string()),
         });
     }
 }
@@ -94,7 +94,7 @@ impl Till {
         tokio::time::sleep(Duration::from_millis(milliseconds)).await;
         let sale = self.sales.fetch_add(1, Ordering::Relaxed) + 1;
         if Some(sale) == self.stop_in_sale {
-            (self.tell)(News::Stopped);
+            (self.tell)(Message::Stopped);
             pending::<()>().await;
         }
     }
@@ -102,10 +102,10 @@ impl Till {
     async fn sell_out(&self, order: &Order) -> Result<Count, SellError> {
         let mut count = Count::default();
         loop {
-            let sale = match order.way {
-                Way::Conditional => sell_conditionally(self, order.sku_id).await,
-                Way::Locked => sell_locked(self, order.sku_id).await,
-                Way::Unlocked => sell(self, order.sku_id).await,
+            let sale = match order.method {
+                SaleMethod::Conditional => sell_conditionally(self, order.sku_id).await,
+                SaleMethod::Locked => sell_locked(self, order.sku_id).await,
+                SaleMethod::Unlocked => sell(self, order.sku_id).await,
             };
             match sale {
                 Ok(Sale::Refused) => count.refused += 1,
@@ -118,9 +118,9 @@ impl Till {
     }
 }
 
-// `News` and `Way` are sent between processes as one line of text.
+// `Message` and `SaleMethod` are sent between processes as one line of text.
 
-impl fmt::Display for News {
+impl fmt::Display for Message {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Done { refused, retries } => write!(f, "done {refused} {retries}"),
@@ -131,7 +131,7 @@ impl fmt::Display for News {
     }
 }
 
-impl From<&str> for News {
+impl From<&str> for Message {
     fn from(line: &str) -> Self {
         let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
         let number =
@@ -146,7 +146,7 @@ impl From<&str> for News {
     }
 }
 
-impl fmt::Display for Way {
+impl fmt::Display for SaleMethod {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Conditional => "conditional",
@@ -156,12 +156,12 @@ impl fmt::Display for Way {
     }
 }
 
-impl FromStr for Way {
+impl FromStr for SaleMethod {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let ways = [Self::Conditional, Self::Locked, Self::Unlocked];
-        let found = ways.into_iter().find(|way| way.to_string() == text);
-        found.ok_or_else(|| format!("no way to sell: {text:?}"))
+        let methods = [Self::Conditional, Self::Locked, Self::Unlocked];
+        let found = methods.into_iter().find(|method| method.to_string() == text);
+        found.ok_or_else(|| format!("unknown sale method {text:?}"))
     }
 }

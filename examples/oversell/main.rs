@@ -34,7 +34,7 @@ use std::process::ExitCode;
 
 use tempfile::TempDir;
 
-use crate::instance::Way;
+use crate::instance::SaleMethod;
 use crate::place::Place;
 use crate::report::table;
 use crate::run::{INSTANCES, ITEMS, Run};
@@ -94,24 +94,24 @@ fn tell_the_story(place: fn(&Path) -> Result<Place>) -> Result<ExitCode> {
     }
 
     let file = folder.path().join("shop.sqlite");
-    let run = |title, sku_id, way| {
+    let run = |title, sku_id, method| {
         println!("\n{title}");
-        Run { place: &place, file: &file, sku_id, way }.sell_out()
+        Run { place: &place, file: &file, sku_id, method }.sell_out()
     };
     let unlocked = run(
         "1. Without a lock: read the stock, check it, charge the card, write the stock",
         1,
-        Way::Unlocked,
+        SaleMethod::Unlocked,
     )?;
     let locked = run(
         "2. With #[distributed_lock(key = \"stock:lock:<sku_id>\")] on the same function",
         2,
-        Way::Locked,
+        SaleMethod::Locked,
     )?;
     let conditional = run(
         "3. Without a lock, but the write says UPDATE ... WHERE items > 0",
         3,
-        Way::Conditional,
+        SaleMethod::Conditional,
     )?;
 
     println!();

@@ -64,8 +64,8 @@ impl Place {
     /// Why the lock of a dead process becomes free.
     pub(crate) fn frees_by(&self) -> &'static str {
         match self {
-            Self::Files(_) => "the system has freed the dead one's lock",
-            Self::Redis(_) => "the dead one's lease has run out",
+            Self::Files(_) => "the operating system freed the killed process's lock",
+            Self::Redis(_) => "the killed process's lease expired",
         }
     }
 }

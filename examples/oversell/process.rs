@@ -11,21 +11,21 @@ use std::time::Duration;
 use distlock::LockClient;
 use tokio::sync::oneshot;
 
-use crate::instance::{News, Order, Way};
+use crate::instance::{Message, Order, SaleMethod};
 
 /// The parent's handle to an instance.
 pub(crate) struct Process(Child);
 
 impl Process {
-    /// Starts an instance, which waits for [`go`](Self::go). Its messages go to `news`.
+    /// Starts an instance, which waits for [`go`](Self::go). Its messages go to `sender`.
     pub(crate) fn start(
         order: &Order,
         lock_url: &str,
-        news: Sender<(u32, News)>,
+        sender: Sender<(u32, Message)>,
     ) -> io::Result<Self> {
         let mut child = Command::new(env::current_exe()?)
             .arg(FIRST_ARGUMENT)
-            .args([order.instance.to_string(), order.sku_id.to_string(), order.way.to_string()])
+            .args([order.instance.to_string(), order.sku_id.to_string(), order.method.to_string()])
             .arg(order.stop_in_sale.unwrap_or(0).to_string())
             .arg(&order.file)
             .env(LOCK_URL, lock_url)
@@ -37,19 +37,22 @@ impl Process {
         thread::spawn(move || {
             let mut is_over = false;
             for line in lines.map_while(Result::ok) {
-                let told = News::from(&*line);
-                is_over = matches!(told, News::Done { .. } | News::Failed(_));
-                let _ = news.send((instance, told));
+                let told = Message::from(&*line);
+                is_over = matches!(told, Message::Done { .. } | Message::Failed(_));
+                let _ = sender.send((instance, told));
             }
             if !is_over {
-                let _ = news.send((instance, News::Failed("ended before its time".to_owned())));
+                let _ = sender.send((
+                    instance,
+                    Message::Failed("exited before it finished selling".to_owned()),
+                ));
             }
         });
         Ok(Self(child))
     }
 
     pub(crate) fn go(&mut self) {
-        // If the process has exited, the `news` channel reports it.
+        // If the process has exited, the message channel reports it.
         let _ = self.0.stdin.as_mut().expect("piped").write_all(b"go\n");
     }
 
@@ -81,15 +84,15 @@ pub(crate) fn carry_out(mut arguments: impl Iterator<Item = String>) -> Option<E
         runtime.block_on(sell(order))
     });
     if let Err(error) = told {
-        tell(&News::Failed(error.to_string()));
+        tell(&Message::Failed(error.to_string()));
     }
     Some(ExitCode::SUCCESS)
 }
 
 async fn sell(order: Order) -> Result<(), Box<dyn Error>> {
-    let locks = match order.way {
-        Way::Locked => Some(LockClient::connect(&env::var(LOCK_URL)?).await?),
-        Way::Conditional | Way::Unlocked => None,
+    let locks = match order.method {
+        SaleMethod::Locked => Some(LockClient::connect(&env::var(LOCK_URL)?).await?),
+        SaleMethod::Conditional | SaleMethod::Unlocked => None,
     };
     if let Some(locks) = &locks {
         // From here on `#[distributed_lock]` uses this client.
@@ -109,27 +112,29 @@ async fn sell(order: Order) -> Result<(), Box<dyn Error>> {
     let go = async {
         let _ = start.await;
     };
-    order.carry_out(go, |news| tell(&news)).await;
+    order.carry_out(go, |message| tell(&message)).await;
     if let Some(locks) = locks {
         locks.shutdown(Duration::from_secs(1)).await?;
     }
     Ok(())
 }
 
-fn tell(news: &News) {
+fn tell(message: &Message) {
     // A failed write means that the parent has exited, so this process is about to exit too.
-    let _ = writeln!(io::stdout(), "{news}");
+    let _ = writeln!(io::stdout(), "{message}");
 }
 
 fn read(arguments: &[String]) -> Result<Order, Box<dyn Error>> {
-    let [instance, sku_id, way, stop_in_sale, file] = arguments else {
-        return Err("these arguments are for the example itself".into());
+    let [instance, sku_id, method, stop_in_sale, file] = arguments else {
+        return Err(
+            "these arguments are internal: the example passes them to its child processes".into()
+        );
     };
     Ok(Order {
         file: file.into(),
         instance: instance.parse()?,
         sku_id: sku_id.parse()?,
-        way: way.parse()?,
+        method: method.parse()?,
         stop_in_sale: Some(stop_in_sale.parse()?).filter(|sale| *sale > 0),
     })
 }

@@ -6,18 +6,18 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::instance::{News, Order, Way};
+use crate::instance::{Message, Order, SaleMethod};
 use crate::place::Place;
 use crate::process::Process;
 use crate::report::{Progress, Row};
 use crate::shop::Shop;
 
-/// What is sold, and how.
+/// One run: the article to sell, and the method of selling it.
 pub(crate) struct Run<'a> {
     pub(crate) place: &'a Place,
     pub(crate) file: &'a Path,
     pub(crate) sku_id: u64,
-    pub(crate) way: Way,
+    pub(crate) method: SaleMethod,
 }
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -27,13 +27,13 @@ impl Run<'_> {
     pub(crate) fn sell_out(&self) -> Result<Row> {
         let shop = Shop::open(self.file, 0)?;
         shop.fill(self.sku_id, ITEMS)?;
-        let (told, news) = channel();
+        let (told, messages) = channel();
         let mut crew = (1..=INSTANCES)
             .map(|instance| self.start(instance, told.clone()))
             .collect::<Result<Vec<_>>>()?;
         for _ in &crew {
-            match news.recv_timeout(LIMIT)? {
-                (_, News::Ready) => {}
+            match messages.recv_timeout(LIMIT)? {
+                (_, Message::Ready) => {}
                 (instance, told) => return Err(unexpected(instance, &told)),
             }
         }
@@ -43,20 +43,20 @@ impl Run<'_> {
         let mut row = Row::default();
         let mut left = crew.len();
         while left > 0 {
-            match next(&news, &mut progress)? {
-                (_, News::Done { refused, retries }) => {
+            match next(&messages, &mut progress)? {
+                (_, Message::Done { refused, retries }) => {
                     row.refused += refused;
                     row.retries += retries;
                     left -= 1;
                 }
-                (VICTIM, News::Stopped) => {
+                (VICTIM, Message::Stopped) => {
                     let victim = &mut crew[VICTIM as usize - 1];
                     self.kill(victim, &shop, &progress)?;
                     row.killed = Some((VICTIM, VICTIMS_LAST_SALE));
                     left -= 1;
                 }
                 // The killed process is expected to fail.
-                (VICTIM, News::Failed(_)) if row.killed.is_some() => {}
+                (VICTIM, Message::Failed(_)) if row.killed.is_some() => {}
                 (instance, told) => return Err(unexpected(instance, &told)),
             }
         }
@@ -69,16 +69,16 @@ impl Run<'_> {
         Ok(row)
     }
 
-    fn start(&self, instance: u32, news: Sender<(u32, News)>) -> Result<Process> {
-        let is_victim = instance == VICTIM && self.way == Way::Locked;
+    fn start(&self, instance: u32, sender: Sender<(u32, Message)>) -> Result<Process> {
+        let is_victim = instance == VICTIM && self.method == SaleMethod::Locked;
         let order = Order {
             file: self.file.to_owned(),
             instance,
             sku_id: self.sku_id,
-            way: self.way,
+            method: self.method,
             stop_in_sale: is_victim.then_some(VICTIMS_LAST_SALE),
         };
-        Ok(Process::start(&order, self.place.url(), news)?)
+        Ok(Process::start(&order, self.place.url(), sender)?)
     }
 
     /// Kills an instance that has stopped between the read and the write of a sale.
@@ -119,10 +119,13 @@ impl Run<'_> {
     }
 }
 
-fn next(news: &Receiver<(u32, News)>, progress: &mut Progress<'_>) -> Result<(u32, News)> {
+fn next(
+    messages: &Receiver<(u32, Message)>,
+    progress: &mut Progress<'_>,
+) -> Result<(u32, Message)> {
     loop {
-        match news.recv_timeout(PROGRESS_EVERY) {
-            Ok(news) => return Ok(news),
+        match messages.recv_timeout(PROGRESS_EVERY) {
+            Ok(message) => return Ok(message),
             Err(RecvTimeoutError::Timeout) => progress.show()?,
             Err(RecvTimeoutError::Disconnected) => return Err("all instances have gone".into()),
         }
@@ -132,10 +135,10 @@ fn next(news: &Receiver<(u32, News)>, progress: &mut Progress<'_>) -> Result<(u3
     }
 }
 
-fn unexpected(instance: u32, news: &News) -> Box<dyn Error> {
-    match news {
-        News::Failed(why) => format!("instance {instance}: {why}").into(),
-        news => format!("instance {instance} says {news:?} out of turn").into(),
+fn unexpected(instance: u32, message: &Message) -> Box<dyn Error> {
+    match message {
+        Message::Failed(why) => format!("instance {instance}: {why}").into(),
+        message => format!("instance {instance} says {message:?} out of turn").into(),
     }
 }
 

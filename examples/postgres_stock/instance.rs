@@ -8,7 +8,7 @@ use std::time::Duration;
 use distlock::LockClient;
 use futures_util::future::try_join_all;
 
-use crate::ways::{Sale, Way};
+use crate::ways::{Sale, Strategy};
 use crate::{Result, SKU_ID, TILLS, causes, connect};
 
 /// The parent's handle to an instance. Dropping it kills the process.
@@ -26,9 +26,9 @@ pub(crate) struct Count {
 }
 
 impl Instance {
-    pub(crate) fn start(way: Way, url: &str) -> Result<Self> {
+    pub(crate) fn start(strategy: Strategy, url: &str) -> Result<Self> {
         let mut process = Command::new(env::current_exe()?)
-            .env(WAY, way.name())
+            .env(STRATEGY, strategy.name())
             .env(DATABASE, url)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -69,10 +69,16 @@ impl Drop for Instance {
 
 /// The instance's side: carries out the order in the environment, if there is one.
 pub(crate) fn carry_out() -> Option<ExitCode> {
-    let name = env::var(WAY).ok()?;
+    let name = env::var(STRATEGY).ok()?;
     let work = || {
-        let way = Way::ALL.into_iter().find(|way| way.name() == name).ok_or("no such way")?;
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(sell_out(way))
+        let strategy = Strategy::ALL
+            .into_iter()
+            .find(|strategy| strategy.name() == name)
+            .ok_or("no such strategy")?;
+        tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?
+            .block_on(sell_out(strategy))
     };
     match work() {
         Ok(Count { sold, repeated }) => {
@@ -87,7 +93,7 @@ pub(crate) fn carry_out() -> Option<ExitCode> {
 }
 
 /// The tills sell side by side, each with a connection of its own.
-async fn sell_out(way: Way) -> Result<Count> {
+async fn sell_out(strategy: Strategy) -> Result<Count> {
     let url = env::var(DATABASE)?;
     let databases = try_join_all((0..TILLS).map(|_| connect(&url))).await?;
     let locks = LockClient::connect(&url).await?;
@@ -98,7 +104,7 @@ async fn sell_out(way: Way) -> Result<Count> {
     let tills = databases.into_iter().map(|mut database| async move {
         let mut count = Count::default();
         loop {
-            match way.sell(&mut database, SKU_ID).await? {
+            match strategy.sell(&mut database, SKU_ID).await? {
                 Sale::Repeat => count.repeated += 1,
                 Sale::Sold => count.sold += 1,
                 Sale::SoldOut => return Result::Ok(count),
@@ -116,4 +122,4 @@ async fn sell_out(way: Way) -> Result<Count> {
 const READY: &str = "ready";
 
 const DATABASE: &str = "POSTGRES_STOCK_DATABASE";
-const WAY: &str = "POSTGRES_STOCK_WAY";
+const STRATEGY: &str = "POSTGRES_STOCK_STRATEGY";

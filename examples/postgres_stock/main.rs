@@ -32,7 +32,7 @@ use distlock::LockClient;
 use tokio_postgres::{Client, Config, NoTls};
 
 use crate::instance::Instance;
-use crate::ways::Way;
+use crate::ways::Strategy;
 
 mod instance;
 mod ways;
@@ -72,19 +72,19 @@ async fn compare(url: &str) -> Result<bool> {
         "", "sold", "repeated", "time"
     );
     let mut all_right = true;
-    for way in Way::ALL {
-        all_right &= sell_out(way, url, &database).await?;
+    for strategy in Strategy::ALL {
+        all_right &= sell_out(strategy, url, &database).await?;
     }
     database.batch_execute("DROP SCHEMA distlock_example CASCADE").await?;
     Ok(all_right)
 }
 
 /// Sells the whole stock in one way. Returns whether the sales match the initial stock.
-async fn sell_out(way: Way, url: &str, database: &Client) -> Result<bool> {
+async fn sell_out(strategy: Strategy, url: &str, database: &Client) -> Result<bool> {
     database.batch_execute(NEW_SHOP).await?;
     let article = "INSERT INTO distlock_example.stock (sku_id, items) VALUES ($1, $2)";
     database.execute(article, &[&SKU_ID, &i64::from(ITEMS)]).await?;
-    let instances = (0..INSTANCES).map(|_| Instance::start(way, url));
+    let instances = (0..INSTANCES).map(|_| Instance::start(strategy, url));
     let mut instances = instances.collect::<Result<Vec<_>>>()?;
     instances.iter_mut().try_for_each(Instance::is_ready)?;
 
@@ -97,7 +97,11 @@ async fn sell_out(way: Way, url: &str, database: &Client) -> Result<bool> {
         repeated += count.repeated;
     }
     let took = start.elapsed().as_secs_f64();
-    println!("  {:<20} {sold:>4} {repeated:>9} {took:>6.2} s   {}", way.name(), way.is_for());
+    println!(
+        "  {:<20} {sold:>4} {repeated:>9} {took:>6.2} s   {}",
+        strategy.name(),
+        strategy.is_for()
+    );
 
     let left = "SELECT items FROM distlock_example.stock";
     Ok(sold == ITEMS && database.query_one_scalar::<i64, _>(left, &[]).await? == 0)

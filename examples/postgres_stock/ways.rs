@@ -96,14 +96,14 @@ fn is_timeout(error: &Error) -> bool {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum Strategy {
     ConditionalUpdate,
     VersionColumn,
     RowLock,
     DistributedLock,
 }
 
-impl Way {
+impl Strategy {
     pub(crate) const ALL: [Self; 4] =
         [Self::ConditionalUpdate, Self::VersionColumn, Self::RowLock, Self::DistributedLock];
 
