@@ -11,10 +11,10 @@
 //! ```
 //!
 //! ```sh
-//! cargo run --example fenced_store
+//! REDIS_URL=redis://127.0.0.1/ cargo run --example fenced_store
 //! ```
 //!
-//! It needs the Redis of `REDIS_URL`, or a `redis-server` on the PATH. The output ends with
+//! The output ends with
 //!
 //! ```text
 //! plain write:  sold 2 of 10, the stock says 9: a sale is lost
@@ -35,13 +35,6 @@ use rusqlite::{Connection, params};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use self::server::Server;
-
-// The `oversell` example uses more of this module.
-#[allow(dead_code)]
-#[path = "oversell/server.rs"]
-mod server;
-
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 fn main() -> ExitCode {
@@ -50,9 +43,7 @@ fn main() -> ExitCode {
         return code;
     }
     let tell = || -> Result<(RunResult, RunResult)> {
-        let program = env::current_exe()?;
-        let program = || Command::new(&program);
-        Ok((tell_the_story(Write::Plain, &program)?, tell_the_story(Write::Fenced, &program)?))
+        Ok((tell_the_story(Write::Plain)?, tell_the_story(Write::Fenced)?))
     };
     match tell() {
         Ok((plain, fenced)) => {
@@ -76,7 +67,7 @@ fn main() -> ExitCode {
 
 /// How a sale is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Write {
+enum Write {
     /// Writes only if the row has not seen a higher token.
     Fenced,
     /// Writes unconditionally.
@@ -85,18 +76,18 @@ pub enum Write {
 
 /// The result of one run.
 #[derive(Debug)]
-pub struct RunResult {
+struct RunResult {
     /// The number of items left in the database.
-    pub items: i64,
+    items: i64,
     /// How many sales were written.
-    pub sold: u32,
+    sold: u32,
     /// Whether the database refused the write of the holder that had slept.
-    pub stale_refused: bool,
+    stale_refused: bool,
 }
 
-/// Runs the scenario with one kind of write. `program` starts this program again, which must call
-/// [`carry_out`].
-pub fn tell_the_story(write: Write, program: &dyn Fn() -> Command) -> Result<RunResult> {
+/// Runs the scenario with one kind of write.
+fn tell_the_story(write: Write) -> Result<RunResult> {
+    let url = env::var("REDIS_URL").map_err(|_| "set REDIS_URL, such as redis://127.0.0.1/")?;
     println!("\n{write:?} write");
     let folder = TempDir::with_prefix("fenced-store-")?;
     let file = folder.path().join("shop.sqlite");
@@ -104,17 +95,15 @@ pub fn tell_the_story(write: Write, program: &dyn Fn() -> Command) -> Result<Run
         "CREATE TABLE stock (sku_id INTEGER PRIMARY KEY, items INTEGER, fence INTEGER);
          INSERT INTO stock VALUES ({SKU_ID}, {ITEMS}, 0);"
     ))?;
-    let server = Server::find(folder.path())?.ok_or("there is no redis-server on the PATH")?;
 
-    let child = program()
-        .env(VARIABLE, format!("{write:?} {} {}", server.url, file.display()))
+    let child = Command::new(env::current_exe()?)
+        .env(VARIABLE, format!("{write:?} {url} {}", file.display()))
         .stdout(Stdio::piped())
         .stderr(Stdio::inherit())
         .spawn()?;
     let mut sleeper = Sleeper(child);
     let output = sleeper.0.stdout.take().ok_or("piped")?;
     let mut lines = BufReader::new(output).lines().map_while(std::result::Result::ok);
-    // Skip other lines, such as the output of a test harness.
     let mut hear = |word: &str| {
         let line = lines.find(|line| line.starts_with(word) || line.starts_with("failed"));
         let line = line.filter(|line| line.starts_with(word));
@@ -126,7 +115,7 @@ pub fn tell_the_story(write: Write, program: &dyn Fn() -> Command) -> Result<Run
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (token, sold) = runtime.block_on(async {
-        let locks = LockClient::connect(&server.url).await?;
+        let locks = LockClient::connect(&url).await?;
         let sale =
             locks.scope_default(sell(SKU_ID, &file, write, Duration::ZERO, "  second")).await?;
         locks.shutdown(Duration::from_secs(1)).await?;
@@ -146,7 +135,7 @@ pub fn tell_the_story(write: Write, program: &dyn Fn() -> Command) -> Result<Run
 }
 
 /// The first process's side: carries out the order in the environment, if there is one.
-pub fn carry_out() -> Option<ExitCode> {
+fn carry_out() -> Option<ExitCode> {
     let order = env::var(VARIABLE).ok()?;
     let work = || -> Result<bool> {
         let [write, url, file] = order.splitn(3, ' ').collect::<Vec<_>>()[..] else {

@@ -7,13 +7,13 @@
 //! lock.
 //!
 //! ```sh
-//! cargo run --example oversell             # on Redis, if there is one, else in files
-//! cargo run --example oversell -- file:    # in files
+//! cargo run --example oversell                                 # in files, on Linux
+//! REDIS_URL=redis://127.0.0.1/ cargo run --example oversell    # on your Redis
 //! ```
 //!
-//! The instances are processes. They share the Redis of `REDIS_URL`, else a `redis-server` from the PATH, which
-//! is started for the run and stopped after it. Where there is neither, they need no server: their locks are
-//! files in a temporary folder, on Linux. The stock is a SQLite file there. The output ends with
+//! The instances are processes. Without `REDIS_URL`, or with the argument `file:`, they need no
+//! server: their locks are files in a temporary folder. The stock is a SQLite file there. The output
+//! ends with
 //!
 //! ```text
 //!                      items    sold  too many   refused    time
@@ -45,7 +45,6 @@ mod process;
 mod report;
 mod run;
 mod sell;
-mod server;
 mod shop;
 
 fn main() -> ExitCode {
@@ -84,13 +83,7 @@ fn tell_the_story(place: fn(&Path) -> Result<Place>) -> Result<ExitCode> {
              those are files,\nin {}",
             place.url()
         ),
-        Place::Redis(server) if server.is_own() => {
-            println!(
-                "The instances are processes over a redis-server started for this: {}",
-                server.url
-            );
-        }
-        Place::Redis(_) => println!("The instances are processes over the Redis of REDIS_URL."),
+        Place::Redis { .. } => println!("The instances are processes over the Redis of REDIS_URL."),
     }
 
     let file = folder.path().join("shop.sqlite");

@@ -1,16 +1,16 @@
 //! Where the instances find their lock: on a Redis server, or in files of this machine.
 
+use std::env;
 use std::error::Error;
 use std::path::Path;
+use std::time::Duration;
 
 use distlock::{LockClient, LockKey};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::server::Server;
-
 pub(crate) enum Place {
     Files(Files),
-    Redis(Box<Server>),
+    Redis { url: String, client: Box<redis::Client> },
 }
 
 /// A folder of locks, and a client that looks at it.
@@ -21,17 +21,17 @@ pub(crate) struct Files {
 }
 
 impl Place {
-    /// Finds a Redis server or starts one; where there is none, the locks are files in `folder`.
+    /// The Redis of `REDIS_URL`. Without that variable, the locks are files in `folder`.
     pub(crate) fn find(folder: &Path) -> Result<Self, Box<dyn Error>> {
-        if let Some(server) = Server::find(folder)? {
-            return Ok(Self::Redis(Box::new(server)));
-        }
-        Self::files(folder).map_err(|error| {
-            format!(
-                "there is no Redis, and {error}: put a redis-server on the PATH, or set REDIS_URL"
-            )
-            .into()
-        })
+        let Ok(url) = env::var("REDIS_URL") else {
+            return Self::files(folder).map_err(|error| format!("{error}: set REDIS_URL").into());
+        };
+        let client = redis::Client::open(&*url)
+            .map_err(|error| format!("REDIS_URL needs the form redis://host:port/: {error}"))?;
+        client
+            .get_connection_with_timeout(PATIENCE)
+            .map_err(|error| format!("cannot reach the server of REDIS_URL: {error}"))?;
+        Ok(Self::Redis { url, client: Box::new(client) })
     }
 
     /// The locks are files in `folder`.
@@ -46,7 +46,7 @@ impl Place {
     pub(crate) fn url(&self) -> &str {
         match self {
             Self::Files(files) => &files.url,
-            Self::Redis(server) => &server.url,
+            Self::Redis { url, .. } => url,
         }
     }
 
@@ -57,7 +57,10 @@ impl Place {
                 let holder = runtime.block_on(locks.holder(LockKey::literal(key.to_owned())))?;
                 holder.map(|(owner, _)| owner)
             }
-            Self::Redis(server) => server.value(key)?,
+            Self::Redis { client, .. } => {
+                let mut connection = client.get_connection_with_timeout(PATIENCE)?;
+                redis::cmd("GET").arg(key).query(&mut connection)?
+            }
         })
     }
 
@@ -65,7 +68,9 @@ impl Place {
     pub(crate) fn frees_by(&self) -> &'static str {
         match self {
             Self::Files(_) => "the operating system freed the killed process's lock",
-            Self::Redis(_) => "the killed process's lease expired",
+            Self::Redis { .. } => "the killed process's lease expired",
         }
     }
 }
+
+const PATIENCE: Duration = Duration::from_secs(5);

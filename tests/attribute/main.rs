@@ -12,24 +12,21 @@
 //! | `jobs` | locks whose keys stay |
 //! | `async_trait`, `axum` | under `#[async_trait]`, on handlers |
 //! | `sync` | the same on functions that are not async |
+//! | `pedantic` | in a user's crate with every lint on, and with names that collide with ours |
 //! | `size` | what the attribute adds to a future |
 
-#[path = "../support/port.rs"]
-mod port;
-
 mod async_trait;
-#[cfg(feature = "web")]
 mod axum;
 mod every_option;
 mod jobs;
 mod option_values;
 mod options;
 mod parameters;
+mod pedantic;
 mod several_holders;
 mod shapes;
 mod size;
 mod stacking;
-#[cfg(feature = "blocking")]
 mod sync;
 
 use distlock::{LockClient, LockKey};
@@ -47,6 +44,6 @@ async fn with_default<T>(test: impl AsyncFnOnce(LockClient) -> T) -> T {
 
 /// A client of a server that refuses every connection.
 fn client_without_server() -> LockClient {
-    let url = format!("redis://127.0.0.1:{}", port::free_port());
+    let url = format!("redis://127.0.0.1:{}", testkit::free_port());
     LockClient::builder().url(url).build().unwrap()
 }

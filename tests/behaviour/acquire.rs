@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind, LockKey};
+use testkit::{Store, on_every_store, unique_key};
 use tokio::time::Instant;
 
 use crate::common::{LONG, LOOKS_AGAIN, LockText, SOON, bound, connected, literal, ms, slack};
-use crate::support::{Store, on_every_store, unique_key};
 
 on_every_store! {
     acquired_lock_stands_in_the_store_under_its_owner,

@@ -4,11 +4,11 @@
 use std::sync::Mutex;
 
 use distlock::{HeldLock, LockClient, LockClientBuilder, LockErrorKind, LockRequest, Release};
+use testkit::{Proxy, RedisServer, Store, eventually, on_every_store, unique_key};
 use tokio::runtime::{Builder, Handle};
 use tokio::time::Instant;
 
 use crate::common::{Inside, LONG, LockText, SLACK, SOON, StandsNow, freed, literal, ms, queued};
-use crate::support::{Proxy, RedisServer, Store, eventually, on_every_store, unique_key};
 
 fn in_background(client: &LockClient, key: &str) -> LockRequest {
     client.on(key).lease(LONG).release(Release::Background)

@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind, LockGuard};
 use redis::AsyncCommands;
+use testkit::{
+    CommandLog, Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, unique_key,
+};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::common::{LONG, LockText, SLACK, SOON, bound, literal, ms, waits_for_its_own};
-use crate::support::{
-    CommandLog, Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, unique_key,
-};
 
 on_every_store! {
     dropped_run_leaves_nothing,

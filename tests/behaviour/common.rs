@@ -14,11 +14,10 @@ use std::time::Duration;
 
 use distlock::{HeldLock, LockClient, LockError, LockKey, LockRequest};
 use redis::AsyncCommands;
+use testkit::{RedisServer, Store, eventually, unique_key};
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
-
-use crate::support::{RedisServer, Store, eventually, unique_key};
 
 pub(crate) const fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)

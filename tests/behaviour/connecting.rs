@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use distlock::{Credentials, LockClient, LockErrorKind, LockKey};
 use futures_util::future::join_all;
+use testkit::{Proxy, RedisServer, eventually, free_port, unique_key};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
 use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, SLACK, SOON, ms, queued_at};
-use crate::support::{Proxy, RedisServer, eventually, free_port, unique_key};
 
 async fn run(server: &RedisServer, words: &[&str]) {
     let mut command = redis::cmd(words[0]);

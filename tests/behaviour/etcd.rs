@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind, LockOptions};
 use tempfile::TempDir;
+use testkit::{Etcd, Orders, Process, coded, eventually, free_port, unique_key};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep};
 
 use crate::common::{LONG, LockText, RENEWED, SOON, WOKEN, ms};
-use crate::support::{Etcd, Orders, Process, coded, eventually, free_port, unique_key};
 
 /// Longer than any member takes to notice that the leader is gone, on a busy machine.
 const FAILOVER: Duration = Duration::from_secs(30);

@@ -4,9 +4,9 @@ use std::sync::{Arc, Mutex};
 
 use distlock::{FencingToken, LockClient, LockErrorKind};
 use redis::AsyncCommands;
+use testkit::{Data, RedisServer, Store, on_every_store, unique_key};
 
 use crate::common::{LONG, LockText, freed, ms};
-use crate::support::{Data, RedisServer, Store, on_every_store, unique_key};
 
 on_every_store! {
     tokens_grow_from_hold_to_hold,

@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 
 use distlock::{LockClient, LockErrorKind, LockGuard, LockKey};
 use tempfile::TempDir;
-
-use crate::support::{Orders, Process, eventually};
+use testkit::{Orders, Process, eventually};
 
 /// Far longer than anything takes here, and far shorter than a lease that would have to run out.
 const SOON: Duration = Duration::from_secs(20);

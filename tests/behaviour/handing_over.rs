@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use distlock::{DetachedLock, LockErrorKind, LockOptions, LockScope};
+use testkit::{Store, on_every_store, unique_key};
 
 use crate::common::{LONG, LockText, SOON, begun, freed, literal, ms, queued};
-use crate::support::{Store, on_every_store, unique_key};
 
 const LOST: LockErrorKind = LockErrorKind::Lost { completed: false };
 const SHARED: LockOptions = LockOptions::new().shared();

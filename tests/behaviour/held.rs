@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use distlock::{HeldLock, LockErrorKind};
+use testkit::{Store, eventually, on_every_store, unique_key};
 use tokio::time::Instant;
 
 use crate::common::{LockText, PAST_ONE_LEASE, RENEWED, SOON, ms, poll_once, slack};
-use crate::support::{Store, eventually, on_every_store, unique_key};
 
 on_every_store! {
     remaining_goes_up_again_by_renewal: leases,

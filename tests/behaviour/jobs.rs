@@ -4,13 +4,11 @@
 use std::time::Duration;
 
 use distlock::{LockErrorKind, LockOptions, Release};
+use testkit::{Data, Proxy, RedisServer, Store, acquire_command, on_every_store, unique_key};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use crate::common::{LONG, LockText, bound, connected, freed_within, ms, queued, slack};
-use crate::support::{
-    Data, Proxy, RedisServer, Store, acquire_command, on_every_store, unique_key,
-};
 
 on_every_store! {
     key_stays_for_its_minimum_however_the_body_ends: min_hold,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use distlock::{LockErrorKind, LockOptions, Release, lock_template};
 use futures_util::future::join_all;
+use testkit::{Store, eventually, on_every_store, unique_key};
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -14,7 +15,6 @@ use crate::common::{
     ANSWERED, Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, begun, bound, connected,
     freed, literal, ms, never_ends, queued, slack,
 };
-use crate::support::{Store, eventually, on_every_store, unique_key};
 
 lock_template!(READ = "<report>", shared = true);
 

@@ -4,9 +4,9 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use distlock::{LockErrorKind, LockHolder, LockKind, LockOptions, LockScope, OnLost};
+use testkit::{Store, eventually, on_every_store, unique_key};
 
 use crate::common::{LONG, LockText, SOON, literal, ms, queued, slack};
-use crate::support::{Store, eventually, on_every_store, unique_key};
 
 const SHARED: LockOptions = LockOptions::new().shared();
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use distlock::{LockClient, LockError, LockErrorKind, LockKey, OnLost};
+use testkit::{Store, eventually, on_every_store, unique_key};
 use tokio::time::Instant;
 
 use crate::common::{
     Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, begun, bound, ms, never_ends, slack,
 };
-use crate::support::{Store, eventually, on_every_store, unique_key};
 
 on_every_store! {
     body_is_dropped_when_another_owner_has_the_key: leases,

@@ -4,13 +4,11 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind, LockGuard};
 use redis::AsyncCommands;
+use testkit::{Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, unique_key};
 use tokio::time::{Instant, timeout};
 
 use crate::common::{
     ANSWERED, LONG, LockText, SOON, WOKEN, bound, connected, ms, queued, waits_for_its_own,
-};
-use crate::support::{
-    Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, unique_key,
 };
 
 on_every_store! {

@@ -73,16 +73,13 @@
 //! A table at the top of `reentrancy` shows which calls enter a lock that is already held. The
 //! values of each option are covered in `acquire`, `loss`, `background`, `waiting` and `fencing`.
 
-#[path = "../support/mod.rs"]
-mod support;
-
 mod acquire;
 mod background;
+mod blocking;
 mod cancel;
 mod cluster;
 mod common;
 mod connecting;
-#[cfg(feature = "etcd")]
 mod etcd;
 mod fencing;
 #[cfg(target_os = "linux")]
@@ -90,15 +87,15 @@ mod file;
 mod handing_over;
 mod held;
 mod jobs;
+mod key;
 mod kinds;
 mod looking;
 mod loss;
 mod lost_wake_ups;
-#[cfg(feature = "mysql")]
 mod mysql;
 mod network;
+mod no_body_without_lock;
 mod other_programs;
-#[cfg(feature = "postgres")]
 mod postgres;
 mod processes;
 mod program_end;
@@ -114,9 +111,7 @@ mod sentinel;
 mod server;
 mod several_keys;
 mod shutdown;
-#[cfg(feature = "tls")]
 mod tls;
 mod waiting;
 mod wire;
-#[cfg(feature = "zookeeper")]
 mod zookeeper;

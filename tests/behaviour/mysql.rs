@@ -5,8 +5,7 @@ use std::time::Duration;
 use distlock::{LockClient, LockErrorKind, LockKey, LockOptions};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts};
-
-use crate::support::{mysql_url, unique_key};
+use testkit::{mysql_url, unique_key};
 
 /// For example, an administrator selects the row `FOR UPDATE` and commits later.
 #[tokio::test(flavor = "multi_thread")]

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind};
+use testkit::{Cluster, Proxy, RedisServer, Store, eventually, on_every_store, unique_key};
 use tokio::time::Instant;
 
 use crate::common::{LONG, LOOKS_AGAIN, LockText, SOON, WOKEN, literal, ms, queued, queued_at};
-use crate::support::{Cluster, Proxy, RedisServer, Store, eventually, on_every_store, unique_key};
 
 on_every_store! { release_of_another_program_is_noticed_soon: foreign unwatched }
 

@@ -6,13 +6,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use distlock::LockClient;
+use testkit::{PostgresServer, Witness, eventually, free_port, postgres_query, unique_key};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_postgres::NoTls;
 
 use crate::common::{LONG, LockText, SLACK, SOON, ms};
 use crate::processes::{Play, assert_no_overlap, freeze_and_kill_processes};
-use crate::support::{PostgresServer, Witness, eventually, free_port, postgres_query, unique_key};
 
 async fn client(url: &str) -> LockClient {
     let client = LockClient::builder().url(url).connect_timeout(LONG).build().unwrap();
@@ -178,7 +178,6 @@ async fn a_step_whose_reply_is_lost_is_done_once() {
     }
 }
 
-#[cfg(feature = "tls")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_are_encrypted_and_the_server_is_checked() {
     let authority = crate::tls::Authority::new("ours");

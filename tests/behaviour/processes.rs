@@ -3,12 +3,10 @@
 use std::time::{Duration, Instant};
 
 use distlock::LockClient;
+use testkit::{BodyReporter, Data, Orders, Process, RedisServer, Reporter, Testimony, Witness};
+use testkit::{eventually, unique_key};
 
 use crate::common::{LONG, LOOKS_AGAIN, LockText, SOON, ms, queued_at};
-use crate::support::{
-    BodyReporter, Data, Orders, Process, RedisServer, Reporter, Testimony, Witness,
-};
-use crate::support::{eventually, unique_key};
 
 /// A child's workload: calls on one key, with a body that reports to the witness.
 #[derive(Clone, Debug)]

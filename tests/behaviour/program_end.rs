@@ -7,17 +7,16 @@ use std::process::exit;
 
 use distlock::LockClient;
 use redis::Commands;
+use testkit::{Cluster, Orders, Process, RedisServer, eventually, unique_key};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::common::{LONG, LockText, SOON, ms};
-use crate::support::{Cluster, Orders, Process, RedisServer, eventually, unique_key};
 
 /// How the child lets go of its locks.
 const WAYS: &[&str] = &[
     "guards are dropped",
     "guards are dropped outside of the runtime",
     "a call is timed out",
-    #[cfg(feature = "blocking")]
     "guards of blocking calls are dropped",
 ];
 
@@ -37,7 +36,6 @@ fn child() {
             drop(runtime.block_on(acquire(&client, &keys)));
         }
         "a call is timed out" => time_out(&runtime, &client, &keys),
-        #[cfg(feature = "blocking")]
         "guards of blocking calls are dropped" => {
             let client = client.blocking();
             let lock = |key: &String| client.lock(crate::common::literal(key)).acquire().unwrap();
@@ -86,7 +84,7 @@ async fn locks_on_a_quorum_are_free_at_once() {
 
 /// The `main` of a child that builds a client, forks, and makes a blocking call in the fork. In a
 /// normal test run it returns at once.
-#[cfg(all(unix, feature = "blocking"))]
+#[cfg(unix)]
 #[test]
 fn forking_child() {
     let Some(orders) = Orders::given() else { return };
@@ -113,7 +111,7 @@ fn forking_child() {
 }
 
 /// The client's thread stays behind in the old process.
-#[cfg(all(unix, feature = "blocking"))]
+#[cfg(unix)]
 #[test]
 fn blocking_call_after_a_fork_is_told_why_it_cannot_work() {
     let server = RedisServer::start();

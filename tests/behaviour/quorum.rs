@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockClientBuilder, LockErrorKind, MemoryStore};
 use redis::AsyncCommands;
+use testkit::{Data, RedisServer, eventually, unique_key};
 use tokio::time::Instant;
 
 use crate::common::{Inside, LONG, LockText, RENEWED, SLACK, SOON, WOKEN, ms};
-use crate::support::{Data, RedisServer, eventually, unique_key};
 
 /// The timeout for one node: a quarter of the client's response timeout.
 const NODE_TIMEOUT: Duration = ms(250);

@@ -25,11 +25,11 @@ use std::time::Duration;
 use distlock::{LockClient, LockError, LockErrorKind, LockScope};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use testkit::{Store, eventually, on_every_store, unique_key};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::common::{ANSWERED, Inside, LONG, LockText, RENEWED, SOON, connected, freed, ms, slack};
-use crate::support::{Store, eventually, on_every_store, unique_key};
 
 on_every_store! {
     nested_call_enters_at_once,

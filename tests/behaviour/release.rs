@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use distlock::{HeldLock, LockErrorKind};
 use futures_util::FutureExt;
+use testkit::{Store, eventually, on_every_store, unique_key};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::common::{LONG, LockText, SOON, StandsNow, freed, ms, never_ends};
-use crate::support::{Store, eventually, on_every_store, unique_key};
 
 on_every_store! {
     value_error_and_return_release,

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockClientBuilder, LockErrorKind, MemoryStore};
 use redis::AsyncCommands;
+use testkit::{Cluster, Plan, RedisServer, SentinelSetup, eventually, unique_key};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 
 use crate::common::{Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SLACK, SOON, begun, ms};
-use crate::support::{Cluster, Plan, RedisServer, SentinelSetup, eventually, unique_key};
 
 struct Pair {
     primary: RedisServer,

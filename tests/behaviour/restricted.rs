@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind};
 use futures_util::future::join_all;
+use testkit::scripts::{RENEW_TOGETHER, call_of};
+use testkit::{Proxy, RedisServer, eventually, unique_key};
 use tokio::time::sleep;
 
 use crate::common::{LockText, ms, queued_at};
-use crate::support::scripts::{RENEW_TOGETHER, call_of};
-use crate::support::{Proxy, RedisServer, eventually, unique_key};
 
 async fn run<T: redis::FromRedisValue>(server: &RedisServer, words: &[&str]) -> T {
     let mut command = redis::cmd(words[0]);

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use distlock::LockClient;
+use testkit::{Cluster, RedisServer};
 
 use crate::common::{LONG, LockText};
-use crate::support::{Cluster, RedisServer};
 
 #[tokio::test]
 async fn clients_of_redis_name_their_locks() {

@@ -11,13 +11,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use distlock::{LockClient, LockErrorKind, Release};
+use testkit::{Orders, Process, RedisServer, Store, on_every_store_without_a_runtime, unique_key};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::common::{
     Inside, LONG, LOOKS_AGAIN, LockText, PAST_ONE_LEASE, RENEWED, SOON, StandsNow, literal, ms,
-};
-use crate::support::{
-    Orders, Process, RedisServer, Store, on_every_store_without_a_runtime, unique_key,
 };
 
 on_every_store_without_a_runtime! {

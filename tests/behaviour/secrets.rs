@@ -57,7 +57,6 @@ fn connection_string_that_is_no_url_is_not_shown() {
 }
 
 #[test]
-#[cfg(all(feature = "mysql", feature = "tls", feature = "zookeeper"))]
 fn store_without_tls_refuses_certificates_and_credentials() {
     for url in ["mysql://h1/shop", "zookeeper://h1/locks"] {
         let builder = || LockClient::builder().url(url);

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockClientBuilder, LockErrorKind, LockOptions};
 use redis::AsyncCommands;
+use testkit::{RedisServer, SentinelOptions, SentinelSetup, eventually, unique_key};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, SLACK, SOON, ms};
-use crate::support::{RedisServer, SentinelOptions, SentinelSetup, eventually, unique_key};
 
 /// Starts a setup on a blocking thread, since that takes a second or two.
 async fn start(options: SentinelOptions) -> Arc<SentinelSetup> {

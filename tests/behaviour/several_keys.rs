@@ -1,13 +1,13 @@
 //! Several keys at once: all or nothing, without dead-lock.
 
 use distlock::{LockClient, LockErrorKind, LockRequest};
+use testkit::{Store, eventually, on_every_store, unique_key};
 use tokio::time::Instant;
 
 use crate::common::{
     ANSWERED, Inside, LONG, LockText, SOON, bound, connected, freed, literal, ms, never_ends,
     queued,
 };
-use crate::support::{Store, eventually, on_every_store, unique_key};
 
 on_every_store! {
     all_keys_are_held_and_released_together,

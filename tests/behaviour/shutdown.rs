@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind, OnLost};
+use testkit::{Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, unique_key};
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -11,9 +12,6 @@ use tokio::time::Instant;
 use crate::common::{
     Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, bound, connected, freed, ms, poll_once,
     queued, slack,
-};
-use crate::support::{
-    Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, unique_key,
 };
 
 on_every_store! {

@@ -1,7 +1,6 @@
 //! TLS connections: with a private CA, with a client certificate, and with errors in either.
 
 use std::fs;
-use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,9 +10,9 @@ use rcgen::{
     KeyPair,
 };
 use tempfile::TempDir;
+use testkit::{RedisServer, eventually, free_port, server_folder, unique_key};
 
 use crate::common::{LockText, queued_at};
-use crate::support::{RedisServer, eventually, free_port, server_folder, unique_key};
 
 /// A certificate authority.
 pub(crate) struct Authority(CertifiedIssuer<'static, KeyPair>);
@@ -59,14 +58,7 @@ struct TlsServer {
     port: u16,
     /// The `redis-server` arguments for its certificates.
     settings: Vec<String>,
-    files: TempDir,
-}
-
-/// A single TLS sentinel that monitors one server.
-struct TlsSentinel {
-    port: u16,
-    child: Child,
-    _folder: TempDir,
+    _files: TempDir,
 }
 
 impl TlsServer {
@@ -102,32 +94,22 @@ impl TlsServer {
         let arguments = own.iter().chain(&settings).map(String::as_str);
         let arguments: Vec<&str> = arguments.chain(further.iter().copied()).collect();
         let server = Arc::new(RedisServer::with_arguments(&arguments));
-        Self { server, port, settings: settings.to_vec(), files }
+        Self { server, port, settings: settings.to_vec(), _files: files }
     }
 
-    /// Starts a sentinel that watches over this server, with the server's certificate.
-    fn sentinel(&self) -> TlsSentinel {
-        let (folder, port) = (server_folder(), free_port());
-        let config = folder.path().join("sentinel.conf");
+    /// Starts a sentinel that watches over this server, with the server's certificate. Returns it
+    /// and its TLS port.
+    fn sentinel(&self) -> (RedisServer, u16) {
+        let port = free_port();
         let text = format!("sentinel monitor orders 127.0.0.1 {} 1\n", self.port);
-        fs::write(&config, text).unwrap();
-        let mut command = Command::new("redis-server");
-        command.arg(&config).args(["--sentinel", "--port", "0", "--tls-replication", "yes"]);
-        command.args(["--bind", "127.0.0.1", "--tls-port", &port.to_string()]);
-        command.args(&self.settings).current_dir(self.files.path());
-        let child = command.stdout(Stdio::null()).spawn().unwrap();
-        TlsSentinel { port, child, _folder: folder }
+        let own =
+            ["--tls-replication".to_owned(), "yes".into(), "--tls-port".into(), port.to_string()];
+        let arguments: Vec<_> = own.iter().chain(&self.settings).map(String::as_str).collect();
+        (RedisServer::sentinel(free_port(), &text, &arguments), port)
     }
 
     fn url(&self) -> String {
         format!("rediss://127.0.0.1:{}/", self.port)
-    }
-}
-
-impl Drop for TlsSentinel {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -238,8 +220,8 @@ async fn server_that_cannot_be_trusted_is_told_with_the_remedy() {
 async fn sentinels_and_servers_are_spoken_to_over_tls() {
     let (authority, other) = (Authority::new("ours"), Authority::new("theirs"));
     let server = TlsServer::start(&authority, &authority.issue(&["127.0.0.1"]), "no");
-    let sentinel = server.sentinel();
-    let url = format!("rediss-sentinel://127.0.0.1:{}/orders", sentinel.port);
+    let (_sentinel, port) = server.sentinel();
+    let url = format!("rediss-sentinel://127.0.0.1:{port}/orders");
     let builder = || trusting(&url, &authority);
     eventually("the sentinel is up", Duration::from_secs(20), async || {
         builder().connect().await.is_ok()
@@ -279,10 +261,9 @@ fn certificates_that_cannot_be_used_are_refused_before_anything_is_connected() {
     }
 }
 
-#[cfg(feature = "etcd")]
 #[tokio::test]
 async fn etcd_is_reached_over_tls_by_those_who_trust_it() {
-    use crate::support::Etcd;
+    use testkit::Etcd;
 
     let (authority, other) = (Authority::new("ours"), Authority::new("another"));
     let identity = authority.issue(&["127.0.0.1"]);

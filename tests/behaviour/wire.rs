@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockScope};
 use futures_util::future::join_all;
+use testkit::{CommandLog, RedisServer, unique_key};
 
 use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, ms, queued_at};
-use crate::support::{CommandLog, RedisServer, unique_key};
 
 /// Long enough that no call here reaches a renewal.
 const LEASE: Duration = ms(12_000);

@@ -13,12 +13,12 @@ use distlock::{HeldLock, LockClient};
 use http::StatusCode;
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
+use testkit::http::{Connection, Version, fetch, serve};
+use testkit::{RedisServer, Store, eventually, unique_key};
 use tokio::time::Instant;
 use tokio_stream::StreamExt;
 
-use crate::http_client::{Connection, Version, fetch, serve};
 use crate::kit::{A_WHILE, Door, SOON, freed, grpc, post};
-use crate::support::{RedisServer, Store, eventually, unique_key};
 
 fn slow(layer: LockLayer, door: &Door) -> Router {
     let door = door.clone();

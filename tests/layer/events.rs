@@ -8,12 +8,12 @@ use axum::routing::post as on_post;
 use distlock::layer::LockLayer;
 use distlock::{HeldLock, LockClient};
 use http::StatusCode;
+use testkit::{Data, RedisServer, eventually};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
 use crate::kit::{SOON, ask, hold, post};
-use crate::support::{Data, RedisServer, eventually};
 
 /// Notes the level, the error and the message of each event of the library.
 #[derive(Clone, Default)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use distlock::layer::{FinishLayer, Hold, LockLayer, LockService};
 use distlock::{HeldLock, LockClient, LockError, LockKey};
+use testkit::{Store, unique_key};
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::server::NamedService;
@@ -15,11 +16,10 @@ use tonic::transport::server::Router;
 use tonic::{Code, Request, Response, Status};
 use tower::{Layer, ServiceBuilder};
 
-use crate::grpc_stock::stock::stock_client::StockClient;
-use crate::grpc_stock::stock::stock_server::{Stock, StockServer};
-use crate::grpc_stock::stock::{CountReply, CountRequest, DeductReply, DeductRequest};
 use crate::kit::{Door, LONG, QUEUED, SOON, connected, freed, hold};
-use crate::support::{Store, unique_key};
+use crate::stock::stock_client::StockClient;
+use crate::stock::stock_server::{Stock, StockServer};
+use crate::stock::{CountReply, CountRequest, DeductReply, DeductRequest};
 
 /// A service that reports the key of the lock that it runs under.
 #[derive(Clone)]

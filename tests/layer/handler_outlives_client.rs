@@ -7,9 +7,9 @@ use axum::routing::post as on_post;
 use distlock::layer::{FinishLayer, Hold, LockLayer};
 use distlock::{LockClient, LockKey, OnLost};
 use http::StatusCode;
+use testkit::{Store, eventually, on_basic_stores, unique_key};
 
 use crate::kit::{A_WHILE, Door, SOON, ask, freed, hold, post};
-use crate::support::{Store, eventually, on_every_store, unique_key};
 
 fn app(layer: LockLayer, door: &Door) -> Router {
     let door = door.clone();
@@ -24,7 +24,7 @@ async fn is_free(store: &Store, key: &str) -> bool {
     store.owner_of(key).await.is_none()
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn handler_whose_client_leaves_finishes_under_its_lock(store: Store) {
         let key = unique_key("layer");
         for until in [Hold::UntilResponse, Hold::UntilBodyEnd] {
@@ -45,7 +45,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn client_that_stays_gets_the_response_and_the_lock_is_free_by_then(store: Store) {
         let key = unique_key("layer");
         let app = app(LockLayer::new(&store.client(), key.clone()), &Door::open());
@@ -55,7 +55,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn client_that_leaves_while_it_waits_ends_the_wait(store: Store) {
         let key = unique_key("layer");
         let door = Door::open();
@@ -73,7 +73,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn lost_lock_stops_the_handler_with_and_without_a_client(store: Store) {
         let key = unique_key("layer");
         let door = Door::closed();
@@ -103,7 +103,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn handler_runs_on_after_a_loss_that_is_only_signalled(store: Store) {
         let key = unique_key("layer");
         let door = Door::closed();
@@ -121,7 +121,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn task_reenters_the_lock(store: Store) {
         let (client, key) = (store.client(), unique_key("layer"));
         let nested = (client.clone(), key.clone());
@@ -137,7 +137,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn task_reenters_the_lock_after_its_client_has_left(store: Store) {
         let (client, key) = (store.client(), unique_key("layer"));
         let (entered, door) = (Door::open(), Door::closed());

@@ -7,26 +7,13 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::IntoResponse;
-use bytes::Bytes;
 use distlock::{LockClient, LockClientBuilder, LockGuard, LockKey};
-use http::{HeaderMap, Request, StatusCode};
+use http::Request;
 use http_body_util::BodyExt;
+pub(crate) use testkit::http::{Answer, get, post, request};
+use testkit::{Store, eventually};
 use tokio::sync::Semaphore;
 use tower::{Service, ServiceExt};
-
-use crate::support::{Store, eventually};
-
-pub(crate) fn get(uri: &str) -> Request<Body> {
-    request("GET", uri)
-}
-
-pub(crate) fn post(uri: &str) -> Request<Body> {
-    request("POST", uri)
-}
-
-pub(crate) fn request(method: &str, uri: &str) -> Request<Body> {
-    Request::builder().method(method).uri(uri).body(Body::empty()).unwrap()
-}
 
 /// A call of a gRPC method, without a message.
 pub(crate) fn grpc(uri: &str) -> Request<Body> {
@@ -42,24 +29,6 @@ pub(crate) fn with_header(
 ) -> Request<Body> {
     request.headers_mut().append(name, value.parse().unwrap());
     request
-}
-
-/// A response, read to its end.
-#[derive(Debug)]
-pub(crate) struct Answer {
-    pub(crate) status: StatusCode,
-    pub(crate) headers: HeaderMap,
-    pub(crate) body: Bytes,
-}
-
-impl Answer {
-    pub(crate) fn text(&self) -> &str {
-        std::str::from_utf8(&self.body).unwrap()
-    }
-
-    pub(crate) fn header(&self, name: &str) -> Option<&str> {
-        self.headers.get(name).map(|value| value.to_str().unwrap())
-    }
 }
 
 /// Sends one request to a clone of `service` and reads the response to its end.

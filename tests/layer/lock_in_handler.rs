@@ -9,11 +9,11 @@ use axum::routing::post as on_post;
 use distlock::layer::LockLayer;
 use distlock::{HeldLock, LockClient, LockError, LockErrorKind, LockKey, OnLost, distributed_lock};
 use http::{Extensions, StatusCode};
+use testkit::{RedisServer, on_basic_stores, unique_key};
 
 use crate::kit::{ask, hold, patient, post};
-use crate::support::{RedisServer, on_every_store, unique_key};
 
-on_every_store! {
+on_basic_stores! {
     async fn handler_learns_of_the_loss_if_it_is_only_signalled(store: Store) {
         let key = unique_key("layer");
         let layer = LockLayer::new(&store.client(), key.clone())
@@ -31,7 +31,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn handler_has_a_fencing_token_that_grows_with_each_request(store: Store) {
         let key = unique_key("layer");
         let layer = LockLayer::new(&store.client(), key).fencing();
@@ -101,7 +101,7 @@ async fn attributed(client: &LockClient) -> Result<&'static str, LockError> {
     Ok("done")
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn error_of_an_attribute_is_answered_like_one_of_the_layer(store: Store) {
         // Use a unique namespace: the attribute's key is fixed, and tests share a server.
         let client = patient(&store).namespace(unique_key("layer")).build().unwrap();

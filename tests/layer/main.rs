@@ -1,21 +1,10 @@
 //! The tower layer, through its public API: in services, in axum, in tonic, over real sockets.
 
-// Both examples include `service/stop.rs`.
-#![allow(clippy::duplicate_mod)]
+// The generated code of the gRPC example.
+#[allow(dead_code, unreachable_pub, unused_qualifications, clippy::all)]
+#[path = "../../examples/grpc_stock/stock.rs"]
+mod stock;
 
-#[path = "../support/mod.rs"]
-mod support;
-
-// The examples are served here, too, each in a process of its own.
-#[allow(dead_code)]
-#[path = "../../examples/axum_stock.rs"]
-mod axum_stock;
-#[allow(dead_code)]
-#[path = "../../examples/grpc_stock.rs"]
-mod grpc_stock;
-
-// Helpers.
-mod http_client;
 mod kit;
 
 // Tests, grouped by what can break.
@@ -24,7 +13,6 @@ mod events;
 mod fits_into_services;
 mod grpc;
 mod handler_outlives_client;
-mod instance_killed;
 mod key_template;
 mod lock_in_handler;
 mod no_matched_path;

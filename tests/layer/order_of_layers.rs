@@ -20,13 +20,13 @@ use distlock::LockClient;
 use distlock::layer::LockLayer;
 use http::StatusCode;
 use http_body_util::Empty;
+use testkit::{CommandLog, RedisServer, eventually, on_basic_stores, unique_key};
 use tokio::sync::Semaphore;
 use tower::retry::{Policy, RetryLayer};
 use tower::{Layer, ServiceBuilder, ServiceExt, service_fn};
 use tower_http::timeout::TimeoutLayer;
 
 use crate::kit::{A_WHILE, Door, SOON, ask, connected, freed, hold, post, with_header};
-use crate::support::{CommandLog, RedisServer, eventually, on_every_store, unique_key};
 
 /// A policy that retries on 503, each time only after the test allows it.
 #[derive(Clone, Debug)]
@@ -79,7 +79,7 @@ macro_rules! failing_twice {
     }};
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn retry_around_the_lock_lets_others_in_between_tries(store: Store) {
         let key = unique_key("layer");
         let (tries, retry) = (Arc::new(AtomicU64::new(0)), WhenTold::new());
@@ -100,7 +100,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn retry_inside_the_lock_keeps_it_between_tries(store: Store) {
         let key = unique_key("layer");
         let (tries, retry) = (Arc::new(AtomicU64::new(0)), WhenTold::new());
@@ -125,7 +125,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn retry_around_the_lock_also_tries_again_for_the_lock(store: Store) {
         let key = unique_key("layer");
         let lock = LockLayer::new(&connected(&store).await, key.clone()).wait(Duration::ZERO);
@@ -219,7 +219,7 @@ async fn add_up(app: Router, table: &Table) -> u64 {
     *table.committed.lock().unwrap()
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn lock_outlives_the_commit_of_a_transaction_inside_it(store: Store) {
         let table = Table::default();
         let lock = LockLayer::new(&store.client(), unique_key("layer"));
@@ -232,7 +232,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn time_out_inside_the_lock_counts_the_work_and_frees_the_lock(store: Store) {
         let key = unique_key("layer");
         let door = Door::closed();
@@ -258,7 +258,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn time_out_around_the_lock_counts_the_wait_and_leaves_nothing(store: Store) {
         let key = unique_key("layer");
         let door = Door::open();

@@ -8,11 +8,11 @@ use axum::routing::post as on_post;
 use distlock::layer::LockLayer;
 use distlock::{HeldLock, LockClient, LockErrorKind, LockOptions};
 use http::{Request, Response, StatusCode};
+use testkit::{RedisServer, Store, on_basic_stores, unique_key};
 
 use crate::kit::{
     Answer, Door, LONG, QUEUED, ask, connected, grpc, hold, patient, post, slack, with_header,
 };
-use crate::support::{RedisServer, Store, on_every_store, unique_key};
 
 async fn key_of(held: Option<HeldLock>) -> String {
     held.map_or_else(|| "unlocked".to_owned(), |held| held.key().to_owned())
@@ -66,7 +66,7 @@ fn retry_after(answer: &Answer, store: &Store) -> String {
     seconds.to_owned()
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn busy_lock_is_423_and_aborted(store: Store): leases short {
         let key = unique_key("layer");
         let app = app(LockLayer::new(&connected(&store).await, key.clone()).wait(QUEUED));
@@ -115,7 +115,7 @@ async fn expect(app: &Router, (status, name, code): (u16, &str, &str)) {
     assert_eq!(answer.header("grpc-status"), Some(code), "{:?}", answer.headers);
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn busy_lock_without_a_wait_is_423_too(store: Store) {
         let key = unique_key("layer");
         let _held = hold(&store.client(), &key).await;
@@ -125,7 +125,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn full_queue_is_429_and_resource_exhausted(store: Store) {
         let key = unique_key("layer");
         let client = connected(&store).await;
@@ -180,7 +180,7 @@ async fn silent_store_is_503_and_unavailable_and_the_handler_does_not_run() {
     assert_eq!(door.entered(), 1);
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn lock_lost_in_the_handler_is_503_and_aborted_and_the_handler_is_dropped(store: Store) {
         let key = unique_key("layer");
         let door = Door::closed();
@@ -216,7 +216,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn hold_limit_is_503_and_deadline_exceeded(store: Store) {
         // The lock must be renewed once to reach its limit, and two seconds are left for that.
         let layer = LockLayer::new(&connected(&store).await, unique_key("layer"))
@@ -227,7 +227,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn shut_down_is_503_and_unavailable(store: Store) {
         let (client, door) = (store.client(), Door::closed());
         let app = slow_app(LockLayer::new(&client, unique_key("layer")), &door);
@@ -247,7 +247,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn empty_part_of_the_key_is_400_and_invalid_argument(store: Store) {
         let layer = LockLayer::new(&store.client(), "layer:<header:x-tenant>");
 
@@ -255,7 +255,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn faults_of_the_service_are_500_and_internal(store: Store): foreign {
         let key = unique_key("layer");
         let client = store.client();
@@ -278,7 +278,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn strict_layer_tells_that_the_lock_was_gone_at_the_end(store: Store): leases unwatched {
         let key = unique_key("layer");
         let door = Door::closed();
@@ -297,7 +297,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn answers_name_key_and_owner_only_if_asked_to(store: Store) {
         let key = unique_key("layer\"");
         let layer = LockLayer::new(&connected(&store).await, key.clone()).wait(Duration::ZERO);
@@ -315,7 +315,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn answer_can_be_replaced(store: Store) {
         let key = unique_key("layer");
         let layer = LockLayer::new(&connected(&store).await, key.clone()).wait(Duration::ZERO);
@@ -336,7 +336,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn own_answer_may_start_from_the_usual_one(store: Store) {
         let key = unique_key("layer");
         let layer = LockLayer::new(&connected(&store).await, key.clone()).wait(Duration::ZERO);
@@ -368,7 +368,7 @@ async fn answer_to_a_browser_that_speaks_grpc_is_of_its_kind() {
     assert_eq!(answer.header("grpc-status"), Some("3"));
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn options_are_taken_over_as_a_whole(store: Store) {
         let key = unique_key("layer");
         let options = LockOptions::new().wait(Duration::ZERO);
@@ -379,7 +379,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn holder_of_this_very_process_is_known_as_well(store: Store): leases short {
         let client = patient(&store).lease(TWENTY_SECONDS_LATER).build().unwrap();
         let key = unique_key("layer");

@@ -15,13 +15,13 @@ use distlock::{LockClient, LockKey, OnLost};
 use http::HeaderMap;
 use http_body::Frame;
 use http_body_util::{BodyExt, Full, StreamBody};
+use testkit::{Store, on_basic_stores, unique_key};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tower::ServiceExt;
 
 use crate::kit::{Door, SOON, ask, freed, post};
-use crate::support::{Store, on_every_store, unique_key};
 
 type Frames = mpsc::UnboundedSender<Frame<Bytes>>;
 
@@ -47,7 +47,7 @@ async fn is_free(store: &Store, key: &str) -> bool {
     store.owner_of(key).await.is_none()
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn lock_is_free_when_the_response_is_there(store: Store) {
         let key = unique_key("layer");
         let (app, frames) = streaming(LockLayer::new(&store.client(), key.clone()));
@@ -61,7 +61,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn lock_is_held_until_the_last_frame(store: Store) {
         let key = unique_key("layer");
         let layer = LockLayer::new(&store.client(), key.clone()).hold(Hold::UntilBodyEnd);
@@ -78,7 +78,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn lock_is_free_when_the_trailers_are_there(store: Store) {
         let key = unique_key("layer");
         let layer = LockLayer::new(&store.client(), key.clone()).hold(Hold::UntilBodyEnd);
@@ -92,7 +92,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn lock_is_free_with_a_body_that_is_known_to_end(store: Store) {
         let key = unique_key("layer");
         let layer = LockLayer::new(&store.client(), key.clone()).hold(Hold::UntilBodyEnd);
@@ -116,7 +116,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn dropped_body_releases_promptly(store: Store) {
         let key = unique_key("layer");
         let layer = LockLayer::new(&store.client(), key.clone()).hold(Hold::UntilBodyEnd);
@@ -133,7 +133,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn lock_lost_while_streaming_ends_the_body_with_an_error(store: Store) {
         let key = unique_key("layer");
         let layer = LockLayer::new(&store.client(), key.clone()).hold(Hold::UntilBodyEnd);
@@ -152,7 +152,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn lock_lost_while_streaming_is_only_signalled_if_so_set(store: Store) {
         let key = unique_key("layer");
         let layer = LockLayer::new(&store.client(), key.clone()).hold(Hold::UntilBodyEnd);
@@ -170,7 +170,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn body_is_polled_inside_the_lock(store: Store) {
         let (key, client) = (unique_key("layer"), store.client());
         let layer = LockLayer::new(&client, key.clone()).hold(Hold::UntilBodyEnd);
@@ -190,7 +190,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn dropped_request_drops_the_handler_and_releases_promptly(store: Store) {
         let key = unique_key("layer");
         for hold in [Hold::UntilResponse, Hold::UntilBodyEnd] {
@@ -212,7 +212,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn request_dropped_while_it_waits_gives_its_place_up(store: Store) {
         let key = unique_key("layer");
         let app = Router::new().route(
@@ -231,7 +231,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn panic_in_the_handler_releases(store: Store) {
         let key = unique_key("layer");
         for hold in [Hold::UntilResponse, Hold::UntilBodyEnd] {

@@ -6,10 +6,10 @@ use axum::Router;
 use axum::routing::post as on_post;
 use distlock::layer::{Deadline, LockLayer};
 use http::StatusCode;
+use testkit::{CommandLog, RedisServer, on_basic_stores, unique_key};
 use tokio::time::Instant;
 
 use crate::kit::{ANSWERED, Door, LONG, ask, connected, grpc, hold, post, slack, with_header};
-use crate::support::{CommandLog, RedisServer, on_every_store, unique_key};
 
 fn app(layer: LockLayer, door: &Door) -> Router {
     let door = door.clone();
@@ -17,7 +17,7 @@ fn app(layer: LockLayer, door: &Door) -> Router {
     Router::new().route("/", on_post(handler).route_layer(layer))
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn grpc_timeout_cuts_the_wait(store: Store) {
         let key = unique_key("layer");
         let door = Door::open();
@@ -37,7 +37,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn deadline_of_a_middleware_cuts_the_wait(store: Store) {
         let key = unique_key("layer");
         let app = app(LockLayer::new(&connected(&store).await, key.clone()).wait(LONG), &Door::open());
@@ -55,7 +55,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn nearest_deadline_counts_and_a_far_one_changes_nothing(store: Store) {
         let key = unique_key("layer");
         let layer = LockLayer::new(&connected(&store).await, key.clone()).wait(ANSWERED);
@@ -94,7 +94,7 @@ async fn request_whose_deadline_has_passed_is_not_worth_a_command() {
     assert_eq!(log.since(mark), [""; 0]);
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn deadline_does_not_end_a_handler_that_has_begun(store: Store) {
         let door = Door::closed();
         let app = app(LockLayer::new(&connected(&store).await, unique_key("layer")), &door);

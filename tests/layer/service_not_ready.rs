@@ -9,11 +9,11 @@ use bytes::Bytes;
 use distlock::layer::{FinishLayer, LockLayer};
 use http::{Request, Response};
 use http_body_util::Empty;
+use testkit::{on_basic_stores, unique_key};
 use tower::limit::ConcurrencyLimitLayer;
 use tower::{Layer, Service, ServiceBuilder, ServiceExt};
 
 use crate::kit::{SOON, hold};
-use crate::support::{on_every_store, unique_key};
 
 /// Panics if it is called without having been ready, and notes how many run at once.
 #[derive(Debug, Default)]
@@ -57,7 +57,7 @@ fn request(tenant: usize) -> Request<()> {
     Request::builder().header("x-tenant", tenant.to_string()).body(()).unwrap()
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn only_the_instance_that_was_ready_is_called(store: Store) {
         let template = format!("{}:<header:x-tenant>", unique_key("layer"));
         let layer = LockLayer::new(&store.client(), template);
@@ -90,7 +90,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn readiness_reserves_nothing(store: Store) {
         let key = unique_key("layer");
         let service = LockLayer::new(&store.client(), key.clone()).layer(Probe::default());
@@ -107,7 +107,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn call_sends_nothing_before_its_future_is_polled(store: Store) {
         let key = unique_key("layer");
         let mut service = LockLayer::new(&store.client(), key.clone()).layer(Probe::default());

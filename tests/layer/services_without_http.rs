@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use distlock::layer::LockCallsLayer;
 use distlock::{LockClient, LockError, LockErrorKind, LockKey, LockOptions, lock_key};
+use testkit::{eventually, on_basic_stores, unique_key};
 use tower::{Layer, ServiceExt, service_fn};
 
 use crate::kit::{Door, SOON, connected, hold};
-use crate::support::{eventually, on_every_store, unique_key};
 
-on_every_store! {
+on_basic_stores! {
     async fn calls_of_one_key_run_one_at_a_time(store: Store) {
         let prefix = unique_key("layer");
         let door = Door::closed();
@@ -40,7 +40,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn refusal_and_loss_are_made_an_outcome_by_the_fallback(store: Store) {
         let key = unique_key("layer");
         let fixed = key.clone();

@@ -8,9 +8,9 @@ use axum::routing::{MethodRouter, any, get as on_get, post as on_post};
 use distlock::layer::{LockLayer, RequestHead};
 use distlock::{HeldLock, LockClient, LockError, distributed_lock, lock_key};
 use http::{Method, StatusCode};
+use testkit::{CommandLog, RedisServer, on_basic_stores, unique_key};
 
 use crate::kit::{Door, ask, connected, get, hold, post, request, with_header};
-use crate::support::{CommandLog, RedisServer, on_every_store, unique_key};
 
 /// Answers with the key that the request is locked by.
 async fn key_of(held: Option<HeldLock>) -> String {
@@ -21,7 +21,7 @@ fn locked(layer: LockLayer) -> MethodRouter {
     on_post(key_of).route_layer(layer)
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn parameter_is_typed_decoded_and_part_of_the_key(store: Store) {
         let prefix = unique_key("layer");
         let layer = |what: &str| LockLayer::new(&store.client(), format!("{prefix}:{what}"));
@@ -69,7 +69,7 @@ async fn placeholder_of_another_tool_is_a_mistake_and_a_hash_tag_is_not() {
     assert_eq!(ask(&app, post("/around/7")).await.text(), "stock:{7}");
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn value_that_makes_no_key_is_refused_with_400(store: Store) {
         let prefix = unique_key("layer");
         let layer = |what: &str| LockLayer::new(&store.client(), format!("{prefix}:{what}"));
@@ -107,7 +107,7 @@ async fn deduct(client: &LockClient, sku_id: u64) -> Result<u64, LockError> {
     Ok(sku_id)
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn spellings_of_one_number_are_one_lock_that_the_attribute_reenters(store: Store) {
         let client = store.client();
         let (inner, door) = (client.clone(), Door::closed());
@@ -136,7 +136,7 @@ on_every_store! {
     }
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn nested_routers_keep_parameters_and_the_whole_path(store: Store) {
         let prefix = unique_key("layer");
         let client = store.client();
@@ -285,7 +285,7 @@ async fn fallback_is_locked_if_the_layer_says_so() {
     assert_eq!(ask(&with(layer.lock_unmatched()), post("/x")).await.text(), "layer:%2Fx");
 }
 
-on_every_store! {
+on_basic_stores! {
     async fn condition_and_switch_leave_requests_unlocked(store: Store) {
         let (client, key) = (connected(&store).await, unique_key("layer"));
         let layer = LockLayer::new(&client, key.clone()).wait(Duration::ZERO);

@@ -11,11 +11,11 @@ use axum::http::header::CONTENT_SECURITY_POLICY;
 use axum::middleware::map_response;
 use axum::response::Response;
 use distlock::{LockClient, LockKey, MemoryStore};
+use testkit::eventually;
 use tokio::net::TcpListener;
 use tower::ServiceExt;
 
 use crate::browser::Browser;
-use crate::support::eventually;
 use crate::{PATIENCE, app, page_of, patient};
 
 /// Serves an application that has a policy of its own for all of its pages. Behind `/proxy` another server forwards

@@ -10,9 +10,6 @@ mod browser;
 mod in_browser;
 mod requests;
 mod search;
-#[path = "../support/mod.rs"]
-mod support;
-
 /// An application with the page.
 fn app(page: LocksPage) -> Router {
     Router::new().nest_service("/admin/locks", page)

@@ -8,9 +8,9 @@ use distlock::{LockClient, LockKey, MemoryStore};
 use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use serde_json::Value;
+use testkit::{RedisServer, eventually};
 use tower::ServiceExt;
 
-use crate::support::{RedisServer, eventually};
 use crate::{PATIENCE, app, page_of, patient};
 
 async fn ask(app: &Router, method: &str, uri: &str) -> Response<Body> {
@@ -193,7 +193,7 @@ async fn trouble_with_the_store_is_shown_until_it_is_over() {
     let has_trouble = async || !locks(&app, "").await["trouble"].is_null();
     eventually("it is shown", PATIENCE, has_trouble).await;
 
-    server.restart(crate::support::Data::Lost);
+    server.restart(testkit::Data::Lost);
 
     let is_well = async || locks(&app, "").await["trouble"].is_null();
     eventually("it is over", PATIENCE, is_well).await;

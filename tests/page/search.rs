@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockKey};
 use redis::AsyncCommands;
+use testkit::{RedisServer, eventually};
 
 use crate::requests::locks;
-use crate::support::{RedisServer, eventually};
 use crate::{PATIENCE, app, page_of, patient};
 
 /// How many pages of keys the server was asked for.

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use distlock::{LockClient, LockClientBuilder};
+use testkit::{Cluster, RedisServer, SentinelOptions, SentinelSetup};
 
 use super::program::{self, Program};
-use crate::support::{Cluster, RedisServer, SentinelOptions, SentinelSetup};
 
 /// How long a lock of Redisson's lasts without a renewal.
 pub(crate) const WATCHDOG: Duration = Duration::from_secs(6);

@@ -1,9 +1,6 @@
 //! Interoperation with other lock libraries on the same keys. `./tests/peers/run` fetches them and
 //! runs these tests.
 
-#[path = "../support/mod.rs"]
-mod support;
-
 mod fleet;
 mod plain;
 mod program;

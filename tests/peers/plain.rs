@@ -1,7 +1,6 @@
 //! Libraries that store a lock as a string under its key, as we do, and poll until it is free.
 
 use std::env;
-use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,11 +8,11 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind, LockKey};
 use redis::AsyncCommands;
+use testkit::{RedisServer, eventually};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::program::{Program, java};
-use crate::support::{RedisServer, eventually};
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -26,7 +25,7 @@ fn variable(name: &str) -> String {
 }
 
 fn source(path: &str) -> String {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/peers").join(path).display().to_string()
+    testkit::repository().join("tests/peers").join(path).display().to_string()
 }
 
 fn python(url: &str) -> Program {

@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use distlock::{LockClient, LockErrorKind, LockFormat, LockKey};
+use testkit::{Orders, Process, eventually};
 use tokio::time::sleep;
 
 use super::fleet::{Fleet, WATCHDOG};
-use crate::support::{Orders, Process, eventually};
 
 /// A woken waiter gets the lock well within this time. Without a message, our waiter polls after
 /// 3.75 seconds, and Java's after the lease.

@@ -4,9 +4,7 @@
 //! Each client is a process of its own. Those of the first release are built from its source, see
 //! `old_program`.
 
-#[path = "../support/mod.rs"]
-mod support;
-
+mod mixed_kinds;
 mod old_program;
 mod player;
 
@@ -14,9 +12,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use redis::Commands;
+use testkit::{Cluster, Orders, Process, RedisServer, Witness, unique_key};
 
 use crate::player::{LEASE, ROUNDS, TASKS};
-use crate::support::{Cluster, Orders, Process, RedisServer, Witness, unique_key};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Version {

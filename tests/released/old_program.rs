@@ -3,10 +3,10 @@
 //! `042f75a/` has the library's source as that commit had it (`git archive 042f75a macros runtime`), and
 //! a manifest and a lockfile of its own, so that it stays what its users run.
 
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::OnceLock;
-use std::{env, fs};
 
 /// The program, built at its first use.
 pub(crate) fn program() -> &'static Path {
@@ -20,7 +20,7 @@ pub(crate) fn program() -> &'static Path {
 
 /// Puts the sources together. What is there already stays untouched, so that nothing is built twice.
 fn unpack(folder: &Path) {
-    let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
+    let tests = testkit::repository().join("tests");
     let released = tests.join("released/042f75a");
     if !folder.join("runtime").exists() {
         fs::create_dir_all(folder).expect("a folder of our own");
@@ -40,8 +40,8 @@ fn unpack(folder: &Path) {
         (released.join("main.rs"), "src/main.rs"),
         (released.join("support.rs"), "src/support.rs"),
         (tests.join("released/player.rs"), "src/player.rs"),
-        (tests.join("support/process.rs"), "src/support/process.rs"),
-        (tests.join("support/witness.rs"), "src/support/witness.rs"),
+        (tests.join("kit/src/process.rs"), "src/support/process.rs"),
+        (tests.join("kit/src/witness.rs"), "src/support/witness.rs"),
     ] {
         let (text, to) = (fs::read(&from).expect("part of the repository"), folder.join(to));
         if fs::read(&to).is_ok_and(|there| there == text) {
@@ -53,19 +53,6 @@ fn unpack(folder: &Path) {
 }
 
 fn build(folder: &Path) -> PathBuf {
-    let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.args(["build", "--locked", "--quiet", "--message-format", "json-render-diagnostics"]);
-    cargo.arg("--target-dir").arg(folder.join("target")).current_dir(folder);
-    let output = cargo.stderr(Stdio::inherit()).output().expect("cargo is installed");
-    assert!(
-        output.status.success(),
-        "the released library does not build; player.rs and what it uses of tests/support have to \
-         compile with it, too"
-    );
-    let messages = String::from_utf8(output.stdout).expect("JSON");
-    let program = messages.lines().find_map(|message| {
-        let (_, path) = message.split_once(r#""executable":""#)?;
-        path.split('"').next()
-    });
-    program.expect("cargo names what it has built").into()
+    // If this fails: `player.rs` and what it uses of the kit must compile with the released library, too.
+    testkit::built(folder, &["--locked", "--target-dir", "target"])
 }

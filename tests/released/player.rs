@@ -4,9 +4,8 @@
 use std::time::Duration;
 
 use distlock::{LockClient, LockKey, LockRequest, Release};
+use testkit::{Orders, Reporter};
 use tokio::sync::oneshot;
-
-use crate::support::{Orders, Reporter};
 
 #[derive(Clone)]
 struct Player {

@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use distlock::{LockClient, LockGuard};
 use futures_util::future::{join_all, try_join_all};
+use testkit::{Cluster, eventually, unique_key};
 
 use crate::common::{LONG, LockText, SOON, WOKEN};
-use crate::support::{Cluster, eventually, unique_key};
 
 const LOCKS: usize = 90;
 

@@ -3,10 +3,10 @@
 use std::time::Instant;
 
 use distlock::LockClient;
+use testkit::{Cluster, Plan, eventually};
 
 use super::{CLIENTS, Load, client, go_on};
 use crate::common::{LONG, LockText, SOON, WOKEN, literal, ms};
-use crate::support::{Cluster, Plan, eventually};
 
 /// Replicas are never asked. The first request after the failover is a release, a renewal, an acquire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use distlock::LockOptions;
+use testkit::{Cluster, Plan, eventually};
 use tokio::task::JoinSet;
 
 use super::client;
 use crate::common::{Inside, LONG, LockText, SOON, ms};
-use crate::support::{Cluster, Plan, eventually};
 
 /// Callers that hold one lock two at a time, until they are stopped.
 struct Pairs {

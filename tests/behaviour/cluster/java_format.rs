@@ -3,10 +3,10 @@
 use std::time::Instant;
 
 use distlock::{LockClient, LockClientBuilder, LockErrorKind};
+use testkit::{Cluster, eventually, unique_key};
 
 use super::{Load, go_on};
 use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, WOKEN};
-use crate::support::{Cluster, eventually, unique_key};
 
 fn builder(cluster: &Cluster) -> LockClientBuilder {
     LockClient::builder().url(format!("redisson+{}", cluster.url())).wait(LONG).lease(LONG)

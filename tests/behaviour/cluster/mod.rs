@@ -12,10 +12,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use distlock::LockClient;
+use testkit::{Cluster, Reporter, Witness, eventually};
 use tokio::task::JoinSet;
 
 use crate::common::{LONG, LockText, SOON, ms};
-use crate::support::{Cluster, Reporter, Witness, eventually};
 
 fn client(cluster: &Cluster) -> LockClient {
     LockClient::builder().url(cluster.url()).build().unwrap()

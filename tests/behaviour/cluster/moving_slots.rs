@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
+use testkit::{Cluster, CommandLog, acquire_command, eventually};
 use tokio::task::JoinSet;
 
 use super::{Load, client, go_on};
 use crate::common::{LONG, LockText, SOON, WOKEN, literal, ms};
-use crate::support::{Cluster, CommandLog, acquire_command, eventually};
 
 /// A request to the slot's old node is redirected, and later requests go straight to the new node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

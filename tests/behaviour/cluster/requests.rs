@@ -3,13 +3,13 @@
 use std::time::Instant;
 
 use distlock::LockClient;
+use testkit::scripts::{CONTEND, RELEASE, RENEW, call_of};
+use testkit::{Cluster, Plan, Proxy, Witness, acquire_command, eventually, unique_key};
 use tokio::task::JoinSet;
 
 use super::client;
 use crate::common::{LONG, LockText, SOON, WOKEN, ms};
 use crate::processes::{Play, assert_no_overlap};
-use crate::support::scripts::{CONTEND, RELEASE, RENEW, call_of};
-use crate::support::{Cluster, Plan, Proxy, Witness, acquire_command, eventually, unique_key};
 
 /// Runs processes with several tasks each, on a key of every primary.
 #[test]

@@ -1,11 +1,11 @@
 //! Connections close, or fall silent without closing.
 
+use testkit::{acquire_command, eventually};
 use tokio::runtime::Builder;
 use tokio::time::Instant;
 
 use super::Scene;
 use crate::common::{Inside, LONG, LockText, SLACK, literal, ms};
-use crate::support::{acquire_command, eventually};
 
 /// A firewall has forgotten the connections; new ones work.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

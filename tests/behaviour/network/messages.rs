@@ -1,10 +1,10 @@
 //! The message that wakes a waiter, or its subscription, is lost.
 
+use testkit::unique_key;
 use tokio::time::Instant;
 
 use super::Scene;
 use crate::common::{LONG, LOOKS_AGAIN, LockText, WOKEN, ms, queued_at};
-use crate::support::unique_key;
 
 /// The lock is released after the waiter's first try and before its subscription.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockClientBuilder};
 use redis::AsyncCommands;
+use testkit::{Proxy, RedisServer, eventually, unique_key};
 use tokio::time::Instant;
 
 use crate::common::{LONG, LockText, SOON, literal, ms};
-use crate::support::{Proxy, RedisServer, eventually, unique_key};
 
 /// A timeout that detects a lost reply quickly, but rarely fires on a merely busy machine.
 const RESPONSE: Duration = ms(400);

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockClientBuilder, LockErrorKind};
 use futures_util::future::join_all;
+use testkit::{RedisServer, unique_key};
 use tokio::time::Instant;
 
 use super::{Fault, RESPONSE, Scene};
 use crate::common::{Inside, LONG, LockText, SLACK, SOON, literal, ms, queued_at};
-use crate::support::{RedisServer, unique_key};
 
 /// Whatever the fault is, the call returns in time, and its body does not run.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

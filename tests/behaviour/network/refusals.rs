@@ -1,11 +1,11 @@
 //! Redis answers with errors.
 
 use distlock::LockErrorKind;
+use testkit::{CommandLog, acquire_command};
 use tokio::time::Instant;
 
 use super::Scene;
 use crate::common::{Inside, LONG, LockText, SLACK, SOON, ms, queued_at};
-use crate::support::{CommandLog, acquire_command};
 
 /// A waiting call retries past transient errors; a single try reports them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

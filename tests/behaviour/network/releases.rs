@@ -1,10 +1,10 @@
 //! The release is lost, late, or gets no answer.
 
+use testkit::unique_key;
 use tokio::time::Instant;
 
 use super::{Fault, RESPONSE, Scene};
 use crate::common::{LONG, LockText, SLACK, SOON, ms, queued_at};
-use crate::support::unique_key;
 
 /// A failed release neither replaces the body's value nor reports the lock as lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,12 +4,12 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind};
+use testkit::eventually;
 use tokio::runtime::Builder;
 use tokio::time::Instant;
 
 use super::{RESPONSE, Scene};
 use crate::common::{Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SLACK, SOON, ms};
-use crate::support::eventually;
 
 /// Runs a body for `last` under `lease` while a rival keeps trying for the lock. Returns whether
 /// the body completed without a loss.

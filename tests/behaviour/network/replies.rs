@@ -2,14 +2,14 @@
 
 use distlock::LockErrorKind;
 use futures_util::future::join_all;
+use testkit::scripts::{CONTEND, DRAW, call_of};
+use testkit::{CommandLog, acquire_command};
 use tokio::time::Instant;
 
 use super::{Fault, RESPONSE, Scene};
 use crate::common::{
     ANSWERED, Inside, LONG, LOOKS_AGAIN, LockText, SOON, ms, poll_once, queued_at,
 };
-use crate::support::scripts::{CONTEND, DRAW, call_of};
-use crate::support::{CommandLog, acquire_command};
 
 /// The reply to the first `SET` is lost in each way there is. It is sent again with the same owner, so
 /// that the client recognises its own lock.

@@ -1,6 +1,7 @@
 //! The server loses its data or its scripts, or has no memory left.
 
 use distlock::LockErrorKind;
+use testkit::{Data, RedisServer};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -8,7 +9,6 @@ use super::{body_with, builder, owner, run};
 use crate::common::{
     ANSWERED, LONG, LOOKS_AGAIN, LockText, PAST_ONE_LEASE, RENEWED, ms, never_ends, queued_at,
 };
-use crate::support::{Data, RedisServer};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forgotten_scripts_are_sent_again() {

@@ -2,11 +2,11 @@
 
 use distlock::{LockClient, LockKey};
 use redis::AsyncCommands;
+use testkit::{CommandLog, RedisServer, eventually, unique_key};
 use tokio::time::Instant;
 
 use super::{builder, owner};
 use crate::common::{LONG, LockText, RENEWED, SOON, WOKEN, ms, queued_at};
-use crate::support::{CommandLog, RedisServer, eventually, unique_key};
 
 /// No lock has a thread of its own, and none is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockClientBuilder};
 use redis::AsyncCommands;
+use testkit::RedisServer;
 use tokio::sync::oneshot;
 
 use crate::common::{LockText, ms};
-use crate::support::RedisServer;
 
 /// The response and connect timeout of these tests. A busy machine rarely stalls this long.
 const SILENCE: Duration = ms(400);

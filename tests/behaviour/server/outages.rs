@@ -1,11 +1,11 @@
 //! The server is stopped, frozen, busy, read-only, or ends its connections.
 
 use distlock::LockErrorKind;
+use testkit::{Data, RedisServer, eventually, free_port};
 use tokio::time::Instant;
 
 use super::{body_with, builder, owner, run};
 use crate::common::{Inside, LONG, LOOKS_AGAIN, LockText, SLACK, SOON, ms, queued_at};
-use crate::support::{Data, RedisServer, eventually, free_port};
 
 /// Redis is down before the call, and goes down between two calls.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,11 +1,11 @@
 //! Passwords, and what a user may do.
 
 use distlock::{LockClient, LockErrorKind};
+use testkit::RedisServer;
 use tokio::time::Instant;
 
 use super::{builder, run};
 use crate::common::{LONG, LockText, SOON, WOKEN, ms, queued_at};
-use crate::support::RedisServer;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wrong_password_is_told_at_once() {

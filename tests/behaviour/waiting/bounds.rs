@@ -4,12 +4,12 @@ use std::pin::pin;
 use std::time::Duration;
 
 use distlock::LockErrorKind;
+use testkit::{Store, on_every_store, unique_key};
 use tokio::time::Instant;
 
 use crate::common::{
     ANSWERED, Inside, LONG, LockText, bound, connected, freed, literal, ms, poll_once, slack,
 };
-use crate::support::{Store, on_every_store, unique_key};
 
 on_every_store! {
     wait_of_zero_is_one_try,

@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use distlock::LockClient;
+use testkit::{Store, eventually, on_every_store, unique_key};
 use tokio::time::Instant;
 
 use crate::common::{
     Inside, LONG, LockText, SLACK, SOON, WOKEN, bound, connected, ms, poll_once, queued,
 };
-use crate::support::{Store, eventually, on_every_store, unique_key};
 
 on_every_store! {
     waiters_of_one_client_are_served_in_order_of_arrival,

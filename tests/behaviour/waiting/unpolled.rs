@@ -4,12 +4,12 @@ use std::future::Future;
 use std::pin::{Pin, pin};
 
 use distlock::{LockClient, LockGuard};
+use testkit::{Store, on_every_store, unique_key};
 use tokio::time::Instant;
 
 use crate::common::{
     LONG, LOOKS_AGAIN, LockText, SOON, bound, freed, freed_within, ms, poll_once, queued,
 };
-use crate::support::{Store, on_every_store, unique_key};
 
 on_every_store! {
     unpolled_waiter_does_not_own_the_lock,

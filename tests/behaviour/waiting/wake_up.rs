@@ -1,11 +1,11 @@
 //! When a waiter has the lock, and with which lease.
 
+use testkit::{Store, on_every_store, unique_key};
 use tokio::time::Instant;
 
 use crate::common::{
     LONG, LOOKS_AGAIN, LockText, SOON, WOKEN, bound, freed_within, ms, poll_once, queued,
 };
-use crate::support::{Store, on_every_store, unique_key};
 
 on_every_store! {
     waiter_gets_the_lock_when_it_is_released,

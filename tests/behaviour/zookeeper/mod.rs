@@ -6,9 +6,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use distlock::{LockClient, LockErrorKind, LockGuard, LockKey};
+use testkit::{Orders, Process, ZookeeperServer, eventually, server_folder};
 
 use self::cable::Cable;
-use crate::support::{Orders, Process, ZookeeperServer, eventually, server_folder};
 
 mod cable;
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockKey};
 use tempfile::TempDir;
+use testkit::{Orders, Process};
 use tokio::time::sleep;
 
 use crate::clock::now_ns;
-use crate::support::{Orders, Process};
 
 /// A running instance, killed on drop.
 #[derive(Debug)]

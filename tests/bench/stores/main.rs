@@ -1,8 +1,8 @@
 //! The cost of a lock on each store, and how long others wait when its holder fails.
 //!
 //! ```sh
-//! cargo bench --all-features --bench stores                # all stores: three minutes
-//! cargo bench --all-features --bench stores -- redis file  # only these
+//! cargo bench -p distlock-tests --bench stores                # all stores: three minutes
+//! cargo bench -p distlock-tests --bench stores -- redis file  # only these
 //! ```
 //!
 //! Every server runs on this machine, with the settings of the tests, but with its files on the disk. The stores take
@@ -11,9 +11,10 @@
 use std::env;
 use std::process::{Command, ExitCode};
 
+use testkit::StoreServer;
+use testkit::storage::NAMED;
+
 use self::store::Store;
-use self::support::StoreServer;
-use self::support::storage::NAMED;
 
 #[allow(dead_code)]
 #[path = "../versus/clock.rs"]
@@ -25,12 +26,10 @@ mod statements;
 #[path = "../versus/statistics.rs"]
 mod statistics;
 mod store;
-#[path = "../../support/mod.rs"]
-mod support;
 mod trouble;
 
 fn main() -> ExitCode {
-    if let Some(orders) = support::Orders::given() {
+    if let Some(orders) = testkit::Orders::given() {
         instance::run(&orders);
         return ExitCode::SUCCESS;
     }

@@ -1,8 +1,7 @@
 //! The stores that are compared.
 
 use distlock::LockClient;
-
-use crate::support::{Proxy, StoreServer};
+use testkit::{Proxy, StoreServer};
 
 /// A running store. Its servers stop on drop.
 #[derive(Debug)]

@@ -4,13 +4,12 @@ use std::fmt;
 use std::time::Duration;
 
 use distlock::LockKey;
+use testkit::Proxy;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::clock::now_ns;
 use crate::instance::{Instance, Role};
-
 use crate::store::Store;
-use crate::support::Proxy;
 
 /// The results for one store, each with the default lease of 10 seconds.
 #[derive(Clone, Copy, Debug)]

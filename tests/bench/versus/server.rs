@@ -1,21 +1,18 @@
 //! The redis-server that all contestants share, and its statistics.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
-use std::process::{Child, Command, Stdio};
+use std::net::TcpStream;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tempfile::TempDir;
+use testkit::RedisServer;
 
 /// A server on a free port, killed on drop.
 #[derive(Debug)]
 pub(crate) struct Server {
     kind: Kind,
-    port: u16,
-    process: Child,
+    server: RedisServer,
     questions: BufReader<TcpStream>,
-    _folder: TempDir,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,25 +41,10 @@ impl Server {
     }
 
     fn start_as(kind: Kind, options: &[&str]) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        for _ in 0..PORT_TRIES {
-            let port = free_port();
-            let mut process = Command::new("redis-server")
-                .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""])
-                .args(["--appendonly", "no", "--loglevel", "warning", "--maxclients", "10000"])
-                .arg("--dir")
-                .arg(folder.path())
-                .args(options)
-                .stdin(Stdio::null())
-                .stdout(Stdio::null())
-                .spawn()
-                .expect("redis-server is installed");
-            if let Some(stream) = connect(port, &mut process) {
-                let questions = BufReader::new(stream);
-                return Self { kind, port, process, questions, _folder: folder };
-            }
-        }
-        panic!("redis-server did not start on any of {PORT_TRIES} ports");
+        let server = RedisServer::with_arguments(options);
+        let stream = TcpStream::connect(server.address()).expect("the server runs");
+        stream.set_nodelay(true).expect("a socket of ours");
+        Self { kind, server, questions: BufReader::new(stream) }
     }
 
     pub(crate) fn url(&self) -> String {
@@ -70,11 +52,11 @@ impl Server {
             Kind::Clustered => "redis-cluster",
             Kind::Single => "redis",
         };
-        format!("{scheme}://127.0.0.1:{}/", self.port)
+        format!("{scheme}://127.0.0.1:{}/", self.port())
     }
 
     pub(crate) fn port(&self) -> u16 {
-        self.port
+        self.server.port()
     }
 
     /// CPU time of the server so far, in nanoseconds.
@@ -113,7 +95,7 @@ impl Server {
 
     /// How often the server was preempted.
     pub(crate) fn preemptions(&self) -> f64 {
-        let path = format!("/proc/{}/status", self.process.id());
+        let path = format!("/proc/{}/status", self.server.process_id());
         let status = std::fs::read_to_string(path).unwrap_or_default();
         field(&status, "nonvoluntary_ctxt_switches:")
     }
@@ -143,40 +125,10 @@ impl Server {
     }
 }
 
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
-fn connect(port: u16, process: &mut Child) -> Option<TcpStream> {
-    let begun_at = Instant::now();
-    while begun_at.elapsed() < START_LIMIT {
-        if let Ok(stream) = TcpStream::connect((Ipv4Addr::LOCALHOST, port)) {
-            stream.set_nodelay(true).expect("a socket of ours");
-            return Some(stream);
-        }
-        if process.try_wait().ok()?.is_some() {
-            return None;
-        }
-        thread::sleep(Duration::from_millis(5));
-    }
-    let _ = process.kill();
-    let _ = process.wait();
-    None
-}
-
-fn free_port() -> u16 {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    listener.local_addr().expect("it is bound").port()
-}
-
 fn field(info: &str, name: &str) -> f64 {
     let value = info.lines().find_map(|line| line.strip_prefix(name));
     value.and_then(|value| value.trim().parse().ok()).unwrap_or(f64::NAN)
 }
 
 const SCRIPTS: &str = "latency_percentiles_usec_evalsha:";
-const PORT_TRIES: usize = 10;
 const START_LIMIT: Duration = Duration::from_secs(10);

@@ -1,9 +1,14 @@
 //! A player of the released library.
 
+// The player imports from the kit, which cannot be built with this library.
+extern crate self as testkit;
+
 mod player;
 mod support;
 
+use support::{Orders, Reporter};
+
 fn main() {
-    let orders = support::Orders::given().expect("started by a test");
+    let orders = Orders::given().expect("started by a test");
     player::play(&orders);
 }

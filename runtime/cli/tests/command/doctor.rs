@@ -2,9 +2,10 @@
 
 use std::process::Command;
 
+use testkit::RedisServer;
+use testkit::{PostgresServer, postgres_query as query};
+
 use crate::kit::{Place, Running, output, text};
-use crate::support::postgres_server::{PostgresServer, query};
-use crate::support::redis_server::RedisServer;
 
 /// Runs `doctor`. Returns its output and whether all checks passed, except for the timing checks,
 /// which depend on the machine's load.
@@ -80,7 +81,7 @@ fn lock_that_is_granted_twice_is_wrong() {
 
 #[test]
 fn postgres_that_cannot_be_asked_is_not_skipped_in_silence() {
-    let url = format!("postgres://app@127.0.0.1:{}/shop", crate::support::port::free_port());
+    let url = format!("postgres://app@127.0.0.1:{}/shop", testkit::free_port());
     let (said, _) = examine(&Place::shared(), &url);
     assert!(said.contains("note   server       not checked: no connection"), "{said}");
     if cfg!(feature = "tls") {
@@ -164,7 +165,7 @@ fn primaries_of_a_cluster_are_looked_at() {
 #[cfg(feature = "sentinel")]
 #[test]
 fn master_that_sentinels_name_is_looked_at() {
-    use crate::support::sentinel::{SentinelOptions, SentinelSetup};
+    use testkit::{SentinelOptions, SentinelSetup};
 
     let setup = SentinelSetup::with(SentinelOptions {
         down_after: std::time::Duration::from_secs(30),
@@ -178,7 +179,7 @@ fn master_that_sentinels_name_is_looked_at() {
 #[cfg(feature = "tls")]
 #[test]
 fn server_behind_tls_is_looked_at() {
-    let (place, port) = (Place::shared(), crate::support::port::free_port().to_string());
+    let (place, port) = (Place::shared(), testkit::free_port().to_string());
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let [cert, key] = [("cert", made.cert.pem()), ("key", made.signing_key.serialize_pem())].map(
         |(name, pem)| {

@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
-
-use crate::support::redis_server::RedisServer;
+use testkit::RedisServer;
 
 /// A store, a folder for what commands write, and a key that no other test has.
 pub(crate) struct Place {

@@ -8,6 +8,5 @@ mod kit;
 mod look;
 mod run;
 mod stores;
-mod support;
 mod terminal;
 mod watch;

@@ -16,8 +16,8 @@ fn runs_one_at_a_time(place: &Place, url: &str) {
 #[test]
 fn mariadb() {
     let place = Place::shared();
-    let server = crate::support::mariadb::MariadbServer::start();
-    crate::support::mariadb::run(&server.url("mysql"), "CREATE DATABASE shop");
+    let server = testkit::MariadbServer::start();
+    testkit::mysql_query(&server.url("mysql"), "CREATE DATABASE shop");
     let url = server.url("shop");
     let migrated = output(place.distlock("migrate").env("DISTLOCK_URL", &url));
     assert_eq!(migrated.status.code(), Some(0), "{}", text(&migrated.stderr));
@@ -27,14 +27,14 @@ fn mariadb() {
 #[cfg(feature = "etcd")]
 #[test]
 fn etcd() {
-    let server = crate::support::etcd_server::Etcd::shared();
+    let server = testkit::Etcd::shared();
     runs_one_at_a_time(&Place::shared(), &server.url());
 }
 
 #[cfg(feature = "zookeeper")]
 #[test]
 fn zookeeper() {
-    let server = crate::support::zookeeper_server::ZookeeperServer::start();
+    let server = testkit::ZookeeperServer::start();
     runs_one_at_a_time(&Place::shared(), &format!("zookeeper://{}/locks", server.address()));
 }
 

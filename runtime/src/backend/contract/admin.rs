@@ -15,7 +15,8 @@ on_every_store! {
     a_replacement_has_a_lease_of_its_own: Admin Leases,
     a_shared_lock_is_taken_from_all_where_nobody_is_named: Admin Groups,
     a_shared_lock_shows_all_who_hold_it: Admin Groups,
-    a_store_says_why_nobody_can_look_at_its_locks,
+    a_store_says_that_operators_can_look_at_its_locks: Admin,
+    a_store_says_why_nobody_can_look_at_its_locks: !Admin,
     an_owner_is_replaced_once: Admin,
     anyone_is_replaced_where_nobody_is_named: Admin,
     one_of_those_who_share_a_lock_is_replaced: Admin Groups,
@@ -72,11 +73,16 @@ async fn keys_under(admin: &dyn AdminChannel, prefix: &str) -> Vec<String> {
     keys
 }
 
+async fn a_store_says_that_operators_can_look_at_its_locks(store: &dyn TestStore) {
+    let backend = store.backend();
+    assert!(backend.open().await.unwrap().into_admin().is_some());
+    assert_eq!(backend.lacks_admin(), None);
+}
+
 async fn a_store_says_why_nobody_can_look_at_its_locks(store: &dyn TestStore) {
     let backend = store.backend();
-    let admin = backend.open().await.unwrap().into_admin();
-    assert_eq!(admin.is_some(), store.can(&[Ability::Admin]));
-    assert_eq!(backend.lacks_admin().is_none(), admin.is_some());
+    assert!(backend.open().await.unwrap().into_admin().is_none());
+    assert!(backend.lacks_admin().is_some());
 }
 
 async fn a_look_names_the_holder_and_who_waits_in_order(store: &dyn TestStore) {

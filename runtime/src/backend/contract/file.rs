@@ -4,16 +4,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{Ability, TestStore};
+use super::TestStore;
 use crate::backend::Backend;
 use crate::backend::file::FileBackend;
 use crate::backend::file::tests::TestFolder;
 
 impl TestStore for TestFolder {
-    fn abilities(&self) -> &'static [Ability] {
-        &[]
-    }
-
     fn backend(&self) -> Arc<dyn Backend> {
         Arc::new(FileBackend::new(self.path().to_owned()))
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Ability, CLAIM, SHORT, TestStore};
+use super::{CLAIM, SHORT, TestStore};
 use crate::backend::memory::{MemoryBackend, MemoryStore};
 use crate::backend::quorum::QuorumBackend;
 use crate::backend::{Backend, contender_of};
@@ -14,19 +14,6 @@ pub(super) fn three_nodes() -> [MemoryStore; 3] {
 }
 
 impl TestStore for MemoryStore {
-    fn abilities(&self) -> &'static [Ability] {
-        &[
-            Ability::Admin,
-            Ability::Claims,
-            Ability::ForeignValues,
-            Ability::Groups,
-            Ability::Leases,
-            Ability::Messages,
-            Ability::Node,
-            Ability::Queue,
-        ]
-    }
-
     fn backend(&self) -> Arc<dyn Backend> {
         Arc::new(MemoryBackend::with_claim(self, CLAIM))
     }
@@ -53,10 +40,6 @@ impl TestStore for MemoryStore {
 }
 
 impl TestStore for [MemoryStore; 3] {
-    fn abilities(&self) -> &'static [Ability] {
-        &[Ability::ForeignValues, Ability::Leases]
-    }
-
     fn backend(&self) -> Arc<dyn Backend> {
         let node = |store| Arc::new(MemoryBackend::new(store)) as Arc<dyn Backend>;
         Arc::new(QuorumBackend::new(self.iter().map(node).collect(), SHORT))

@@ -1,8 +1,7 @@
 //! The contract tests, which every store must pass.
 //!
-//! A store under test is a [`TestStore`]. It lists its optional features ([`Ability`]), and tests
-//! that need others are skipped. To test a new store, implement the trait in a file here and add a
-//! line to `on_every_store!`.
+//! A store under test is a [`TestStore`], and has a line in `stores!` that lists the abilities it
+//! lacks. No test that needs one of those is generated for it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,9 +10,6 @@ use tokio::time::{Instant, sleep};
 
 use super::{Acquired, Backend, Channel, Contended, Lock, Released, StoreErrorKind, StoreResult};
 
-#[cfg(any(feature = "etcd", feature = "postgres", feature = "zookeeper"))]
-#[path = "../../../../tests/support/at_exit.rs"]
-pub(crate) mod at_exit;
 #[cfg(feature = "cluster")]
 pub(crate) mod cluster;
 mod contender;
@@ -24,68 +20,13 @@ mod file;
 mod memory;
 #[cfg(feature = "redis")]
 pub(crate) mod server;
-#[cfg(any(feature = "mysql", feature = "postgres", feature = "zookeeper"))]
-#[path = "../../../../tests/support/storage.rs"]
-pub(crate) mod storage;
 #[cfg(feature = "zookeeper")]
 pub(crate) mod zookeeper;
-// The workspace's tests include this file too, and use the rest of it.
-#[allow(dead_code)]
-#[cfg(feature = "zookeeper")]
-pub(crate) mod zookeeper_server;
 
 pub(crate) use self::contender::{Contender, Heard};
 
-/// Generates a test per store for each listed function, which takes a [`TestStore`]. The abilities
-/// that a function requires follow a colon.
-macro_rules! on_every_store {
-    ($($behaviours:tt)*) => {
-        on_store! { memory: crate::backend::memory::MemoryStore::new(), $($behaviours)* }
-        #[cfg(all(feature = "file", target_os = "linux"))]
-        on_store! { file: crate::backend::file::tests::TestFolder::new(), $($behaviours)* }
-        #[cfg(feature = "etcd")]
-        on_store! { etcd: crate::backend::contract::etcd::Visit::begin(), $($behaviours)* }
-        #[cfg(feature = "mysql")]
-        on_store! { mysql: crate::backend::mysql::tests::Database::new(), $($behaviours)* }
-        on_store! { quorum: crate::backend::contract::memory::three_nodes(), $($behaviours)* }
-        #[cfg(feature = "postgres")]
-        on_store! { postgres: crate::backend::postgres::tests::Database::new(), $($behaviours)* }
-        #[cfg(feature = "postgres")]
-        on_store! { postgres_pooled: crate::backend::postgres::tests::Database::pooled(), $($behaviours)* }
-        #[cfg(feature = "redis")]
-        on_store! { redis: crate::backend::contract::server::RedisServer::start(), $($behaviours)* }
-        #[cfg(feature = "redis")]
-        on_store! { redisson: crate::backend::redis::RedissonServer::start(), $($behaviours)* }
-        #[cfg(feature = "cluster")]
-        on_store! { cluster: crate::backend::contract::cluster::Visit::begin(), $($behaviours)* }
-        #[cfg(feature = "cluster")]
-        on_store! {
-            redisson_cluster: crate::backend::redis::RedissonCluster(crate::backend::contract::cluster::Visit::begin()),
-            $($behaviours)*
-        }
-        #[cfg(feature = "zookeeper")]
-        on_store! { zookeeper: crate::backend::contract::zookeeper::Path::new(), $($behaviours)* }
-    };
-}
-
-/// Generates the tests of [`on_every_store`] for one store.
-macro_rules! on_store {
-    (
-        $module:ident: $store:expr,
-        $($behaviour:ident $(: $($ability:ident)+)?),* $(,)?
-    ) => {
-        mod $module {
-            $(#[tokio::test]
-            async fn $behaviour() {
-                let store = $store;
-                let store: &dyn crate::backend::contract::TestStore = &store;
-                if store.can(&[$($(crate::backend::contract::Ability::$ability),+)?]) {
-                    super::$behaviour(store).await;
-                }
-            })*
-        }
-    };
-}
+#[macro_use]
+mod stores;
 
 mod admin;
 mod fences;
@@ -97,32 +38,8 @@ mod queue;
 #[cfg(feature = "redis")]
 mod same;
 
-/// An optional feature of a store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ability {
-    /// Locks can be listed and inspected, and their owners replaced.
-    Admin,
-    /// A release skips unreachable contenders, and a grant expires soon unless it is confirmed.
-    Claims,
-    /// Other programs can write under the keys of locks.
-    ForeignValues,
-    /// Several owners can hold a lock together.
-    Groups,
-    /// A lock becomes free when its lease is over, whatever its owner does.
-    Leases,
-    /// Clients receive events about locks that they do not hold.
-    Messages,
-    /// The store can be a node of a quorum.
-    Node,
-    /// A release grants the lock to the next contender, in the order in which they came.
-    Queue,
-}
-
 /// A store under test, as other programs see it.
 pub(crate) trait TestStore {
-    /// The store's optional features.
-    fn abilities(&self) -> &'static [Ability];
-
     /// A new client.
     fn backend(&self) -> Arc<dyn Backend>;
 
@@ -147,27 +64,23 @@ pub(crate) trait TestStore {
         None
     }
 
-    /// Sets a key to a text, as another program does it. For [`Ability::ForeignValues`].
+    /// Sets a key to a text, as another program does it. For the ability `ForeignValues`.
     fn put(&self, _key: &str, _value: &str, _ttl: Option<Duration>) {
         unreachable!("no other program writes to this store");
     }
 
-    /// Sets a key to a value that is not a string. For [`Ability::ForeignValues`].
+    /// Sets a key to a value that is not a string. For the ability `ForeignValues`.
     fn put_other_type(&self, _key: &str) {
         unreachable!("no other program writes to this store");
     }
 
-    /// Deletes a key. For [`Ability::ForeignValues`].
+    /// Deletes a key. For the ability `ForeignValues`.
     fn remove(&self, _key: &str) {
         unreachable!("no other program writes to this store");
     }
 }
 
 impl dyn TestStore + '_ {
-    fn can(&self, needed: &[Ability]) -> bool {
-        needed.iter().all(|ability| self.abilities().contains(ability))
-    }
-
     async fn channel(&self) -> Arc<dyn Channel> {
         self.backend().open().await.unwrap()
     }

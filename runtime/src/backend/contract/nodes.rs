@@ -7,14 +7,13 @@ on_every_store! {
     a_counter_is_raised_by_the_owner_only_and_never_lowered: Node,
     a_node_frees_a_lock_and_tells_nobody: Node,
     a_round_has_its_contenders_place: Node,
-    a_store_says_whether_it_can_be_a_node,
+    another_store_says_that_it_cannot_be_a_node: !Node,
     the_first_two_in_line_are_told_of_a_free_lock: Node,
     a_contender_out_of_reach_is_not_told_of_a_free_lock: Node,
 }
 
-async fn a_store_says_whether_it_can_be_a_node(store: &dyn TestStore) {
-    let node = store.channel().await.into_node();
-    assert_eq!(node.is_some(), store.can(&[Ability::Node]));
+async fn another_store_says_that_it_cannot_be_a_node(store: &dyn TestStore) {
+    assert!(store.channel().await.into_node().is_none());
 }
 
 async fn a_node_frees_a_lock_and_tells_nobody(store: &dyn TestStore) {

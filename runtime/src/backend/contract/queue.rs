@@ -4,7 +4,8 @@ use super::*;
 
 on_every_store! {
     a_contender_takes_a_free_lock,
-    a_contender_that_cannot_queue_learns_of_the_holder,
+    a_contender_that_cannot_queue_learns_of_the_holder: !Queue,
+    a_contender_that_queues_learns_of_the_holder: Queue,
     contending_needs_a_listening_channel,
     nothing_stays_behind,
     nothing_stays_behind_of_the_dead: Leases,
@@ -65,18 +66,19 @@ async fn a_contender_takes_a_free_lock(store: &dyn TestStore) {
 async fn a_contender_that_cannot_queue_learns_of_the_holder(store: &dyn TestStore) {
     let contender = store.contender().await;
     hold(&*contender.channel, &lock("k", "holder")).await;
-    let has_queue = match contender.contend(&lock("k", "waits")).await {
-        Contended::Queued { holder, .. } => {
-            assert_eq!(&*holder, "holder");
-            true
-        }
-        Contended::Held { holder, .. } => {
-            assert_eq!(&*holder, "holder");
-            false
-        }
-        other => panic!("{other:?}"),
+    let contended = contender.contend(&lock("k", "waits")).await;
+    let (Contended::Queued { holder, .. } | Contended::Held { holder, .. }) = contended else {
+        panic!("{contended:?}");
     };
-    assert!(has_queue || !store.can(&[Ability::Queue]));
+    assert_eq!(&*holder, "holder");
+}
+
+async fn a_contender_that_queues_learns_of_the_holder(store: &dyn TestStore) {
+    let contender = store.contender().await;
+    hold(&*contender.channel, &lock("k", "holder")).await;
+    let contended = contender.contend(&lock("k", "waits")).await;
+    let Contended::Queued { holder, .. } = contended else { panic!("{contended:?}") };
+    assert_eq!(&*holder, "holder");
 }
 
 async fn an_owner_that_contends_again_has_the_lock(store: &dyn TestStore) {

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use testkit::ZookeeperServer;
 use uuid::Uuid;
 
-use super::zookeeper_server::ZookeeperServer;
-use super::{Ability, LEASE, TestStore};
+use super::{LEASE, TestStore};
 use crate::backend::Backend;
 use crate::backend::zookeeper::{ZookeeperBackend, ZookeeperConfig, owners};
 
@@ -35,10 +35,6 @@ impl Path {
 }
 
 impl TestStore for Path {
-    fn abilities(&self) -> &'static [Ability] {
-        &[Ability::Admin, Ability::Queue]
-    }
-
     fn backend(&self) -> Arc<dyn Backend> {
         Arc::new(ZookeeperBackend::new(self.config()))
     }

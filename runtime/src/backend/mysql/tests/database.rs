@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use mysql_async::{Conn, Opts};
+use testkit::{MariadbServer, Rows, mysql_query as run};
 
-use super::mariadb::{MariadbServer, Rows, run};
 use crate::backend::Backend;
-use crate::backend::contract::{Ability, TestStore};
+use crate::backend::contract::TestStore;
 use crate::backend::mysql::{MysqlBackend, MysqlConfig};
 
 /// A separate database for one test.
@@ -92,10 +92,6 @@ impl Database {
 }
 
 impl TestStore for Database {
-    fn abilities(&self) -> &'static [Ability] {
-        &[Ability::Admin, Ability::Leases]
-    }
-
     fn backend(&self) -> Arc<dyn Backend> {
         Arc::new(MysqlBackend::new(self.config()))
     }

@@ -3,9 +3,6 @@
 mod contention;
 mod database;
 mod faults;
-#[path = "../../../../../tests/support/mariadb.rs"]
-mod mariadb;
 mod tables;
 
 pub(crate) use self::database::Database;
-use crate::backend::contract::storage;

@@ -1,7 +1,8 @@
 //! Tests of migration, user rights and the cleanup of old rows.
 
+use testkit::MariadbServer;
+
 use super::Database;
-use super::mariadb::MariadbServer;
 use crate::backend::contract::{CLAIM, LEASE, TestStore, hold, lock};
 use crate::backend::mysql::{MysqlBackend, MysqlConfig};
 use crate::backend::{

@@ -4,18 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use testkit::{PostgresServer, postgres_query as query, try_postgres_query as try_query};
 use tokio_postgres::NoTls;
 
-use self::server::{PostgresServer, query, try_query};
 use super::call::owner;
 use super::{PostgresBackend, PostgresConfig, migrate};
 use crate::backend::Backend;
-use crate::backend::contract::{Ability, CLAIM, Contender, TestStore, at_exit, storage};
+use crate::backend::contract::{CLAIM, Contender, TestStore};
 
 mod rights;
 mod rows;
-#[path = "../../../../../tests/support/postgres_server.rs"]
-mod server;
 mod sessions;
 
 /// A database on a server that the tests of this process share.
@@ -72,20 +70,6 @@ impl Drop for Database {
 }
 
 impl TestStore for Database {
-    fn abilities(&self) -> &'static [Ability] {
-        if self.pooled_url.is_some() {
-            return &[Ability::Admin, Ability::Leases];
-        }
-        &[
-            Ability::Admin,
-            Ability::Claims,
-            Ability::Groups,
-            Ability::Leases,
-            Ability::Messages,
-            Ability::Queue,
-        ]
-    }
-
     fn backend(&self) -> Arc<dyn Backend> {
         Arc::new(PostgresBackend::new(self.config()))
     }

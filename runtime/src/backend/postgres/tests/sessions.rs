@@ -48,7 +48,7 @@ async fn what_others_set_behind_a_pooler_does_no_harm() {
     let database = Database::pooled();
     // Open one transaction per pooled session at the same time, so that all get the settings.
     let mut others = Vec::new();
-    for _ in 0..server::POOLED_SESSIONS {
+    for _ in 0..testkit::POOLED_SESSIONS {
         let url = database.pooled_url.as_ref().unwrap();
         let (client, connection) = tokio_postgres::connect(url, NoTls).await.unwrap();
         tokio::spawn(connection);

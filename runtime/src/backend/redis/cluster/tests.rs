@@ -3,11 +3,12 @@
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use testkit::RedisServer;
 use tokio::runtime::{Builder, Runtime};
 
 use super::*;
-use crate::backend::contract::cluster::{Cluster, Visit};
-use crate::backend::contract::server::{RedisServer, patient};
+use crate::backend::contract::cluster::Visit;
+use crate::backend::contract::server::patient;
 use crate::backend::contract::{
     CLAIM, Contender, Heard, LEASE, eventually, granted_to, hold, kind_of, lock,
 };
@@ -93,11 +94,7 @@ async fn a_batch_of_renewals_costs_one_script_for_each_node() {
 
 #[tokio::test]
 async fn a_silent_node_spoils_no_renewal_of_the_others() {
-    let cluster = Cluster::start(&["--cluster-require-full-coverage", "no"]);
-    // The other nodes must not declare the silent one failed while the timeouts run.
-    for node in cluster.nodes() {
-        node.run::<()>(&["CONFIG", "SET", "cluster-node-timeout", "60000"]);
-    }
+    let cluster = Visit::of_new_cluster();
     let mut config = cluster_from_url(&cluster.url()).unwrap();
     // The nodes that answer have the same timeouts, so these must outlast a stall.
     config.node.response_timeout = Duration::from_millis(1_200);
@@ -110,7 +107,7 @@ async fn a_silent_node_spoils_no_renewal_of_the_others() {
     }
     assert_ne!(channel.shard(&locks[0].key), channel.shard(&locks[1].key));
     let batch = locks.each_ref().map(|lock| Renewal::new(lock.clone(), LEASE));
-    cluster.nodes()[0].freeze();
+    cluster.nodes()[0].pause();
     let renewed = channel.renew(&batch).await.unwrap();
     assert_eq!(renewed, [Renewed::Unanswered, Renewed::Renewed, Renewed::Renewed]);
     let connections = || calls_of(&cluster.nodes()[1], "hello");
@@ -125,7 +122,7 @@ async fn a_silent_node_spoils_no_renewal_of_the_others() {
     let next = backend.open().await.unwrap();
     assert_eq!(next.release(&locks[1], CLAIM).await.unwrap(), Released::Freed);
     assert_eq!(connections(), before);
-    cluster.nodes()[0].thaw();
+    cluster.nodes()[0].resume();
 }
 
 #[tokio::test]
@@ -170,7 +167,7 @@ async fn an_acquire_that_waits_for_its_node_is_not_sent_behind_its_release() {
 
 #[tokio::test]
 async fn a_subscription_whose_slot_moves_away_is_told_as_an_interruption() {
-    let cluster = Cluster::start(&[]);
+    let cluster = Visit::of_new_cluster();
     let contender = Contender::on(Arc::new(cluster.backend())).await;
     let [first, second] = ["first", "second"].map(|owner| lock_at(0, owner));
     hold(contender.channel(), &first).await;

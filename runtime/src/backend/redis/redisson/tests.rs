@@ -8,9 +8,7 @@ use super::*;
 #[cfg(feature = "cluster")]
 use crate::backend::contract::cluster::Visit;
 use crate::backend::contract::server::RedisServer;
-use crate::backend::contract::{
-    Ability, CLAIM, Contender, Heard, KEEP, LEASE, TestStore, hold, lock,
-};
+use crate::backend::contract::{CLAIM, Contender, Heard, KEEP, LEASE, TestStore, hold, lock};
 #[cfg(feature = "cluster")]
 use crate::backend::redis::{ClusterBackend, cluster_from_url};
 use crate::backend::{Acquired, Contended, Drawn, Released, Renewal, Renewed};
@@ -28,10 +26,6 @@ impl RedissonServer {
 macro_rules! test_store {
     ($store:ty, $refused_keys:expr, $backend:expr) => {
         impl TestStore for $store {
-            fn abilities(&self) -> &'static [Ability] {
-                &[Ability::ForeignValues, Ability::Leases]
-            }
-
             fn backend(&self) -> Arc<dyn Backend> {
                 Arc::new($backend(&self.0))
             }

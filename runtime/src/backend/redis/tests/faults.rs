@@ -46,7 +46,7 @@ async fn a_channel_closes_when_the_server_falls_silent() {
     let contender = Contender::on(Arc::new(backend)).await;
     let ours = lock("k", "ours");
     hold(contender.channel(), &ours).await;
-    server.freeze();
+    server.pause();
     for open_after in [true, false] {
         let started = Instant::now();
         let error = contender.channel().release(&ours, CLAIM).await.unwrap_err();
@@ -55,7 +55,7 @@ async fn a_channel_closes_when_the_server_falls_silent() {
         assert_eq!(contender.channel().is_open(), open_after);
     }
     contender.hears(Heard::Interrupted).await;
-    server.thaw();
+    server.resume();
     let error = contender.channel().acquire(&ours, LEASE).await.unwrap_err();
     assert!(error.message.contains("was closed"), "{error}");
 }
@@ -67,10 +67,10 @@ async fn a_late_answer_keeps_the_channel_open() {
     let channel = backend.open().await.unwrap();
     hold(&*channel, &lock("first", "ours")).await;
     for round in 0..3 {
-        server.freeze();
+        server.pause();
         let held = lock("k", "ours");
         assert_eq!(kind_of(channel.acquire(&held, LEASE).await), StoreErrorKind::Unavailable);
-        server.thaw();
+        server.resume();
         assert!(channel.inspect(&held.key).await.unwrap().is_some(), "round {round}");
     }
     assert!(channel.is_open());
@@ -113,7 +113,7 @@ async fn a_disconnect_closes_the_channels_and_is_told() {
 async fn a_request_under_way_at_a_disconnect_fails_at_once() {
     let server = RedisServer::start();
     let channel = server.backend().open().await.unwrap();
-    server.freeze();
+    server.pause();
     let asking = tokio::spawn(channel.inspect(&"k".into()));
     tokio::task::yield_now().await;
     drop(server);

@@ -154,7 +154,7 @@ async fn a_draw_in_two_steps_takes_no_longer_than_one() {
     // After this round trip the server has polled `pausing` and found it empty. If frozen earlier,
     // it would read that connection first on resuming.
     assert_eq!(server.run::<String>(&["PING"]), "PONG");
-    server.freeze();
+    server.pause();
     let begun = std::time::Instant::now();
     let ours = lock("k", "ours");
     let drawing = channel.draw(&ours, Some(LEASE));
@@ -163,7 +163,7 @@ async fn a_draw_in_two_steps_takes_no_longer_than_one() {
         // The server reads this between the draw's two steps.
         std::io::Write::write_all(&mut pausing, b"CLIENT PAUSE 20000 WRITE\r\n").unwrap();
         tokio::time::sleep(Duration::from_secs(2)).await;
-        server.thaw();
+        server.resume();
     };
     let (drawn, ()) = tokio::join!(biased; drawing, meanwhile);
     let took = begun.elapsed();

@@ -75,7 +75,7 @@ impl OldServer {
         let address = server.address();
         thread::spawn(move || {
             while let Ok((client, _)) = listener.accept() {
-                let server = TcpStream::connect(&address).unwrap();
+                let server = TcpStream::connect(address).unwrap();
                 let replies = (server.try_clone().unwrap(), client.try_clone().unwrap());
                 thread::spawn(move || self.copy_replies(replies.0, replies.1));
                 thread::spawn(move || Self::copy_requests(client, server));

@@ -1,0 +1,8 @@
+//! The grammar of keys, routes and durations.
+
+mod duration;
+mod escape;
+mod fuzz;
+mod grammar;
+mod mistaken;
+mod route;

@@ -1,0 +1,11 @@
+//! The examples, built and run as a user runs them.
+
+// The generated code of the gRPC example.
+#[allow(dead_code, unreachable_pub, unused_qualifications, clippy::all)]
+#[path = "../../examples/grpc_stock/stock.rs"]
+mod stock;
+
+mod instance;
+mod instance_killed;
+mod service_stops;
+mod stories;

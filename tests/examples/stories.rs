@@ -1,0 +1,62 @@
+//! The examples that tell a story and end. Each says by its exit code whether the lock held.
+
+use std::process::Command;
+
+use testkit::{RedisServer, example};
+
+#[test]
+fn oversell_sells_what_it_has_on_redis() {
+    let said = told(example("oversell").env("REDIS_URL", RedisServer::shared().url()));
+
+    assert!(said.contains("the Redis of REDIS_URL"), "{said}");
+    assert!(said.ends_with("with lock: sold 100 of 100\n"), "{said}");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn oversell_needs_no_server() {
+    let said = told(example("oversell").env_remove("REDIS_URL"));
+
+    assert!(said.ends_with("with lock: sold 100 of 100\n"), "{said}");
+}
+
+#[test]
+fn fenced_store_loses_a_sale_without_tokens_and_none_with_them() {
+    let server = RedisServer::start();
+    let said = told(example("fenced_store").env("REDIS_URL", server.url()));
+
+    assert!(said.contains("plain write:  sold 2 of 10, the stock says 9"), "{said}");
+    assert!(said.contains("fenced write: sold 1 of 10, the stock says 9"), "{said}");
+}
+
+#[test]
+fn hand_over_lets_no_request_in_between() {
+    let said = told(example("hand_over").env("REDIS_URL", RedisServer::shared().url()));
+
+    assert!(said.ends_with("finds it paid\n"), "{said}");
+}
+
+#[test]
+fn nightly_runs_once_at_each_tick() {
+    let said = told(example("nightly").env_remove("REDIS_URL"));
+
+    assert_eq!(said.matches("runs the job").count(), 3, "{said}");
+}
+
+#[test]
+fn example_without_its_server_says_what_to_set() {
+    for name in ["fenced_store", "hand_over"] {
+        let output = example(name).env_remove("REDIS_URL").output().unwrap();
+
+        assert!(!output.status.success());
+        assert!(String::from_utf8_lossy(&output.stderr).contains("set REDIS_URL"), "{output:?}");
+    }
+}
+
+/// What the example has printed. It must succeed.
+fn told(example: &mut Command) -> String {
+    let output = example.output().unwrap();
+    let said = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
+    said
+}

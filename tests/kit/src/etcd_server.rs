@@ -1,0 +1,304 @@
+//! Real etcd servers for tests, single or clustered. Tests inspect their contents through etcd's
+//! JSON gateway, bypassing the library.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, LazyLock, Mutex};
+use std::time::{Duration, Instant};
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use tempfile::TempDir;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use super::at_exit;
+use super::folder::server_folder;
+use super::port::free_port;
+use super::process::freeze;
+
+/// A running etcd cluster; dropping it stops its members.
+#[derive(Debug)]
+pub struct Etcd {
+    members: Vec<Member>,
+    folder: TempDir,
+}
+
+#[derive(Debug)]
+struct Member {
+    port: u16,
+    arguments: Vec<String>,
+    log: PathBuf,
+    child: Mutex<Option<Child>>,
+}
+
+/// The etcd entry of a lock's holder or of a waiter.
+#[derive(Clone, Debug)]
+pub struct Entry {
+    /// Its key in etcd.
+    pub name: String,
+    pub owner: String,
+    pub lease: String,
+    created: u64,
+}
+
+impl Etcd {
+    /// Starts one server with further arguments.
+    pub async fn start(arguments: &[&str]) -> Self {
+        // A single member has no peers to wait for, so its election can be short.
+        let fast = ["--heartbeat-interval", "10", "--election-timeout", "100"];
+        Self::with_members(1, None, &[&fast, arguments].concat()).await
+    }
+
+    /// Starts one server that also accepts TLS, on the returned port.
+    pub async fn with_tls(arguments: &[&str]) -> (Self, u16) {
+        let port = free_port();
+        (Self::with_members(1, Some(port), arguments).await, port)
+    }
+
+    /// Starts a cluster of three with etcd's default timeouts.
+    pub async fn cluster() -> Self {
+        Self::with_members(3, None, &[]).await
+    }
+
+    async fn with_members(count: usize, tls: Option<u16>, more: &[&str]) -> Self {
+        crate::needs("etcd");
+        let folder = server_folder();
+        let ports: Vec<_> = (0..count).map(|_| (free_port(), free_port())).collect();
+        let url = |port| format!("http://{}:{port}", Ipv4Addr::LOCALHOST);
+        let tls = tls.map(|port| format!(",https://{}:{port}", Ipv4Addr::LOCALHOST));
+        let tls = tls.unwrap_or_default();
+        let peers: Vec<_> = ports
+            .iter()
+            .enumerate()
+            .map(|(at, (_, peer))| format!("m{at}={}", url(*peer)))
+            .collect();
+        let members = ports.iter().enumerate().map(|(at, (port, peer))| {
+            let (client, peer) = (url(*port), url(*peer));
+            let data = folder.path().join(format!("m{at}"));
+            let arguments = [
+                ("--name", format!("m{at}")),
+                ("--data-dir", data.display().to_string()),
+                ("--listen-client-urls", format!("{client}{tls}")),
+                ("--advertise-client-urls", client),
+                ("--listen-peer-urls", peer.clone()),
+                ("--initial-advertise-peer-urls", peer),
+                ("--initial-cluster", peers.join(",")),
+            ];
+            let arguments =
+                arguments.into_iter().flat_map(|(name, value)| [name.to_owned(), value]);
+            let arguments = arguments.chain(more.iter().map(ToString::to_string)).collect();
+            let log = folder.path().join(format!("m{at}.log"));
+            let member = Member { port: *port, arguments, log, child: Mutex::default() };
+            member.start();
+            member
+        });
+        let etcd = Self { members: members.collect(), folder };
+        for at in 0..count {
+            etcd.answers(at).await;
+        }
+        etcd
+    }
+
+    /// The server that the tests of this process share. It runs until the process ends.
+    pub fn shared() -> Arc<Self> {
+        static SHARED: LazyLock<Arc<Etcd>> = LazyLock::new(|| {
+            // On a thread of its own, since a test may already run in a runtime.
+            let starting = std::thread::spawn(|| {
+                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+                runtime.expect("a runtime").block_on(Etcd::start(&[]))
+            });
+            let server = starting.join().expect("etcd starts");
+            at_exit::stop(
+                server.members[0].child().as_ref().expect("it runs"),
+                "KILL",
+                server.folder.path(),
+            );
+            Arc::new(server)
+        });
+        Arc::clone(&SHARED)
+    }
+
+    /// The URL for a client, with all members.
+    pub fn url(&self) -> String {
+        let members: Vec<_> = self.members.iter().map(|it| it.address().to_string()).collect();
+        format!("etcd://{}", members.join(","))
+    }
+
+    pub fn address(&self, member: usize) -> SocketAddr {
+        self.members[member].address()
+    }
+
+    /// Freezes a member (SIGSTOP): connections stay open and are accepted, nothing is answered.
+    pub fn pause(&self, member: usize) {
+        freeze(self.members[member].child().as_ref().expect("it runs"));
+    }
+
+    /// Ends a member at once (SIGKILL).
+    pub fn kill(&self, member: usize) {
+        self.members[member].kill();
+    }
+
+    /// Ends a member, if it runs, and starts it again with its data.
+    pub async fn restart(&self, member: usize) {
+        self.members[member].kill();
+        self.members[member].start();
+        self.answers(member).await;
+    }
+
+    /// The member that leads.
+    pub async fn leader(&self) -> usize {
+        for at in 0..self.members.len() {
+            let status = self.post(at, "maintenance/status", "{}").await;
+            if status.as_deref().is_some_and(|it| field(it, "leader") == field(it, "member_id")) {
+                return at;
+            }
+        }
+        panic!("no member leads");
+    }
+
+    /// Waits until `member` serves a read, which requires a leader.
+    async fn answers(&self, member: usize) {
+        let start = Instant::now();
+        while self.post(member, "kv/range", r#"{"key":"AA=="}"#).await.is_none() {
+            assert!(
+                start.elapsed() < Duration::from_secs(60),
+                "etcd does not answer: see {}",
+                self.members[member].log.display()
+            );
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    /// The entries of the lock `key`: first the holder's, then the waiters'.
+    pub async fn entries(&self, key: &str) -> Vec<Entry> {
+        let first = format!("distlock/{}/", utf8_percent_encode(key, SPECIAL));
+        let mut end = first.clone().into_bytes();
+        *end.last_mut().expect("a slash") += 1;
+        let range = format!(r#"{{"key":"{}","range_end":"{}"}}"#, coded(&first), coded(end));
+        let answer = self.request("kv/range", &range).await;
+        let found = answer.split(r#"{"key":"#).skip(1).map(|found| {
+            let found = format!(r#"{{"key":{found}"#);
+            let text = |name| {
+                let bytes = BASE64_STANDARD.decode(field(&found, name).unwrap_or_default());
+                String::from_utf8(bytes.expect("base64")).expect("a text")
+            };
+            Entry {
+                name: text("key"),
+                owner: text("value"),
+                lease: field(&found, "lease").unwrap_or_default().to_owned(),
+                created: field(&found, "create_revision")
+                    .expect("a number")
+                    .parse()
+                    .expect("a number"),
+            }
+        });
+        let mut entries: Vec<_> = found.collect();
+        entries.sort_by_key(|entry| entry.created);
+        entries
+    }
+
+    /// The remaining time of a lease, in whole seconds.
+    pub async fn time_to_live(&self, lease: &str) -> Option<Duration> {
+        let answer = self.request("lease/timetolive", &format!(r#"{{"ID":"{lease}"}}"#)).await;
+        // etcd omits a field that is zero.
+        let seconds = field(&answer, "TTL").unwrap_or("0");
+        seconds.parse().ok().map(Duration::from_secs)
+    }
+
+    /// Writes `value` under the etcd key `name`, with a lease of `seconds`.
+    pub async fn put(&self, name: &str, value: &str, seconds: u64) {
+        let granted = self.request("lease/grant", &format!(r#"{{"TTL":{seconds}}}"#)).await;
+        let lease = field(&granted, "ID").expect("a lease");
+        let (name, value) = (coded(name), coded(value));
+        let put = format!(r#"{{"key":"{name}","value":"{value}","lease":"{lease}"}}"#);
+        self.request("kv/put", &put).await;
+    }
+
+    pub async fn delete(&self, name: &str) {
+        self.request("kv/deleterange", &format!(r#"{{"key":"{}"}}"#, coded(name))).await;
+    }
+
+    /// Compacts the history up to the current revision.
+    pub async fn forget_history(&self) {
+        let answer = self.request("kv/range", r#"{"key":"AA=="}"#).await;
+        let revision = field(&answer, "revision").expect("a number");
+        self.request("kv/compaction", &format!(r#"{{"revision":"{revision}"}}"#)).await;
+    }
+
+    /// Sends a request to each member in turn, and retries until it succeeds.
+    pub async fn request(&self, path: &str, body: &str) -> String {
+        let start = Instant::now();
+        loop {
+            for at in 0..self.members.len() {
+                if let Some(answer) = self.post(at, path, body).await {
+                    return answer;
+                }
+            }
+            assert!(start.elapsed() < Duration::from_secs(60), "no answer to {path} {body}");
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    /// Sends a request to `member` and returns the reply's body, or `None` on a timeout or error.
+    async fn post(&self, member: usize, path: &str, body: &str) -> Option<String> {
+        let asking = async {
+            let mut stream = TcpStream::connect(self.address(member)).await.ok()?;
+            let request =
+                format!("POST /v3/{path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+            stream.write_all(request.as_bytes()).await.ok()?;
+            let mut answer = String::new();
+            stream.read_to_string(&mut answer).await.ok()?;
+            let (head, body) = answer.split_once("\r\n\r\n")?;
+            head.lines().next()?.contains(" 200 ").then(|| body.to_owned())
+        };
+        timeout(Duration::from_secs(5), asking).await.ok()?
+    }
+}
+
+impl Member {
+    fn address(&self) -> SocketAddr {
+        (Ipv4Addr::LOCALHOST, self.port).into()
+    }
+
+    fn start(&self) {
+        let log = std::fs::File::create(&self.log).expect("a file in our own folder");
+        let mut command = Command::new("etcd");
+        command.args(&self.arguments).stdout(Stdio::null()).stderr(log);
+        let child = command.spawn().unwrap_or_else(|error| {
+            panic!("cannot start etcd ({error}): install it, or run ./tests/run, which does")
+        });
+        *self.child() = Some(child);
+    }
+
+    fn kill(&self) {
+        if let Some(mut child) = self.child().take() {
+            child.kill().expect("our own child");
+            child.wait().expect("our own child");
+        }
+    }
+
+    fn child(&self) -> std::sync::MutexGuard<'_, Option<Child>> {
+        self.child.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+/// The value of a field, in JSON as etcd writes it.
+fn field<'a>(json: &'a str, name: &str) -> Option<&'a str> {
+    let (_, rest) = json.split_once(&format!(r#""{name}":""#))?;
+    rest.split('"').next()
+}
+
+pub fn coded(bytes: impl AsRef<[u8]>) -> String {
+    BASE64_STANDARD.encode(bytes)
+}
+
+const SPECIAL: &AsciiSet = &CONTROLS.add(b'%').add(b'/');

@@ -1,0 +1,73 @@
+//! The test kit: real servers, faults between client and server, processes to freeze and kill, and
+//! access to the stores that bypasses the library.
+
+// Only tests call the kit, and most of its names say all there is to say.
+#![allow(missing_docs)]
+
+mod at_exit;
+mod cargo;
+mod cluster;
+mod commands;
+mod eventually;
+mod folder;
+mod port;
+mod process;
+mod proxy;
+mod redis_server;
+mod resp;
+pub mod scripts;
+mod sentinel;
+mod server_clock;
+pub mod storage;
+mod version;
+
+#[cfg(feature = "stores")]
+mod etcd_server;
+#[cfg(feature = "stores")]
+pub mod http;
+#[cfg(feature = "stores")]
+mod mariadb;
+#[cfg(feature = "stores")]
+mod postgres_server;
+#[cfg(feature = "stores")]
+mod store_server;
+#[cfg(feature = "stores")]
+mod stores;
+#[cfg(feature = "stores")]
+mod witness;
+#[cfg(feature = "stores")]
+mod zookeeper_server;
+
+pub use self::cargo::{built, example, repository};
+pub use self::cluster::{Cluster, Migration, Plan};
+pub use self::commands::{CommandLog, Mark};
+pub use self::eventually::{eventually, unique_key};
+pub use self::folder::server_folder;
+pub use self::port::free_port;
+pub use self::process::{Orders, Process, ran_in_own_process};
+pub use self::proxy::{Gate, Proxy};
+pub use self::redis_server::{Data, RedisServer};
+pub use self::sentinel::{SentinelOptions, SentinelSetup};
+pub use self::server_clock::ServerClock;
+pub use self::version::acquire_command;
+#[cfg(feature = "stores")]
+pub use self::{
+    etcd_server::{Entry, Etcd, coded},
+    mariadb::{MariadbServer, Rows, run as mysql_query},
+    postgres_server::{
+        POOLED_SESSIONS, PostgresServer, query as postgres_query, try_query as try_postgres_query,
+    },
+    store_server::StoreServer,
+    stores::{OtherStore, Store, mysql_url, owner_at, patient, run},
+    witness::{BodyReporter, Reporter, Testimony, Witness},
+    zookeeper_server::ZookeeperServer,
+};
+
+/// Fails a test of the quick run that starts another server than Redis: a newcomer may not have it.
+#[cfg(feature = "stores")]
+fn needs(server: &str) {
+    assert!(
+        std::env::var_os("DISTLOCK_REDIS_ONLY").is_none(),
+        "this test starts {server}, so it belongs to `tests/run --all`: put that word in its name"
+    );
+}

@@ -1,0 +1,61 @@
+//! TCP ports for the servers of a test.
+
+use std::env;
+use std::fs::File;
+use std::net::{Ipv4Addr, TcpListener};
+use std::ops::Range;
+use std::sync::{Mutex, PoisonError};
+
+use rustix::fs::{FlockOperation, flock};
+
+/// A port on which nothing listens, and which no other test is given: a proxy may close its socket and
+/// open it again.
+///
+/// Ports are reserved in blocks. A process owns a block while it holds the lock on the block's
+/// file.
+pub fn free_port() -> u16 {
+    static PORTS: Mutex<Ports> = Mutex::new(Ports { blocks: Vec::new(), next: 0..0 });
+    let mut ports = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
+    (0..2 * BLOCK)
+        .map(|_| ports.next())
+        // An unrelated program may be listening there.
+        .find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok())
+        .expect("one of a thousand ports is free")
+}
+
+/// The ports that this process has reserved.
+struct Ports {
+    /// The first port of each block, with the locked file.
+    blocks: Vec<(u16, File)>,
+    next: Range<u16>,
+}
+
+impl Ports {
+    fn next(&mut self) -> u16 {
+        if self.next.is_empty() {
+            self.blocks.extend(reserve_block());
+            // With all blocks taken, the oldest ports of this process are the likeliest to be free again.
+            self.blocks.rotate_right(1);
+            let (first, _) =
+                self.blocks.first().expect("a block, and a folder for temporary files");
+            self.next = *first..first + BLOCK;
+        }
+        self.next.next().expect("it was filled")
+    }
+}
+
+/// Takes a block that no running process has.
+fn reserve_block() -> Option<(u16, File)> {
+    (FIRST..LAST).step_by(usize::from(BLOCK)).find_map(|first| {
+        let path = env::temp_dir().join(format!("distlock-test-ports-{first}"));
+        let file = File::options().create(true).append(true).open(path).ok()?;
+        flock(&file, FlockOperation::NonBlockingLockExclusive).is_ok().then_some((first, file))
+    })
+}
+
+/// The first port of the range, which lies below the kernel's ephemeral ports. Otherwise a client
+/// that retries a stopped server could get the server's port as its source port and connect to
+/// itself. A cluster node also listens 10 000 above its port, still below the ephemeral ports.
+const FIRST: u16 = 11_000;
+const LAST: u16 = 21_000;
+const BLOCK: u16 = 500;

@@ -1,0 +1,212 @@
+//! A PostgreSQL server for tests, and a pooler in front of it.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{self, Child, Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock, Mutex, Once, PoisonError};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use tokio_postgres::{NoTls, SimpleQueryMessage, SimpleQueryRow};
+
+use super::{at_exit, storage};
+
+/// A running server with a Unix socket in its folder. It stops on drop.
+#[derive(Debug)]
+pub struct PostgresServer {
+    folder: PathBuf,
+    settings: Vec<String>,
+    process: Mutex<Child>,
+}
+
+impl PostgresServer {
+    /// The server that the tests of this process share. It runs until the process ends.
+    pub fn shared() -> Arc<Self> {
+        static SHARED: LazyLock<Arc<PostgresServer>> = LazyLock::new(|| {
+            let server = PostgresServer::start();
+            at_exit::stop(&server.process.lock().unwrap(), "INT", &server.folder);
+            Arc::new(server)
+        });
+        Arc::clone(&SHARED)
+    }
+
+    /// Starts a server on a Unix socket only, so it cannot collide with another test's port.
+    pub fn start() -> Self {
+        Self::start_with(&["listen_addresses="], &[])
+    }
+
+    /// Starts a server with `settings`, after writing the `files` (name, text) that they refer to.
+    pub fn start_with(settings: &[&str], files: &[(&str, &str)]) -> Self {
+        crate::needs("postgres");
+        static COUNT: AtomicUsize = AtomicUsize::new(0);
+        let number = COUNT.fetch_add(1, Ordering::Relaxed);
+        let name = format!("distlock-postgres-{}-{number}", process::id());
+        let folder = storage::parent().join(name);
+        fs::create_dir(&folder).unwrap();
+        for (name, text) in files {
+            fs::write(folder.join(name), text).unwrap();
+            // PostgreSQL rejects a private key that other users can read.
+            fs::set_permissions(folder.join(name), fs::Permissions::from_mode(0o600)).unwrap();
+        }
+        if rustix::process::getuid().is_root() {
+            let own = Command::new("chown").args(["-R", "postgres"]).arg(&folder).status().unwrap();
+            assert!(own.success(), "there is no user postgres: install postgresql");
+        }
+        let data = folder.join("data");
+        let mut init = as_postgres(&server_program("initdb"));
+        init.args(["--auth=trust", "--username=postgres", "--encoding=UTF8", "--locale=C.UTF-8"]);
+        let made = init.args(["--no-sync", "-D"]).arg(&data).stdout(Stdio::null()).status();
+        assert!(made.expect("postgresql is installed").success());
+        let settings: Vec<_> = settings.iter().map(ToString::to_string).collect();
+        let process = Mutex::new(run(&folder, &settings));
+        let server = Self { folder, settings, process };
+        server.wait();
+        server
+    }
+
+    /// Restarts the server as a standby, which rejects writes.
+    pub fn demote(&self) {
+        fs::write(self.folder.join("data/standby.signal"), "").unwrap();
+        self.restart();
+    }
+
+    /// Restarts the server with a fast shutdown, which does not wait for clients.
+    pub fn restart(&self) {
+        let mut process = self.process.lock().unwrap_or_else(PoisonError::into_inner);
+        stop(&mut process);
+        *process = run(&self.folder, &self.settings);
+        drop(process);
+        self.wait();
+    }
+
+    /// The URL of a database, as the user postgres.
+    pub fn url(&self, database: &str) -> String {
+        self.url_at(5432, database)
+    }
+
+    /// The URL of a database on the [shared](Self::shared) server, through a pooler that assigns a
+    /// session per transaction.
+    pub fn pooled_url(database: &str) -> String {
+        static POOLER: Once = Once::new();
+        let server = Self::shared();
+        POOLER.call_once(|| at_exit::stop(&start_pooler(&server.folder), "KILL", &server.folder));
+        let url = server.url_at(POOLER_PORT, database);
+        eventually("the pooler answers", || try_query(&url, "SELECT 1").is_ok());
+        url
+    }
+
+    /// The URL of `database` through the Unix socket for `port`.
+    pub fn url_at(&self, port: u16, database: &str) -> String {
+        let folder = self.folder.display().to_string().replace('/', "%2F");
+        format!("postgres://postgres@{folder}:{port}/{database}")
+    }
+
+    fn wait(&self) {
+        let port = self.settings.iter().find_map(|setting| setting.strip_prefix("port="));
+        let url = self.url_at(port.map_or(5432, |port| port.parse().unwrap()), "postgres");
+        eventually("postgres is ready", || try_query(&url, "SELECT 1").is_ok());
+    }
+}
+
+impl Drop for PostgresServer {
+    fn drop(&mut self) {
+        let process = self.process.get_mut().unwrap_or_else(PoisonError::into_inner);
+        stop(process);
+        let _ = fs::remove_dir_all(&self.folder);
+    }
+}
+
+fn run(folder: &Path, settings: &[String]) -> Child {
+    let mut server = as_postgres(&server_program("postgres"));
+    server.arg("-D").arg(folder.join("data")).arg("-k").arg(folder).current_dir(folder);
+    let fsync = if storage::is_durable() { "fsync=on" } else { "fsync=off" };
+    let usual = ["max_connections=500", fsync];
+    for setting in usual.into_iter().chain(settings.iter().map(String::as_str)) {
+        server.args(["-c", setting]);
+    }
+    log_to(&mut server, &folder.join("log")).spawn().unwrap()
+}
+
+fn start_pooler(folder: &Path) -> Child {
+    let settings = folder.join("pgbouncer.ini");
+    let folder = folder.display();
+    let text = format!(
+        "[databases]\n* = host={folder} user=postgres\n[pgbouncer]\nlisten_port={POOLER_PORT}\n\
+         unix_socket_dir={folder}\nauth_type=any\npool_mode=transaction\nmax_client_conn=1000\n\
+         default_pool_size={POOLED_SESSIONS}\n"
+    );
+    fs::write(&settings, text).unwrap();
+    let mut pooler = as_postgres(Path::new("pgbouncer"));
+    let pooler = pooler.arg(&settings);
+    let log = settings.with_extension("log");
+    log_to(pooler, &log).spawn().expect("pgbouncer is installed")
+}
+
+fn log_to<'a>(program: &'a mut Command, path: &Path) -> &'a mut Command {
+    let log = fs::File::create(path).unwrap();
+    program.stdout(log.try_clone().unwrap()).stderr(log)
+}
+
+/// Stops `process` with SIGINT, so that it stops its children too. SIGKILL would orphan them.
+fn stop(process: &mut Child) {
+    let _ = Command::new("kill").args(["-INT", &process.id().to_string()]).status();
+    let _ = process.wait();
+}
+
+/// The path of a PostgreSQL server binary. Debian keeps them out of the PATH.
+fn server_program(name: &str) -> PathBuf {
+    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+    let newest = versions.map(|version| version.path().join("bin").join(name)).max();
+    newest.unwrap_or_else(|| name.into())
+}
+
+/// The command for a program that refuses to run as root: root runs it as the user postgres.
+fn as_postgres(program: &Path) -> Command {
+    if !rustix::process::getuid().is_root() {
+        return Command::new(program);
+    }
+    let mut command = Command::new("setpriv");
+    command.args(["--reuid=postgres", "--regid=postgres", "--clear-groups", "--"]).arg(program);
+    command
+}
+
+pub fn query(url: &str, statements: &str) -> Vec<SimpleQueryRow> {
+    try_query(url, statements).unwrap()
+}
+
+/// Runs statements, on a thread of its own since the caller may be on a runtime.
+pub fn try_query(
+    url: &str,
+    statements: &str,
+) -> Result<Vec<SimpleQueryRow>, tokio_postgres::Error> {
+    thread::scope(|scope| {
+        let asking = scope.spawn(|| {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            runtime.unwrap().block_on(async {
+                let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
+                tokio::spawn(connection);
+                let answer = client.simple_query(statements).await?;
+                let rows = answer.into_iter().filter_map(|message| match message {
+                    SimpleQueryMessage::Row(row) => Some(row),
+                    _ => None,
+                });
+                Ok(rows.collect())
+            })
+        });
+        asking.join().unwrap()
+    })
+}
+
+fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !condition() {
+        assert!(Instant::now() < deadline, "in vain: {what}");
+        thread::sleep(Duration::from_millis(20));
+    }
+}
+
+const POOLER_PORT: u16 = 6432;
+
+/// How many sessions the pooler has for all clients of a database.
+pub const POOLED_SESSIONS: usize = 5;

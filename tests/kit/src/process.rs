@@ -1,0 +1,166 @@
+//! Child processes: the test binary itself, started again to play another instance.
+//!
+//! A binary that uses them has one test that serves as the child's `main`; its name is passed to
+//! [`Process::start`]. In a normal test run it returns at once. In a child it follows its
+//! [`Orders`].
+
+use std::env;
+use std::io::{BufRead, Write};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+
+/// A running child. It ends when this handle is dropped or the test process exits.
+#[derive(Debug)]
+pub struct Process(Child);
+
+/// A child's instructions: named values in its environment, and words on its stdin.
+#[derive(Debug)]
+pub struct Orders {
+    words: mpsc::Receiver<String>,
+}
+
+impl Process {
+    /// Starts a child that runs `test`, such as `"processes::child"`, with these orders.
+    pub fn start(test: &str, orders: &[(&str, String)]) -> Self {
+        let mut command = Command::new(env::current_exe().expect("our own binary"));
+        command.args(["--exact", test, "--nocapture", "--test-threads", "1"]);
+        Self::spawn(command, orders)
+    }
+
+    /// Starts another program, which reads its [`Orders`] by itself.
+    pub fn start_program(program: &Path, orders: &[(&str, String)]) -> Self {
+        Self::spawn(Command::new(program), orders)
+    }
+
+    fn spawn(mut command: Command, orders: &[(&str, String)]) -> Self {
+        command.env(MARK, "1").envs(orders.iter().map(|(name, value)| (variable(name), value)));
+        command.stdin(Stdio::piped()).stdout(Stdio::null());
+        Self(command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}")))
+    }
+
+    pub fn id(&self) -> u32 {
+        self.0.id()
+    }
+
+    /// Sends a word, which the child gets by [`Orders::next_word`].
+    pub fn tell(&mut self, word: &str) {
+        let stdin = self.0.stdin.as_mut().expect("piped");
+        // If the child has exited, the test notices that its reports are missing.
+        let _ = writeln!(stdin, "{word}").and_then(|()| stdin.flush());
+    }
+
+    /// SIGSTOP.
+    pub fn pause(&self) {
+        freeze(&self.0);
+    }
+
+    /// SIGCONT.
+    pub fn resume(&self) {
+        self.signal(Signal::CONT);
+    }
+
+    /// SIGKILL.
+    pub fn kill(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+
+    /// Waits for the child to exit, and returns whether it succeeded.
+    pub fn wait(&mut self, limit: Duration) -> bool {
+        let start = Instant::now();
+        loop {
+            if let Some(status) = self.0.try_wait().expect("our own child") {
+                return status.success();
+            }
+            assert!(start.elapsed() < limit, "the child did not end within {limit:?}");
+            thread::sleep(Duration::from_millis(5));
+        }
+    }
+
+    fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.0), signal).expect("our own child");
+    }
+}
+
+/// Runs the calling test again in a process of its own, and returns true once it has passed there.
+/// In that process it returns false. For tests of what a process has once, such as a subscriber.
+#[must_use = "the test must return if this is true"]
+pub fn ran_in_own_process() -> bool {
+    const IS_ALONE: &str = "DISTLOCK_TEST_IS_ALONE";
+    if env::var_os(IS_ALONE).is_some() {
+        return false;
+    }
+    let test = thread::current().name().expect("a test's thread has its name").to_owned();
+    let mut command = Command::new(env::current_exe().expect("our own binary"));
+    let output = command.args(["--exact", &test]).env(IS_ALONE, "1").output().expect("it starts");
+    let said = String::from_utf8_lossy(&output.stdout);
+    let has_passed = output.status.success() && said.contains(" 1 passed;");
+    // Indented, so that the summary of the run does not count these lines.
+    let said = said.replace('\n', "\n  ");
+    assert!(has_passed, "{said}{}", String::from_utf8_lossy(&output.stderr));
+    true
+}
+
+/// Sends SIGSTOP to a child and waits until it has stopped: on a busy machine its threads keep
+/// running for a while after the signal.
+pub(crate) fn freeze(child: &Child) {
+    let pid = Pid::from_child(child);
+    kill_process(pid, Signal::STOP).expect("our own child");
+    let start = Instant::now();
+    let looking = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
+    while waitid(WaitId::Pid(pid), looking).expect("our own child").is_none() {
+        assert!(start.elapsed() < STANDS_WITHIN, "child {pid:?} does not stop");
+        thread::sleep(Duration::from_millis(1));
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+impl Orders {
+    /// Returns the orders in a child process, and `None` in a normal test run.
+    pub fn given() -> Option<Self> {
+        env::var_os(MARK)?;
+        let (told, words) = mpsc::channel();
+        thread::spawn(move || {
+            for line in std::io::stdin().lock().lines().map_while(Result::ok) {
+                if told.send(line).is_err() {
+                    return;
+                }
+            }
+            // The pipe closes when the test process exits, even by a crash.
+            std::process::exit(1);
+        });
+        Some(Self { words })
+    }
+
+    pub fn text(&self, name: &str) -> String {
+        env::var(variable(name)).unwrap_or_else(|_| panic!("an order {name:?}"))
+    }
+
+    pub fn number(&self, name: &str) -> u64 {
+        self.text(name).parse().unwrap_or_else(|_| panic!("order {name:?} is not a number"))
+    }
+
+    /// Waits for a word from the test. Blocks.
+    pub fn next_word(&self) -> String {
+        self.words.recv().expect("the process ends with the pipe")
+    }
+}
+
+fn variable(name: &str) -> String {
+    format!("DISTLOCK_CHILD_{}", name.to_ascii_uppercase())
+}
+
+const MARK: &str = "DISTLOCK_CHILD";
+
+/// The timeout for a child to stop after SIGSTOP: far more than a busy machine needs.
+const STANDS_WITHIN: Duration = Duration::from_secs(60);

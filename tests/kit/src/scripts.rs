@@ -1,0 +1,20 @@
+//! The library's Lua scripts, so that a proxy rule can match the request for a given script.
+
+use redis::Script;
+
+macro_rules! text {
+    ($($file:literal)+) => {
+        concat!($(include_str!(concat!("../../../runtime/src/backend/redis/lua/", $file))),+)
+    };
+}
+
+pub const CONTEND: &str = text!("now.lua" "contend.lua" "queue.lua");
+pub const DRAW: &str = text!("draw.lua");
+pub const RELEASE: &str = text!("now.lua" "release.lua" "release_one.lua" "release_each.lua");
+pub const RENEW: &str = text!("renew.lua");
+pub const RENEW_TOGETHER: &str = text!("renew_together.lua");
+
+/// The first words of a request that runs `script`.
+pub fn call_of(script: &str) -> String {
+    format!("EVALSHA {}", Script::new(script).get_hash())
+}

@@ -1,0 +1,252 @@
+//! Rooms of the runtime: each file imports from its own room and from rooms below, never upward, and in no
+//! published crate do files import each other in circles.
+//!
+//! The test reads the paths that start with `crate`, `super` or `self`. Code for tests is left out: it may
+//! use the whole library.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use proc_macro2::{Delimiter, TokenStream, TokenTree};
+
+/// The rooms, from the top down.
+const ROOMS: &[&[&str]] = &[
+    &["lib", "__private", "guide"],
+    &["layer"],
+    &["page"],
+    &["client"],
+    &["call"],
+    &["scope"],
+    &["hold"],
+    &["driver"],
+    &["observe"],
+    &["lease"],
+    &["protocol"],
+    &["backend"],
+    &["error", "fencing", "key", "options"],
+    &["util"],
+];
+
+#[test]
+fn rooms_import_downwards_only() {
+    let files = Files::read("runtime/src");
+    let mut upward = Vec::new();
+    for (file, imports) in &files.imports {
+        for import in imports {
+            if room(import) < room(file) {
+                upward.push(format!("{file} imports {import}"));
+            }
+        }
+    }
+    assert!(upward.is_empty(), "imports from a room above:\n{}", upward.join("\n"));
+}
+
+#[test]
+fn files_do_not_import_each_other_in_circles() {
+    for folder in ["runtime/src", "runtime/cli/src", "runtime/template/src", "macros/src"] {
+        let circles = Files::read(folder).circles();
+        assert!(circles.is_empty(), "files in {folder} that import each other: {circles:#?}");
+    }
+}
+
+/// The index of `module`'s room in `ROOMS`.
+fn room(module: &str) -> usize {
+    let first = module.split("::").next().unwrap_or_default();
+    ROOMS.iter().position(|rooms| rooms.contains(&first)).unwrap_or_else(|| {
+        panic!("{module} is in no room: name its room in tests/repository/architecture.rs and CONTRIBUTING.md")
+    })
+}
+
+/// The modules that have a file of their own, each with those that it imports.
+struct Files {
+    imports: BTreeMap<String, BTreeSet<String>>,
+}
+
+impl Files {
+    fn read(folder: &str) -> Self {
+        let root = testkit::repository().join(folder);
+        let mut paths = Vec::new();
+        collect(&root, &mut paths);
+        let sources: BTreeMap<String, TokenStream> = paths
+            .iter()
+            .map(|path| {
+                let text = fs::read_to_string(path).unwrap();
+                let tokens = text.parse().unwrap_or_else(|error| panic!("{path:?}: {error}"));
+                (module_of(path.strip_prefix(&root).unwrap()), tokens)
+            })
+            .collect();
+        let imports = sources
+            .iter()
+            .map(|(module, tokens)| {
+                let mut paths = Vec::new();
+                let place =
+                    if module == "lib" || module == "main" { Vec::new() } else { split(module) };
+                find_paths(tokens.clone(), &place, &mut paths);
+                let imported = paths.iter().filter_map(|path| file_of(path, &sources));
+                (module.clone(), imported.filter(|import| import != module).collect())
+            })
+            .collect();
+        Self { imports }
+    }
+
+    /// The import cycles: the strongly connected components with more than one file.
+    fn circles(&self) -> BTreeSet<BTreeSet<String>> {
+        let reached: BTreeMap<&String, BTreeSet<&String>> =
+            self.imports.keys().map(|file| (file, self.reachable(file))).collect();
+        let circle_of = |file| {
+            let both_ways = |other: &&&String| reached[**other].contains(file);
+            reached[file].iter().filter(both_ways).map(|other| (*other).clone()).collect()
+        };
+        reached
+            .keys()
+            .map(|file| circle_of(*file))
+            .filter(|circle: &BTreeSet<_>| circle.len() > 1)
+            .collect()
+    }
+
+    fn reachable<'a>(&'a self, file: &'a String) -> BTreeSet<&'a String> {
+        let mut reached = BTreeSet::new();
+        let mut open = vec![file];
+        while let Some(file) = open.pop() {
+            let imports = self.imports[file].iter();
+            open.extend(imports.filter(|import| reached.insert(*import)));
+        }
+        reached
+    }
+}
+
+/// Source files, without those that only tests use.
+fn collect(folder: &Path, paths: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        let name = path.file_stem().unwrap().to_str().unwrap();
+        if FOR_TESTS.contains(&name) {
+            continue;
+        }
+        if path.is_dir() {
+            collect(&path, paths);
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            paths.push(path);
+        }
+    }
+}
+
+const FOR_TESTS: &[&str] = &["contract", "model", "tests"];
+
+fn module_of(path: &Path) -> String {
+    let path = path.with_extension("");
+    let mut parts: Vec<_> = path.iter().map(|part| part.to_str().unwrap()).collect();
+    if parts.last() == Some(&"mod") {
+        parts.pop();
+    }
+    if parts == ["private"] {
+        parts = vec!["__private"];
+    }
+    parts.join("::")
+}
+
+fn split(path: &str) -> Vec<String> {
+    path.split("::").map(str::to_owned).collect()
+}
+
+/// The module file that holds the item at `path`. `None` for items that `lib.rs` defines or
+/// re-exports: only docs use such paths.
+fn file_of(path: &[String], sources: &BTreeMap<String, TokenStream>) -> Option<String> {
+    (1..=path.len())
+        .rev()
+        .map(|length| path[..length].join("::"))
+        .find(|module| sources.contains_key(module))
+}
+
+/// Adds each path in `tokens` that starts at the crate, at a parent or at the module `place` itself.
+fn find_paths(tokens: TokenStream, place: &[String], paths: &mut Vec<Vec<String>>) {
+    let tokens: Vec<TokenTree> = tokens.into_iter().collect();
+    let mut at = 0;
+    while at < tokens.len() {
+        match &tokens[at] {
+            // Skip a test-only item, up to its block or semicolon.
+            TokenTree::Punct(hash) if hash.as_char() == '#' && is_for_tests(tokens.get(at + 1)) => {
+                at += 2;
+                while !ends_item(&tokens[at]) {
+                    at += 1;
+                }
+            }
+            TokenTree::Ident(first) if !follows_colon(&tokens, at) => {
+                let start = match first.to_string().as_str() {
+                    "crate" => Some(Vec::new()),
+                    "self" => Some(place.to_vec()),
+                    "super" => Some(place[..place.len().saturating_sub(1)].to_vec()),
+                    _ => None,
+                };
+                if let Some(start) = start
+                    && is_path_separator(&tokens[at + 1..])
+                {
+                    at = follow(&tokens, at + 3, start, paths);
+                    continue;
+                }
+            }
+            TokenTree::Group(group) => find_paths(group.stream(), place, paths),
+            _ => {}
+        }
+        at += 1;
+    }
+}
+
+/// Parses one path, including a `{...}` tree, into `paths`. Returns the index where it ends in
+/// `tokens`.
+fn follow(
+    tokens: &[TokenTree],
+    mut at: usize,
+    mut path: Vec<String>,
+    paths: &mut Vec<Vec<String>>,
+) -> usize {
+    loop {
+        match tokens.get(at) {
+            Some(TokenTree::Ident(part)) if part == "super" => drop(path.pop()),
+            Some(TokenTree::Ident(part)) if part == "self" => {}
+            Some(TokenTree::Ident(part)) => path.push(part.to_string()),
+            Some(TokenTree::Group(group)) if group.delimiter() == Delimiter::Brace => {
+                let tokens: Vec<TokenTree> = group.stream().into_iter().collect();
+                for branch in tokens.split(
+                    |token| matches!(token, TokenTree::Punct(comma) if comma.as_char() == ','),
+                ) {
+                    follow(branch, 0, path.clone(), paths);
+                }
+                return at + 1;
+            }
+            _ => {
+                paths.push(path);
+                return at;
+            }
+        }
+        at += 1;
+        if !is_path_separator(&tokens[at.min(tokens.len())..]) {
+            paths.push(path);
+            return at;
+        }
+        at += 2;
+    }
+}
+
+fn is_path_separator(tokens: &[TokenTree]) -> bool {
+    let is_colon =
+        |token: &TokenTree| matches!(token, TokenTree::Punct(colon) if colon.as_char() == ':');
+    tokens.len() > 1 && tokens[..2].iter().all(is_colon)
+}
+
+fn follows_colon(tokens: &[TokenTree], at: usize) -> bool {
+    at > 1 && is_path_separator(&tokens[at - 2..])
+}
+
+fn is_for_tests(attribute: Option<&TokenTree>) -> bool {
+    matches!(attribute, Some(TokenTree::Group(group)) if group.stream().to_string().replace(' ', "") == "cfg(test)")
+}
+
+fn ends_item(token: &TokenTree) -> bool {
+    match token {
+        TokenTree::Group(group) => group.delimiter() == Delimiter::Brace,
+        TokenTree::Punct(semicolon) => semicolon.as_char() == ';',
+        _ => false,
+    }
+}

@@ -1,0 +1,4 @@
+//! The repository itself: which files import which, and whether its pages lead where they say.
+
+mod architecture;
+mod links;

@@ -1,0 +1,155 @@
+//! The store that everybody in the drill uses.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use distlock::{LockClient, LockErrorKind};
+use testkit::{Proxy, StoreServer};
+
+use crate::crew::Result;
+use crate::fault::{Fault, Kind};
+use crate::plan::{LEASE, SHORTER_LEASE};
+use crate::redis::Redis;
+
+#[derive(Debug)]
+pub(crate) enum Store {
+    /// Redis has the most faults, because the drill knows its commands.
+    Redis(Redis),
+    Other(StoreServer, &'static Profile),
+}
+
+/// The settings that differ between stores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Profile {
+    pub(crate) name: &'static str,
+    /// The faults that the store supports.
+    pub(crate) kinds: &'static [Kind],
+    /// Whether the store supports shared and limited locks.
+    pub(crate) has_groups: bool,
+    /// The leases that callers ask for. Most use the first.
+    pub(crate) leases: [Duration; 2],
+    /// The suffix of the URL.
+    url_end: &'static str,
+}
+
+impl Profile {
+    pub(crate) const ALL: [Self; 7] = [
+        Self { name: "redis", kinds: Kind::ALL, has_groups: true, ..Self::USUAL },
+        Self { name: "quorum", ..Self::USUAL },
+        Self { name: "postgres", has_groups: true, ..Self::USUAL },
+        Self { name: "mysql", ..Self::USUAL },
+        // This is etcd's shortest lease.
+        Self { name: "etcd", leases: [Duration::from_secs(2); 2], ..Self::USUAL },
+        // The session timeout replaces the lease.
+        Self { name: "zookeeper", url_end: "?session=2s", ..Self::USUAL },
+        Self { name: "file", kinds: &[Kind::Kill, Kind::Freeze], ..Self::USUAL },
+    ];
+
+    const USUAL: Self = Self {
+        name: "",
+        kinds: OF_SERVERS,
+        has_groups: false,
+        leases: [LEASE, SHORTER_LEASE],
+        url_end: "",
+    };
+
+    /// Maps `index` to a key number. On a store with exclusive locks only, it picks a key whose
+    /// callers are all exclusive: see [`Room::of_callers`](crate::room::Room::of_callers).
+    pub(crate) fn key(&self, index: u32) -> u32 {
+        if self.has_groups { index } else { 4 * index }
+    }
+}
+
+impl Store {
+    pub(crate) fn start(profile: &'static Profile) -> Result<Self> {
+        if profile.name == "redis" {
+            return Ok(Self::Redis(Redis::start()));
+        }
+        let server = StoreServer::start(profile.name);
+        let server = server.ok_or_else(|| format!("this build has no {}", profile.name))?;
+        let store = Self::Other(server, profile);
+        store.ask(async |client| Ok(client.migrate().await?))?;
+        Ok(store)
+    }
+
+    /// Starts a fault-injecting proxy for each of the store's servers.
+    pub(crate) fn proxies(&self) -> Vec<Proxy> {
+        match self {
+            Self::Redis(redis) => vec![Proxy::start(redis.server.address())],
+            Self::Other(server, _) => server.addresses().into_iter().map(Proxy::blind).collect(),
+        }
+    }
+
+    /// The URL for a process that reaches the servers at these addresses.
+    pub(crate) fn url_by(&self, addresses: &[SocketAddr]) -> String {
+        match self {
+            Self::Redis(_) => format!("redis://app:drill@{}/", addresses[0]),
+            Self::Other(server, profile) => server.url_by(addresses) + profile.url_end,
+        }
+    }
+
+    /// Starts a fault. Returns true if it makes the store lose locks.
+    pub(crate) fn begin(&self, fault: &Fault) -> Result<bool> {
+        match self {
+            Self::Redis(redis) => redis.begin(fault),
+            Self::Other(server, _) => {
+                assert_eq!(fault.kind, Kind::Restart, "the profile has no other one");
+                server.restart();
+                Ok(false)
+            }
+        }
+    }
+
+    /// Ends a fault.
+    pub(crate) fn end(&self, fault: &Fault) -> Result<()> {
+        match self {
+            Self::Redis(redis) => redis.end(fault),
+            Self::Other(..) => Ok(()),
+        }
+    }
+
+    /// The keys left in the store that should be gone, as far as the store can list them.
+    pub(crate) fn left_behind(&self) -> Result<Vec<String>> {
+        if let Self::Redis(redis) = self {
+            return redis.left_behind();
+        }
+        self.ask(async |client| {
+            let (mut pages, mut keys) = (client.locks(""), Vec::new());
+            loop {
+                match pages.next().await {
+                    Ok(Some(page)) => keys.extend(page.iter().map(|lock| lock.key().to_owned())),
+                    Ok(None) => return Ok(keys),
+                    // Not every store supports listing.
+                    Err(error) if error.kind() == LockErrorKind::Config => return Ok(keys),
+                    Err(error) => return Err(error.into()),
+                }
+            }
+        })
+    }
+
+    /// Queries the servers directly, bypassing the proxies.
+    fn ask<T>(&self, question: impl AsyncFnOnce(LockClient) -> Result<T>) -> Result<T> {
+        let Self::Other(server, _) = self else { unreachable!("Redis has its own way") };
+        let url = server.url_by(&server.addresses());
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.block_on(async {
+            let client = LockClient::builder().url(url).wait(PATIENCE).connect().await?;
+            question(client).await
+        })
+    }
+}
+
+/// The faults that apply to any networked server and keep its locks intact.
+const OF_SERVERS: &[Kind] = &[
+    Kind::Kill,
+    Kind::Freeze,
+    Kind::Cut,
+    Kind::Reset,
+    Kind::Delay,
+    Kind::Blackhole,
+    Kind::Stall,
+    Kind::Refuse,
+    Kind::ForgetIdle,
+    Kind::Restart,
+];
+const PATIENCE: Duration = Duration::from_secs(30);

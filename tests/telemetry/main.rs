@@ -1,0 +1,13 @@
+//! What the library tells about its locks: statistics, metrics, alerts, spans and warnings.
+//!
+//! The driver reports from a thread of its own, which only a global recorder or subscriber hears. A
+//! test that needs one runs in a process of its own.
+
+mod alerts;
+mod bursts;
+mod gauges;
+mod log;
+mod metrics;
+mod stats;
+mod traces;
+mod warnings;

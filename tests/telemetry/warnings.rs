@@ -1,0 +1,189 @@
+//! The one-time warnings about the server that holds the locks.
+
+use std::time::Duration;
+
+use distlock::{LockClient, LockKey, Release};
+use testkit::{RedisServer, eventually, unique_key};
+
+use crate::log::{about, warnings};
+
+async fn run(server: &RedisServer, words: &[&str]) {
+    let mut command = redis::cmd(words[0]);
+    command.arg(&words[1..]).exec_async(&mut server.connection().await).await.unwrap();
+}
+
+/// Makes two clients compete, so that they open their connections. Then kills the connections and
+/// repeats.
+async fn use_both_connections(server: &RedisServer, url: &str) {
+    let build = || LockClient::builder().url(url).wait(Duration::from_secs(20)).build().unwrap();
+    let clients = [build(), build()];
+    let key = unique_key("warned");
+    let lock = |client: &LockClient| client.lock(LockKey::literal(key.clone()));
+    for _ in 0..2 {
+        let guard = lock(&clients[0]).acquire().await.unwrap();
+        let waiter = tokio::spawn(lock(&clients[1]).acquire());
+        let queue = format!("distlock:{{{key}}}:queue");
+        let mut connection = server.connection().await;
+        eventually("the other one waits", Duration::from_secs(20), async || {
+            redis::cmd("ZCARD").arg(&queue).query_async::<u8>(&mut connection).await.unwrap() == 1
+        })
+        .await;
+        guard.release().await.unwrap();
+        waiter.await.unwrap().unwrap().release().await.unwrap();
+        run(server, &["CLIENT", "KILL", "TYPE", "normal"]).await;
+        run(server, &["CLIENT", "KILL", "TYPE", "pubsub"]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn policy_that_evicts_locks_is_told_once_for_each_client() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    drop(warnings());
+    let server = RedisServer::with_arguments(&["--maxmemory-policy", "allkeys-lru"]);
+    use_both_connections(&server, &server.url()).await;
+    let told = about(&server.address().to_string());
+    assert_eq!(told.len(), 2, "{told:?}");
+    assert!(told[0].contains("may evict locks"), "{told:?}");
+    assert!(told[0].contains("distlock.policy=allkeys-lru"), "{told:?}");
+
+    // There is no warning if the server does not evict, or if the user may not run `INFO`.
+    let server = RedisServer::start();
+    use_both_connections(&server, &server.url()).await;
+    assert_eq!(about(&server.address().to_string()), [""; 0]);
+    let server = RedisServer::with_arguments(&["--maxmemory-policy", "allkeys-lru"]);
+    run(&server, &["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all", "-info"]).await;
+    use_both_connections(&server, &server.url().replace("//", "//app:secret@")).await;
+    assert_eq!(about(&server.address().to_string()), [""; 0]);
+    assert_eq!(about("secret"), [""; 0]);
+}
+
+/// Without access to the channel, waiters poll, and one warning says so.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn missing_channel_is_told_once_for_each_client() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    drop(warnings());
+    let server = RedisServer::start();
+    let rights = ["ACL", "SETUSER", "deaf", "on", ">secret", "~*", "resetchannels", "+@all"];
+    run(&server, &rights).await;
+    use_both_connections(&server, &server.url().replace("//", "//deaf:secret@")).await;
+    // Only the client that waited had to subscribe.
+    let told = about("waiters go by timer");
+    assert_eq!(told.len(), 1, "{told:?}");
+    assert!(told[0].contains("distlock:*"), "{told:?}");
+}
+
+/// A release, even in the background, may be the first to detect the loss.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn release_that_finds_the_lock_gone_is_told() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    drop(warnings());
+    let server = RedisServer::start();
+    let client = LockClient::builder().url(server.url()).build().unwrap();
+    for release in [Release::Await, Release::Background] {
+        let key = unique_key("gone");
+        let request = client.lock(LockKey::literal(key.clone())).release(release);
+        let take_away = |_| async { run(&server, &["SET", &key, "intruder"]).await };
+        request.run(take_away).await.unwrap();
+
+        eventually("it is told", Duration::from_secs(20), async || !about(&key).is_empty()).await;
+        let told = about(&key);
+        assert_eq!(told.len(), 1, "{told:?}");
+        assert!(told[0].contains("at its release the lock was not ours any more"), "{told:?}");
+    }
+}
+
+/// No call is left that could report the failed release.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failed_release_of_a_dropped_guard_is_told() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    drop(warnings());
+    let server = RedisServer::start();
+    let lease = Duration::from_secs(2);
+    let client = LockClient::builder().url(server.url()).lease(lease).build().unwrap();
+    let acquire =
+        async |key: &str| client.lock(LockKey::literal(key.to_owned())).acquire().await.unwrap();
+    let [taken, unanswered] = ["taken", "unanswered"].map(unique_key);
+
+    // Use a long lease, so that no renewal finds the intruder first.
+    let guard =
+        client.lock(LockKey::literal(taken.clone())).lease(30 * lease).acquire().await.unwrap();
+    run(&server, &["SET", &taken, "intruder"]).await;
+    drop(guard);
+    eventually("it is told", Duration::from_secs(20), async || !about(&taken).is_empty()).await;
+    let told = about(&taken);
+    assert!(told[0].contains("at its release the lock was not ours any more"), "{told:?}");
+
+    let guard = acquire(&unanswered).await;
+    server.kill();
+    drop(guard);
+    eventually("it is told", Duration::from_secs(20), async || !about(&unanswered).is_empty())
+        .await;
+    // The release is retried until the lease ends, but logged only once.
+    client.shutdown(Duration::from_secs(20)).await.unwrap();
+    let told = about(&unanswered);
+    assert_eq!(told.len(), 1, "{told:?}");
+    assert!(told[0].contains("release got no answer"), "{told:?}");
+}
+
+/// The thread is blocked, so the driver cannot notice the expiry before the guard is dropped.
+#[tokio::test]
+async fn lock_that_ran_out_is_told_by_whoever_notices() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    drop(warnings());
+    let lease = Duration::from_millis(100);
+    let client = LockClient::builder().url("memory:").lease(lease).build().unwrap();
+    let key = unique_key("blocked");
+    let guard = client.lock(LockKey::literal(key.clone())).acquire().await.unwrap();
+
+    std::thread::sleep(lease);
+    drop(guard);
+
+    let told = about(&key);
+    assert_eq!(told.len(), 1, "{told:?}");
+    assert!(told[0].contains("no renewal was confirmed by its deadline"), "{told:?}");
+}
+
+/// The driver of a store in memory ends in the turn that ends its last hold.
+#[tokio::test(start_paused = true)]
+async fn end_of_the_last_hold_is_told() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    drop(warnings());
+    let (client, key) = (LockClient::in_memory(), unique_key("last"));
+    let lease = Duration::from_secs(1);
+    let request = client.lock(LockKey::literal(key.clone())).lease(lease).max_hold(lease);
+    let guard = request.acquire().await.unwrap();
+
+    tokio::time::sleep(Duration::from_secs(2)).await;
+
+    assert!(guard.is_lost());
+    assert_eq!(about(&key).len(), 1, "{:?}", about(&key));
+}
+
+#[tokio::test]
+async fn loss_that_detach_notices_before_the_watchdog_is_told() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    drop(warnings());
+    let (client, key) = (LockClient::in_memory(), unique_key("detached"));
+    let lease = Duration::from_secs(1);
+    let guard = client.lock(LockKey::literal(key.clone())).lease(lease).acquire().await.unwrap();
+
+    // Blocks the watchdog, which runs on this thread for a store in memory.
+    std::thread::sleep(lease);
+    guard.detach(lease).await.unwrap_err();
+
+    assert_eq!(about(&key).len(), 1, "{:?}", about(&key));
+}
