@@ -114,4 +114,5 @@ mod shutdown;
 mod tls;
 mod waiting;
 mod wire;
+mod write_pause;
 mod zookeeper;

@@ -7,7 +7,7 @@
 use std::pin::pin;
 use std::sync::{Arc, Weak};
 
-use redis::ConnectionInfo;
+use redis::{Cmd, ConnectionInfo};
 
 use super::Connection;
 use super::dial::Dialed;
@@ -34,19 +34,34 @@ async fn check(connection: Weak<Connection>, info: ConnectionInfo) {
         let Dialed { mut redis, io, .. } =
             connection.server.dialer.dial(&info, &options, None).await.ok()?;
         let _io_task = IoTask::spawn(io);
-        // One more round trip: a server that was only busy answers old connections first.
-        let reply = redis.send_packed_command(&redis::cmd("PING")).await;
-        // A refusal is an answer, too.
-        (reply.is_ok() || reply.is_err_and(|error| error.code().is_some())).then_some(())
+        for probe in probes() {
+            let reply = redis.send_packed_command(&probe).await;
+            // A refusal is an answer, too.
+            if reply.is_err_and(|error| error.code().is_none()) {
+                return None;
+            }
+            // Give the I/O task time to read replies that have arrived on the old connection.
+            tokio::time::sleep(READING_TIME).await;
+            if in_flight.reads() != reads || in_flight.under_way() == 0 {
+                return None;
+            }
+        }
+        Some(())
     };
     let limit = connection.server.config.connect_timeout;
-    if within(limit, pin!(asking)).await.flatten().is_none() {
-        return;
-    }
-    // Give the I/O task time to read replies that have arrived on the old connection.
-    tokio::time::sleep(READING_TIME).await;
-    if in_flight.reads() == reads && in_flight.under_way() > 0 {
+    if within(limit, pin!(asking)).await.flatten().is_some() {
         connection.state().close("redis answers on new connections, but not on this one");
         in_flight.give_up_all();
     }
+}
+
+/// The commands, one round trip each, that a server cannot all answer while it owes a reply on a
+/// connection that works.
+fn probes() -> [Cmd; 3] {
+    // A pause of writes, as in an orderly failover, lets `PING` through but holds back scripts.
+    let mut script = redis::cmd("EVAL");
+    script.arg("return 1").arg(0);
+    // A server that was busy or paused answers all who waited, in any order, before it reads the
+    // next request. So a `PING` follows both the greeting and the script.
+    [redis::cmd("PING"), script, redis::cmd("PING")]
 }
