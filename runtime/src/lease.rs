@@ -6,13 +6,13 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering, fence};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 
-use crate::backend::Lock;
+use crate::backend::{Lock, StoreError};
 use crate::error::{LockError, LockErrorKind};
 use crate::protocol::hold::{End, HoldState};
 use crate::util::clock::{Clock, Timestamp};
@@ -48,6 +48,8 @@ pub(crate) struct Lease {
     /// A waiter creates this and then reads `state`; `finish` writes `state` and then reads this.
     /// Each has a fence between its two steps, so at least one sees the other.
     ended: OnceLock<Arc<Notify>>,
+    /// Why renewals have failed since the last that succeeded. Behind a pointer to keep holds small.
+    renewal_failure: Mutex<Option<Arc<StoreError>>>,
 }
 
 impl Lease {
@@ -68,12 +70,22 @@ impl Lease {
             limit: hold.limit(),
             stays_until: AtomicU64::new(hold.first_end().as_nanos()),
             ended: OnceLock::new(),
+            renewal_failure: Mutex::new(None),
         }
     }
 
     /// Moves the deadline after a confirmed renewal.
     pub(crate) fn extend_to(&self, deadline: Timestamp) {
         self.deadline.fetch_max(deadline.as_nanos(), Ordering::Relaxed);
+    }
+
+    /// Why the last renewal failed, if it did.
+    pub(crate) fn renewal_failure(&self) -> Option<Arc<StoreError>> {
+        self.failure().clone()
+    }
+
+    pub(crate) fn set_renewal_failure(&self, error: Option<StoreError>) {
+        *self.failure() = error.map(Arc::new);
     }
 
     /// Ends the hold, unless it has ended.
@@ -200,6 +212,11 @@ impl Lease {
         &self.lock.key
     }
 
+    fn failure(&self) -> MutexGuard<'_, Option<Arc<StoreError>>> {
+        // Poisoning is harmless: each change is one assignment.
+        self.renewal_failure.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn finish(&self, state: u8) -> bool {
         let first =
             self.state.compare_exchange(HELD, state, Ordering::AcqRel, Ordering::Acquire).is_ok();
@@ -228,9 +245,9 @@ pub(crate) enum Ended {
 }
 
 impl Ended {
-    /// The error for a body that was stopped by this end, or with `completed` ran past it.
+    /// The error for a body that was stopped by this end of `lease`, or with `completed` ran past it.
     #[cold]
-    pub(crate) fn error(self, key: &Arc<str>, completed: bool) -> LockError {
+    pub(crate) fn error(self, lease: &Lease, completed: bool) -> LockError {
         let (kind, message) = match self {
             Self::Lost(End::Expired) => {
                 (LockErrorKind::Lost { completed }, "lock lost: not confirmed by its deadline")
@@ -244,7 +261,11 @@ impl Ended {
             }
             Self::Released => (LockErrorKind::Lost { completed }, "lock released already"),
         };
-        LockError::new(kind, message).with_key(key)
+        let error = LockError::new(kind, message).with_key(lease.key());
+        match lease.renewal_failure().filter(|_| self == Self::Lost(End::Expired)) {
+            Some(failure) => error.with_source(failure),
+            None => error,
+        }
     }
 }
 

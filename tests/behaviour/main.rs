@@ -102,6 +102,7 @@ mod program_end;
 mod quorum;
 mod reentrancy;
 mod release;
+mod renewal_connection;
 mod replicas;
 mod restricted;
 mod roll_call;

@@ -122,8 +122,8 @@ pub(crate) trait Backend: fmt::Debug + Send + Sync {
     /// The channel of the calling runtime, if one is open.
     fn channel(&self) -> Option<Arc<dyn Channel>>;
 
-    /// Opens the channel of the calling runtime. Concurrent callers share one attempt. Takes no
-    /// longer than the store's connect timeout.
+    /// Opens the channel of the calling runtime. Concurrent callers share one attempt. Fails if
+    /// a round trip takes longer than the store's connect timeout.
     fn open(&self) -> BoxFuture<StoreResult<Arc<dyn Channel>>>;
 
     /// Opens a channel for the client's driver: it also delivers `events`, and takes

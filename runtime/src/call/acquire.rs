@@ -358,7 +358,7 @@ fn enter_in_turn(
     settings: &Settings,
 ) -> Result<Entries, LockError> {
     let around = turn.frame();
-    let error = |over: Ended| over.error(around.lease().key(), false);
+    let error = |over: Ended| over.error(around.lease(), false);
     if let Some(over) = around.over() {
         return Err(error(over));
     }

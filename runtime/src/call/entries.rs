@@ -182,7 +182,7 @@ impl Entries {
     pub(crate) fn leave(mut self) -> Leaving {
         let mut leaving = Leaving { holds: SmallVec::new(), outcome: Ok(()), strict: self.strict };
         if self.strict {
-            let lost = |frame: &Arc<Frame>| Some(frame.over()?.error(frame.lease().key(), true));
+            let lost = |frame: &Arc<Frame>| Some(frame.over()?.error(frame.lease(), true));
             leaving.outcome = self.frames().find_map(lost).map_or(Ok(()), Err);
         }
         // Popping moves no other entry.

@@ -303,7 +303,8 @@ impl LockClientBuilder {
         self
     }
 
-    /// Sets how long one attempt to connect may take.
+    /// Sets how long each round trip of an attempt to connect may take. The whole attempt may take
+    /// twenty times as long.
     ///
     /// Defaults to 1 second. More than a day counts as a day.
     pub fn connect_timeout(mut self, connect_timeout: Duration) -> Self {
@@ -395,6 +396,9 @@ impl LockClientBuilder {
     /// become reachable shortly after the program starts. With a `wait` of zero it tries once.
     /// Permanent errors, such as a wrong password, are not retried.
     ///
+    /// It then opens the connection for renewals. If that fails, the client is returned all the
+    /// same: renewals use the connections of callers until they have their own.
+    ///
     /// # Cancel safety
     ///
     /// Dropping the call closes what it opened.
@@ -405,9 +409,8 @@ impl LockClientBuilder {
     /// - `Backend`: the store did not answer in time, or refused.
     pub async fn connect(self) -> Result<LockClient, LockError> {
         let wait = self.defaults.resolve()?.wait();
-        let connect_timeout = self.store_settings.connect_timeout + OWN_TIMEOUT_FIRST;
         let client = self.build()?;
-        connect(&client.0.core, wait, connect_timeout).await?;
+        connect(&client.0.core, wait).await?;
         Ok(client)
     }
 
@@ -482,9 +485,6 @@ impl fmt::Debug for LockClientBuilder {
             .finish_non_exhaustive()
     }
 }
-
-/// Added to the outer timeout, so that the attempt's own, more detailed error comes first.
-const OWN_TIMEOUT_FIRST: Duration = Duration::from_millis(100);
 
 /// Stands in for "no timeout", so that deadlines can be computed without overflow.
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::backend::StoreErrorKind;
 use crate::driver::Core;
@@ -10,32 +10,42 @@ use crate::error::{LockError, LockErrorKind};
 use crate::hold::refusal;
 use crate::util::backoff::{Chance, pause};
 
-/// Connects to the store, retrying until `wait` has elapsed. If `wait` is zero, tries once with the
-/// timeout `attempt`. Permanent errors, such as a wrong password, are not retried.
-pub(super) async fn connect(
-    core: &Core,
-    wait: Duration,
-    attempt: Duration,
-) -> Result<(), LockError> {
-    let limit = if wait.is_zero() { attempt } else { wait };
+/// Opens the connection of the calling runtime, and then that for renewals, within `wait`. If `wait`
+/// is zero, tries each once.
+///
+/// In this order, because a store may have room for only one more connection, and renewals can
+/// borrow a caller's.
+pub(super) async fn connect(core: &Core, wait: Duration) -> Result<(), LockError> {
+    if wait.is_zero() {
+        core.channel().await.map_err(refusal::store)?;
+        core.connect_for_renewals().await;
+        return Ok(());
+    }
+    let start = Instant::now();
+    connect_caller(core, wait).await?;
+    // If the time is up, the driver goes on connecting in the background.
+    let _ = timeout(wait.saturating_sub(start.elapsed()), core.connect_for_renewals()).await;
+    Ok(())
+}
+
+/// Retries until `wait` has elapsed. Permanent errors, such as a wrong password, are not retried.
+async fn connect_caller(core: &Core, wait: Duration) -> Result<(), LockError> {
     let mut last = None;
     let connecting = async {
         for failures in 0.. {
             match core.channel().await {
-                Err(error) if !wait.is_zero() && error.kind == StoreErrorKind::Unavailable => {
-                    last = Some(error);
-                }
+                Err(error) if error.kind == StoreErrorKind::Unavailable => last = Some(error),
                 outcome => return outcome.map(drop),
             }
             sleep(pause(failures, FIRST_PAUSE, LONGEST_PAUSE, Chance::roll())).await;
         }
         Ok(())
     };
-    match (timeout(limit, connecting).await, last) {
+    match (timeout(wait, connecting).await, last) {
         (Ok(outcome), _) => outcome.map_err(refusal::store),
         (Err(_), Some(error)) => Err(refusal::store(error)),
         (Err(_), None) => {
-            let text = format!("the lock store did not answer within {limit:?}");
+            let text = format!("the lock store did not answer within {wait:?}");
             Err(LockError::new(LockErrorKind::Backend, text))
         }
     }

@@ -246,13 +246,13 @@ impl LockClient {
     }
 
     /// Starts listening for [forced unlocks](Self::force_unlock), so that this client notices them
-    /// immediately. Otherwise it starts listening at its first renewal, a third of a lease after
-    /// its first lock. Useful for programs that hold few locks for a long time. The connection is
-    /// opened in the background.
+    /// immediately. A client from `connect` listens already; one from `build` otherwise starts at its
+    /// first renewal, a third of a lease after its first lock. The connection is opened in the
+    /// background.
     ///
     /// ```no_run
     /// # async fn demo() -> Result<(), distlock::LockError> {
-    /// let locks = distlock::LockClient::connect("redis://127.0.0.1/").await?;
+    /// let locks = distlock::LockClient::builder().url("redis://127.0.0.1/").build()?;
     /// locks.listen();
     /// # Ok(())
     /// # }

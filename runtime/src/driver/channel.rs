@@ -1,9 +1,11 @@
-//! The driver's own channel, opened when it is first needed and again when it is lost.
+//! The driver's own channel, opened by `connect` or when it is first needed, and again when it is
+//! lost.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use super::core::Core;
+use super::state::DriverConnection;
 use crate::backend::{Channel, Events, StoreError, StoreErrorKind, StoreResult};
 use crate::observe::telemetry;
 use crate::util::pool::{Pool, Pooled};
@@ -47,6 +49,25 @@ impl DriverChannel {
         }
         core.edit().waiters.set_announced(announced);
         Ok(channel)
+    }
+}
+
+impl Core {
+    /// Has the driver open its channel, if renewals need one. Returns once that has succeeded or
+    /// failed.
+    pub(crate) async fn connect_for_renewals(&self) {
+        if !self.renews_on_own_thread() {
+            return;
+        }
+        self.edit().want_connection(self.now());
+        loop {
+            let tried = self.connection_tried.notified();
+            let connection = self.lock().connection;
+            if !matches!(connection, DriverConnection::Wanted | DriverConnection::Opening) {
+                return;
+            }
+            tried.await;
+        }
     }
 }
 

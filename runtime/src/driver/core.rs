@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
+use super::callers::Callers;
 use super::home::Home;
 use super::state::{DriverConnection, DriverLocation, Phase, State};
 #[cfg(feature = "blocking")]
@@ -47,6 +48,9 @@ pub(crate) struct Core {
     /// Wakes the driver.
     pub(super) wake: Notify,
     pub(super) home: Home,
+    pub(super) callers: Callers,
+    /// Wakes the tasks in `connect_for_renewals`.
+    pub(super) connection_tried: Notify,
     #[cfg(feature = "blocking")]
     pub(super) thread: Thread,
     /// Wakes the tasks in `quiet`, which wait for all holds and releases to finish.
@@ -95,6 +99,8 @@ impl Core {
             recent: Recent::new(clock),
             wake: Notify::new(),
             home: Home::default(),
+            callers: Callers::default(),
+            connection_tried: Notify::new(),
             quiet: Notify::new(),
             release_answered: Notify::new(),
             #[cfg(feature = "blocking")]
@@ -181,6 +187,10 @@ impl Core {
             None => {
                 let forked = |text| StoreError::new(StoreErrorKind::Refused, text);
                 self.home.check().map_err(forked)?;
+                if self.renews_on_own_thread() {
+                    // Before opening, which goes on if this call is dropped.
+                    self.callers.add_current();
+                }
                 let opened = self.backend.open().await;
                 if opened.is_ok() {
                     self.home.note_connected();
@@ -189,6 +199,11 @@ impl Core {
                 opened
             }
         }
+    }
+
+    /// Whether holds need renewals, and these a channel besides those of the callers.
+    pub(super) fn renews_on_own_thread(&self) -> bool {
+        self.driver_home == DriverHome::OwnThread && self.holds_end != HoldsEnd::WithProcess
     }
 
     /// Whether the store keeps a queue of waiters.

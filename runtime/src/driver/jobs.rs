@@ -89,6 +89,7 @@ pub(super) fn jobs(core: &Arc<Core>, shared: &Arc<Shared>, turn: DriverTurn) -> 
         jobs.push(Box::pin(async move {
             let opened = shared.channel.get(&core).await;
             core.edit().note_connection(opened.is_ok(), core.now());
+            core.connection_tried.notify_waiters();
         }));
     }
     for DueRelease { id, lock, stays_until, channel } in turn.releases {

@@ -9,6 +9,7 @@
 mod background_release;
 #[cfg(feature = "blocking")]
 mod blocking;
+mod callers;
 mod channel;
 mod core;
 mod extension;

@@ -3,8 +3,12 @@
 //! Very many renewals may be due together. Sending them all at once would keep Redis from serving
 //! its other clients. Also, if client and server share a processor, the client would interrupt each
 //! command to read the previous reply.
+//!
+//! Renewals go on the driver's own channel. One that has failed there is repeated on the channels of
+//! the callers too: the store may take no more connections, or only the driver's may be broken.
 
 use std::panic::resume_unwind;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,12 +17,12 @@ use tokio::time::timeout;
 
 use super::channel::DriverChannel;
 use super::core::Core;
-use super::watchdog::{Batch, HoldId};
-use crate::backend::{Renewal, Renewed, StoreError, StoreErrorKind, StoreResult};
+use super::watchdog::{Batch, HoldId, RenewalFailure};
+use crate::backend::{Channel, Renewal, Renewed, StoreError, StoreErrorKind};
 use crate::observe::telemetry;
 use crate::protocol::hold::End;
 use crate::util::clock::Timestamp;
-use crate::util::join::all;
+use crate::util::join::{self, all};
 use crate::util::task::Work;
 
 /// Renews the holds that `next` returns, one command at a time, until none is left.
@@ -63,66 +67,131 @@ fn propagate_panic(ended: Result<(), JoinError>) {
     }
 }
 
+/// One reply for each renewal of a batch, in order, unless none was answered.
+type Outcome = Result<Vec<Renewed>, RenewalFailure>;
+
 /// Sends a batch and records the replies.
-async fn send(core: Arc<Core>, channel: Arc<DriverChannel>, batch: Batch) {
-    let core = &core;
-    let opened = timeout(batch.patience(core.now()), channel.get(core)).await;
-    let channel = match opened.unwrap_or_else(|_| Err(late())) {
-        Ok(channel) => channel,
-        Err(error) => return renewed(core, &batch, &Err(error), core.now()),
+async fn send(core: Arc<Core>, own: Arc<DriverChannel>, batch: Batch) {
+    let (core, own) = (&core, &own);
+    let borrowed = if batch.is_retry { core.callers.channels(&*core.backend) } else { Vec::new() };
+    let channel = match borrowed.first() {
+        Some(channel) => Arc::clone(channel),
+        None => match open(core, own, &batch).await {
+            Ok(channel) => channel,
+            Err(failure) => return renewed(core, &batch, &Err(failure), core.now()),
+        },
     };
     // One request per shard, so that a slow shard does not delay the others.
     let mut requests = Vec::new();
-    for part in batch.split(|key| channel.shard(key)) {
-        let channel = &channel;
+    for mut part in batch.split(|key| channel.shard(key)) {
+        let (channel, borrowed) = (&channel, &borrowed);
         requests.push(Box::pin(async move {
             let sent_at = core.now();
-            let request = timeout(part.patience(sent_at), channel.renew(&part.renewals));
-            let outcome = request.await.unwrap_or_else(|_| {
-                // There is no time to find out whether the store is slow or the connection dead.
-                if let Some(renewal) = part.renewals.first() {
-                    channel.retire(&renewal.lock.key);
-                }
-                Err(late())
-            });
+            let outcome = if borrowed.is_empty() {
+                ask_own(core, &**channel, &part).await
+            } else {
+                ask_all(core, own, borrowed, &mut part).await
+            };
             renewed(core, &part, &outcome, sent_at);
         }));
     }
     all(requests).await;
 }
 
-/// Records the outcome of renewals sent at `sent_at`, and logs failures and lost holds.
-fn renewed(
+/// Asks on the driver's channel and on the `borrowed` ones at once: there is no time to try them in
+/// turn, and nobody knows which runtime is being polled. The first reply for each hold counts.
+async fn ask_all(
     core: &Arc<Core>,
-    batch: &Batch,
-    outcome: &StoreResult<Vec<Renewed>>,
-    sent_at: Timestamp,
-) {
-    match outcome {
-        Ok(replies) => {
-            let mut left = 0;
-            for reply in replies {
-                left += usize::from(*reply == Renewed::Unanswered);
+    own: &Arc<DriverChannel>,
+    borrowed: &[Arc<dyn Channel>],
+    batch: &mut Batch,
+) -> Outcome {
+    // The other copies may take effect at any later time, when they must not shorten a lease.
+    for renewal in &mut batch.renewals {
+        renewal.shortens = false;
+    }
+    let batch = &*batch;
+    let mut requests: Vec<Pin<Box<dyn Future<Output = Outcome> + Send + '_>>> = Vec::new();
+    requests.push(Box::pin(async { ask_own(core, &*open(core, own, batch).await?, batch).await }));
+    for channel in borrowed {
+        requests.push(Box::pin(ask(core, &**channel, batch)));
+    }
+    let mut outcome: Outcome = Err(late("the store did not answer a renewal in time"));
+    while let Some(answer) = join::next(&mut requests).await {
+        match (&mut outcome, answer) {
+            (Ok(replies), Ok(more)) => {
+                for (reply, other) in replies.iter_mut().zip(more) {
+                    if *reply == Renewed::Unanswered {
+                        *reply = other;
+                    }
+                }
             }
-            if left > 0 {
-                let text = "a part of the store did not answer";
-                let error = StoreError::new(StoreErrorKind::Unavailable, text);
-                telemetry::renewal_failed(left, &error);
-            }
+            (Ok(_), Err(_)) | (Err(_), Err(RenewalFailure { is_timeout: true, .. })) => {}
+            (Err(_), answer) => outcome = answer,
         }
-        Err(error) => telemetry::renewal_failed(batch.ids.len(), error),
+        if outcome.as_ref().is_ok_and(|replies| !replies.contains(&Renewed::Unanswered)) {
+            break;
+        }
+    }
+    outcome
+}
+
+/// The driver's channel, if it can be opened while there is time for `batch`.
+async fn open(
+    core: &Arc<Core>,
+    own: &Arc<DriverChannel>,
+    batch: &Batch,
+) -> Result<Arc<dyn Channel>, RenewalFailure> {
+    match timeout(batch.patience(core.now()), own.get(core)).await {
+        Ok(opened) => opened.map_err(failed),
+        Err(_) => Err(late("the connection for renewals was not opened in time")),
+    }
+}
+
+/// Asks on the driver's channel, and retires it if it does not answer.
+async fn ask_own(core: &Core, channel: &dyn Channel, batch: &Batch) -> Outcome {
+    let outcome = ask(core, channel, batch).await;
+    // There is no time to find out whether the store is slow or the connection dead.
+    if outcome.as_ref().is_err_and(|failure| failure.is_timeout)
+        && let Some(renewal) = batch.renewals.first()
+    {
+        channel.retire(&renewal.lock.key);
+    }
+    outcome
+}
+
+async fn ask(core: &Core, channel: &dyn Channel, batch: &Batch) -> Outcome {
+    match timeout(batch.patience(core.now()), channel.renew(&batch.renewals)).await {
+        Ok(replies) => replies.map_err(failed),
+        Err(_) => Err(late("the store did not answer a renewal in time")),
+    }
+}
+
+/// Records the outcome of renewals sent at `sent_at`, and logs failures and lost holds.
+fn renewed(core: &Arc<Core>, batch: &Batch, outcome: &Outcome, sent_at: Timestamp) {
+    let partial;
+    let (replies, failure) = match outcome {
+        Ok(replies) => {
+            let text = "a part of the store did not answer";
+            partial = failed(StoreError::new(StoreErrorKind::Unavailable, text));
+            (&replies[..], &partial)
+        }
+        Err(failure) => (&[][..], failure),
+    };
+    let reply_to = |index: usize| match replies.get(index) {
+        Some(Renewed::Unanswered) | None => Err(failure),
+        Some(reply) => Ok(*reply),
+    };
+    let unanswered = (0..batch.ids.len()).filter(|index| reply_to(*index).is_err()).count();
+    if unanswered > 0 {
+        telemetry::renewal_failed(unanswered, &failure.error);
     }
     let now = core.now();
     let mut ended = Vec::new();
     core.change(|state| {
         for (index, id) in batch.ids.iter().enumerate() {
-            // There is one answer for each renewal, in order.
-            let reply = match outcome {
-                Ok(replies) => Ok(replies[index]),
-                Err(_) => Err(()),
-            };
             let Renewal { lock, lease, .. } = &batch.renewals[index];
-            if state.watchdog.renewed(*id, reply, (sent_at, *lease), now) {
+            if state.watchdog.renewed(*id, reply_to(index), (sent_at, *lease), now) {
                 state.waiters.hold_ended(lock);
                 ended.push(lock);
             }
@@ -134,9 +203,12 @@ fn renewed(
     }
 }
 
-fn late() -> StoreError {
-    let text = "the store did not answer a renewal in time";
-    StoreError::new(StoreErrorKind::Unavailable, text)
+fn failed(error: StoreError) -> RenewalFailure {
+    RenewalFailure { error, is_timeout: false }
+}
+
+fn late(text: &str) -> RenewalFailure {
+    RenewalFailure { error: StoreError::new(StoreErrorKind::Unavailable, text), is_timeout: true }
 }
 
 /// A script over 100 keys occupied Redis for up to 1.2 ms where 100 000 locks were held.

@@ -68,6 +68,7 @@ impl Drop for Driver {
         if self.began && self.location == DriverLocation::OwnThread {
             drop(self.core.edit());
         }
+        self.core.connection_tried.notify_waiters();
         wakers.wake();
     }
 }

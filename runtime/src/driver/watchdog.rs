@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::backend::{Lock, Renewal, Renewed};
+use crate::backend::{Lock, Renewal, Renewed, StoreError};
 use crate::lease::{Ended, Lease};
 use crate::observe::by_name::{LocksByName, NameId};
 use crate::observe::name::Name;
@@ -62,6 +62,16 @@ pub(crate) struct Batch {
     pub(crate) renewals: Vec<Renewal>,
     /// The earliest deadline among these holds.
     deadline: Timestamp,
+    /// Whether the last renewal of one of these holds has failed.
+    pub(crate) is_retry: bool,
+}
+
+/// Why a renewal was not confirmed.
+#[derive(Debug)]
+pub(crate) struct RenewalFailure {
+    pub(crate) error: StoreError,
+    /// Whether the driver stopped waiting, before the store's own timeouts could name a cause.
+    pub(crate) is_timeout: bool,
 }
 
 /// The grant of a hold, as confirmed by the store.
@@ -150,6 +160,7 @@ impl Watchdog {
             if let Some((lease, shortens)) = watched.hold.wanted(now) {
                 let renewal = Renewal { lock: watched.lease.lock().clone(), lease, shortens };
                 batch.add(id, renewal, watched.hold.deadline());
+                batch.is_retry |= watched.lease.renewal_failure().is_some();
             }
         }
         batch
@@ -161,7 +172,7 @@ impl Watchdog {
     pub(crate) fn renewed(
         &mut self,
         id: HoldId,
-        reply: Result<Renewed, ()>,
+        reply: Result<Renewed, &RenewalFailure>,
         (sent_at, lease): (Timestamp, Duration),
         now: Timestamp,
     ) -> bool {
@@ -171,9 +182,10 @@ impl Watchdog {
         match reply {
             Ok(Renewed::Renewed | Renewed::RenewedForLonger) => {
                 counts.renewed += 1;
+                watched.lease.set_renewal_failure(None);
                 watched.hold.answered(now);
                 watched.hold.renewed(sent_at, lease);
-                if reply == Ok(Renewed::RenewedForLonger) {
+                if matches!(reply, Ok(Renewed::RenewedForLonger)) {
                     watched.hold.lasts_too_long(lease, now);
                 }
                 watched.lease.extend_to(watched.hold.deadline());
@@ -183,8 +195,14 @@ impl Watchdog {
                 self.remove(id, now);
                 return true;
             }
-            Ok(Renewed::Unanswered) | Err(()) => {
+            Ok(Renewed::Unanswered) | Err(_) => {
                 counts.failed_renewals += 1;
+                // Towards the deadline a try has next to no time, which must not hide the cause.
+                if let Err(failure) = reply
+                    && !(failure.is_timeout && watched.lease.renewal_failure().is_some())
+                {
+                    watched.lease.set_renewal_failure(Some(failure.error.clone()));
+                }
                 watched.hold.failed(now);
             }
         }
@@ -273,7 +291,7 @@ impl Watched {
 
 impl Batch {
     fn new() -> Self {
-        Self { ids: Vec::new(), renewals: Vec::new(), deadline: Timestamp::NEVER }
+        Self { ids: Vec::new(), renewals: Vec::new(), deadline: Timestamp::NEVER, is_retry: false }
     }
 
     fn add(&mut self, id: HoldId, renewal: Renewal, deadline: Timestamp) {
@@ -289,7 +307,7 @@ impl Batch {
             &by_group(&mut self.renewals.iter().map(|renewal| shard_of(&renewal.lock.key)))
         {
             let (ids, renewals) = (pick(&self.ids, positions), pick(&self.renewals, positions));
-            parts.push(Self { ids, renewals, deadline: self.deadline });
+            parts.push(Self { ids, renewals, ..*self });
         }
         parts
     }
@@ -306,6 +324,7 @@ const LOGS_OVERLONG_HOLDS: bool = cfg!(feature = "tracing");
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backend::StoreErrorKind;
     use crate::util::clock::Clock;
 
     const LEASE: Duration = Duration::from_secs(10);
@@ -321,7 +340,9 @@ mod tests {
     /// Checks each kind of reply against holds that began after the renewal was sent.
     #[test]
     fn late_renewal_of_an_ended_hold_changes_no_other_hold() {
-        let replies = [Ok(Renewed::Renewed), Ok(Renewed::Gone), Ok(Renewed::Taken), Err(())];
+        let error = StoreError::new(StoreErrorKind::Unavailable, "down");
+        let failure = RenewalFailure { error, is_timeout: false };
+        let replies = [Ok(Renewed::Renewed), Ok(Renewed::Gone), Ok(Renewed::Taken), Err(&failure)];
         for reply in replies {
             let mut watchdog = Watchdog::new();
             let (first, _) = insert(&mut watchdog, "first");

@@ -25,7 +25,7 @@ impl Hold {
             return Err(LockError::config(reason).with_key(&key));
         }
         if let Some(ended) = self.end_without_passing_on() {
-            return Err(ended.error(&key, false));
+            return Err(ended.error(&self.lease, false));
         }
         let (core, former) = (Arc::clone(&self.core), Arc::clone(&self.lease.lock().owner));
         // The key must stay for at least the rest of `min_hold`.
@@ -38,8 +38,9 @@ impl Hold {
                 self.pending = PendingRelease::None;
                 Ok(())
             }
-            Err(refused) => Err(refused
-                .or_lost(|owner| Ended::Lost(End::Taken).error(&key, false).with_owner(owner))),
+            Err(refused) => Err(refused.or_lost(|owner| {
+                Ended::Lost(End::Taken).error(&self.lease, false).with_owner(owner)
+            })),
         }
     }
 

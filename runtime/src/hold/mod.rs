@@ -173,7 +173,7 @@ impl Hold {
     }
 
     fn lost(&self, ended: Ended) -> ReleaseOutcome {
-        ReleaseOutcome::Lost(ended.error(self.lease.key(), true))
+        ReleaseOutcome::Lost(ended.error(&self.lease, true))
     }
 
     async fn send_release(&self) -> StoreResult<Released> {

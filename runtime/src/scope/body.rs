@@ -155,5 +155,5 @@ impl std::fmt::Debug for Watch {
 
 /// The error for the first of `frames` that has ended.
 pub(crate) fn first_over(mut frames: Frames<'_>) -> Option<LockError> {
-    frames.find_map(|frame| Some(frame.over()?.error(frame.lease().key(), false)))
+    frames.find_map(|frame| Some(frame.over()?.error(frame.lease(), false)))
 }

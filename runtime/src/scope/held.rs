@@ -260,7 +260,7 @@ impl Frame {
     }
 
     fn error(&self, over: Ended) -> LockError {
-        over.error(self.lease().key(), false)
+        over.error(self.lease(), false)
     }
 
     /// Ends the hold after the store replied that it is not the owner.

@@ -86,7 +86,7 @@ impl LockScope {
         for frame in nearest(self.frame.as_ref(), usize::MAX) {
             let over = || frame.over().unwrap_or(Ended::Released);
             let hold = frame.hold();
-            holds.push(hold.ok_or_else(|| over().error(frame.lease().key(), false))?);
+            holds.push(hold.ok_or_else(|| over().error(frame.lease(), false))?);
         }
         Ok(holds)
     }

@@ -37,7 +37,6 @@ pub(crate) fn all<F: Future + ?Sized>(
 }
 
 /// Waits until any future is ready, removes it and returns its output. `None` if none is left.
-#[cfg_attr(not(any(feature = "etcd", feature = "postgres", feature = "redis")), expect(dead_code))]
 pub(crate) fn next<F: Future + ?Sized>(
     futures: &mut Vec<Pin<Box<F>>>,
 ) -> impl Future<Output = Option<F::Output>> {

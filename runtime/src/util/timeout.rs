@@ -1,7 +1,10 @@
 //! Timeouts that do not mistake a blocked runtime for a slow peer.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use tokio::time::timeout;
@@ -19,5 +22,90 @@ pub(crate) async fn within<F: Future>(
     Box::pin(timeout(READING_TIME, future)).await.ok()
 }
 
+/// Returns the output of `future`, which talks with a peer, or `None` if one round trip takes
+/// longer than `limit`, or all of them longer than [`MOST_TRIPS`] times that.
+///
+/// The greetings of other crates do not show their round trips. But each reply wakes the future, so
+/// `limit` begins anew whenever it is woken.
+pub(crate) async fn each_trip_within<F: Future>(
+    limit: Duration,
+    mut future: Pin<&mut F>,
+) -> Option<F::Output> {
+    let is_woken = Arc::new(AtomicBool::new(false));
+    let trips = async {
+        loop {
+            let mut trip = poll_fn(|context| {
+                if is_woken.swap(false, Ordering::Relaxed) {
+                    return Poll::Ready(None);
+                }
+                let noting =
+                    Noting { is_woken: Arc::clone(&is_woken), task: context.waker().clone() };
+                let waker = Waker::from(Arc::new(noting));
+                future.as_mut().poll(&mut Context::from_waker(&waker)).map(Some)
+            });
+            if let Some(output) = within(limit, Pin::new(&mut trip)).await? {
+                return Some(output);
+            }
+        }
+    };
+    timeout(limit.saturating_mul(MOST_TRIPS), trips).await.ok()?
+}
+
+/// A waker that notes its use, and wakes the `task`.
+struct Noting {
+    /// Relaxed: waking the task orders the write before the task's next poll.
+    is_woken: Arc<AtomicBool>,
+    task: Waker,
+}
+
+impl Wake for Noting {
+    fn wake(self: Arc<Self>) {
+        self.is_woken.store(true, Ordering::Relaxed);
+        self.task.wake_by_ref();
+    }
+}
+
 /// How long a reply that has arrived may take to be read.
 pub(crate) const READING_TIME: Duration = Duration::from_millis(2);
+
+/// More round trips than any store needs to connect, with TLS and a password.
+const MOST_TRIPS: u32 = 20;
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    const LIMIT: Duration = Duration::from_secs(1);
+
+    /// Whether round trips of these milliseconds end in time, and after how many that is known.
+    async fn outcome(trips: &[u64]) -> (bool, u128) {
+        let start = Instant::now();
+        let talk = async {
+            for trip in trips {
+                sleep(Duration::from_millis(*trip)).await;
+            }
+        };
+        (each_trip_within(LIMIT, pin!(talk)).await.is_some(), start.elapsed().as_millis())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn limit_is_for_each_round_trip_but_their_sum_is_bounded_too() {
+        assert_eq!(outcome(&[900; 5]).await, (true, 4_500));
+        assert_eq!(outcome(&[900, 5_000]).await, (false, 1_902));
+        assert_eq!(outcome(&[900; 100]).await, (false, 20_000));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn other_work_of_the_task_does_not_prolong_a_round_trip() {
+        let other = async {
+            for _ in 0..30 {
+                sleep(LIMIT / 10).await;
+            }
+        };
+        assert_eq!(tokio::join!(outcome(&[2_000]), other).0, (false, 1_002));
+    }
+}

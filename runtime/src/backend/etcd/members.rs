@@ -3,11 +3,12 @@
 //! Any member will do if it can reach a majority. Each new connection starts with the next member
 //! in rotation, and is used only after a request that needs a majority has succeeded on it.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::config::EtcdConfig;
 use super::login::LoggedIn;
@@ -17,6 +18,7 @@ use super::rpc::messages::{PutRequest, RequestOp, TxnRequest};
 use super::session::Session;
 use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
 use crate::util::join::next;
+use crate::util::timeout::each_trip_within;
 
 #[derive(Debug)]
 pub(super) struct Members {
@@ -38,8 +40,8 @@ impl Members {
     /// Connects to the first member that answers.
     pub(super) async fn connect(&self) -> StoreResult<Session> {
         let limit = self.config.connect_timeout;
-        let connected = timeout(limit, self.race()).await;
-        connected.unwrap_or_else(|_| {
+        let connected = each_trip_within(limit, pin!(self.race())).await;
+        connected.unwrap_or_else(|| {
             let members: Vec<_> = self.config.members.iter().map(ToString::to_string).collect();
             let text = format!("no answer from etcd at {} within {limit:?}", members.join(", "));
             Err(StoreError::new(StoreErrorKind::Unavailable, text))

@@ -7,11 +7,11 @@
 //!
 //! A client has one connection for each runtime that calls it, and one that listens for the driver.
 
+use std::pin::pin;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use tokio::runtime::{self, Handle};
-use tokio::time::{Instant, timeout_at};
 
 use self::channel::EtcdChannel;
 pub(crate) use self::config::EtcdConfig;
@@ -26,6 +26,7 @@ use super::{
 use crate::util::clock::Clock;
 use crate::util::pool::Pool;
 use crate::util::task;
+use crate::util::timeout::each_trip_within;
 
 mod admin;
 mod channel;
@@ -131,10 +132,9 @@ impl Backend for EtcdBackend {
         Box::pin(async move {
             Handle::try_current().map_err(|_| no_runtime())?;
             let limit = members.config().connect_timeout;
-            let until = Instant::now() + limit;
             let requests = Requests { session: Arc::new(members.connect().await?), grants };
-            let opening = timeout_at(until, Listener::open(requests.clone(), events));
-            let listener = opening.await.unwrap_or_else(|_| {
+            let opening = pin!(Listener::open(requests.clone(), events));
+            let listener = each_trip_within(limit, opening).await.unwrap_or_else(|| {
                 let text = format!("etcd did not confirm a watch within {limit:?}");
                 Err(StoreError::new(StoreErrorKind::Unavailable, text))
             })?;

@@ -24,7 +24,7 @@ use super::listener::Listener;
 use super::step::Step;
 use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
 use crate::util::task;
-use crate::util::timeout::within;
+use crate::util::timeout::each_trip_within;
 
 pub(super) struct Connection {
     config: Arc<MysqlConfig>,
@@ -64,7 +64,7 @@ impl Connection {
             }
         };
         let limit = config.connect_timeout;
-        let opened = within(limit, Box::pin(opening).as_mut())
+        let opened = each_trip_within(limit, Box::pin(opening).as_mut())
             .await
             .unwrap_or_else(|| Err(Error::Io(io::Error::from(io::ErrorKind::TimedOut).into())));
         let conn = opened.map_err(|error| explain(&error, &config.name))?;

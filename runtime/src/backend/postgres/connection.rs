@@ -16,7 +16,7 @@ use super::error::{explain, is_conflict, is_read_only, is_unprepared};
 use super::messages;
 use crate::backend::{BoxFuture, Events, StoreError, StoreErrorKind, StoreResult};
 use crate::util::task;
-use crate::util::timeout::within;
+use crate::util::timeout::{each_trip_within, within};
 
 /// A connection to the server, or to a pooler.
 pub(super) struct Connection {
@@ -65,7 +65,7 @@ impl Connection {
                 answered: AtomicU64::new(0),
             })
         });
-        within(limit, pin!(opening)).await.unwrap_or_else(|| {
+        each_trip_within(limit, pin!(opening)).await.unwrap_or_else(|| {
             let text = format!("no connection to postgres at {} within {limit:?}", config.name);
             Err(StoreError::new(StoreErrorKind::Unavailable, text))
         })

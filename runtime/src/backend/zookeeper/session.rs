@@ -6,6 +6,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::pin::pin;
 use std::process;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -13,7 +14,6 @@ use std::thread;
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle};
-use tokio::time::timeout;
 use zookeeper_client::{Client, Error, SessionState};
 
 use super::config::ZookeeperConfig;
@@ -21,6 +21,7 @@ use super::error::{refused, unavailable};
 use super::node::Node;
 use crate::backend::{Events, Lock, StoreError, StoreResult};
 use crate::util::attempt::{Attempt, Report};
+use crate::util::timeout::each_trip_within;
 
 /// The session of one client.
 pub(super) struct Session {
@@ -159,20 +160,21 @@ impl Session {
         if let Some(digest) = &config.digest {
             connector = connector.with_auth("digest", digest.as_bytes());
         }
-        let connecting = timeout(config.connect_timeout, connector.connect(&config.hosts));
-        let client = match connecting.await {
-            Ok(Ok(client)) => client,
-            Ok(Err(Error::AuthFailed)) => {
+        let connected =
+            each_trip_within(config.connect_timeout, pin!(connector.connect(&config.hosts))).await;
+        let client = match connected {
+            Some(Ok(client)) => client,
+            Some(Err(Error::AuthFailed)) => {
                 let text = "ZooKeeper refused the user and password of the zookeeper: URL";
                 return Err(refused(text));
             }
-            Ok(Err(Error::NoHosts)) => {
+            Some(Err(Error::NoHosts)) => {
                 return Err(unavailable(format!("no server of {config:?} can be reached")));
             }
-            Ok(Err(error)) => {
+            Some(Err(error)) => {
                 return Err(unavailable(format!("cannot connect to {config:?}: {error}")));
             }
-            Err(_) => {
+            None => {
                 let limit = config.connect_timeout;
                 let text = format!("no server of {config:?} began a session within {limit:?}");
                 return Err(unavailable(text));

@@ -11,7 +11,7 @@ use std::time::Duration;
 use redis::Value;
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::first_success::first_success;
 use super::node_connections::{NodeConnections, Purpose};
@@ -181,17 +181,13 @@ impl Discovery {
 
     async fn ask_nodes(&self, hint: Option<Address>, count: usize) -> StoreResult<Found> {
         let cluster = self.connections.cluster();
-        let limit = cluster.config().node.connect_timeout;
         let ask = |address| {
             let connections = Arc::clone(&self.connections);
             Box::pin(async move { ask_node(&connections, &address).await }) as BoxFuture<_>
         };
-        let asked = timeout(limit, first_success(self.candidates(hint, count), ask)).await;
-        let Ok(layout) = asked else {
-            let text = format!("no cluster node reported the slot map within {limit:?}");
-            return Err(StoreError::new(StoreErrorKind::Unavailable, text));
-        };
-        Ok(if cluster.update(layout?) { Found::Changes } else { Found::Nothing })
+        // Each question ends by its own timeouts.
+        let layout = first_success(self.candidates(hint, count), ask).await?;
+        Ok(if cluster.update(layout) { Found::Changes } else { Found::Nothing })
     }
 
     /// The nodes to ask, starting with the most likely to answer.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use redis::ConnectionAddr::{Tcp, TcpTls};
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, ProtocolVersion, RedisError, RedisResult, Value};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::dial::Dialed;
 use super::greeting::{Greeting, evicting_policy};
@@ -22,7 +22,7 @@ use crate::backend::redis::command::{error, script};
 use crate::backend::redis::found::FoundServer;
 use crate::backend::redis::server::Server;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
-use crate::util::timeout::within;
+use crate::util::timeout::each_trip_within;
 
 /// A new connection, and whether it receives grant notifications.
 pub(crate) struct Opened {
@@ -39,10 +39,10 @@ enum Failed {
 }
 
 /// Finds the server, connects, signs in, checks the user's rights, loads the scripts, and
-/// subscribes to `channels` if there are any: all within the connect timeout.
+/// subscribes to `channels` if there are any: each round trip within the connect timeout.
 ///
 /// A host name, such as a Kubernetes service, may lead to the master or to a replica. So after
-/// reaching a replica this retries, at another address if there is one.
+/// reaching a replica this retries for up to the connect timeout, at another address if there is one.
 pub(crate) async fn open(
     server: &Arc<Server>,
     owner: Arc<dyn Owner>,
@@ -51,7 +51,7 @@ pub(crate) async fn open(
     let limit = server.config.connect_timeout;
     let (mut known, mut last) = (None, None);
     let opening = async {
-        let mut replicas = Vec::new();
+        let (mut replicas, mut first_replica_at) = (Vec::new(), None);
         loop {
             let mut found = server.find().await?;
             if let Some(credentials) = &server.config.credentials {
@@ -69,6 +69,9 @@ pub(crate) async fn open(
             if server.follows_sentinels() {
                 return Err(error);
             }
+            if first_replica_at.get_or_insert_with(Instant::now).elapsed() >= limit {
+                return Err(error);
+            }
             last = Some(error);
             if let Some(replica) = replica {
                 replicas.push(replica);
@@ -76,7 +79,7 @@ pub(crate) async fn open(
             sleep(NEXT_TRY).await;
         }
     };
-    let Some(opened) = within(limit, pin!(opening)).await else {
+    let Some(opened) = each_trip_within(limit, pin!(opening)).await else {
         return Err(last.unwrap_or_else(|| timed_out(server, known.as_ref())));
     };
     let opened = opened?;

@@ -13,7 +13,7 @@ use super::Connection;
 use super::dial::Dialed;
 use super::io_task::IoTask;
 use crate::util::task;
-use crate::util::timeout::{READING_TIME, within};
+use crate::util::timeout::{READING_TIME, each_trip_within};
 
 /// Watches over `connection`, which leads to the server at `info`.
 pub(crate) fn watch(connection: &Arc<Connection>, info: ConnectionInfo) {
@@ -49,7 +49,7 @@ async fn check(connection: Weak<Connection>, info: ConnectionInfo) {
         Some(())
     };
     let limit = connection.server.config.connect_timeout;
-    if within(limit, pin!(asking)).await.flatten().is_some() {
+    if each_trip_within(limit, pin!(asking)).await.flatten().is_some() {
         connection.state().close("redis answers on new connections, but not on this one");
         in_flight.give_up_all();
     }

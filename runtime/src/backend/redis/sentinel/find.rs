@@ -12,10 +12,10 @@ use crate::backend::StoreResult;
 use crate::backend::redis::connection::dial::Dialer;
 use crate::backend::redis::found::FoundServer;
 use crate::util::join::next;
-use crate::util::timeout::within;
+use crate::util::timeout::each_trip_within;
 
 impl Sentinels {
-    /// Asks for the master, in at most half of `limit`. `newest` is the latest epoch that is known.
+    /// Asks for the master, with `limit` for each round trip. `newest` is the latest known epoch.
     pub(crate) async fn find(
         &self,
         dialer: &Dialer,
@@ -25,8 +25,8 @@ impl Sentinels {
         let asking = self.sentinels.iter().map(|sentinel| {
             Box::pin(async move {
                 let asked = ask_once(dialer, sentinel, &self.service);
-                let answer = within(limit / 2, pin!(asked)).await;
-                answer.unwrap_or_else(|| Answer::silent(sentinel, limit / 2))
+                let answer = each_trip_within(limit, pin!(asked)).await;
+                answer.unwrap_or_else(|| Answer::silent(sentinel, limit))
             })
         });
         let mut asking: Vec<_> = asking.collect();

@@ -27,7 +27,7 @@ use crate::backend::redis::connection::state::ConnectionState;
 use crate::backend::redis::found::FoundServer;
 use crate::util::clock::Clock;
 use crate::util::task;
-use crate::util::timeout::within;
+use crate::util::timeout::{each_trip_within, within};
 
 /// Tracks the master of a client's service.
 #[derive(Debug)]
@@ -71,7 +71,7 @@ impl MasterWatch {
         }
     }
 
-    /// Finds the master, in at most half of the connect time-out.
+    /// Asks the sentinels for the master.
     pub(crate) async fn find(&self) -> StoreResult<FoundServer> {
         let latest = self.epochs().latest_of_sentinels();
         let mut found = self.sentinels.find(&self.dialer, self.connect_timeout, latest).await?;
@@ -153,7 +153,7 @@ impl Asking {
             Ok::<_, RedisError>((connection, io_task))
         };
         let (mut connection, _io_task) =
-            within(watch.connect_timeout, pin!(connecting)).await?.ok()?;
+            each_trip_within(watch.connect_timeout, pin!(connecting)).await?.ok()?;
         while self.is_needed() {
             let asking = ask(&mut connection, &watch.sentinels.service);
             let master = within(watch.response_timeout, pin!(asking)).await?.ok()??;
