@@ -37,10 +37,12 @@ struct Begun {
 
 impl Attempt {
     /// Starts measuring an acquire of `key`.
+    #[inline]
     pub(crate) fn new(name: &Name, key: &str, clock: Clock, settings: &Settings) -> Self {
         let begun_at = if metrics::ARE_ON { clock.now() } else { Timestamp::ZERO };
         let (span, is_single_try) = (AcquireSpan::new(name, key), settings.wait().is_zero());
-        Self { name: Some(name.clone()), begun_at, is_single_try, span }
+        let name = (metrics::ARE_ON || span.is_seen()).then(|| name.clone());
+        Self { name, begun_at, is_single_try, span }
     }
 
     /// An attempt that is refused before it begins; without a name it is not counted.
@@ -49,7 +51,12 @@ impl Attempt {
         Self { name, begun_at: Timestamp::ZERO, is_single_try: false, span }
     }
 
-    pub(crate) fn acquired(mut self, lease: &Arc<Lease>) -> Stay {
+    #[inline]
+    pub(crate) fn acquired(self, lease: &Arc<Lease>) -> Stay {
+        if self.name.is_some() { self.record_grant(lease) } else { Stay::none() }
+    }
+
+    fn record_grant(mut self, lease: &Arc<Lease>) -> Stay {
         let Some(name) = self.end("acquired") else { return Stay::none() };
         let span = self.span.acquired(&name, lease);
         if !metrics::ARE_ON && !span.is_seen() {
@@ -97,8 +104,11 @@ impl Stay {
 }
 
 impl Drop for Attempt {
+    #[inline]
     fn drop(&mut self) {
-        self.end("cancelled");
+        if self.name.is_some() {
+            self.end("cancelled");
+        }
     }
 }
 

@@ -18,6 +18,10 @@ impl AcquireSpan {
         Self
     }
 
+    pub(super) fn is_seen(&self) -> bool {
+        false
+    }
+
     pub(super) fn end(&self, _: &'static str) {}
 
     pub(super) fn acquired(&self, _: &Name, _: &Lease) -> HoldSpan {

@@ -7,7 +7,8 @@
 use std::time::Duration;
 
 use tracing::field::Empty;
-use tracing::{Span, info_span, warn_span};
+use tracing::level_filters::LevelFilter;
+use tracing::{Level, Span, info_span, warn_span};
 
 use super::name::Name;
 use crate::backend::Lock;
@@ -32,7 +33,14 @@ pub(super) struct HoldSpan(Option<Box<Span>>);
 
 impl AcquireSpan {
     /// Starts the span as a child of the current span.
+    #[inline]
     pub(super) fn new(name: &Name, key: &str) -> Self {
+        // Without a subscriber, even a disabled span costs something to make and to drop.
+        if LevelFilter::current() < Level::INFO { Self::none() } else { Self::start(name, key) }
+    }
+
+    #[inline(never)]
+    fn start(name: &Name, key: &str) -> Self {
         let span = info_span!(
             target: TARGET,
             "distlock.acquire",
@@ -46,6 +54,11 @@ impl AcquireSpan {
 
     pub(super) fn none() -> Self {
         Self(None)
+    }
+
+    /// Whether the span is enabled.
+    pub(super) fn is_seen(&self) -> bool {
+        self.0.is_some()
     }
 
     /// Records how the wait ended.
