@@ -78,6 +78,7 @@ pub use error::{LockError, LockErrorKind};
 pub use fencing::FencingToken;
 pub use key::{IntoLockKey, LockKey};
 pub use options::{LockOptions, OnLost, Release};
+pub use scope::finish::{Finish, finish};
 pub use scope::held::HeldLock;
 pub use scope::spawned::{Instrumented, LockScope};
 

@@ -84,11 +84,13 @@ mod etcd;
 mod fencing;
 #[cfg(target_os = "linux")]
 mod file;
+mod finishing;
 mod handing_over;
 mod held;
 mod jobs;
 mod key;
 mod kinds;
+mod late_start;
 mod looking;
 mod loss;
 mod lost_wake_ups;

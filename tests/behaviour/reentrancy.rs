@@ -408,10 +408,13 @@ async fn nested_call_after_the_loss_does_not_enter(store: Store) {
     let (key, client) = (unique_key("nested-lost"), store.client());
     let guard =
         client.on(&key).lease(ms(2_000)).on_lost(distlock::OnLost::Signal).acquire().await.unwrap();
-    store.remove(&key).await;
-    guard.lost().await;
 
-    let nested = guard.scope(client.on(&key).acquire()).await.unwrap();
+    let body = async {
+        store.remove(&key).await;
+        guard.lost().await;
+        client.on(&key).acquire().await
+    };
+    let nested = guard.scope(body).await.unwrap();
 
     let error = nested.unwrap_err();
     assert_eq!(error.kind(), LockErrorKind::Lost { completed: false }, "{error}");

@@ -15,6 +15,7 @@ mod grpc;
 mod handler_outlives_client;
 mod key_template;
 mod lock_in_handler;
+mod locks_beneath_finish;
 mod no_matched_path;
 mod order_of_layers;
 mod rejected_requests;

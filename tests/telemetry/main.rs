@@ -5,6 +5,7 @@
 
 mod alerts;
 mod bursts;
+mod dropped_bodies;
 mod gauges;
 mod log;
 mod metrics;

@@ -22,7 +22,7 @@ use crate::observe::attempt::Attempt;
 use crate::observe::name::Name;
 use crate::observe::telemetry;
 use crate::options::{Capacity, Settings};
-use crate::scope::{self, Frame, NestedPermit};
+use crate::scope::{self, Frame, NestedPermit, begun};
 use crate::util::instance::limit_of;
 use crate::util::sort::sort_by;
 
@@ -142,15 +142,31 @@ impl Acquire {
         }
     }
 
-    /// Counts the outcome, and tells the body of it.
+    /// Ends a request that may have waited: its body begins only if the locks are still valid. One
+    /// may have been lost during the wait for another, or while the process was frozen.
+    #[inline]
     fn finish(&self, outcome: Result<Entries, Refused>) -> Result<Entries, LockError> {
-        match outcome {
-            Ok(entries) => {
-                self.slots.tell(&entries);
-                Ok(entries)
-            }
-            Err(refused) => self.refuse(refused),
+        let entries = match outcome {
+            Ok(entries) => entries,
+            Err(refused) => return self.refuse(refused),
+        };
+        if let Err(error) = entries.begin() {
+            // The body never runs.
+            entries.give_up_min_hold();
+            return self.refuse(error.into());
         }
+        self.slots.tell(&entries);
+        Ok(entries)
+    }
+
+    /// Ends a request that needs no lock, or a nested one that has just found its lock to be valid.
+    #[inline]
+    fn finish_at_once(&self, entries: Entries) -> Entries {
+        if !entries.is_empty() {
+            begun::note();
+        }
+        self.slots.tell(&entries);
+        entries
     }
 
     #[cold]
@@ -161,6 +177,7 @@ impl Acquire {
         {
             telemetry::runs_unlocked(&error);
             attempt.runs_unlocked();
+            begun::note();
             return Ok(unlocked());
         }
         attempt.refused(&error);
@@ -178,7 +195,7 @@ impl Future for Acquire {
             let waiting = match request.begin(scope::current()) {
                 Begun::Decided(Ok(entries)) => {
                     this.progress = Progress::Done;
-                    return Poll::Ready(this.finish(Ok(entries)));
+                    return Poll::Ready(Ok(this.finish_at_once(entries)));
                 }
                 Begun::Decided(Err(refused)) => refuse_in_turn(refused),
                 Begun::Waiting(waiting) => waiting,
@@ -289,11 +306,7 @@ async fn enter_all(
             Begun::Waiting(waiting) => waiting.await?,
         });
     }
-    // An earlier lock may have been lost during the wait for a later one.
-    match some.0.first_over() {
-        Some(error) => Err(error.into()),
-        None => Ok(mem::replace(&mut some.0, Entries::none(&settings, None))),
-    }
+    Ok(mem::replace(&mut some.0, Entries::none(&settings, None)))
 }
 
 /// Enters the hold of the frame `around` this call, whose innermost frame is `scope`.
@@ -364,7 +377,7 @@ fn enter_in_turn(
     }
     // A frame outlives its hold only in a `LockScope` that the user kept.
     let hold = around.hold().ok_or_else(|| error(Ended::Released))?;
-    let frame = around.nested(settings.max_hold(), scope);
+    let frame = around.nested(settings, scope);
     Ok(Entries::nested(settings, hold, frame, turn))
 }
 
@@ -385,7 +398,8 @@ impl Acquire {
         };
         let core = request.core().cloned();
         let outcome = match (request.begin(scope::current()), core) {
-            (Begun::Decided(outcome), _) => outcome,
+            (Begun::Decided(Ok(entries)), _) => return Ok(self.finish_at_once(entries)),
+            (Begun::Decided(refused), _) => refused,
             (Begun::Waiting(_), None) => unreachable!("what waits has a client"),
             (Begun::Waiting(waiting), Some(core)) => {
                 core.block_on(waiting).unwrap_or_else(|error| Err(error.into()))

@@ -14,7 +14,7 @@ use crate::hold::detach::still_entered;
 use crate::hold::{Hold, ReleaseOutcome};
 use crate::observe::attempt::Stay;
 use crate::options::{OnLost, Release, Settings};
-use crate::scope::body::{self, BodyScope, Checked, Watch, first_over};
+use crate::scope::body::{self, BodyScope, Checked, Watch};
 use crate::scope::held::HeldLock;
 use crate::scope::{self, Frame, Frames, Inside, NestedPermit, nearest};
 
@@ -63,7 +63,7 @@ impl Entries {
         parent: Option<Arc<Frame>>,
         stay: Stay,
     ) -> Self {
-        let frame = Frame::first(&hold, parent);
+        let frame = Frame::first(&hold, settings, parent);
         Self::one(settings, Entry { hold, turn: None, _stay: stay }, frame)
     }
 
@@ -119,6 +119,22 @@ impl Entries {
         self.scope.clone()
     }
 
+    /// Lets a body begin under these locks, see [`body::begin`].
+    #[inline]
+    pub(crate) fn begin(&self) -> Result<(), LockError> {
+        body::begin(self.frames())
+    }
+
+    /// Reports that the body under these locks was dropped half-way.
+    pub(crate) fn report_drop(&self) {
+        body::report_drop(self.scope.as_ref(), self.entries.len());
+    }
+
+    /// Whether the body runs without a lock of its own.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
     /// Enters these locks for one poll of their body, see [`body::enter`].
     pub(crate) fn enter(&mut self) -> Result<Inside<'_>, LockError> {
         let checked = self.checked();
@@ -138,21 +154,12 @@ impl Entries {
 
     /// Runs `body` under these locks, without releasing them afterwards.
     pub(crate) fn check<F>(&self, body: F) -> Checked<F> {
-        Checked::new(body, BodyScope::new(self.scope(), self.checked()))
+        Checked::new(body, BodyScope::of_call(self.scope(), self.entries.len(), self.on_lost))
     }
 
-    /// How many frames end the body when their lock is lost: all, unless that is only signalled.
+    /// How many frames end the body when their lock is lost.
     fn checked(&self) -> usize {
-        match self.on_lost {
-            OnLost::Cancel => self.entries.len(),
-            OnLost::Signal => 0,
-        }
-    }
-
-    /// Whether one of these entries acquired its hold. Such a hold must be checked before the body
-    /// runs, since the process may have been frozen after the grant. A nested call checks on entry.
-    pub(crate) fn have_new_hold(&self) -> bool {
-        self.entries.iter().any(|entry| entry.turn.is_none())
+        body::checked(self.entries.len(), self.on_lost)
     }
 
     /// Gives up `min_hold` for the holds that these entries acquired.
@@ -164,11 +171,6 @@ impl Entries {
     #[cfg(feature = "tower")]
     pub(crate) fn on_lost(&self) -> OnLost {
         self.on_lost
-    }
-
-    /// The first of the locks that is over, if one is.
-    pub(crate) fn first_over(&self) -> Option<LockError> {
-        first_over(self.frames())
     }
 
     /// The frames of the entries, the innermost one first.

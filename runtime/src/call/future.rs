@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::future::Future;
+use std::mem;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -12,7 +13,8 @@ use super::entries::Entries;
 use crate::backend::BoxFuture;
 use crate::error::LockError;
 use crate::scope::Inside;
-use crate::scope::body::Watch;
+use crate::scope::body::{Progress, Watch};
+use crate::scope::held::HeldLock;
 
 pin_project! {
     /// The future of a locked call.
@@ -66,8 +68,9 @@ type ReleaseAnswer = BoxFuture<Result<(), LockError>>;
 #[derive(Debug)]
 pub struct Locked {
     entries: Entries,
-    /// `None` before the first poll of a nested call, which has just found its lock to be valid.
-    watch: Option<Watch>,
+    /// `NotBegun` only within the poll in which [`Acquire`] has found the locks to be valid.
+    progress: Progress,
+    watch: Watch,
 }
 
 /// The reason why a call returns no value from its body.
@@ -114,11 +117,20 @@ impl<F> RunningUnsent<F> {
 }
 
 impl Entries {
-    /// Runs `body` under the lock, then releases.
-    pub fn run<F: Future>(self, body: F) -> Running<F> {
-        // Time has passed since the locks were found to be valid.
-        let locked = Locked { entries: self, watch: Some(Watch::default()) };
-        Running::Live { body, stage: Stage::Locked(locked) }
+    /// Runs `body` under the lock, then releases. Poll the result in the poll that got the lock.
+    #[cfg(feature = "tower")]
+    pub(crate) fn run<F: Future>(self, body: F) -> Running<F> {
+        Running::Live { body, stage: Stage::locked(self, Progress::NotBegun) }
+    }
+
+    /// Calls `body` under the lock, runs the future that it returns, then releases.
+    pub(crate) fn call<F: Future>(mut self, body: impl FnOnce(HeldLock) -> F) -> Running<F> {
+        let held = self.held();
+        let inside = self.enter_unchecked();
+        let body = body(held);
+        drop(inside);
+        // The call may have taken long, so the first poll checks the locks like any other.
+        Running::Live { body, stage: Stage::locked(self, Progress::Polled) }
     }
 }
 
@@ -182,16 +194,18 @@ impl<F: Future> Future for RunningUnsent<F> {
 }
 
 impl Stage {
+    fn locked(entries: Entries, progress: Progress) -> Self {
+        Self::Locked(Locked { entries, progress, watch: Watch::default() })
+    }
+
     /// Acquires the locks if needed, and enters them for one poll of the body.
     fn enter(&mut self, cx: &mut Context<'_>) -> Poll<Result<Inside<'_>, Failure>> {
         if let Self::Acquiring(acquire) = self {
             let entries = ready!(Pin::new(acquire).poll(cx)).map_err(Failure::Refused)?;
-            let watch = entries.have_new_hold().then(Watch::default);
-            *self = Self::Locked(Locked { entries, watch });
+            *self = Self::locked(entries, Progress::NotBegun);
         }
-        let Self::Locked(Locked { entries, watch }) = self else { return Poll::Pending };
-        if watch.is_none() {
-            *watch = Some(Watch::default());
+        let Self::Locked(Locked { entries, progress, .. }) = self else { return Poll::Pending };
+        if mem::replace(progress, Progress::Polled) == Progress::NotBegun {
             return Poll::Ready(Ok(entries.enter_unchecked()));
         }
         Poll::Ready(entries.enter().map_err(Failure::Lost))
@@ -199,7 +213,8 @@ impl Stage {
 
     /// Registers the task of a pending body to be woken when a lock is lost.
     fn watch(&mut self, cx: &mut Context<'_>) {
-        if let Self::Locked(Locked { entries, watch: Some(watch) }) = self {
+        if let Self::Locked(Locked { entries, progress, watch }) = self {
+            *progress = Progress::Pending;
             entries.watch(watch, cx);
         }
     }
@@ -209,6 +224,15 @@ impl Stage {
         match self {
             Self::Locked(locked) => Some(locked.entries.take()),
             Self::Acquiring(_) => None,
+        }
+    }
+}
+
+impl Drop for Locked {
+    #[inline]
+    fn drop(&mut self) {
+        if self.progress == Progress::Pending {
+            self.entries.report_drop();
         }
     }
 }

@@ -10,6 +10,7 @@ use pin_project_lite::pin_project;
 
 use super::entries::Entries;
 use crate::error::LockError;
+use crate::scope::begun;
 use crate::scope::body::Checked;
 use crate::scope::held::HeldLock;
 
@@ -39,6 +40,8 @@ pub struct LockGuard {
 
 impl LockGuard {
     pub(crate) fn new(entries: Entries) -> Self {
+        // A lock that is attached to has not come through `Acquire`.
+        begun::note();
         Self { held: entries.held(), entries }
     }
 
@@ -64,6 +67,7 @@ impl LockGuard {
 
     /// Runs `future` inside this lock: nested calls on the key enter, and if the lock is lost the
     /// future is dropped (unless the lock was taken with [`OnLost::Signal`](crate::OnLost::Signal)).
+    /// Under a lock that has ended already it never begins.
     ///
     /// # Cancel safety
     ///

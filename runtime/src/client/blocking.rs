@@ -162,6 +162,9 @@ impl BlockingGuard {
     }
 
     /// Runs `body` under this lock, so that nested calls on the same key re-enter it.
+    ///
+    /// This cannot fail, so like any code beside a guard, `body` runs even if the lock has ended:
+    /// call [`check`](HeldLock::check) first, or use [`run`](BlockingRequest::run).
     pub fn scope<T>(&self, body: impl FnOnce() -> T) -> T {
         let mut scope = self.entries.scope();
         let _inside = scope::enter(&mut scope);

@@ -43,9 +43,7 @@ where
             let outcome = ready!(Pin::new(acquire).poll(cx));
             // Polled again after it was ready.
             let Some(body) = body.take() else { return Poll::Pending };
-            let entries = outcome?;
-            let body = body(entries.held());
-            self.set(Self::Inside { running: entries.run(body) });
+            self.set(Self::Inside { running: outcome?.call(body) });
         }
         match self.project() {
             RunProj::Inside { running } => running.poll(cx).map_err(Failure::into_error),

@@ -38,6 +38,8 @@ pub struct LockStats {
     pub failed: u64,
     /// How many locks were lost before their work finished.
     pub lost: u64,
+    /// How many bodies their callers dropped half-way. [`finish`](crate::finish) prevents that.
+    pub dropped_bodies: u64,
     /// How many renewals the store confirmed.
     pub renewed: u64,
     /// How many renewals got no reply. They are retried as long as the lease lasts.
@@ -87,6 +89,7 @@ impl LockStats {
             acquired: counts.acquired,
             failed: counts.failed,
             lost: counts.lost,
+            dropped_bodies: counts.dropped_bodies,
             renewed: counts.renewed,
             failed_renewals: counts.failed_renewals,
         }

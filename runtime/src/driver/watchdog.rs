@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::backend::{Lock, Renewal, Renewed, StoreError};
 use crate::lease::{Ended, Lease};
-use crate::observe::by_name::{LocksByName, NameId};
+use crate::observe::by_name::{Counts, LocksByName, NameId};
 use crate::observe::name::Name;
 use crate::protocol::hold::{End, Granted, HoldState, Step};
 use crate::protocol::schedule::Schedule;
@@ -250,6 +250,11 @@ impl Watchdog {
                 watched.schedule(*id, &mut self.due);
             }
         }
+    }
+
+    /// The counters for the name of a hold. `None` once the hold has ended.
+    pub(crate) fn counts_of(&mut self, id: HoldId) -> Option<&mut Counts> {
+        Some(self.by_name.get_mut(self.holds.get(&id)?.name))
     }
 
     /// The leases of all holds, each with the name of its lock.

@@ -20,17 +20,24 @@ use super::body::{BoxError, LockBody};
 use super::decision::Responder;
 use super::ready_call::ReadyCall;
 use crate::error::LockError;
+use crate::observe::caller_span::CallerSpan;
 use crate::options::OnLost;
+use crate::scope::finish::{Finish, finish};
 use crate::scope::spawned::LockScope;
 
-/// Lets a call that has begun under a [`LockLayer`](super::LockLayer) run to completion when its
-/// client disconnects. Use it for handlers that must not stop half-way. Mount it **inside** the
-/// lock.
+/// Lets a handler that has got a lock run to its end, though its client disconnects or a timeout
+/// further out fires. Mount it on a whole router or tonic server.
 ///
-/// The call runs in its own task, and the lock stays held until the call ends. A client that
-/// disconnects while waiting for the lock still cancels the wait. If the lock is lost, the call is
-/// dropped as usual (unless [`OnLost::Signal`] is set). Requests without a lock pass through
-/// unchanged.
+/// It covers every lock that is taken beneath it: by the attribute, by `run`, by a guard or by a
+/// [`LockLayer`](super::LockLayer). Once a body has begun or a guard was returned, the handler runs
+/// to its end, also past the release. A handler that only waits for a lock, or takes none, is
+/// cancelled as usual. A lost lock, `max_hold` and `shutdown` still end a body.
+///
+/// Inside a `LockLayer`, it runs each locked call in a task of its own, and that lock stays held
+/// until the call ends.
+///
+/// [The module docs](super#clients-that-hang-up) say what is not covered. For code without tower
+/// there is [`finish`](crate::finish).
 ///
 /// ```
 /// use distlock::LockClient;
@@ -39,7 +46,7 @@ use crate::scope::spawned::LockScope;
 ///
 /// # fn demo<S>(service: S) {
 /// let locks = LockClient::in_memory();
-/// let service = LockLayer::new(&locks, "report:<header:x-tenant>").layer(FinishLayer::new().layer(service));
+/// let service = FinishLayer::new().layer(LockLayer::new(&locks, "report:<header:x-tenant>").layer(service));
 /// # }
 /// ```
 #[derive(Clone, Copy, Debug, Default)]
@@ -121,7 +128,7 @@ where
         // Removed, so that a second `FinishLayer` further in does not start a task of its own.
         let state = match request.extensions_mut().remove::<LockedRequest>() {
             Some(lock) => State::Begin { call: Some((service, request, lock)) },
-            None => State::Unlocked { call: ReadyCall::new(service, request) },
+            None => State::InPlace { call: finish(ReadyCall::new(service, request)) },
         };
         FinishFuture { state }
     }
@@ -132,7 +139,7 @@ pin_project! {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future does not cancel a locked call that has started: its task completes it.
+    /// Dropping the future does not cancel a call that has got a lock: a task completes it.
     #[must_use = "futures do nothing unless polled"]
     pub struct FinishFuture<S, B, R>
     where
@@ -150,7 +157,7 @@ pin_project! {
         S: Service<Request<B>>,
     {
         Begin { call: Option<(S, Request<B>, LockedRequest)> },
-        Unlocked { #[pin] call: ReadyCall<S, Request<B>> },
+        InPlace { #[pin] call: Finish<ReadyCall<S, Request<B>>> },
         Running { #[pin] task: JoinHandle<Result<Result<Response<R>, S::Error>, LockError>>, responder: Option<Responder> },
     }
 }
@@ -171,12 +178,15 @@ where
             let Some((service, request, lock)) = call.take() else { return Poll::Pending };
             let LockedRequest { responder, on_lost } = lock;
             let call = ReadyCall::new(service, request);
-            let task = tokio::spawn(LockScope::current().instrument_as(on_lost, call));
+            let scope = LockScope::current();
+            scope.excuse_drop();
+            let call = CallerSpan::current().around(scope.instrument_as(on_lost, call));
+            let task = tokio::spawn(call);
             state.set(State::Running { task, responder: Some(responder) });
         }
         match state.project() {
             StateProj::Begin { .. } => Poll::Pending,
-            StateProj::Unlocked { call } => {
+            StateProj::InPlace { call } => {
                 call.poll(cx).map_ok(|response| response.map(LockBody::unlocked))
             }
             StateProj::Running { task, responder } => match ready!(task.poll(cx)) {

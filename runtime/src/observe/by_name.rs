@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::name::Name;
-use crate::util::clock::Timestamp;
+use crate::util::clock::{Timestamp, nanos};
 use crate::util::ids::NumbersByText;
 
 /// The locks of a client, by name.
@@ -34,6 +34,8 @@ pub(crate) struct Counts {
     pub(crate) failed: u64,
     /// Locks that were lost before their work finished.
     pub(crate) lost: u64,
+    /// Bodies that their callers dropped half-way.
+    pub(crate) dropped_bodies: u64,
     /// Renewals that the store confirmed.
     pub(crate) renewed: u64,
     /// Renewals without an answer.
@@ -142,6 +144,7 @@ impl Counts {
             acquired: 0,
             failed: 0,
             lost: 0,
+            dropped_bodies: 0,
             renewed: 0,
             failed_renewals: 0,
             usual: UsualHold::default(),
@@ -161,7 +164,13 @@ impl Counts {
 
     /// The age at which a hold counts as overlong, if the typical hold time is known.
     pub(crate) fn overlong_after(&self) -> Option<Duration> {
-        self.usual_hold().map(|usual| (usual * OVERLONG_FACTOR).max(SHORTEST_OVERLONG))
+        if self.usual.holds < MIN_SAMPLES {
+            return None;
+        }
+        // In nanoseconds, which is faster than with `Duration`: each call comes here.
+        let after = self.usual.mean.saturating_mul(OVERLONG_FACTOR);
+        let is_long = after > nanos(SHORTEST_OVERLONG);
+        Some(if is_long { Duration::from_nanos(after) } else { SHORTEST_OVERLONG })
     }
 }
 
@@ -197,7 +206,7 @@ const MAX_NAMES: usize = 1000;
 const MIN_SAMPLES: u8 = 10;
 
 /// A hold is overlong after this multiple of the typical hold time.
-const OVERLONG_FACTOR: u32 = 10;
+const OVERLONG_FACTOR: u64 = 10;
 
 /// The minimum age of an overlong hold. Later than the first renewal of the default lease, so that
 /// no earlier check is needed.

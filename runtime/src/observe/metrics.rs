@@ -43,6 +43,11 @@ pub(super) fn lost(name: &Name, cause: &'static str) {
     count(LOST, &labels(name, "cause", cause), 1);
 }
 
+/// Counts a body that its caller dropped half-way.
+pub(super) fn body_dropped(name: &Name) {
+    count(DROPPED_BODIES, &[("lock", name.clone())], 1);
+}
+
 /// Counts the confirmed and failed renewals since the last report.
 pub(super) fn renewals(name: &Name, renewed: u64, failed: u64) {
     count(RENEWALS, &labels(name, "outcome", "renewed"), renewed);
@@ -74,6 +79,7 @@ pub(super) fn touch(name: &Name) {
     for cause in CAUSES_OF_LOSS {
         count(LOST, &labels(name, "cause", cause), 0);
     }
+    count(DROPPED_BODIES, &[("lock", name.clone())], 0);
 }
 
 /// Like [`touch`], for the counters without a name.
@@ -89,6 +95,7 @@ pub(crate) fn describe() {
     describe_time(WAIT, "How long calls waited that got their lock");
     describe_time(HOLD, "How long calls had their lock");
     describe_count(LOST, "Locks that ended before the work under them, by cause");
+    describe_count(DROPPED_BODIES, "Bodies that their callers dropped half-way");
     describe_count(FAILED_RELEASES, "Releases without an answer, or of a lock that was gone");
     describe_count(RENEWALS, "Renewals of held locks, by whether the store confirmed them");
     describe_gauge(HELD, "Locks that are held now");
@@ -102,6 +109,7 @@ fn labels(name: &Name, label: &'static str, word: &'static str) -> [(&'static st
 }
 
 const ACQUIRES: &str = "distlock_acquires_total";
+const DROPPED_BODIES: &str = "distlock_dropped_bodies_total";
 const FAILED_RELEASES: &str = "distlock_failed_releases_total";
 const HELD: &str = "distlock_held";
 const HOLD: &str = "distlock_hold_seconds";

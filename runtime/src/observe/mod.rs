@@ -11,6 +11,7 @@ mod burst;
 #[path = "no_burst.rs"]
 mod burst;
 pub(crate) mod by_name;
+pub(crate) mod caller_span;
 #[cfg(feature = "metrics")]
 pub(crate) mod metrics;
 #[cfg(not(feature = "metrics"))]

@@ -3,7 +3,6 @@
 #[cfg(feature = "tracing")]
 use std::time::Duration;
 
-#[cfg(feature = "tracing")]
 use super::name::Name;
 
 #[cfg(feature = "tracing")]
@@ -20,5 +19,7 @@ pub(super) fn held(_: &Name, _: Duration) {}
 
 #[cfg(feature = "tracing")]
 pub(super) fn lost(_: &Name, _: &'static str) {}
+
+pub(super) fn body_dropped(_: &Name) {}
 
 pub(super) fn release_failed(_: &'static str) {}

@@ -1,4 +1,4 @@
-//! The library's log messages. Only this file and `spans.rs` use `tracing`.
+//! The library's log messages. Only this file and those for spans use `tracing`.
 //!
 //! Nothing here is called under a mutex: a subscriber is user code. Field names begin with
 //! `distlock.`, so that they do not hide the user's own. Contention is never logged as a warning.
@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::burst::Burst;
 use super::metrics;
+use super::name::Name;
 #[cfg(feature = "tracing")]
 use super::spans;
 use crate::backend::{Lock, StoreError, StoreWarning};
@@ -52,6 +53,23 @@ pub(crate) fn ended(lock: &Lock, end: End) {
             WARN,
             "lock lost",
             "distlock.reason" = text,
+            "distlock.key" = lock.key,
+            "distlock.owner" = lock.owner
+        );
+    }
+}
+
+/// A caller dropped a body half-way, which makes `count` of them for `name` in its client.
+pub(crate) fn body_dropped(name: &Name, lock: &Lock, count: u64) {
+    metrics::body_dropped(name);
+    if count == 1 {
+        event!(
+            WARN,
+            "a locked body was dropped half-way, as by a client that hangs up or a timeout: what it has \
+             sent may take effect after the next holder has begun; to let it end, put FinishLayer around \
+             the routes or distlock::finish around the call, with timeouts outside of it. Further drops \
+             under this lock name are only counted",
+            "distlock.lock" = name,
             "distlock.key" = lock.key,
             "distlock.owner" = lock.owner
         );

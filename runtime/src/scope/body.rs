@@ -1,6 +1,7 @@
 //! Bodies that run under locks: each is polled only while its locks are valid.
 
 use std::future::Future;
+use std::mem;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -10,33 +11,104 @@ use smallvec::SmallVec;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-use super::{Frame, Frames, Inside, nearest};
+use super::{Frame, Frames, Inside, begun, nearest};
 use crate::error::LockError;
+use crate::lease::Ended;
+use crate::options::OnLost;
 use crate::scope;
 
-/// The frame in which a body runs, and which of the locks around it end it when they are lost.
+/// The frame in which a body runs, and which of the locks around it are the body's own.
 #[derive(Debug)]
 pub(crate) struct BodyScope {
     frame: Option<Arc<Frame>>,
+    /// How many of the nearest frames the body needs in order to begin.
+    needed: usize,
     /// How many of the nearest frames end the body when their lock is lost.
     checked: usize,
+    /// How many of the nearest frames report it if the body is dropped half-way.
+    reporting: usize,
+    progress: Progress,
     watch: Watch,
 }
 
+/// How far a body has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Progress {
+    NotBegun,
+    /// Its last poll has not returned `Pending`: it runs, has ended, has panicked or was stopped.
+    Polled,
+    /// It waits at an `.await`, so a drop ends it half-way.
+    Pending,
+}
+
 impl BodyScope {
-    /// The scope of a body in `frame` that ends with any of the `checked` nearest frames.
-    pub(crate) fn new(frame: Option<Arc<Frame>>, checked: usize) -> Self {
-        Self { frame, checked, watch: Watch::default() }
+    /// The scope of a call's body in `frame`, under the locks of the nearest `keys` frames.
+    pub(crate) fn of_call(frame: Option<Arc<Frame>>, keys: usize, on_lost: OnLost) -> Self {
+        let (checked, watch) = (checked(keys, on_lost), Watch::default());
+        Self { frame, needed: keys, checked, reporting: keys, progress: Progress::NotBegun, watch }
     }
 
-    /// See [`enter`].
-    pub(crate) fn enter(&mut self) -> Result<Inside<'_>, LockError> {
-        enter(&mut self.frame, self.checked)
+    /// The scope of a task that runs beside the body in `frame`, under all its locks.
+    pub(crate) fn of_task(frame: Option<Arc<Frame>>, on_lost: OnLost) -> Self {
+        let mut scope = Self::of_call(frame, usize::MAX, on_lost);
+        scope.reporting = 0;
+        scope
+    }
+
+    /// See [`begin`] for the first poll, and [`enter`] for the others.
+    fn enter(&mut self) -> Result<Inside<'_>, LockError> {
+        if mem::replace(&mut self.progress, Progress::Polled) != Progress::NotBegun {
+            return enter(&mut self.frame, self.checked);
+        }
+        if self.frame.is_some() && self.needed > 0 {
+            begin(nearest(self.frame.as_ref(), self.needed))?;
+        }
+        Ok(scope::enter(&mut self.frame))
     }
 
     /// Registers the task of a pending body to be woken when a lock ends.
-    pub(crate) fn watch(&mut self, cx: &mut Context<'_>) {
+    fn watch(&mut self, cx: &mut Context<'_>) {
+        self.progress = Progress::Pending;
         self.watch.poll(nearest(self.frame.as_ref(), self.checked), cx);
+    }
+}
+
+impl Drop for BodyScope {
+    fn drop(&mut self) {
+        if self.progress == Progress::Pending {
+            report_drop(self.frame.as_ref(), self.reporting);
+        }
+    }
+}
+
+/// The check before a body begins, by any entrance and whatever its `on_lost`: fails if the lock of
+/// one of `frames` has ended. The process may have been frozen since the grant.
+#[inline]
+pub(crate) fn begin(frames: Frames<'_>) -> Result<(), LockError> {
+    if let Some(error) = first_over(frames) {
+        return Err(error);
+    }
+    begun::note();
+    Ok(())
+}
+
+/// How many of a body's `keys` end it when they are lost: all, unless that is only signalled.
+pub(crate) fn checked(keys: usize, on_lost: OnLost) -> usize {
+    match on_lost {
+        OnLost::Cancel => keys,
+        OnLost::Signal => 0,
+    }
+}
+
+/// Reports that a body was dropped half-way, under the locks of the nearest `keys` frames.
+#[cold]
+pub(crate) fn report_drop(frame: Option<&Arc<Frame>>, keys: usize) {
+    // Then it was not the caller's doing, and the loss has its own report.
+    let is_stopped = nearest(frame, usize::MAX).any(|frame| {
+        frame.on_lost() == OnLost::Cancel && matches!(frame.over(), Some(Ended::Lost(_)))
+    });
+    if !is_stopped {
+        nearest(frame, keys).for_each(|frame| frame.report_drop());
     }
 }
 

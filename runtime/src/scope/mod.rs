@@ -8,6 +8,7 @@
 use std::cell::RefCell;
 use std::mem;
 use std::ptr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -17,11 +18,15 @@ use crate::driver::Core;
 use crate::driver::watchdog::HoldId;
 use crate::hold::Hold;
 use crate::lease::{Ended, Lease};
+use crate::observe::telemetry;
+use crate::options::{OnLost, Settings};
 use crate::protocol::hold::End;
 use crate::util::clock::Timestamp;
 use crate::util::instance::limit_of;
 
+pub(crate) mod begun;
 pub(crate) mod body;
+pub(crate) mod finish;
 pub(crate) mod held;
 pub(crate) mod spawned;
 
@@ -38,6 +43,12 @@ pub(crate) struct Frame {
     limit: Timestamp,
     /// Lets in one nested call at a time. A shared lock lets in all of them.
     turns: Semaphore,
+    on_lost: OnLost,
+    /// Whether a drop of this frame's body is not reported: its work goes on in a task, or a nested
+    /// body has reported it.
+    ///
+    /// Relaxed, since the code that sets it runs in that body.
+    is_drop_excused: AtomicBool,
     parent: Option<Arc<Self>>,
 }
 
@@ -96,7 +107,11 @@ pub(crate) struct Inside<'a> {
 
 impl Frame {
     /// The first entry into `hold`, made inside of `parent`.
-    pub(crate) fn first(hold: &Arc<Hold>, parent: Option<Arc<Self>>) -> Arc<Self> {
+    pub(crate) fn first(
+        hold: &Arc<Hold>,
+        settings: &Settings,
+        parent: Option<Arc<Self>>,
+    ) -> Arc<Self> {
         let view = HoldView {
             core: Arc::downgrade(hold.core()),
             hold: Arc::downgrade(hold),
@@ -107,6 +122,8 @@ impl Frame {
             entered: EnteredHold::New(view),
             limit: Timestamp::NEVER,
             turns: Semaphore::new(turns(hold.lease())),
+            on_lost: settings.on_lost,
+            is_drop_excused: AtomicBool::new(false),
             parent,
         })
     }
@@ -114,14 +131,17 @@ impl Frame {
     /// One more entry into the hold of this frame, for `max_hold` at most, made inside of `parent`.
     pub(crate) fn nested(
         self: &Arc<Self>,
-        max_hold: Option<Duration>,
+        settings: &Settings,
         parent: Option<Arc<Self>>,
     ) -> Arc<Self> {
+        let max_hold = settings.max_hold();
         let limit = max_hold.map_or(Timestamp::NEVER, |max_hold| self.lease().now() + max_hold);
         Arc::new(Self {
             entered: EnteredHold::Around(Arc::clone(self)),
             limit: limit.min(self.limit),
             turns: Semaphore::new(turns(self.lease())),
+            on_lost: settings.on_lost,
+            is_drop_excused: AtomicBool::new(false),
             parent,
         })
     }
@@ -167,6 +187,36 @@ impl Frame {
     /// How long the frame's own `max_hold` lasts from now on, if it has one.
     pub(crate) fn until_limit(&self) -> Option<Duration> {
         (self.limit != Timestamp::NEVER).then(|| self.limit.since(self.lease().now()))
+    }
+
+    /// What a loss of the lock does to the body in this frame.
+    pub(crate) fn on_lost(&self) -> OnLost {
+        self.on_lost
+    }
+
+    /// Keeps [`report_drop`](Self::report_drop) from reporting.
+    pub(crate) fn excuse_drop(&self) {
+        self.is_drop_excused.store(true, Ordering::Relaxed);
+    }
+
+    /// Counts and logs that the body in this frame was dropped half-way.
+    pub(crate) fn report_drop(&self) {
+        if let EnteredHold::Around(outer) = &self.entered {
+            // A caller that leaves drops the outer body next.
+            outer.excuse_drop();
+        }
+        if self.is_drop_excused.load(Ordering::Relaxed) {
+            return;
+        }
+        let Some(core) = self.core() else { return };
+        let counted = core.change(|state| {
+            let counts = state.watchdog.counts_of(self.id())?;
+            counts.dropped_bodies += 1;
+            Some((counts.name.clone(), counts.dropped_bodies))
+        });
+        if let Some((name, count)) = counted {
+            telemetry::body_dropped(&name, self.lease().lock(), count);
+        }
     }
 
     pub(crate) fn hold(&self) -> Option<Arc<Hold>> {

@@ -57,12 +57,14 @@ impl LockScope {
 
     /// Like [`instrument`](Self::instrument); `on_lost` decides whether a loss drops the future.
     pub(crate) fn instrument_as<F: Future>(self, on_lost: OnLost, future: F) -> Instrumented<F> {
-        let checked = match on_lost {
-            OnLost::Cancel => usize::MAX,
-            OnLost::Signal => 0,
-        };
-        let body = Checked::new(future, BodyScope::new(self.frame.clone(), checked));
+        let body = Checked::new(future, BodyScope::of_task(self.frame.clone(), on_lost));
         Instrumented { body, scope: self, holds: None }
+    }
+
+    /// Notes that a task does the work of the bodies in this scope, so that dropping them is no harm.
+    #[cfg(feature = "tower")]
+    pub(crate) fn excuse_drop(&self) {
+        nearest(self.frame.as_ref(), usize::MAX).for_each(|frame| frame.excuse_drop());
     }
 }
 

@@ -86,6 +86,7 @@ fn client_says_what_its_metrics_mean() {
 
     let described = [
         ("distlock_acquires_total".to_owned(), None),
+        ("distlock_dropped_bodies_total".to_owned(), None),
         ("distlock_failed_releases_total".to_owned(), None),
         ("distlock_held".to_owned(), None),
         ("distlock_hold_seconds".to_owned(), Some(Unit::Seconds)),
@@ -252,7 +253,13 @@ async fn body_that_is_dropped_had_its_lock_until_then() {
     let call = locks.lock(lock_key!("left")).run(|_| sleep(seconds(60)));
     timeout(seconds(3), call).await.unwrap_err();
 
-    assert_eq!(book.counts(), ["distlock_acquires_total lock=left outcome=acquired 1"]);
+    assert_eq!(
+        book.counts(),
+        [
+            "distlock_acquires_total lock=left outcome=acquired 1",
+            "distlock_dropped_bodies_total lock=left 1"
+        ]
+    );
     assert_eq!(book.values("distlock_hold_seconds lock=left"), [3.0]);
 }
 

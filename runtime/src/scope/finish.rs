@@ -1,0 +1,180 @@
+//! Lets work that has begun under a lock run to its end, though its caller drops it.
+
+use std::fmt;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use tokio::runtime::Handle;
+
+use super::begun::Lookout;
+use super::body::Watch;
+use super::{Frame, nearest};
+use crate::hold::Hold;
+use crate::observe::caller_span::CallerSpan;
+use crate::options::OnLost;
+use crate::scope;
+use crate::util::task::{self, Work};
+
+/// Lets `future` run to its end once it has got a lock, even if its caller drops it. For routes and
+/// gRPC services, [`FinishLayer`](crate::layer::FinishLayer) does the same.
+///
+/// A body that is dropped releases its lock, but a statement that it has sent is not recalled: it
+/// may commit after the next holder has read. So put this between a locked call and whatever may
+/// drop it, such as a timeout or a `select!`.
+///
+/// `future` is polled in place. It has got a lock as soon as a locked body has begun in it, or a
+/// guard was returned in it with all its keys. It has one from the start if it is polled inside a
+/// locked body, whose locks then last until it ends, as with [`LockScope`](crate::LockScope). A
+/// lost lock, `max_hold` and `shutdown` end a body as they always do.
+///
+/// # Cancel safety
+///
+/// Dropping the result before `future` has got a lock cancels it. Afterwards the drop moves it to a
+/// task, on the runtime and in the `tracing` span of its last poll, and its output is discarded.
+///
+/// The task has no task-locals that were set around this call, such as the client of
+/// [`scope_default`](crate::LockClient::scope_default): set them inside `future`. A timeout inside
+/// `future` still drops what it wraps.
+///
+/// # Examples
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
+/// use std::time::Duration;
+///
+/// use distlock::{LockClient, LockKey};
+/// use tokio::time::{sleep, timeout};
+///
+/// let locks = LockClient::in_memory();
+/// let stock = || locks.lock(LockKey::literal("stock:lock:7"));
+/// let sale = stock().run(|_held| sleep(Duration::from_secs(60)));
+///
+/// let in_time = timeout(Duration::from_millis(10), distlock::finish(sale)).await;
+///
+/// assert!(in_time.is_err());
+/// assert!(stock().try_acquire().await?.is_none(), "the sale goes on under its lock");
+/// # Ok(())
+/// # }
+/// ```
+pub fn finish<F: Future + Send + 'static>(future: F) -> Finish<F> {
+    let into_work = |future: Pin<Box<F>>| -> Work { Box::pin(async { drop(future.await) }) };
+    Finish { future: Some(Box::pin(future)), into_work, last_poll: None }
+}
+
+/// The future of [`finish`].
+#[must_use = "futures do nothing unless polled"]
+pub struct Finish<F> {
+    /// `None` once it has ended or panicked.
+    future: Option<Pin<Box<F>>>,
+    /// Spares `Drop` the bounds of a task, which every type that contains this would have to repeat.
+    into_work: fn(Pin<Box<F>>) -> Work,
+    /// `None` until the future has got a lock.
+    last_poll: Option<Surroundings>,
+}
+
+/// What was around a poll. None of it need be around the drop.
+struct Surroundings {
+    runtime: Option<Handle>,
+    span: CallerSpan,
+    frame: Option<Arc<Frame>>,
+}
+
+/// A dropped future in its task, under the locks that were around it.
+struct Moved {
+    // Before the holds, so that it is dropped before they are released.
+    work: Work,
+    frame: Option<Arc<Frame>>,
+    /// The frames whose end stops the work.
+    stops: Vec<(Arc<Frame>, Watch)>,
+    holds: Vec<Arc<Hold>>,
+}
+
+impl<F: Future> Future for Finish<F> {
+    type Output = F::Output;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+        let this = self.get_mut();
+        // Taken out, so that a panic drops it: it must never be polled again.
+        let Some(mut future) = this.future.take() else { return Poll::Pending };
+        let lookout = Lookout::new();
+        let polled = future.as_mut().poll(cx);
+        let has_begun = lookout.end();
+        if polled.is_ready() {
+            this.last_poll = None;
+            return polled;
+        }
+        this.future = Some(future);
+        let frame = scope::current();
+        if has_begun || frame.is_some() || this.last_poll.is_some() {
+            let (runtime, span) = (Handle::try_current().ok(), CallerSpan::current());
+            this.last_poll = Some(Surroundings { runtime, span, frame });
+        }
+        Poll::Pending
+    }
+}
+
+impl<F> Drop for Finish<F> {
+    fn drop(&mut self) {
+        if let (Some(future), Some(last_poll)) = (self.future.take(), self.last_poll.take()) {
+            last_poll.spawn((self.into_work)(future));
+        }
+    }
+}
+
+impl<F> fmt::Debug for Finish<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Finish").finish_non_exhaustive()
+    }
+}
+
+impl Surroundings {
+    /// Moves `work` to a task. Drops it here if a lock around it has ended.
+    fn spawn(self, work: Work) {
+        let Self { runtime: Some(runtime), span, frame } = self else { return };
+        if frame.as_ref().is_some_and(|innermost| innermost.hold().is_none()) {
+            return;
+        }
+        let mut moved = Moved { work, frame, stops: Vec::new(), holds: Vec::new() };
+        // The holds are taken now: the call around this one releases them right after the drop.
+        for frame in nearest(moved.frame.as_ref(), usize::MAX) {
+            // A guard may outlive the lock that it was acquired in.
+            let Some(hold) = frame.hold() else { continue };
+            moved.holds.push(hold);
+            if frame.on_lost() == OnLost::Cancel {
+                moved.stops.push((Arc::clone(frame), Watch::default()));
+            }
+        }
+        if !moved.is_stopped() {
+            nearest(moved.frame.as_ref(), usize::MAX).for_each(|frame| frame.excuse_drop());
+            task::spawn_on(&runtime, Box::pin(span.around(moved)));
+        }
+    }
+}
+
+impl Moved {
+    fn is_stopped(&self) -> bool {
+        self.stops.iter().any(|(frame, _)| frame.over().is_some())
+    }
+}
+
+impl Future for Moved {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        let this = self.get_mut();
+        if this.is_stopped() {
+            return Poll::Ready(());
+        }
+        let inside = scope::enter(&mut this.frame);
+        let polled = this.work.as_mut().poll(cx);
+        drop(inside);
+        if polled.is_pending() {
+            for (frame, watch) in &mut this.stops {
+                watch.poll(nearest(Some(frame), 1), cx);
+            }
+        }
+        polled
+    }
+}
