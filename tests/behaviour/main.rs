@@ -82,6 +82,7 @@ mod common;
 mod connecting;
 mod etcd;
 mod fencing;
+mod fencing_several;
 #[cfg(target_os = "linux")]
 mod file;
 mod finishing;

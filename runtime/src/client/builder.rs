@@ -385,8 +385,7 @@ impl LockClientBuilder {
         let backend = super::backend::leaving_free(backend, store, self.tuning.leave_free)?;
         let instance = self.instance.as_deref().map_or_else(Instance::of_process, Instance::named);
         Ok(LockClient(Arc::new(Handle {
-            core: Core::new(backend, instance, self.tuning),
-            namespace: self.namespace.map(Into::into),
+            core: Core::new(backend, instance, self.namespace.map(Into::into), self.tuning),
             defaults,
             max_key_bytes: self.max_key_bytes,
         })))
@@ -463,8 +462,7 @@ impl LockClientBuilder {
 pub(super) fn on(backend: Arc<dyn Backend>) -> LockClient {
     let defaults = LockClientBuilder::new();
     LockClient(Arc::new(Handle {
-        core: Core::new(backend, Instance::of_process(), defaults.tuning),
-        namespace: None,
+        core: Core::new(backend, Instance::of_process(), None, defaults.tuning),
         defaults: Settings::DEFAULT,
         max_key_bytes: defaults.max_key_bytes,
     }))

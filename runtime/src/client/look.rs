@@ -94,7 +94,7 @@ impl LockClient {
     /// # }
     /// ```
     pub fn locks(&self, prefix: &str) -> LockPages {
-        let prefix = match &self.0.namespace {
+        let prefix = match &self.0.core.namespace {
             Some(namespace) => format!("{namespace}:{prefix}").into(),
             None => prefix.into(),
         };

@@ -60,7 +60,6 @@ pub struct LockClient(Arc<Handle>);
 
 struct Handle {
     core: Arc<Core>,
-    namespace: Option<Arc<str>>,
     defaults: Settings,
     max_key_bytes: usize,
 }
@@ -300,7 +299,7 @@ impl LockClient {
 
     /// Validates `key` and returns its full text, namespace included.
     fn stored_text(&self, key: LockKey) -> Result<Arc<str>, LockError> {
-        let stored = key.into_stored(self.0.namespace.as_deref(), self.0.max_key_bytes);
+        let stored = key.into_stored(self.0.core.namespace.as_deref(), self.0.max_key_bytes);
         stored.map(|(text, _)| text.into()).map_err(|unusable| unusable.error)
     }
 }
@@ -309,7 +308,7 @@ impl fmt::Debug for LockClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LockClient")
             .field("core", &self.0.core)
-            .field("namespace", &self.0.namespace)
+            .field("namespace", &self.0.core.namespace)
             .field("defaults", &self.0.defaults)
             .finish_non_exhaustive()
     }

@@ -324,7 +324,8 @@ fn named(
     key: LockKey,
 ) -> Result<(NamedKey, Option<Box<Extras>>), UnusableKey> {
     let name = Name::of(&key);
-    let (text, extras) = key.into_stored(client.0.namespace.as_deref(), client.0.max_key_bytes)?;
+    let (text, extras) =
+        key.into_stored(client.0.core.namespace.as_deref(), client.0.max_key_bytes)?;
     let capacity = extras.as_ref().map_or(Capacity::ONE, |extras| extras.options.capacity());
     Ok((NamedKey { text, name, capacity }, extras))
 }

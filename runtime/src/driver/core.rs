@@ -41,6 +41,8 @@ pub(crate) struct Core {
     holds_end: HoldsEnd,
     shortest_lease: Duration,
     pub(crate) instance: Instance,
+    /// What the client puts before every key.
+    pub(crate) namespace: Option<Arc<str>>,
     tuning: Tuning,
     state: Mutex<State>,
     pub(crate) health: StoreHealth,
@@ -80,7 +82,12 @@ pub(crate) struct StateGuard<'a> {
 }
 
 impl Core {
-    pub(crate) fn new(backend: Arc<dyn Backend>, instance: Instance, tuning: Tuning) -> Arc<Self> {
+    pub(crate) fn new(
+        backend: Arc<dyn Backend>,
+        instance: Instance,
+        namespace: Option<Arc<str>>,
+        tuning: Tuning,
+    ) -> Arc<Self> {
         let (clock, driver_home, holds_end) =
             (backend.clock(), backend.driver_home(), backend.holds_end());
         let process = Process { clock, instance: instance.clone() };
@@ -95,6 +102,7 @@ impl Core {
             tuning,
             state: Mutex::new(state),
             instance,
+            namespace,
             health: StoreHealth::default(),
             recent: Recent::new(clock),
             wake: Notify::new(),

@@ -9,9 +9,10 @@ use std::time::Duration;
 use super::body::{Watch, first_over};
 use super::{Frame, Frames, nearest};
 use crate::driver::Core;
-use crate::error::LockError;
+use crate::error::{LockError, LockErrorKind};
 use crate::fencing::FencingToken;
 use crate::hold::refusal;
+use crate::key::{IntoLockKey, LockKey};
 use crate::lease::Ended;
 use crate::observe::telemetry;
 use crate::options::LockOptions;
@@ -144,7 +145,8 @@ impl HeldLock {
 
     /// The fencing token of this hold, which nested calls share. The first call requests it from
     /// the store, unless the lock was taken with [`fencing`](crate::LockOptions::fencing). With
-    /// several keys, it is the token of [`key`](Self::key).
+    /// several keys, it is the token of [`key`](Self::key);
+    /// [`fencing_token_of`](Self::fencing_token_of) gives that of each.
     ///
     /// # Cancel safety
     ///
@@ -157,6 +159,34 @@ impl HeldLock {
     /// - `Backend`: the store did not answer.
     pub async fn fencing_token(&self) -> Result<FencingToken, LockError> {
         self.first().fencing_token().await.map(FencingToken::new)
+    }
+
+    /// The [fencing token](Self::fencing_token) of `key`, for a call with several keys. Pass the key
+    /// as it was passed to the call, without the client's namespace.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: at worst a number is skipped.
+    ///
+    /// # Errors
+    ///
+    /// As [`fencing_token`](Self::fencing_token), and `InvalidKey` if the call did not lock `key`.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
+    /// use distlock::{LockClient, LockKey};
+    ///
+    /// let locks = LockClient::in_memory();
+    /// let keys = [LockKey::literal("stock:lock:7"), LockKey::literal("stock:lock:8")];
+    /// let guard = locks.lock_all(keys.clone()).acquire().await?;
+    /// for key in &keys {
+    ///     println!("the row of {key} gets the token {}", guard.fencing_token_of(key).await?);
+    /// }
+    /// # guard.release().await
+    /// # }
+    /// ```
+    pub async fn fencing_token_of(&self, key: impl IntoLockKey) -> Result<FencingToken, LockError> {
+        self.frame_of(key.into_lock_key())?.fencing_token().await.map(FencingToken::new)
     }
 
     /// The key as stored, namespace included. With several keys, the first in byte order.
@@ -190,6 +220,20 @@ impl HeldLock {
         self.block_on(|held| async move { held.fencing_token().await })
     }
 
+    /// [`fencing_token_of`](Self::fencing_token_of), blocking the calling thread.
+    ///
+    /// # Errors
+    ///
+    /// As [`fencing_token_of`](Self::fencing_token_of).
+    #[cfg(feature = "blocking")]
+    pub fn blocking_fencing_token_of(
+        &self,
+        key: impl IntoLockKey,
+    ) -> Result<FencingToken, LockError> {
+        let key = key.into_lock_key();
+        self.block_on(|held| async move { held.fencing_token_of(key).await })
+    }
+
     /// [`extend`](Self::extend), blocking the calling thread.
     ///
     /// # Errors
@@ -206,8 +250,23 @@ impl HeldLock {
         T: Send + 'static,
         F: Future<Output = Result<T, LockError>> + Send + 'static,
     {
-        let core = self.frame.core().ok_or_else(|| self.first().error(Ended::Released))?;
-        core.block_on(call(self.clone()))?
+        self.core()?.block_on(call(self.clone()))?
+    }
+
+    fn core(&self) -> Result<Arc<Core>, LockError> {
+        self.frame.core().ok_or_else(|| self.first().error(Ended::Released))
+    }
+
+    /// The entry into the hold of `key`, which lacks the namespace.
+    fn frame_of(&self, key: LockKey) -> Result<&Arc<Frame>, LockError> {
+        let stored = key.into_stored(self.core()?.namespace.as_deref(), usize::MAX);
+        let (key, _) = stored.map_err(|unusable| unusable.error)?;
+        self.frames().find(|frame| **frame.lease().key() == *key).ok_or_else(|| {
+            let text = format!(
+                "{key:?} is not among the keys of this call, so it has no fencing token here"
+            );
+            LockError::new(LockErrorKind::InvalidKey, text)
+        })
     }
 
     /// The entries into the holds, the innermost one first.
