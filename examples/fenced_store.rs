@@ -3,11 +3,12 @@
 //! A process reads the stock under its lock and is frozen in the middle of that poll, for longer
 //! than the lease. A second process gets the lock and sells. Then the first resumes. Nothing can
 //! stop it before its next await, so it writes a value computed from stale stock. The example runs
-//! twice: with a plain row, which loses the second process's sale, and with a row that keeps the
-//! highest fencing token it has seen:
+//! twice: with a plain row, which loses the second process's sale, and with a row that each holder
+//! stamps with its fencing token before it reads:
 //!
 //! ```sql
-//! UPDATE stock SET items = ?1, fence = ?2 WHERE sku_id = ?3 AND fence <= ?2
+//! UPDATE stock SET fence = ?2 WHERE sku_id = ?1 AND fence <= ?2 RETURNING items;
+//! UPDATE stock SET items = ?3 WHERE sku_id = ?1 AND fence = ?2;
 //! ```
 //!
 //! ```sh
@@ -31,7 +32,7 @@ use std::time::Duration;
 use std::{env, thread};
 
 use distlock::{FencingToken, LockClient, distributed_lock};
-use rusqlite::{Connection, params};
+use rusqlite::{Connection, OptionalExtension};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -68,7 +69,7 @@ fn main() -> ExitCode {
 /// How a sale is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Write {
-    /// Writes only if the row has not seen a higher token.
+    /// Stamps the row before the read, and writes only if the stamp is still there.
     Fenced,
     /// Writes unconditionally.
     Plain,
@@ -172,18 +173,26 @@ async fn sell(
     let token = held.fencing_token().await?;
     // From here to the end there is no await: this is one poll.
     let database = open(file)?;
-    let items = items(&database)?;
+    let fence = token.as_i64();
+    let stamp = "UPDATE stock SET fence = ?2 WHERE sku_id = ?1 AND fence <= ?2 RETURNING items";
+    let read = match write {
+        Write::Fenced => database.query_row(stamp, [sku_id, fence], |row| row.get(0)).optional()?,
+        Write::Plain => Some(items(&database)?),
+    };
+    // If a statement changes no row, a later holder has stamped it.
+    let Some(items) = read else { return Ok((token, false)) };
     println!("{name}: has the lock with token {token}, and reads {items} items");
     thread::sleep(work);
-    let sql = match write {
-        Write::Fenced => {
-            "UPDATE stock SET items = ?1, fence = ?2 WHERE sku_id = ?3 AND fence <= ?2"
+    let rows = match write {
+        Write::Fenced => database.execute(
+            "UPDATE stock SET items = ?3 WHERE sku_id = ?1 AND fence = ?2",
+            [sku_id, fence, items - 1],
+        ),
+        Write::Plain => {
+            database.execute("UPDATE stock SET items = ?2 WHERE sku_id = ?1", [sku_id, items - 1])
         }
-        Write::Plain => "UPDATE stock SET items = ?1, fence = ?2 WHERE sku_id = ?3",
     };
-    let rows = database.execute(sql, params![items - 1, token.as_i64(), sku_id])?;
-    // If no row changed, a later holder has already written a higher token.
-    Ok((token, rows == 1))
+    Ok((token, rows? == 1))
 }
 
 fn open(file: &Path) -> rusqlite::Result<Connection> {

@@ -64,20 +64,24 @@ async fn row_lock(database: &mut Client, sku_id: i64) -> Result<Sale> {
     Ok(Sale::Sold)
 }
 
-/// One caller at a time, for work that no transaction covers, such as a payment, a file or a call
-/// to another service. The caller occupies no connection while it waits or works. The fencing token
-/// rejects the write of a holder that was frozen and lost its lock.
+/// One caller at a time, for work that no transaction covers, such as a file or a call to another
+/// service. The caller occupies no connection while it waits or works. The row learns the fencing
+/// token before it is read, and from then on rejects the write of an earlier holder.
 #[distributed_lock(key = "stock:lock:<sku_id>", wait = "30s", fencing = true, guard = held)]
 async fn distributed(database: &Client, sku_id: i64) -> Result<Sale> {
-    let fence = held.fencing_token().await?.as_i64();
-    let sql = "SELECT items FROM distlock_example.stock WHERE sku_id = $1";
-    let items: i64 = database.query_typed_one(sql, &numbers(&[sku_id])).await?.get(0);
+    let token = held.fencing_token().await?.as_i64();
+    let sql = "UPDATE distlock_example.stock SET fence = $2 WHERE sku_id = $1 AND fence <= $2 \
+               RETURNING items";
+    let Some(row) = database.query_typed_opt(sql, &numbers(&[sku_id, token])).await? else {
+        return Ok(Sale::Repeat);
+    };
+    let items: i64 = row.get(0);
     if items == 0 {
         return Ok(Sale::SoldOut);
     }
     work().await;
-    let sql = "UPDATE distlock_example.stock SET items = $2, fence = $3 WHERE sku_id = $1 AND fence <= $3";
-    let rows = database.execute_typed(sql, &numbers(&[sku_id, items - 1, fence])).await?;
+    let sql = "UPDATE distlock_example.stock SET items = $3 WHERE sku_id = $1 AND fence = $2";
+    let rows = database.execute_typed(sql, &numbers(&[sku_id, token, items - 1])).await?;
     Ok(if rows == 1 { Sale::Sold } else { Sale::Repeat })
 }
 
