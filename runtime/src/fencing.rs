@@ -7,15 +7,17 @@ use std::fmt;
 
 /// A fencing token: higher than every token of the same key that was issued in an earlier hold.
 ///
-/// No lock can stop a process that was frozen inside one poll from finishing that poll's write
-/// after somebody else got the lock. The storage can, if every write carries the holder's token and
-/// the storage rejects any token lower than one it has seen:
+/// No lock can stop a write that arrives after somebody else got the lock, such as that of a
+/// process that was frozen. The storage can, if each holder stamps the row with its token **before
+/// it reads**, and writes only while the row has that stamp:
 ///
 /// ```sql
-/// UPDATE stock SET items = $1, fence = $2 WHERE sku_id = $3 AND fence <= $2
+/// UPDATE stock SET fence = $2 WHERE sku_id = $1 AND fence <= $2 RETURNING items;
+/// UPDATE stock SET items = $3 WHERE sku_id = $1 AND fence = $2;
 /// ```
 ///
-/// A write that changes no row came from a stale holder. `examples/fenced_store.rs` shows it happen.
+/// If either changes no row, a later holder was there, and the work is not done. See [the
+/// rules](crate::guide::fencing), with the form for MySQL, and [the recipes](crate::guide::recipes).
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {

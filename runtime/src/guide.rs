@@ -137,6 +137,13 @@ pub mod options {}
 #[cfg_attr(any(not(doctest), feature = "postgres"), doc = include_str!("../docs/postgres.md"))]
 pub mod postgres {}
 
+/// Code to paste for stock, a cart, a cache and a payment, and the faults that each survives.
+///
+// No doctests: `tests/recipes` runs this code, with sqlx and real servers.
+#[doc = include_str!("links.md")]
+#[cfg_attr(not(doctest), doc = include_str!("../docs/recipes.md"))]
+pub mod recipes {}
+
 /// Ending a program without leaving locks behind.
 ///
 #[doc = include_str!("links.md")]
