@@ -12,11 +12,14 @@
 
 use std::env;
 use std::error::Error;
+use std::future::poll_fn;
+use std::mem;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::body::Body;
-use axum::extract::Path;
+use axum::extract::{Path, State};
 use axum::routing::post;
 use distlock::layer::{FinishLayer, Hold, LockLayer};
 use distlock::{LockClient, lock_key};
@@ -29,6 +32,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let plain = app(None);
     println!("{:<44} {:>9} {:>9} {:>9}", "one after the other", "median", "p90", "p99");
     row("handler alone", &times(MEMORY_CALLS, |number| ask(&plain, number)).await);
+    let covered = app(None).layer(FinishLayer::new());
+    row("FinishLayer, no lock", &times(MEMORY_CALLS, |number| ask(&covered, number)).await);
     let off = LockLayer::new(&LockClient::in_memory(), TEMPLATE).enabled(false);
     let off = app(Some(off));
     row("layer, switched off", &times(MEMORY_CALLS, |number| ask(&off, number)).await);
@@ -64,7 +69,10 @@ async fn measure(store: &str, locks: &LockClient, calls: usize) {
             "layer until the body's end",
             app(Some(LockLayer::new(locks, TEMPLATE).hold(Hold::UntilBodyEnd))),
         ),
-        ("layer and FinishLayer", finishing(locks)),
+        ("FinishLayer around the layer", layered(locks).layer(FinishLayer::new())),
+        ("FinishLayer inside the layer", finishing(locks)),
+        ("lock in the handler", locking(locks)),
+        ("FinishLayer around that handler", locking(locks).layer(FinishLayer::new())),
     ];
     for (what, app) in apps {
         row(&format!("{what}, {store}"), &times(calls, |number| ask(&app, number)).await);
@@ -96,6 +104,22 @@ fn app(layer: Option<LockLayer>) -> Router {
 
 fn layered(locks: &LockClient) -> Router {
     app(Some(LockLayer::new(locks, TEMPLATE)))
+}
+
+/// Its handler takes the lock, and is pending once under it, like one that asks a database.
+fn locking(locks: &LockClient) -> Router {
+    let handler = async |State(locks): State<LockClient>, Path(sku_id): Path<u64>| {
+        let mut is_first = true;
+        let pending_once = poll_fn(move |cx| {
+            if !mem::take(&mut is_first) {
+                return Poll::Ready(sku_id.to_string());
+            }
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        });
+        locks.lock(lock_key!("bench:<sku_id>")).run(|_held| pending_once).await
+    };
+    Router::new().route("/skus/{sku_id}", post(handler)).with_state(locks.clone())
 }
 
 fn finishing(locks: &LockClient) -> Router {
