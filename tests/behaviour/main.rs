@@ -99,6 +99,7 @@ mod mysql;
 mod network;
 mod no_body_without_lock;
 mod other_programs;
+mod passed_on;
 mod postgres;
 mod processes;
 mod program_end;

@@ -19,19 +19,27 @@ pub(crate) struct Granted {
     /// Until this time, an earlier unanswered request for this owner may still take effect and
     /// leave an orphaned lock. [`Timestamp::ZERO`] if there is no such request.
     pub(crate) uncertain_until: Timestamp,
+    /// Whether another hold of this process had the lock under this grant.
+    is_passed_on: bool,
 }
 
 impl Granted {
     /// A grant of `lease` that was asked for at `sent_at`, after all earlier requests were
     /// answered.
     pub(crate) fn new(sent_at: Timestamp, lease: Duration) -> Self {
-        Self { sent_at, lease: nanos(lease), uncertain_until: Timestamp::ZERO }
+        Self { sent_at, lease: nanos(lease), uncertain_until: Timestamp::ZERO, is_passed_on: false }
     }
 
     /// The grant after a renewal to `lease` that was sent at `sent_at`.
     #[must_use]
     pub(crate) fn renewed(self, sent_at: Timestamp, lease: Duration) -> Self {
         Self { uncertain_until: self.uncertain_until, ..Self::new(sent_at, lease) }
+    }
+
+    /// The grant as the next hold of this process gets it, without the store being asked.
+    #[must_use]
+    pub(crate) fn passed_on(self) -> Self {
+        Self { is_passed_on: true, ..self }
     }
 
     pub(crate) fn lease(&self) -> Duration {
@@ -135,10 +143,10 @@ impl HoldState {
             doubted_at: Timestamp::ZERO,
         };
         hold.plan_renewal(granted);
-        // An old grant was passed on by another hold in this process. Renew it soon, in case the
-        // key was deleted meanwhile. Most bodies finish earlier, and so cost no extra command.
+        // Renew a grant soon if it is old or another hold has used it, in case the key was deleted
+        // meanwhile. Most bodies finish earlier, and so cost no extra command.
         let soon = Duration::from_nanos(granted.lease / 100);
-        if now.since(granted.sent_at) > soon {
+        if granted.is_passed_on || now.since(granted.sent_at) > soon {
             hold.renew_at = hold.renew_at.min(now + soon);
         }
         hold
@@ -353,7 +361,17 @@ mod tests {
     }
 
     #[test]
-    fn lock_that_was_passed_on_is_confirmed_soon() {
+    fn lock_that_was_passed_on_is_confirmed_soon_however_young_and_only_once() {
+        let mut hold = HoldState::new(Granted::new(at(0), LEASE).passed_on(), at(3), None);
+        assert_eq!(hold.next_look(), at(103));
+
+        hold.renewed(at(103), LEASE);
+
+        assert_eq!(hold.next_look(), at(103) + LEASE / 3);
+    }
+
+    #[test]
+    fn old_grant_is_confirmed_soon() {
         let hold = HoldState::new(Granted::new(at(0), LEASE), at(1_000), None);
 
         assert_eq!(hold.next_look(), at(1_100));

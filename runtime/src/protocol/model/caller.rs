@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::bounds::{EXTENDED, Kind, LEASE};
 use super::messages::{Channel, Reply, RequestKind, Route, Sender};
 use super::process::Process;
+use super::rules::Breach;
 use super::{environment, key};
 use crate::backend::{Acquired, Lock, Released};
 use crate::options::Release as ReleaseMode;
@@ -293,7 +294,7 @@ impl Process {
         let deadline = hold.deadline();
         let granted = if *watched { hold.granted() } else { *granted };
         if valid && self.waiters.pass_on(lock, granted, now) {
-            self.passed_on = true;
+            self.passed_on = Some(lock.owner.clone());
             self.callers[at] = Caller::Gone;
             return;
         }
@@ -377,7 +378,15 @@ impl Process {
     /// Begins a hold of a granted lock, or renews a stale grant first.
     fn settle(&mut self, at: usize, lock: Lock, granted: Granted) {
         if granted.is_fresh(LEASE, self.now()) {
-            return self.begin(at, lock, granted);
+            let is_passed_on = self.passed_on.as_ref() == Some(&lock.owner);
+            self.begin(at, lock, granted);
+            if is_passed_on
+                && let Caller::Holding(Holding { hold, .. }) = &self.callers[at]
+                && hold.next_look() > self.now() + LEASE / 100
+            {
+                self.breach = Some(Breach::PassedOnUnchecked);
+            }
+            return;
         }
         self.callers[at] = Caller::Settling { lock: lock.clone(), granted };
         self.send(Route::Callers, Sender::Settling(at), lock, RequestKind::Renew(LEASE));

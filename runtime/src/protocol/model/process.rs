@@ -36,8 +36,8 @@ pub(super) struct Process {
     /// Owners that must not be used any more: a release was sent for them, or is owed.
     given_up: BTreeSet<Arc<str>>,
     pub(super) breach: Option<Breach>,
-    /// Whether a lock went from one waiter here to the next.
-    pub(super) passed_on: bool,
+    /// The owner of the last lock that went from one waiter here to the next.
+    pub(super) passed_on: Option<Arc<str>>,
     /// Whether a caller sent a postponed release in front of its own request.
     pub(super) took_postponed: bool,
 }
@@ -67,7 +67,7 @@ impl Process {
             release: bounds.release,
             given_up: BTreeSet::new(),
             breach: None,
-            passed_on: false,
+            passed_on: None,
             took_postponed: false,
         }
     }

@@ -15,6 +15,8 @@ use stateright::Property;
 pub(super) enum Breach {
     /// A hold began under an owner that was given up.
     HeldAfterRelease,
+    /// A hold that was passed on is not due for a renewal within a hundredth of its lease.
+    PassedOnUnchecked,
     /// A request other than a release was sent for an owner that was given up.
     UsedAfterRelease,
 }
@@ -34,6 +36,9 @@ pub(super) fn all() -> Vec<Property<Explored>> {
         ),
         Property::always("no hold under an owner that was given up", |_, world: &World| {
             !world.broke(Breach::HeldAfterRelease)
+        }),
+        Property::always("a lock that is passed on is soon confirmed", |_, world: &World| {
+            !world.broke(Breach::PassedOnUnchecked)
         }),
         Property::always("no lock in the store that nobody will free", |_, world: &World| {
             world.holder_is_known()
@@ -65,7 +70,7 @@ pub(super) fn all() -> Vec<Property<Explored>> {
             let [kind, _] = explored.0.kinds;
             explored.0.callers[0] < 2
                 || kind != Kind::Exclusive
-                || world.processes.iter().any(|process| process.passed_on)
+                || world.processes.iter().any(|process| process.passed_on.is_some())
         }),
         Property::sometimes(
             "a postponed release goes with the next try",

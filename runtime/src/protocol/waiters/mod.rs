@@ -300,7 +300,7 @@ impl<E: Environment> Waiters<E> {
         let turn = state.turn_of(&lock.owner).and_then(|turn| turn.pass(now, context.hand_off));
         let Some(turn) = turn else { return false };
         let owner = Arc::clone(&lock.owner);
-        let offer = Offer::new(owner, granted, turn, now, context.pace.claim);
+        let offer = Offer::new(owner, granted.passed_on(), turn, now, context.pace.claim);
         if !offer.stands(now) {
             return false;
         }
