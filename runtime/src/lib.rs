@@ -76,6 +76,9 @@ pub use client::{
 };
 pub use error::{LockError, LockErrorKind};
 pub use fencing::FencingToken;
+// A released path and page address.
+#[doc(inline)]
+pub use guide::stores;
 pub use key::{IntoLockKey, LockKey};
 pub use options::{LockOptions, OnLost, Release};
 pub use scope::finish::{Finish, finish};
