@@ -6,6 +6,7 @@ mod doctor;
 mod generate;
 mod kit;
 mod look;
+mod released;
 mod run;
 mod stores;
 mod terminal;
