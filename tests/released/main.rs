@@ -2,8 +2,9 @@
 //! exclude each other, queue with each other and wake each other, in both directions.
 //!
 //! Each client is a process of its own. Those of the first release are built from its source, see
-//! `old_program`.
+//! `old_program`. Those of the second release meet today's in `every_store`.
 
+mod every_store;
 mod mixed_kinds;
 mod old_program;
 mod player;
@@ -34,7 +35,7 @@ fn child() {
 
 #[test]
 fn they_queue_and_wake_each_other_on_a_server() {
-    let server = RedisServer::start();
+    let server = RedisServer::shared();
     in_every_mix(|first, second, is_fenced| {
         let fleet = Fleet::new(Redis::Single(&server), is_fenced);
         hand_over_and_crash(&fleet, first, second);
@@ -43,7 +44,7 @@ fn they_queue_and_wake_each_other_on_a_server() {
 
 #[test]
 fn they_queue_and_wake_each_other_in_a_cluster() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::shared();
     in_every_mix(|first, second, is_fenced| {
         let fleet = Fleet::new(Redis::Cluster(&cluster), is_fenced);
         hand_over_and_crash(&fleet, first, second);
@@ -52,7 +53,7 @@ fn they_queue_and_wake_each_other_in_a_cluster() {
 
 #[test]
 fn they_pass_over_a_frozen_waiter() {
-    let server = RedisServer::start();
+    let server = RedisServer::shared();
     in_every_mix(|first, second, is_fenced| {
         pass_over(&Fleet::new(Redis::Single(&server), is_fenced), first, second);
     });
@@ -60,14 +61,14 @@ fn they_pass_over_a_frozen_waiter() {
 
 #[test]
 fn they_exclude_each_other_on_a_server() {
-    let server = RedisServer::start();
+    let server = RedisServer::shared();
     compete(&Fleet::new(Redis::Single(&server), false));
     compete(&Fleet::new(Redis::Single(&server), true));
 }
 
 #[test]
 fn they_exclude_each_other_in_a_cluster() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::shared();
     compete(&Fleet::new(Redis::Cluster(&cluster), false));
     compete(&Fleet::new(Redis::Cluster(&cluster), true));
 }
@@ -89,7 +90,7 @@ fn hand_over_and_crash(fleet: &Fleet<'_>, first: Version, second: Version) {
     fleet.witness.wait_for_word(&format!("{}: {first:?}", other.id()));
     other.tell("hold");
     fleet.wait_for_queue(1);
-    last.tell("hold");
+    last.tell("hold to die");
     fleet.wait_for_queue(2);
 
     holder.tell("release");
@@ -207,7 +208,7 @@ impl<'a> Fleet<'a> {
     }
 }
 
-fn wait(what: &str, is_so: impl Fn() -> bool) {
+fn wait(what: &str, mut is_so: impl FnMut() -> bool) {
     let start = Instant::now();
     while !is_so() {
         assert!(start.elapsed() < LIMIT, "not within {LIMIT:?}: {what}");

@@ -14,13 +14,13 @@ use crate::old_program;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn released_clients_wait_for_a_group_on_a_server() {
-    let server = RedisServer::start();
+    let server = RedisServer::shared();
     compete(&server.url()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn released_clients_wait_for_a_group_in_a_cluster() {
-    let cluster = tokio::task::spawn_blocking(Cluster::start).await.unwrap();
+    let cluster = tokio::task::spawn_blocking(Cluster::shared).await.unwrap();
     compete(&cluster.url()).await;
 }
 

@@ -20,7 +20,8 @@ pub(crate) fn play(orders: &Orders) {
     let runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = { runtime }.worker_threads(2).enable_all().build().expect("a runtime");
     let builder = LockClient::builder().url(orders.text("url")).instance(orders.text("instance"));
-    let client = runtime.block_on(builder.lease(LEASE).wait(WAIT).connect()).expect("the server");
+    let builder = builder.connect_timeout(LONG).response_timeout(LONG);
+    let client = runtime.block_on(builder.lease(LONG).wait(LONG).connect()).expect("the server");
     let player = Player {
         client,
         key: orders.text("key"),
@@ -31,10 +32,11 @@ pub(crate) fn play(orders: &Orders) {
     loop {
         match orders.next_word().as_str() {
             "try" => runtime.block_on(player.try_once()),
-            "hold" => {
+            word @ ("hold" | "hold to die") => {
+                let lease = if word == "hold" { LONG } else { LEASE };
                 let (end, ended) = oneshot::channel();
                 holding = Some(end);
-                runtime.spawn(player.clone().hold(ended));
+                runtime.spawn(player.clone().hold(lease, ended));
             }
             // Its body ends when the sender is dropped.
             "release" => drop(holding.take()),
@@ -70,8 +72,8 @@ impl Player {
     }
 
     /// Holds the lock until `ended`, with a body that reports.
-    async fn hold(self, mut ended: oneshot::Receiver<()>) {
-        let outcome = self.request().run(|held| {
+    async fn hold(self, lease: Duration, mut ended: oneshot::Receiver<()>) {
+        let outcome = self.request().lease(lease).run(|held| {
             self.reporter.body(held, async |body| {
                 while ended.try_recv() == Err(oneshot::error::TryRecvError::Empty) {
                     tokio::time::sleep(TICK).await;
@@ -110,7 +112,8 @@ pub(crate) const TASKS: u32 = 3;
 pub(crate) const ROUNDS: u32 = 15;
 
 /// How long the lock of a dead holder stands.
-pub(crate) const LEASE: Duration = Duration::from_secs(2);
-/// No player waits that long.
-const WAIT: Duration = Duration::from_secs(60);
+pub(crate) const LEASE: Duration = Duration::from_secs(3);
+/// No player waits that long, and no stall lasts that long. With a short lease, a waiter that nobody
+/// woke would look by itself when that lease ends.
+const LONG: Duration = Duration::from_secs(60);
 const TICK: Duration = Duration::from_millis(3);

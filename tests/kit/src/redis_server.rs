@@ -105,7 +105,7 @@ impl RedisServer {
     }
 
     /// For a server in a static, which is never dropped.
-    pub(crate) fn stop_at_exit(&self) {
+    pub fn stop_at_exit(&self) {
         at_exit::stop(self.child().as_ref().expect("the server runs"), "KILL", self.folder());
     }
 

@@ -68,6 +68,11 @@ impl SentinelSetup {
         setup
     }
 
+    /// For a setup in a static, which is never dropped.
+    pub fn stop_at_exit(&self) {
+        self.servers.iter().chain(&self.sentinels).for_each(RedisServer::stop_at_exit);
+    }
+
     /// The URL for a client.
     pub fn url(&self) -> String {
         match &self.options.passwords {

@@ -1,14 +1,15 @@
-//! A player of the released library.
+//! A player of the second release.
 
+extern crate distlock_f21f01e as distlock;
 // The player imports from the kit, which cannot be built with this library.
 extern crate self as testkit;
 
-mod player;
+mod store_player;
 mod support;
 
 use support::{Orders, Reporter};
 
 fn main() {
     let orders = Orders::given().expect("started by a test");
-    player::play(&orders);
+    store_player::play(&orders);
 }
