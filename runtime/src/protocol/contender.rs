@@ -398,7 +398,7 @@ impl Contender {
 }
 
 /// The longest pause between retries for a lock with several holders. A contender may be admitted
-/// as soon as those ahead of it give up, and contenders of distlock 0.1.0 do not announce that.
+/// as soon as those ahead of it give up, and those of the first release do not announce that.
 const LOOKS_AGAIN: Duration = Duration::from_secs(1);
 
 /// A TTL in a store ends up to a millisecond late.
