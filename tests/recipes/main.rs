@@ -1,0 +1,23 @@
+//! The recipes of the manual and the code of the README, run as they are printed.
+//!
+//! `printed/` has the code, and `pages` checks that the pages show exactly that. `table` runs each
+//! recipe under each fault, in two processes on Redis and PostgreSQL, and compares the outcome with
+//! the table on the page. `controls` are the wrong recipes: they show that the faults do harm.
+
+mod controls;
+mod database;
+mod instance;
+mod pages;
+mod statements;
+mod table;
+mod trial;
+
+// Written for a user's crate, so `pub`, and without this workspace's lints.
+#[allow(unreachable_pub)]
+mod printed {
+    pub mod cache;
+    pub mod cart;
+    pub mod payment;
+    pub mod service;
+    pub mod stock;
+}

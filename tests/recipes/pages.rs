@@ -1,0 +1,82 @@
+//! The pages show the code that the tests run.
+
+use std::fs;
+
+use distlock::LockKey;
+use testkit::{http, repository};
+use tower::ServiceExt;
+
+pub(crate) const RECIPES: &str = "runtime/docs/recipes.md";
+
+#[test]
+fn recipes_are_the_files_that_run() {
+    let files = [
+        include_str!("printed/service.rs"),
+        include_str!("printed/stock.rs"),
+        include_str!("printed/cart.rs"),
+        include_str!("printed/cache.rs"),
+        include_str!("printed/payment.rs"),
+    ];
+
+    assert_eq!(blocks(RECIPES, "rust"), files);
+}
+
+#[test]
+fn readmes_show_the_program_that_is_built() {
+    let program = include_str!("printed/readme.rs");
+    let without_comments = |code: &str| -> Vec<String> {
+        code.lines().map(|line| line.split(" // ").next().unwrap().to_owned()).collect()
+    };
+
+    assert_eq!(blocks("README.md", "rust"), [program]);
+    let [translated] = &blocks("README.zh-CN.md", "rust")[..] else { panic!("one program") };
+    assert_eq!(without_comments(translated), without_comments(program));
+}
+
+// Its `main` is built but not run: it names a Redis and a port that are not the test's.
+#[allow(dead_code)]
+mod readme {
+    use super::{LockKey, ServiceExt, http};
+
+    include!("printed/readme.rs");
+
+    #[tokio::test(start_paused = true)]
+    async fn both_routes_take_one_lock() {
+        let locks = LockClient::in_memory();
+        let statuses = async || {
+            let mut statuses = Vec::new();
+            for path in ["/skus/7/buy", "/skus/7/restock"] {
+                let response = locks.scope_default(app(&locks).oneshot(http::post(path))).await;
+                statuses.push(response.unwrap().status());
+            }
+            statuses
+        };
+
+        let guard = locks.lock(LockKey::literal("stock:lock:7")).acquire().await.unwrap();
+        assert_eq!(statuses().await, [423, 423]);
+        guard.release().await.unwrap();
+        assert_eq!(statuses().await, [200, 200]);
+    }
+}
+
+/// The code blocks of a page that are in this language.
+pub(crate) fn blocks(page: &str, language: &str) -> Vec<String> {
+    let (text, start) = (read(page), format!("{language}\n"));
+    let blocks = text.split("```").skip(1).step_by(2);
+    blocks.filter_map(|block| block.strip_prefix(&start)).map(str::to_owned).collect()
+}
+
+/// A cell of the table of recipes by faults.
+pub(crate) fn cell(title: &str, column: &str) -> String {
+    let text = read(RECIPES);
+    let row = |title: &str| {
+        let line = text.lines().find(|line| line.starts_with(&format!("| {title} |")));
+        line.unwrap_or_else(|| panic!("the page has no row {title}")).split('|').map(str::trim)
+    };
+    let found = row("code").zip(row(title)).find(|(heading, _)| *heading == column);
+    found.unwrap_or_else(|| panic!("the page has no column {column}")).1.to_owned()
+}
+
+fn read(page: &str) -> String {
+    fs::read_to_string(repository().join(page)).unwrap()
+}

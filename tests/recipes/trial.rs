@@ -1,0 +1,214 @@
+//! One fault at one moment: process A stands at a gate, the fault strikes it, and process B gets a
+//! request for the same thing. Each step waits for the one before, so a trial always ends alike.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::{Request, StatusCode};
+use distlock::LockKey;
+use testkit::http::{self, Answer};
+use testkit::{Data, Proxy, RedisServer, patient};
+
+use crate::database::{Cable, Database, Gate};
+use crate::instance::{Instance, LONG, Layers, Settings, until};
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Trial {
+    pub(crate) work: Work,
+    /// The prefix of a control's route; empty for the recipe.
+    pub(crate) prefix: &'static str,
+    pub(crate) layers: Layers,
+    pub(crate) fault: Fault,
+    pub(crate) moment: Moment,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Work {
+    Stock,
+    Cart,
+    Cache,
+    Payment,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fault {
+    HangUp,
+    Timeout,
+    Killed,
+    Frozen,
+    KeyDeleted,
+    RedisEmptied,
+    RedisSilent,
+    ReplyLost,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Moment {
+    /// A waits at the gate while B goes as far as it can.
+    At(Gate),
+    /// Both have read and wait before their writes. A's write goes first.
+    BothHaveRead,
+}
+
+/// A cell of the page's table. A worse outcome is greater.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Outcome {
+    pub(crate) is_wrong: bool,
+    pub(crate) text: String,
+}
+
+impl Trial {
+    #[tokio::main(flavor = "current_thread")]
+    pub(crate) async fn run(self) -> Outcome {
+        let Self { work, layers, fault, moment, .. } = self;
+        let (database, redis) = (Database::create().await, RedisServer::start());
+        let (cable, proxy) = (Cable::lay().await, Proxy::start(redis.address()));
+        let lease_ends = matches!(fault, Fault::Killed | Fault::Frozen | Fault::RedisSilent);
+        let a = Instance::start(Settings {
+            redis: proxy.url(),
+            database: database.url("a", &cable),
+            layers,
+            lease: if lease_ends { SHORT } else { LONG },
+            timeout: if fault == Fault::Timeout { SHORT } else { LONG },
+        });
+        let b = Instance::start(Settings {
+            redis: redis.url(),
+            database: database.url("b", &Cable::lay().await),
+            layers,
+            lease: LONG,
+            timeout: LONG,
+        });
+        let (mut a, b) = tokio::join!(a, b);
+
+        let (gate_of_a, gate_of_b) = match moment {
+            Moment::At(gate) => (gate, None),
+            Moment::BothHaveRead => (Gate::Write, Some(Gate::Write)),
+        };
+        database.close("a", gate_of_a).await;
+        if let Some(gate) = gate_of_b {
+            database.close("b", gate).await;
+        }
+        let to_a = a.send(self.request(1));
+        until("A stands at its gate", async || database.waiting("a").await == 1).await;
+
+        match fault {
+            Fault::HangUp => to_a.abort(),
+            Fault::Timeout => {}
+            Fault::Killed => a.process.kill(),
+            Fault::Frozen => a.process.pause(),
+            Fault::KeyDeleted => assert_eq!(redis.run::<u32>(&["DEL", work.key()]), 1),
+            Fault::RedisEmptied => redis.restart(Data::Lost),
+            Fault::RedisSilent => proxy.blackhole(),
+            Fault::ReplyLost => cable.cut(),
+        }
+        let is_unattended = matches!(fault, Fault::HangUp | Fault::Timeout);
+        if is_unattended || fault == Fault::ReplyLost {
+            a.has_requests(0).await;
+        }
+        // What A has read for the cache is out of date from here on.
+        database.run("INSERT INTO all_sales VALUES (2, 1)").await;
+
+        let to_b = b.send(self.request(3));
+        if is_unattended && layers == Layers::AsPrinted {
+            let locks = patient(&redis.url()).wait(LONG).connect().await.unwrap();
+            until("B waits for the lock that A has kept", async || {
+                !locks.inspect(LockKey::literal(work.key())).await.unwrap().waiting().is_empty()
+            })
+            .await;
+        } else {
+            let has_run = async || to_b.is_finished() || database.waiting("b").await == 1;
+            until("B has run beside A", has_run).await;
+        }
+
+        database.open("a", gate_of_a).await;
+        until("A's statement has ended", async || database.is_done_with("a").await).await;
+        if let Some(gate) = gate_of_b {
+            database.open("b", gate).await;
+        }
+        // B must get through while A is still frozen or cut off.
+        until("B has answered", async || to_b.is_finished()).await;
+        match fault {
+            Fault::Frozen => a.process.resume(),
+            Fault::RedisSilent => {
+                proxy.heal();
+                proxy.cut();
+            }
+            _ => {}
+        }
+        until("A's request has ended", async || to_a.is_finished()).await;
+        until("A's last statement has ended", async || database.is_done_with("a").await).await;
+
+        let of_a = match fault {
+            Fault::HangUp | Fault::Killed => None,
+            _ => Some(to_a.await.unwrap().unwrap().status),
+        };
+        assert_eq!(of_a == Some(StatusCode::GATEWAY_TIMEOUT), fault == Fault::Timeout, "{of_a:?}");
+        work.outcome(&database, of_a, &to_b.await.unwrap().unwrap()).await
+    }
+
+    /// Every request is for SKU or order 2. A cart also has a SKU that no other cart has.
+    fn request(self, own_sku_id: u32) -> Request<Body> {
+        let prefix = self.prefix;
+        match self.work {
+            Work::Stock => http::post(&format!("{prefix}/skus/2/buy")),
+            Work::Cart => Request::post(format!("{prefix}/checkout"))
+                .header("content-type", "application/json")
+                .body(format!(r#"{{"2": 1, "{own_sku_id}": 1}}"#).into())
+                .unwrap(),
+            Work::Cache => http::get(&format!("{prefix}/skus/2/revenue")),
+            Work::Payment => http::post(&format!("{prefix}/orders/2/pay")),
+        }
+    }
+}
+
+impl Work {
+    /// The key that both requests need.
+    fn key(self) -> &'static str {
+        match self {
+            Self::Stock | Self::Cart => "stock:lock:2",
+            Self::Cache => "revenue:lock:2",
+            Self::Payment => "payment:lock:2",
+        }
+    }
+
+    /// Reads what happened from the database, and checks that the answers agree with it.
+    async fn outcome(
+        self,
+        database: &Database,
+        of_a: Option<StatusCode>,
+        of_b: &Answer,
+    ) -> Outcome {
+        let is_ok = of_b.status == StatusCode::OK;
+        match self {
+            Self::Stock | Self::Cart => {
+                assert!(is_ok || of_b.status == StatusCode::CONFLICT, "{of_b:?}");
+                let sold = database.number("SELECT count(*) FROM sold WHERE sku_id = 2").await;
+                let promised = i64::from(of_a == Some(StatusCode::OK)) + i64::from(is_ok);
+                assert!(promised <= sold, "{promised} clients were told so, but {sold} sold");
+                if let Self::Cart = self {
+                    let others = "SELECT count(*) FROM sold WHERE sku_id <> 2";
+                    assert_eq!(database.number(others).await, sold, "a cart was sold in part");
+                }
+                Outcome { is_wrong: sold != 1, text: format!("sold {sold}") }
+            }
+            Self::Cache => {
+                assert!(is_ok, "{of_b:?}");
+                let builds = database.number("SELECT last_value FROM builds").await;
+                let cached = database.number("SELECT cents FROM revenue").await;
+                let is_wrong = of_b.text() != cached.to_string();
+                let text = if is_wrong { "stale".into() } else { format!("built {builds}") };
+                Outcome { is_wrong, text }
+            }
+            Self::Payment => {
+                assert!(is_ok, "{of_b:?}");
+                let charges = database.number("SELECT count(*) FROM charges").await;
+                let paid = "SELECT id FROM charges JOIN payments ON receipt = id::text";
+                assert_eq!(database.number(paid).await.to_string(), of_b.text());
+                Outcome { is_wrong: charges != 1, text: format!("charged {charges}") }
+            }
+        }
+    }
+}
+
+/// A lease or timeout whose end the trial waits for. A has this long to reach its gate.
+const SHORT: Duration = Duration::from_secs(4);
