@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use testkit::{RedisServer, example};
+use testkit::{PostgresServer, RedisServer, example};
 
 #[test]
 fn oversell_sells_what_it_has_on_redis() {
@@ -27,6 +27,14 @@ fn fenced_store_loses_a_sale_without_tokens_and_none_with_them() {
 
     assert!(said.contains("plain write:  sold 2 of 10, the stock says 9"), "{said}");
     assert!(said.contains("fenced write: sold 1 of 10, the stock says 9"), "{said}");
+}
+
+#[test]
+fn postgres_stock_sells_what_it_has_in_each_way() {
+    let server = PostgresServer::start();
+    let said = told(example("postgres_stock").arg(server.url("postgres")));
+
+    assert!(said.contains("distributed lock      200"), "{said}");
 }
 
 #[test]
