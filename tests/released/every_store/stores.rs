@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use testkit::{
-    Cluster, CommandLog, Etcd, MariadbServer, PostgresServer, RedisServer, SentinelOptions,
+    Cluster, CommandLog, Etcd, MariadbServer, Mark, PostgresServer, RedisServer, SentinelOptions,
     SentinelSetup, ZookeeperServer, mysql_query, postgres_query, server_folder,
 };
 
@@ -28,7 +28,7 @@ enum Waiters {
     /// In the queues of a quorum's nodes.
     Nodes(&'static [RedisServer; 3]),
     /// Only by its requests to Redis.
-    Commands(Vec<CommandLog>),
+    Commands(Vec<(CommandLog, Mark)>),
     /// Only by its requests to MariaDB.
     Statements,
     Files(TempDir),
@@ -66,14 +66,14 @@ impl Store {
 
     pub(super) fn redisson() -> Self {
         let server = RedisServer::shared();
-        let logs = vec![CommandLog::start(&server)];
+        let logs = vec![start_log(&server)];
         Self::new(format!("redisson+{}", server.url()), Waiters::Commands(logs))
     }
 
     /// Here releases are announced on other channels than on one server.
     pub(super) fn redisson_cluster() -> Self {
         let cluster = Cluster::shared();
-        let logs = cluster.primaries().iter().map(CommandLog::start).collect();
+        let logs = cluster.primaries().iter().map(start_log).collect();
         Self::new(format!("redisson+{}", cluster.url()), Waiters::Commands(logs))
     }
 
@@ -136,7 +136,11 @@ impl Store {
                 };
                 nodes.iter().filter(has_it).count() > nodes.len() / 2
             }
-            Waiters::Commands(logs) => logs.iter().any(|log| log.has(|line| line.contains(name))),
+            // It tries, subscribes, and tries again. A release before that needs no message.
+            Waiters::Commands(logs) => {
+                let lines = logs.iter().flat_map(|(log, start)| log.since(*start));
+                lines.filter(|line| line.contains(name)).count() >= 2
+            }
             Waiters::Statements => {
                 let digits: String = name.bytes().map(|byte| format!("{byte:02x}")).collect();
                 MariadbServer::shared().statements().contains(&digits)
@@ -164,4 +168,10 @@ impl Store {
         });
         Self { new_database: Some(new_database), ..self }
     }
+}
+
+fn start_log(server: &RedisServer) -> (CommandLog, Mark) {
+    let log = CommandLog::start(server);
+    let start = log.mark();
+    (log, start)
 }
