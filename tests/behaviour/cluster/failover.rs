@@ -6,7 +6,7 @@ use distlock::LockClient;
 use testkit::{Cluster, Plan, eventually};
 
 use super::{CLIENTS, Load, client, go_on};
-use crate::common::{LONG, LockText, SOON, WOKEN, literal, ms};
+use crate::common::{LONG, LockText, SOON, literal, ms};
 
 /// Replicas are never asked. The first request after the failover is a release, a renewal, an acquire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -40,6 +40,21 @@ async fn deposed_primary_is_left_for_its_successor() {
     renewed.release().await.unwrap();
 }
 
+/// The client had no connection to that node, and still takes it for the primary.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_connection_to_a_deposed_primary_is_redirected() {
+    let cluster = Cluster::planned(Plan { replicas: true, ..Plan::default() });
+    let client =
+        testkit::patient(format!("redis-cluster://{}", cluster.address(1))).build().unwrap();
+    client.holder(literal(&cluster.key_at(1, "learns"))).await.unwrap();
+    cluster.depose(0);
+    eventually("it is a replica", LONG, async || !cluster.is_primary(0)).await;
+
+    let guard = client.on(&cluster.key_at(0, "redirected")).try_acquire().await.unwrap();
+
+    guard.expect("it was free").release().await.unwrap();
+}
+
 /// A coordinated failover loses no data, so nothing may overlap, hang or fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn primaries_are_deposed_under_load() {
@@ -70,7 +85,7 @@ async fn killed_primary_is_followed_by_its_replica_under_load() {
 
     cluster.server(0).kill();
     eventually("its replica is elected", LONG, async || {
-        beside.goes_on(5, WOKEN).await;
+        beside.goes_on(5, ms(2_500)).await;
         cluster.is_primary(3)
     })
     .await;
@@ -105,7 +120,7 @@ async fn silent_node_harms_its_own_slots_only() {
     cluster.server(0).pause();
     let start = Instant::now();
     while start.elapsed() < ms(5_000) {
-        load.goes_on(5, WOKEN).await;
+        load.goes_on(5, ms(2_500)).await;
         // A call to the frozen node fails in time and delays no other call.
         let error = client.on(&silent).wait(ms(200)).acquire().await.unwrap_err();
         assert!(error.is_retryable(), "{error}");

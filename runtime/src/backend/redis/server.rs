@@ -19,6 +19,9 @@ pub(crate) struct Server {
     pub(crate) dialer: Dialer,
     /// Names the server in error messages while no connection is open.
     pub(crate) name: Arc<str>,
+    /// Whether a router follows this server's redirects. It may then be a replica, which redirects
+    /// every request to its primary.
+    pub(crate) is_routed: bool,
     /// The name and version from the latest `HELLO` reply. A failover may change them.
     version: Mutex<String>,
     /// Whether the server is known to be older than Redis 7. Relaxed: after a stale read, the
@@ -72,6 +75,7 @@ impl Server {
             name: config.endpoint.name().into(),
             dialer,
             config,
+            is_routed: false,
             version: Mutex::default(),
             old: AtomicBool::new(false),
             says_new: AtomicBool::new(false),

@@ -148,10 +148,11 @@ impl ClusterState {
         if let Some(server) = self.known().servers.get(address) {
             return Arc::clone(server);
         }
-        let server = Arc::new(Server::new(self.config.at(address)));
+        let mut server = Server::new(self.config.at(address));
+        server.is_routed = true;
         server.mark_clustered();
         let mut known = self.known();
-        let server = known.servers.entry(address.clone()).or_insert(server);
+        let server = known.servers.entry(address.clone()).or_insert_with(|| Arc::new(server));
         Arc::clone(server)
     }
 

@@ -112,7 +112,7 @@ async fn attempt(
     let sent = state.in_flight.begin(Role::Harmless);
     let is_replica = introduce(server, &mut redis, &found.address).await?;
     state.in_flight.answered(sent);
-    if is_replica {
+    if is_replica && !server.is_routed {
         return Err(Failed::Replica(peer));
     }
     // Only RESP3 allows messages and replies on the same connection.
