@@ -1,10 +1,14 @@
 //! Moving a held lock to another process: as the text of a `DetachedLock`, or by an operator's
 //! `force_unlock`.
 
+use std::future::poll_fn;
+use std::task::Poll;
 use std::time::Duration;
 
-use distlock::{DetachedLock, LockErrorKind, LockOptions, LockScope};
-use testkit::{Store, on_every_store, unique_key};
+use distlock::{DetachedLock, LockClient, LockErrorKind, LockOptions, LockScope};
+use testkit::{
+    Proxy, RedisServer, Store, eventually, on_every_store, patient, scripts, unique_key,
+};
 
 use crate::common::{LONG, LockText, SOON, begun, freed, literal, ms, queued};
 
@@ -15,6 +19,10 @@ on_every_store! {
     detached_lock_is_taken_by_one_of_several_and_by_nobody_in_between: admin detach,
     detached_lock_that_nobody_takes_is_free_after_its_time: admin detach,
     guard_goes_back_into_the_text_that_it_came_from: admin detach,
+    attach_on_a_client_that_was_shut_down_leaves_the_lock_detached: admin detach,
+    attach_that_is_dropped_at_any_moment_leaves_the_lock_detached: admin detach,
+    attached_lock_has_the_lease_of_its_client: admin detach,
+    shared_guard_is_not_put_back_into_an_exclusive_lock: admin groups,
     guard_that_others_are_inside_of_is_not_detached: admin,
     place_among_several_holders_is_handed_over: admin groups,
     token_is_higher_after_the_lock_was_handed_over: admin detach,
@@ -67,6 +75,9 @@ async fn detached_lock_that_nobody_takes_is_free_after_its_time(store: Store) {
 
     let error = client.attach(&detached).await.unwrap_err();
     assert_eq!((error.kind(), error.key()), (LOST, Some(&*key)));
+    for cause in ["too late", "cut short", "another server"] {
+        assert!(error.to_string().contains(cause), "{error}");
+    }
     let _next = client.on(&key).try_acquire().await.unwrap().expect("it is free");
     let error = client.attach(&detached).await.unwrap_err();
     assert_eq!(error.kind(), LOST);
@@ -91,6 +102,100 @@ async fn guard_goes_back_into_the_text_that_it_came_from(store: Store) {
     assert_eq!(refused.kind(), LockErrorKind::Config);
     client.attach(&detached).await.unwrap().release().await.unwrap();
     waiter.await.unwrap().unwrap().release().await.unwrap();
+}
+
+async fn attach_on_a_client_that_was_shut_down_leaves_the_lock_detached(store: Store) {
+    let (key, stopped) = (unique_key("shut-down"), store.client());
+    let detached = store.client().on(&key).acquire().await.unwrap().detach(LONG).await.unwrap();
+    stopped.shutdown(SOON).await.unwrap();
+
+    let error = stopped.attach(&detached).await.unwrap_err();
+
+    assert_eq!(error.kind(), LockErrorKind::ShutDown);
+    assert!(store.remaining(&key).await.unwrap() > LONG / 2);
+    store.client().attach(&detached).await.unwrap().release().await.unwrap();
+}
+
+async fn attach_that_is_dropped_at_any_moment_leaves_the_lock_detached(store: Store) {
+    let (key, worker) = (unique_key("dropped"), store.builder().fencing().build().unwrap());
+    let detached = store.client().on(&key).acquire().await.unwrap().detach(LONG).await.unwrap();
+    for polls in 1.. {
+        let (mut attach, mut left) = (Box::pin(worker.attach(&detached)), polls);
+        let attached = poll_fn(|context| {
+            left -= 1;
+            match attach.as_mut().poll(context) {
+                Poll::Ready(attached) => Poll::Ready(Some(attached)),
+                Poll::Pending if left == 0 => Poll::Ready(None),
+                Poll::Pending => Poll::Pending,
+            }
+        });
+        if let Some(attached) = attached.await {
+            return attached.unwrap().release().await.unwrap();
+        }
+    }
+}
+
+/// If the worker dies, the lock must not stay for as long as it was detached.
+async fn attached_lock_has_the_lease_of_its_client(store: Store) {
+    let (key, client) = (unique_key("lease"), store.builder().lease(LONG).build().unwrap());
+    let detached = client.on(&key).acquire().await.unwrap().detach(10 * LONG).await.unwrap();
+
+    let guard = client.attach(&detached).await.unwrap();
+
+    let has_the_lease = async || store.remaining(&key).await.unwrap() <= LONG + ms(1_000);
+    eventually("the TTL is the lease", LONG / 4, has_the_lease).await;
+    guard.release().await.unwrap();
+}
+
+async fn shared_guard_is_not_put_back_into_an_exclusive_lock(store: Store) {
+    let (key, client) = (unique_key("kind"), store.client());
+    let detached = client.on(&key).acquire().await.unwrap().detach(LONG).await.unwrap();
+    client.attach(&detached).await.unwrap().release().await.unwrap();
+    let shared = client.on(&key).options(SHARED).acquire().await.unwrap();
+
+    let error = shared.put_back(&detached, LONG).await.unwrap_err();
+
+    assert_eq!(error.kind(), LockErrorKind::Config, "{error}");
+    freed(&store, &key).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn attach_whose_reply_is_lost_can_be_repeated_by_the_same_client() {
+    let (server, _proxy, detached, worker) = attach_fails_after_its_request_took_effect().await;
+
+    let guard = worker.attach(&detached).await.unwrap();
+
+    assert_eq!(server.run::<String>(&["GET", detached.key()]), guard.owner());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn attach_whose_reply_is_lost_is_undone_for_another_client() {
+    let (server, _proxy, detached, _worker) = attach_fails_after_its_request_took_effect().await;
+
+    let owner = || server.run::<String>(&["GET", detached.key()]);
+    eventually("it is given back", LONG / 2, async || owner().starts_with("web/")).await;
+
+    assert!(server.run::<u128>(&["PTTL", detached.key()]) > 5 * LONG.as_millis());
+    let _guard = patient(server.url()).build().unwrap().attach(&detached).await.unwrap();
+}
+
+/// The network fails once the store has changed the owner, and is back after the call has failed.
+async fn attach_fails_after_its_request_took_effect()
+-> (RedisServer, Proxy, DetachedLock, LockClient) {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.address());
+    let web = patient(server.url()).instance("web").build().unwrap();
+    let detached = web.on("order").acquire().await.unwrap().detach(10 * LONG).await.unwrap();
+    let worker = patient(proxy.url()).instance("worker").build().unwrap();
+    let reply = proxy.hold_next_reply(&scripts::call_of(scripts::REPLACE));
+    let attach = tokio::spawn(worker.attach(&detached));
+    reply.reached().await;
+    assert!(server.run::<String>(&["GET", "order"]).starts_with("worker/"));
+    proxy.refuse();
+    proxy.cut();
+    assert!(attach.await.unwrap().unwrap_err().is_retryable());
+    proxy.heal();
+    (server, proxy, detached, worker)
 }
 
 async fn guard_that_others_are_inside_of_is_not_detached(store: Store) {

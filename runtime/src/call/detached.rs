@@ -10,7 +10,8 @@ use crate::util::instance::is_owner;
 /// A lock that a process has left to another one: see [`LockGuard::detach`](crate::LockGuard::detach).
 ///
 /// Its text (`Display`, `FromStr`) has only letters, digits and punctuation, so it fits into a
-/// message, a header or a column. Any process that has the text can take the lock, once.
+/// message, a header or a column. In a URL, percent-encode it. Parsing ignores white space around
+/// it. Any process that has the text can take the lock, once.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -52,7 +53,7 @@ impl FromStr for DetachedLock {
     type Err = LockError;
 
     fn from_str(text: &str) -> Result<Self, LockError> {
-        let parts = text.strip_prefix(BEGINNING).and_then(|text| text.split_once(';'));
+        let parts = text.trim().strip_prefix(BEGINNING).and_then(|text| text.split_once(';'));
         let parts = parts.and_then(|(owner, key)| Some((unescape(owner)?, unescape(key)?)));
         match parts.filter(|(owner, key)| is_owner(owner) && !key.is_empty()) {
             Some((owner, key)) => Ok(Self { key: key.into(), owner: owner.into() }),
@@ -110,6 +111,12 @@ mod tests {
                 assert_eq!(text.parse::<DetachedLock>().unwrap(), detached);
             }
         }
+    }
+
+    #[test]
+    fn white_space_around_the_text_is_ignored() {
+        let text = "distlock1;web:1/0123456789abcdef0123456789abcdef;k%20";
+        assert_eq!(format!(" {text}\r\n").parse::<DetachedLock>().unwrap().key(), "k ");
     }
 
     #[test]

@@ -6,17 +6,16 @@ use std::time::Duration;
 use super::detached::DetachedLock;
 use super::entries::Entries;
 use super::guard::LockGuard;
-use crate::backend::Lock;
+use crate::backend::{Lock, SpecialKind};
 use crate::driver::Core;
 use crate::error::{LockError, LockErrorKind};
 use crate::hold::Hold;
-use crate::hold::takeover::Takeover;
+use crate::hold::attach::{Abandoned, Attach, Attached};
 use crate::observe::attempt::Stay;
-use crate::observe::name::Name;
 use crate::options::{LockOptions, Settings};
 use crate::protocol::waiters::ContentionReport;
 use crate::scope;
-use crate::util::instance::{Instance, limit_of};
+use crate::util::instance::limit_of;
 
 impl LockGuard {
     /// Reserves the lock for a caller that [attaches](crate::LockClient::attach) to the result
@@ -60,7 +59,7 @@ impl LockGuard {
     pub async fn detach(self, within: Duration) -> Result<DetachedLock, LockError> {
         let hold = self.into_hold(within)?;
         let lock = hold.lease().lock();
-        let owner = new_owner(&hold.core().instance, &lock.owner);
+        let owner = hold.core().instance.new_owner_like(&lock.owner);
         let detached = DetachedLock { key: Arc::clone(&lock.key), owner };
         hold.detach(Arc::clone(&detached.owner), within).await?;
         Ok(detached)
@@ -76,7 +75,8 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// As [`detach`](Self::detach), and `Config` if `detached` is another lock.
+    /// As [`detach`](Self::detach), and `Config` if `detached` has another key, or is of another
+    /// kind: exclusive, shared or limited.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -106,6 +106,11 @@ impl LockGuard {
                 format!("the guard cannot be put back into the lock of {:?}", detached.key());
             return Err(LockError::config(text).with_key(hold.lease().key()));
         }
+        if limit_of(&hold.lease().lock().owner) != limit_of(&detached.owner) {
+            let text = "the guard cannot be put back into a lock of another kind: they differ in \
+                        `shared` or `max_holders`; use `detach`";
+            return Err(LockError::config(text).with_key(hold.lease().key()));
+        }
         hold.detach(Arc::clone(&detached.owner), within).await
     }
 
@@ -122,9 +127,10 @@ impl LockGuard {
 
 /// Takes a detached lock, with the settings of the client.
 ///
-/// If the future is dropped, a lock that it may have taken is released in the background.
+/// If the future fails or is dropped, the lock stays detached.
 pub(crate) async fn attach(
     core: &Arc<Core>,
+    abandoned: &Arc<Abandoned>,
     detached: &DetachedLock,
     mut settings: Settings,
 ) -> Result<LockGuard, LockError> {
@@ -132,36 +138,25 @@ pub(crate) async fn attach(
     let DetachedLock { key, owner } = detached;
     // Several holders have no fencing tokens.
     settings.fencing &= limit_of(owner).is_none();
-    let lock = Lock { key: Arc::clone(key), owner: new_owner(&core.instance, owner) };
-    let until = begun_at + settings.wait();
-    let takeover = Takeover::begin(core, Some(owner), lock, settings.first_lease(), until).await;
-    let takeover =
-        takeover.map_err(|refused| refused.or_lost(|owner| too_late(owner).with_key(key)))?;
-    let mut claim = takeover.into_claim();
-    let hold = match claim.confirm(&settings).await {
-        Ok(()) => claim.begin(&settings, &Name::UNNAMED, core.now()),
-        Err(refusal) => Err(refusal),
-    };
-    let hold =
-        hold.map_err(|refusal| refusal.error(core, key, begun_at, &ContentionReport::default()))?;
-    Ok(LockGuard::new(Entries::first(&settings, hold, scope, Stay::none())))
-}
-
-/// A new owner string with the same holder limit as `owner`.
-pub(crate) fn new_owner(instance: &Instance, owner: &str) -> Arc<str> {
-    match limit_of(owner) {
-        None => instance.new_owner(),
-        Some(limit) => instance.new_owner_among(limit),
+    if let Some(reason) = core.lacks_admin().or_else(|| core.refuses(SpecialKind::Inherited)) {
+        return Err(LockError::config(reason).with_key(key));
+    }
+    let detached = Lock { key: Arc::clone(key), owner: Arc::clone(owner) };
+    match (Attach { core, abandoned, detached, settings: &settings }).run().await {
+        Ok(Attached::Held(hold)) => {
+            Ok(LockGuard::new(Entries::first(&settings, hold, scope, Stay::none())))
+        }
+        Ok(Attached::TooLate(owner)) => Err(too_late(owner).with_key(key)),
+        Err(refusal) => Err(refusal.error(core, key, begun_at, &ContentionReport::default())),
     }
 }
 
 /// The error for a detached lock that has expired, or that another owner has taken.
 fn too_late(owner: Option<Arc<str>>) -> LockError {
-    let text = match owner {
-        None => "the detached lock is gone: nobody attached to it in time",
-        Some(_) => {
-            "the detached lock is somebody else's: it was attached to before, or not in time"
-        }
-    };
+    let found = if owner.is_some() { "somebody else's" } else { "gone" };
+    let text = format!(
+        "the detached lock is {found}: it is too late to attach (it has expired, or was attached to \
+         before), its text was cut short, or it is from another server or database"
+    );
     LockError::new(LockErrorKind::Lost { completed: false }, text).with_owner(owner).refused()
 }

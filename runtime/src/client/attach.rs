@@ -18,11 +18,16 @@ impl LockClient {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the call releases the lock in the background if it was taken.
+    /// Dropping the call leaves the lock detached, as an error does.
     ///
     /// # Errors
     ///
-    /// - `Lost`: the detached lock has expired, or another caller has attached to it.
+    /// The lock stays detached, so the call can be repeated. If the store has changed the owner but
+    /// its reply was lost, this client changes it back as soon as it reaches the store. Until then
+    /// only this client can attach.
+    ///
+    /// - `Lost`: the detached lock has expired, another caller has attached to it, its text was cut
+    ///   short, or it is from another store.
     /// - `Config`: the store does not support this (a quorum, files, ZooKeeper, the Redisson
     ///   format).
     /// - `Backend`: the store did not answer within `wait`, or refused.
@@ -53,7 +58,7 @@ impl LockClient {
         async move {
             let mut settings = client.0.defaults;
             settings.resolve(Capacity::ONE)?;
-            hand_over::attach(&client.0.core, &detached, settings).await
+            hand_over::attach(&client.0.core, &client.0.abandoned, &detached, settings).await
         }
     }
 }

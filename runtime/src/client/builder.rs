@@ -21,6 +21,7 @@ use crate::error::LockError;
 #[cfg(feature = "metrics")]
 use crate::observe::metrics;
 use crate::options::{LockOptions, OnLost, Release, Settings};
+use crate::protocol::contender::Pace;
 use crate::protocol::offer::HandOff;
 use crate::util::instance::{Instance, is_name};
 
@@ -66,6 +67,7 @@ impl LockClientBuilder {
             defaults: LockOptions::new(),
             tuning: Tuning {
                 claim: Duration::from_millis(500),
+                poll: Pace::VERIFY_AT_MOST,
                 hand_off: HandOff { passes: 1024, within: Duration::from_millis(20) },
                 leave_free: Duration::ZERO,
             },
@@ -267,6 +269,14 @@ impl LockClientBuilder {
         self
     }
 
+    /// For distlock's own tests, which tell a waiter that was woken from one that has polled. A waiter
+    /// that polls less often than every 15 seconds loses its place.
+    #[doc(hidden)]
+    pub fn __poll_interval(mut self, interval: Duration) -> Self {
+        self.tuning.poll = interval;
+        self
+    }
+
     /// Limits how often (`passes`) and for how long (`within`) a lock may pass between waiters of
     /// this process without a command to the store. After that the store picks the next holder, so
     /// other processes get their turn. With zero passes the store decides every time, and
@@ -386,6 +396,7 @@ impl LockClientBuilder {
         let instance = self.instance.as_deref().map_or_else(Instance::of_process, Instance::named);
         Ok(LockClient(Arc::new(Handle {
             core: Core::new(backend, instance, self.namespace.map(Into::into), self.tuning),
+            abandoned: Arc::default(),
             defaults,
             max_key_bytes: self.max_key_bytes,
         })))
@@ -463,6 +474,7 @@ pub(super) fn on(backend: Arc<dyn Backend>) -> LockClient {
     let defaults = LockClientBuilder::new();
     LockClient(Arc::new(Handle {
         core: Core::new(backend, Instance::of_process(), None, defaults.tuning),
+        abandoned: Arc::default(),
         defaults: Settings::DEFAULT,
         max_key_bytes: defaults.max_key_bytes,
     }))

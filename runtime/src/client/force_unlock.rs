@@ -8,7 +8,6 @@ use tokio::time::sleep;
 use super::LockClient;
 use super::occupancy::{LockHolder, LockStatus};
 use crate::backend::Lock;
-use crate::call::hand_over::new_owner;
 use crate::error::LockError;
 use crate::hold::refusal;
 use crate::hold::takeover::{NotReplaced, Takeover};
@@ -106,7 +105,7 @@ impl LockClient {
         };
         let core = &self.0.core;
         // The new owner has the same holder limit as the owner that it replaces.
-        let owner = new_owner(&core.instance, former.as_deref().unwrap_or_default());
+        let owner = core.instance.new_owner_like(former.as_deref().unwrap_or_default());
         let lock = Lock { key: Arc::clone(&key), owner };
         let claim = core.tuning().claim;
         let mut settings = self.0.defaults;

@@ -10,6 +10,7 @@ use tokio::task::coop::consume_budget;
 use crate::backend::memory::{MemoryBackend, MemoryStore};
 use crate::driver::Core;
 use crate::error::LockError;
+use crate::hold::attach::Abandoned;
 use crate::hold::refusal;
 use crate::key::{IntoLockKey, LockKey};
 use crate::options::Settings;
@@ -60,6 +61,7 @@ pub struct LockClient(Arc<Handle>);
 
 struct Handle {
     core: Arc<Core>,
+    abandoned: Arc<Abandoned>,
     defaults: Settings,
     max_key_bytes: usize,
 }

@@ -26,6 +26,7 @@ use crate::observe::outage::StoreHealth;
 use crate::observe::recent::Recent;
 use crate::observe::telemetry;
 use crate::options::Settings;
+use crate::protocol::contender::Pace;
 use crate::protocol::hold::End;
 use crate::protocol::offer::HandOff;
 use crate::protocol::waiters::{Process, Waiters, Wakers};
@@ -67,6 +68,8 @@ pub(crate) struct Core {
 pub(crate) struct Tuning {
     /// The time allowed to confirm a grant, or to take an offer.
     pub(crate) claim: Duration,
+    /// See [`Pace::poll`].
+    pub(crate) poll: Duration,
     pub(crate) hand_off: HandOff,
     /// How long a contender leaves a lock to other programs after hearing that it is free.
     pub(crate) leave_free: Duration,
@@ -91,7 +94,8 @@ impl Core {
         let (clock, driver_home, holds_end) =
             (backend.clock(), backend.driver_home(), backend.holds_end());
         let process = Process { clock, instance: instance.clone() };
-        let waiters = Waiters::new(process, tuning.claim, tuning.hand_off);
+        let pace = Pace { poll: tuning.poll, ..Pace::new(tuning.claim) };
+        let waiters = Waiters::new(process, pace, tuning.hand_off);
         let state = State::new(waiters, backend.watches_holds());
         let core = Arc::new_cyclic(|this| Self {
             clock,

@@ -18,6 +18,7 @@ use crate::protocol::hold::{End, Granted, HoldState};
 use crate::protocol::releases::Release;
 use crate::util::clock::Timestamp;
 
+pub(crate) mod attach;
 pub(crate) mod caller;
 pub(crate) mod claim;
 pub(crate) mod detach;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::claim::Claim;
 use super::refusal;
 use crate::backend::{
     AdminChannel, Lock, Released, Replaced, StoreError, StoreErrorKind, StoreResult,
@@ -73,7 +72,7 @@ impl Takeover {
                 Ok(Replaced::Gone) => return Err(takeover.found(None)),
                 Ok(Replaced::HeldBy(owner)) => return Err(takeover.found(Some(owner))),
                 Err(error) if error.kind == StoreErrorKind::Unavailable && core.now() < until => {
-                    sleep(pause(failures, FIRST_PAUSE, LONGEST_PAUSE, Chance::roll())).await;
+                    sleep(pause_after(failures)).await;
                     failures += 1;
                 }
                 Err(error) => {
@@ -120,13 +119,6 @@ impl Takeover {
         self.is_settled = true;
     }
 
-    /// Turns the takeover into a `Claim`, from which a hold can begin.
-    pub(crate) fn into_claim(mut self) -> Claim {
-        self.is_settled = true;
-        self.core.edit().waiters.taken_over(&self.lock);
-        Claim::of_queue(&self.core, self.lock.clone(), self.granted)
-    }
-
     /// Announces the takeover to all clients, so that the former holder learns of it before its
     /// next renewal.
     pub(crate) async fn announce(&self) {
@@ -151,11 +143,16 @@ impl Takeover {
 }
 
 /// The admin channel, if the store [supports one](Core::lacks_admin).
-async fn admin(core: &Core) -> StoreResult<Arc<dyn AdminChannel>> {
+pub(super) async fn admin(core: &Core) -> StoreResult<Arc<dyn AdminChannel>> {
     core.channel().await?.into_admin().ok_or_else(|| {
         let text = "this store does not let anybody change the owner of a lock";
         StoreError::new(StoreErrorKind::Refused, text)
     })
+}
+
+/// The pause before the next request, after this many that got no answer.
+pub(super) fn pause_after(failures: u32) -> Duration {
+    pause(failures, FIRST_PAUSE, LONGEST_PAUSE, Chance::roll())
 }
 
 impl NotReplaced {

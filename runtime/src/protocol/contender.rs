@@ -99,9 +99,15 @@ pub(crate) struct Pace {
     pub(crate) claim: Duration,
     /// Whether the store announces grants. If not, the contender asks more often.
     pub(crate) announced: bool,
+    /// The longest pause between the requests of a contender that waits for an announcement.
+    pub(crate) poll: Duration,
 }
 
 impl Pace {
+    pub(crate) fn new(claim: Duration) -> Self {
+        Self { claim, announced: true, poll: Self::VERIFY_AT_MOST }
+    }
+
     /// A queued contender asks again after this at the latest.
     pub(crate) const VERIFY_AT_MOST: Duration = Duration::from_secs(5);
 
@@ -387,7 +393,7 @@ impl Contender {
         let turn = SETTLE + STAGGER.saturating_mul(ahead).min(LONGEST_STAGGER);
         let at_end = remaining.saturating_add(turn + chance.part_of(SETTLE));
         let at_most = if self.pace.announced {
-            Pace::VERIFY_AT_MOST - chance.part_of(Pace::VERIFY_AT_MOST / 4)
+            self.pace.poll - chance.part_of(self.pace.poll / 4)
         } else {
             backoff::pause(self.failures, FIRST_PAUSE, UNANNOUNCED_PAUSE, chance)
         };
@@ -429,7 +435,7 @@ mod tests {
     fn message_to_the_next_contender_counts_also_if_it_overtakes_the_answer() {
         let now = Timestamp::from_nanos(1);
         let (lease, claim) = (Duration::from_secs(10), Duration::from_millis(500));
-        let pace = Pace { claim, announced: true };
+        let pace = Pace::new(claim);
         let mut contender = Contender::new("a/1".into(), now, pace);
         assert_eq!(contender.step(now, Some(lease)), Step::Contend(lease));
 
@@ -444,8 +450,7 @@ mod tests {
     #[test]
     fn contender_asks_at_once_when_it_hears_that_the_lock_is_free() {
         let (now, lease) = (Timestamp::from_nanos(1), Duration::from_secs(10));
-        let mut contender =
-            Contender::new("a/1".into(), now, Pace { claim: lease, announced: true });
+        let mut contender = Contender::new("a/1".into(), now, Pace::new(lease));
         contender.step(now, Some(lease));
         let reply = Contended::Queued { holder: "b/1".into(), remaining: lease, ahead: 0 };
         contender.contended(Ok(reply), Granted::new(now, lease), now, Chance::fixed(0.0)).unwrap();
@@ -458,8 +463,7 @@ mod tests {
     #[test]
     fn contender_without_a_place_heeds_a_release_that_overtakes_the_answer() {
         let (now, lease) = (Timestamp::from_nanos(1), Duration::from_secs(10));
-        let mut contender =
-            Contender::new("a/1".into(), now, Pace { claim: lease, announced: true });
+        let mut contender = Contender::new("a/1".into(), now, Pace::new(lease));
         contender.step(now, Some(lease));
 
         contender.next_in_line(Duration::ZERO, now);
@@ -471,7 +475,7 @@ mod tests {
 
     #[test]
     fn contender_without_a_place_asks_again_soon_whatever_is_announced() {
-        let pace = Pace { claim: Duration::from_millis(500), announced: true };
+        let pace = Pace::new(Duration::from_millis(500));
         let mut contender = Contender::new("test/1".into(), Timestamp::ZERO, pace);
         let lease = Duration::from_secs(10);
         let mut now = Timestamp::ZERO;

@@ -47,6 +47,11 @@ impl Instance {
         owner.into()
     }
 
+    /// A new owner with the same limit of holders as `owner`.
+    pub(crate) fn new_owner_like(&self, owner: &str) -> Arc<str> {
+        limit_of(owner).map_or_else(|| self.new_owner(), |limit| self.new_owner_among(limit))
+    }
+
     /// A new owner string with `room` bytes of spare capacity.
     fn write_owner(&self, room: usize) -> String {
         // Counted up from a random number, because drawing one each time would cost a system call.

@@ -23,7 +23,7 @@ mod redisson;
 mod zookeeper;
 
 /// Runs each test on every store that supports it, as `the_test::memory`, `the_test::redis` and so
-/// on. A test lists the abilities that it needs after a colon; they are defined in [`stores!`].
+/// on. A test lists the abilities that it needs after a colon; they are defined in `stores!`.
 ///
 /// On memory, and on a quorum of three stores in memory, the clock is paused, so leases and waits cost no
 /// time. Elsewhere several threads run, and time is real. So a test may sleep where the passing of time is what
@@ -180,9 +180,9 @@ pub fn run(test: Pin<Box<dyn Future<Output = ()>>>, has_paused_time: bool) {
     runtime.enable_all().build().expect("a runtime").block_on(test);
 }
 
-/// A builder for a client of a database or a coordination service. On a busy machine, connecting
-/// to one or its reply can take longer than the default timeouts allow.
-pub fn patient(url: &str) -> LockClientBuilder {
+/// A builder for a test that is not about timeouts. A busy machine can stall for longer than the
+/// default ones allow.
+pub fn patient(url: impl Into<String>) -> LockClientBuilder {
     let slow = Duration::from_secs(20);
     LockClient::builder().url(url).connect_timeout(slow).response_timeout(slow)
 }
@@ -261,7 +261,7 @@ impl Store {
         match self {
             Self::Memory(store) => LockClient::builder().memory_store(store.clone()),
             Self::Quorum(nodes) => LockClient::builder().quorum(nodes.clone()),
-            Self::Redis(server) => LockClient::builder().url(server.url()),
+            Self::Redis(server) => patient(server.url()),
             Self::Other(store) => store.builder(),
         }
     }

@@ -12,6 +12,7 @@ use super::rules::Breach;
 use super::{KEY, chance, key, silence};
 use crate::backend::{Lock, Renewed};
 use crate::options::Release as ReleaseMode;
+use crate::protocol::contender::Pace;
 use crate::protocol::hold::{Granted, Step};
 use crate::protocol::releases::{Release, Releases};
 use crate::protocol::waiters::{Command, QueueId, Waiters, Wakers};
@@ -59,7 +60,7 @@ impl Process {
             queues: vec![QueueId::of_key(key()); bounds.callers[index]],
             kind: bounds.kinds[index],
             owners: 0,
-            waiters: Waiters::new(ModelEnvironment::new(index), CLAIM, HAND_OFF),
+            waiters: Waiters::new(ModelEnvironment::new(index), Pace::new(CLAIM), HAND_OFF),
             releases: Releases::new(),
             messages: Messages::default(),
             body: bounds.body,

@@ -75,8 +75,7 @@ pub(crate) enum Admission {
 }
 
 impl<E: Environment> Waiters<E> {
-    pub(crate) fn new(environment: E, claim: Duration, hand_off: HandOff) -> Self {
-        let pace = Pace { claim, announced: true };
+    pub(crate) fn new(environment: E, pace: Pace, hand_off: HandOff) -> Self {
         Self {
             keys: HashMap::default(),
             waiting_alone: HashMap::default(),
@@ -193,7 +192,7 @@ impl<E: Environment> Waiters<E> {
         });
     }
 
-    /// Records a hold that was obtained by a `Takeover`.
+    /// Records a hold that was obtained by `attach`.
     pub(crate) fn taken_over(&mut self, lock: &Lock) {
         let queue = QueueId::of(lock);
         match self.keys.entry(queue.clone()) {
