@@ -9,7 +9,9 @@
 //! - a tick after a later body has started is an **overlap**, and so is any tick from a poll that
 //!   began after the local deadline;
 //! - a tick of the first kind is counted separately if the process was frozen within its poll. No
-//!   lock can prevent it; a fenced storage refuses its write.
+//!   lock can prevent it; a fenced storage refuses its write;
+//! - a body whose process was frozen past the deadline before its first tick had started before the
+//!   freeze. It is the late one, not the rightful holder that started meanwhile.
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -137,6 +139,15 @@ impl Witness {
         self.wait_for_body(process, so_far + count);
     }
 
+    /// Waits for a tick that `process` sends from now on.
+    pub fn wait_for_next_tick(&self, process: u32) {
+        let start = now();
+        self.wait(&format!("a tick of process {process}"), |state| {
+            let bodies = state.bodies.values().filter(|body| body.process == process);
+            bodies.flat_map(|body| &body.ticks).any(|tick| tick.sent_at > start)
+        });
+    }
+
     fn wait(&self, what: &str, is_there: impl Fn(&State) -> bool) {
         let start = Instant::now();
         let mut state = self.seen.state();
@@ -208,10 +219,18 @@ impl State {
             .any(|(start, end)| tick.poll_began_at < *end && tick.sent_at > *start)
     }
 
+    /// Whether the first tick was held up by a freeze until the lock had ended.
+    fn began_frozen(&self, body: &Body) -> bool {
+        let first = &body.ticks[0];
+        self.was_frozen_in(body.process, first) && first.sent_at >= first.deadline
+    }
+
     fn judge(&self) -> Testimony {
         let mut seen = Testimony { bodies: self.bodies.len(), ..Testimony::default() };
         let mut bodies: Vec<_> = self.bodies.values().collect();
-        bodies.sort_by_key(|body| body.entered_at);
+        bodies.sort_by_key(|body| {
+            if self.began_frozen(body) { body.ticks[0].poll_began_at } else { body.entered_at }
+        });
         seen.completed = bodies.iter().filter(|body| body.left_at.is_some()).count();
         for (index, body) in bodies.iter().enumerate() {
             for tick in &body.ticks {
@@ -223,8 +242,8 @@ impl State {
                         tick.poll_began_at - tick.deadline
                     ));
                 }
-                let later =
-                    bodies[index + 1..].iter().find(|other| other.entered_at < tick.sent_at);
+                let mut others = bodies[index + 1..].iter().filter(|it| !self.began_frozen(it));
+                let later = others.find(|other| other.entered_at < tick.sent_at);
                 match later {
                     Some(_) if frozen => seen.frozen_ticks += 1,
                     Some(other) => seen.overlaps.push(self.describe(body, tick, other)),
@@ -260,7 +279,11 @@ impl State {
         let mut changes = Vec::new();
         for body in bodies {
             let in_time = body.ticks.iter().filter(|tick| !self.was_frozen_in(body.process, tick));
-            let last = in_time.map(|tick| tick.sent_at).max().unwrap_or(body.entered_at);
+            let last = in_time.map(|tick| tick.sent_at).max();
+            if last.is_none() && self.began_frozen(body) {
+                continue;
+            }
+            let last = last.unwrap_or(body.entered_at);
             changes.push((body.entered_at, 1));
             // A body counts as running up to and including its last tick.
             changes.push((last + 1, -1));
@@ -414,7 +437,8 @@ impl<F: Future> Future for Polled<F> {
         let remaining = u64::try_from(self.held.remaining().as_micros()).expect("not that long");
         let mut poll = self.poll.lock().expect("not poisoned");
         poll.began_at = Some(CALL_POLLED_AT.get()).filter(|at| *at > 0).unwrap_or(now);
-        if remaining > 0 {
+        // A lock that has ended before the first poll has this moment as its deadline.
+        if remaining > 0 || poll.deadline == u64::MAX {
             poll.deadline = now + remaining;
         }
         drop(poll);
@@ -475,6 +499,22 @@ mod tests {
         assert!(seen.overlaps.is_empty(), "{seen:?}");
         assert_eq!((seen.frozen_ticks, seen.most_at_once), (1, 1));
         assert_eq!((seen.refused_writes, seen.refused_writes_in_time), (1, 0));
+    }
+
+    #[test]
+    fn body_frozen_before_its_first_tick_is_the_late_one_and_may_not_be_polled_again() {
+        let mut lines = vec![
+            "tick 2 1 6 1000 1900 1010",
+            "tick 1 1 5 100 900 1160",
+            "tick 2 1 6 1170 1900 1180",
+        ];
+        let seen = judged(&lines, &[(1, 120, 1150)]);
+        assert!(seen.overlaps.is_empty(), "{seen:?}");
+        assert_eq!((seen.frozen_ticks, seen.most_at_once), (1, 1));
+
+        lines.push("tick 1 1 5 1165 900 1175");
+        let seen = judged(&lines, &[(1, 120, 1150)]);
+        assert_eq!((seen.overlaps.len(), seen.most_at_once), (2, 2), "{seen:?}");
     }
 
     #[test]
