@@ -6,7 +6,7 @@ use distlock::{LockClient, LockErrorKind, LockKey};
 use testkit::{Store, on_every_store, unique_key};
 use tokio::time::Instant;
 
-use crate::common::{LONG, LOOKS_AGAIN, LockText, SOON, bound, connected, literal, ms, slack};
+use crate::common::{LONG, LockText, SOON, WOKEN, bound, connected, literal, ms, slack, unpolled};
 
 on_every_store! {
     acquired_lock_stands_in_the_store_under_its_owner,
@@ -187,7 +187,8 @@ async fn other_type_is_a_foreign_value_and_stays(store: Store) {
 }
 
 async fn text_with_a_ttl_is_a_holder_that_is_waited_for(store: Store) {
-    let (key, client) = (unique_key("foreign-ttl"), connected(&store).await);
+    let (key, client) = (unique_key("foreign-ttl"), unpolled(store.builder()));
+    client.holder(literal(&key)).await.unwrap();
     let (start, ttl) = (Instant::now(), ms(1_500));
     store.put_foreign(&key, "other program", Some(ttl)).await;
 
@@ -197,7 +198,7 @@ async fn text_with_a_ttl_is_a_holder_that_is_waited_for(store: Store) {
 
     let took = start.elapsed();
     assert!(took >= ttl, "took a lock that was held: {took:?}");
-    let latest = bound(&store, ttl + ms(10), LOOKS_AGAIN);
+    let latest = bound(&store, ttl + ms(10), WOKEN);
     assert!(took < latest, "the TTL is what is waited for: {took:?}");
     assert_eq!(store.owner_of(&key).await.as_deref(), Some(guard.owner()));
 }

@@ -4,8 +4,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use distlock::{BlockingClient, LockClient, LockErrorKind, LockKey, LockOptions};
-use testkit::{CommandLog, RedisServer, Store, on_every_store_without_a_runtime, unique_key};
+use distlock::{BlockingClient, LockErrorKind, LockKey, LockOptions};
+use testkit::{
+    CommandLog, RedisServer, Store, on_every_store_without_a_runtime, patient, unique_key,
+};
 
 on_every_store_without_a_runtime! {
     a_call_outlives_the_client,
@@ -182,7 +184,7 @@ fn works_on_a_thread_of_a_runtime(store: &Store) {
 fn a_call_sends_two_commands_and_a_nested_one_none() {
     let server = RedisServer::start();
     let log = CommandLog::start(&server);
-    let locks = LockClient::builder().url(server.url()).build().unwrap().blocking();
+    let locks = patient(server.url()).build().unwrap().blocking();
     let work = move || {
         locks.lock(key("k")).run(|_| locks.lock(key("k")).run(|_| ()).unwrap()).unwrap();
         locks

@@ -14,7 +14,8 @@ use std::time::Duration;
 use distlock::{LockClient, LockErrorKind, LockGuard};
 use redis::AsyncCommands;
 use testkit::{
-    CommandLog, Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, unique_key,
+    CommandLog, Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, patient,
+    unique_key,
 };
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -129,7 +130,7 @@ async fn nothing_is_sent(server: &RedisServer, concerns: impl Fn(&str) -> bool) 
 
 /// The first two words of a release command.
 async fn words_of_a_release(server: &RedisServer, log: &CommandLog) -> String {
-    let client = LockClient::builder().url(server.url()).build().unwrap();
+    let client = patient(server.url()).build().unwrap();
     let (key, mark) = (unique_key("release"), log.mark());
     client.on(&key).acquire().await.unwrap().release().await.unwrap();
     let sent = log.since(mark);
@@ -452,7 +453,7 @@ async fn acquire_timed_out_at_any_millisecond_leaves_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn short_calls_dropped_around_the_reply_leave_no_renewal() {
     let server = RedisServer::start();
-    let client = LockClient::builder().url(server.url()).lease(LEASE).build().unwrap();
+    let client = patient(server.url()).lease(LEASE).build().unwrap();
     let keys: Vec<_> = (0..8).map(|_| unique_key("short")).collect();
     let tasks: Vec<_> = keys
         .iter()
@@ -487,7 +488,7 @@ async fn call_that_is_never_polled_again_does_not_keep_its_grant() {
     let client = LockClient::builder().url(proxy.url()).build().unwrap();
     let key = unique_key("forgotten");
     client.holder(literal(&key)).await.unwrap();
-    let guard = LockClient::builder().url(server.url()).build().unwrap();
+    let guard = patient(server.url()).build().unwrap();
     let guard = guard.on(&key).acquire().await.unwrap();
     let mut forgotten = Box::pin(client.on(&key).wait(LONG).acquire());
     let gate = proxy.hold_next_reply(acquire_command());
@@ -496,7 +497,7 @@ async fn call_that_is_never_polled_again_does_not_keep_its_grant() {
     guard.release().await.unwrap();
     gate.open();
 
-    let other = LockClient::builder().url(server.url()).build().unwrap();
+    let other = patient(server.url()).build().unwrap();
     // If the forgotten call held the lock, it would be renewed for ever.
     let other = other.on(&key).wait(LONG / 2).acquire().await.unwrap();
 

@@ -12,7 +12,7 @@ use std::task::Poll;
 use std::thread;
 use std::time::Duration;
 
-use distlock::{HeldLock, LockClient, LockError, LockKey, LockRequest};
+use distlock::{HeldLock, LockClient, LockClientBuilder, LockError, LockKey, LockRequest};
 use redis::AsyncCommands;
 use testkit::{RedisServer, Store, eventually, unique_key};
 use tokio::runtime::Builder;
@@ -43,12 +43,15 @@ pub(crate) const PAST_ONE_LEASE: Duration = ms(3_500);
 /// A wait within which a store answers a [`connected`] client, however busy the machine is.
 pub(crate) const ANSWERED: Duration = ms(2_000);
 
-/// The earliest that a waiter polls the store without a wake-up, unless the holder's lease ends
-/// sooner: the contender's interval minus its jitter.
-pub(crate) const LOOKS_AGAIN: Duration = ms(3_750);
+/// Ample for a waiter of an [`unpolled`] client to get the lock by what the test is about, such as a
+/// wake-up. By a poll it would take half a minute.
+pub(crate) const WOKEN: Duration = ms(8_000);
 
-/// Long enough for a woken waiter to get the lock, but too short for a waiter to poll by itself.
-pub(crate) const WOKEN: Duration = ms(2_500);
+/// A client whose waiters have no reason to ask the store again while a test lasts: they poll
+/// rarely, and the leases that they would outwait are long. Give them a [`LONG`] wait, too.
+pub(crate) fn unpolled(builder: LockClientBuilder) -> LockClient {
+    builder.__poll_interval(LONG).lease(LONG).build().unwrap()
+}
 
 /// Picks a time bound: the exact `paused` on a store with paused time, otherwise `real`, which only
 /// needs to separate working from broken.
@@ -62,13 +65,12 @@ pub(crate) fn slack(store: &Store) -> Duration {
 }
 
 /// A new client for a step that has little time. A first connection can take seconds on a busy
-/// machine, so the callers' connection is open already and the driver's is under way. The timeouts
-/// are long, so that a slow answer does not count as a failure of the store.
+/// machine, so the callers' connection is open already and the driver's is under way.
 pub(crate) async fn connected(store: &Store) -> LockClient {
     if store.has_paused_time() {
         return store.client();
     }
-    let client = store.builder().connect_timeout(LONG).response_timeout(LONG).build().unwrap();
+    let client = store.client();
     client.listen();
     client.holder(literal(&unique_key("connects"))).await.unwrap();
     client

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use distlock::{Credentials, LockClient, LockErrorKind, LockKey};
 use futures_util::future::join_all;
-use testkit::{Proxy, RedisServer, eventually, free_port, unique_key};
+use testkit::{Proxy, RedisServer, eventually, free_port, patient, unique_key};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
@@ -48,7 +48,7 @@ async fn connect_fails_at_once_where_trying_on_is_in_vain() {
         server.url(),
     ] {
         let started = Instant::now();
-        let error = LockClient::builder().url(&url).wait(LONG).connect().await.unwrap_err();
+        let error = patient(&url).wait(LONG).connect().await.unwrap_err();
         assert_eq!(error.kind(), LockErrorKind::Backend, "{error}");
         assert!(!error.is_retryable(), "{error}");
         assert!(started.elapsed() < LONG / 2, "{url}: {:?}", started.elapsed());
@@ -124,8 +124,7 @@ async fn replica_is_never_taken_for_the_server() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn server_that_speaks_resp2_only_serves_locks_by_timer() {
     let server = RedisServer::with_arguments(&["--rename-command", "HELLO", ""]);
-    let [first, second] =
-        [(); 2].map(|()| LockClient::builder().url(server.url()).build().unwrap());
+    let [first, second] = [(); 2].map(|()| patient(server.url()).build().unwrap());
     let key = unique_key("resp2");
     let guard = first.on(&key).acquire().await.unwrap();
     let waiter = tokio::spawn({
@@ -147,7 +146,7 @@ async fn server_that_speaks_resp2_only_serves_locks_by_timer() {
 #[tokio::test]
 async fn first_single_try_succeeds_on_a_server_that_speaks_resp2_only() {
     let server = RedisServer::with_arguments(&["--rename-command", "HELLO", ""]);
-    let locks = LockClient::builder().url(server.url()).build().unwrap();
+    let locks = patient(server.url()).build().unwrap();
 
     let guard = locks.on(&unique_key("resp2")).wait(Duration::ZERO).acquire().await.unwrap();
 
@@ -213,7 +212,7 @@ async fn each_connection_signs_in_by_the_credentials_of_the_moment() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn holder_that_never_renewed_learns_at_once_that_another_one_has_its_lock() {
     let server = RedisServer::start();
-    let locks = LockClient::connect(&server.url()).await.unwrap();
+    let locks = patient(server.url()).connect().await.unwrap();
     let key = unique_key("failover");
     let guard = locks.lock(LockKey::literal(key.clone())).lease(LONG).acquire().await.unwrap();
     run(&server, &["SET", &key, "other:1/0", "PX", "60000"]).await;

@@ -8,18 +8,18 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind, LockOptions};
 use tempfile::TempDir;
-use testkit::{Etcd, Orders, Process, coded, eventually, free_port, unique_key};
+use testkit::{Etcd, Orders, Process, coded, eventually, free_port, patient, unique_key};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep};
 
-use crate::common::{LONG, LockText, RENEWED, SOON, WOKEN, ms};
+use crate::common::{LONG, LockText, RENEWED, SOON, WOKEN, ms, unpolled};
 
 /// Longer than any member takes to notice that the leader is gone, on a busy machine.
 const FAILOVER: Duration = Duration::from_secs(30);
 
 fn client(url: impl Into<String>) -> LockClient {
-    LockClient::builder().url(url).build().unwrap()
+    patient(url).build().unwrap()
 }
 
 /// The body of a child process, not a test.
@@ -77,7 +77,7 @@ async fn holder_hears_at_once_that_its_key_is_gone() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lock_that_is_older_than_the_history_is_handed_over_at_once() {
     let (etcd, key) = (Etcd::start(&[]).await, unique_key("compacted"));
-    let (holder, other) = (client(etcd.url()), client(etcd.url()));
+    let (holder, other) = (unpolled(patient(etcd.url())), unpolled(patient(etcd.url())));
     let guard = holder.on(&key).lease(LONG).acquire().await.unwrap();
     etcd.put("more", "history", 60).await;
     etcd.forget_history().await;
@@ -257,7 +257,7 @@ async fn what_etcd_cannot_do_is_refused_by_the_request() {
 
 #[test]
 fn client_that_cannot_work_is_not_built() {
-    let build = |url: &str| LockClient::builder().url(url).build().map(drop);
+    let build = |url: &str| patient(url).build().map(drop);
     let nodes = ["etcd://a", "etcd://b", "etcd://c"];
     for (built, reason) in [
         (build("etcd://"), "a host is missing"),

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use distlock::{FencingToken, LockClient, LockErrorKind};
 use redis::AsyncCommands;
-use testkit::{Data, RedisServer, Store, on_every_store, unique_key};
+use testkit::{Data, RedisServer, Store, on_every_store, patient, unique_key};
 
 use crate::common::{LONG, LockText, freed, ms};
 
@@ -125,7 +125,7 @@ async fn lost_lock_gets_no_token(store: Store) {
 #[tokio::test]
 async fn tokens_grow_over_the_loss_of_the_counter() {
     let server = RedisServer::start();
-    let client = LockClient::builder().url(server.url()).build().unwrap();
+    let client = patient(server.url()).build().unwrap();
     let key = unique_key("counter");
     let first = token_of(&client, &key).await;
 

@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use distlock::{LockErrorKind, LockOptions, Release};
-use testkit::{Data, Proxy, RedisServer, Store, acquire_command, on_every_store, unique_key};
+use testkit::{
+    Data, Proxy, RedisServer, Store, acquire_command, on_every_store, patient, unique_key,
+};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
@@ -146,7 +148,7 @@ async fn places_beside_others_stay_as_well(store: Store) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn faults_are_retried_for_as_long_as_the_call_says() {
     let server = RedisServer::durable();
-    let (key, store) = (unique_key("away"), distlock::LockClient::builder().url(server.url()));
+    let (key, store) = (unique_key("away"), patient(server.url()));
     let client = store.build().unwrap();
     let options = || once_a_tick().retry_errors(LONG);
     client.on("other").run(|_| async {}).await.unwrap();

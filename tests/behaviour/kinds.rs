@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use distlock::{LockErrorKind, LockOptions, Release, lock_template};
 use futures_util::future::join_all;
-use testkit::{Store, eventually, on_every_store, unique_key};
+use testkit::{Store, eventually, on_every_store, patient, unique_key};
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -320,7 +320,7 @@ async fn siblings_take_turns_on_a_limited_place_and_run_side_by_side_on_a_shared
 async fn stores_without_such_locks_say_so() {
     let folder = tempfile::tempdir().unwrap();
     let url = format!("file://{}", folder.path().display());
-    let files = distlock::LockClient::builder().url(url).build().unwrap();
+    let files = patient(url).build().unwrap();
     let quorum = Store::quorum().client();
     for (client, options, reason) in [
         (&quorum, SHARED, "a quorum has no locks that several hold"),

@@ -8,7 +8,8 @@ use testkit::{Proxy, RedisServer, Store, acquire_command, eventually, on_every_s
 use tokio::time::{Instant, timeout};
 
 use crate::common::{
-    ANSWERED, LONG, LockText, SOON, WOKEN, bound, connected, ms, queued, waits_for_its_own,
+    ANSWERED, LONG, LockText, SOON, WOKEN, bound, connected, ms, queued, unpolled,
+    waits_for_its_own,
 };
 
 on_every_store! {
@@ -43,8 +44,8 @@ async fn deleted_lock_is_had_within_the_default_wait(store: Store) {
 
 async fn release_that_finds_its_key_gone_serves_the_queue(store: Store) {
     let key = unique_key("gone");
-    let guard = store.client().on(&key).lease(LONG).acquire().await.unwrap();
-    let waiter = tokio::spawn(store.client().on(&key).wait(LONG).acquire());
+    let guard = unpolled(store.builder()).on(&key).lease(LONG).acquire().await.unwrap();
+    let waiter = tokio::spawn(unpolled(store.builder()).on(&key).wait(LONG).acquire());
     queued(&store, &key, 1).await;
     store.remove(&key).await;
     let start = Instant::now();

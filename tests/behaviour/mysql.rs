@@ -5,12 +5,12 @@ use std::time::Duration;
 use distlock::{LockClient, LockErrorKind, LockKey, LockOptions};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts};
-use testkit::{mysql_url, unique_key};
+use testkit::{mysql_url, patient, unique_key};
 
 /// For example, an administrator selects the row `FOR UPDATE` and commits later.
 #[tokio::test(flavor = "multi_thread")]
 async fn row_that_somebody_keeps_locked_is_no_error_of_a_call_that_waits() {
-    let client = LockClient::connect(mysql_url()).await.unwrap();
+    let client = patient(mysql_url()).connect().await.unwrap();
     let [blocked, other] = ["blocked", "other"].map(unique_key);
     let lock = |key: &str| client.lock(LockKey::literal(key.to_owned()));
     lock(&blocked).acquire().await.unwrap().release().await.unwrap();
@@ -33,8 +33,7 @@ async fn row_that_somebody_keeps_locked_is_no_error_of_a_call_that_waits() {
 /// MariaDB cannot notify the holder any earlier.
 #[tokio::test(flavor = "multi_thread")]
 async fn holder_whose_lock_was_taken_learns_of_it_by_its_next_renewal() {
-    let [client, operator, other] =
-        [(); 3].map(|()| LockClient::builder().url(mysql_url()).build().unwrap());
+    let [client, operator, other] = [(); 3].map(|()| patient(mysql_url()).build().unwrap());
     let key = LockKey::literal(unique_key("taken"));
     let stuck = client.lock(&key).lease(Duration::from_secs(3)).acquire().await.unwrap();
     let status = operator.inspect(&key).await.unwrap();
@@ -50,7 +49,7 @@ async fn holder_whose_lock_was_taken_learns_of_it_by_its_next_renewal() {
 
 #[tokio::test]
 async fn what_the_database_does_not_have_is_refused_by_the_call() {
-    let client = LockClient::connect(mysql_url()).await.unwrap();
+    let client = patient(mysql_url()).connect().await.unwrap();
     for options in [
         LockOptions::new().shared(),
         LockOptions::new().max_holders(3),
@@ -67,7 +66,7 @@ async fn what_the_database_does_not_have_is_refused_by_the_call() {
 fn settings_that_cannot_work_are_refused_when_the_client_is_built() {
     let url = "mysql://app:secret@db.example/shop";
     let refused = [
-        (LockClient::builder().url(url).min_replicas(1), "semi-synchronous"),
+        (patient(url).min_replicas(1), "semi-synchronous"),
         (LockClient::builder().quorum([url, "memory:", "memory:"]), "no part in one"),
         (LockClient::builder().url("mariadb://app:secret@db.example"), "no database"),
     ];

@@ -4,17 +4,19 @@
 use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind};
-use testkit::{Cluster, Proxy, RedisServer, Store, eventually, on_every_store, unique_key};
+use testkit::{
+    Cluster, Proxy, RedisServer, Store, eventually, on_every_store, patient, unique_key,
+};
 use tokio::time::Instant;
 
-use crate::common::{LONG, LOOKS_AGAIN, LockText, SOON, WOKEN, literal, ms, queued, queued_at};
+use crate::common::{LONG, LockText, SOON, WOKEN, literal, ms, queued, queued_at, unpolled};
 
 on_every_store! { release_of_another_program_is_noticed_soon: foreign unwatched }
 
 async fn release_of_another_program_is_noticed_soon(store: Store) {
     let key = unique_key("other");
     store.put_foreign(&key, "theirs", Some(LONG)).await;
-    let waiting = tokio::spawn(store.client().on(&key).wait(LONG).acquire());
+    let waiting = tokio::spawn(unpolled(store.builder()).on(&key).wait(LONG).acquire());
     queued(&store, &key, 1).await;
     let start = Instant::now();
 
@@ -30,10 +32,10 @@ const MOMENT: Duration = ms(500);
 async fn key_is_left_free_before_the_next_in_line_takes_it() {
     let (store, cluster, key) = (Store::redis(), Cluster::shared(), unique_key("free"));
     let url = cluster.url();
-    let in_cluster = || LockClient::builder().url(&url);
+    let in_cluster = || patient(&url);
     for builders in [[store.builder(), store.builder()], [in_cluster(), in_cluster()]] {
         let [first, second] =
-            builders.map(|builder| builder.leave_free(MOMENT).wait(LONG).build().unwrap());
+            builders.map(|builder| unpolled(builder.leave_free(MOMENT).wait(LONG)));
         let guard = first.on(&key).lease(LONG).acquire().await.unwrap();
         let waiting = tokio::spawn(second.on(&key).acquire());
         let status = async || first.inspect(literal(&key)).await.unwrap();
@@ -43,7 +45,7 @@ async fn key_is_left_free_before_the_next_in_line_takes_it() {
         guard.release().await.unwrap();
 
         let _guard = waiting.await.unwrap().unwrap();
-        assert!((MOMENT..LOOKS_AGAIN).contains(&start.elapsed()), "{:?}", start.elapsed());
+        assert!((MOMENT..WOKEN).contains(&start.elapsed()), "{:?}", start.elapsed());
     }
 }
 
@@ -51,7 +53,7 @@ async fn key_is_left_free_before_the_next_in_line_takes_it() {
 async fn client_that_released_leaves_the_key_free_too() {
     let (store, key) = (Store::redis(), unique_key("free"));
     for builder in [store.builder(), store.builder().fencing()] {
-        let client = builder.leave_free(MOMENT).wait(LONG).build().unwrap();
+        let client = unpolled(builder.leave_free(MOMENT).wait(LONG));
         let guard = client.on(&key).acquire().await.unwrap();
         let start = Instant::now();
 
@@ -59,7 +61,7 @@ async fn client_that_released_leaves_the_key_free_too() {
 
         assert_eq!(store.owner_of(&key).await, None);
         client.on(&key).run(async |_| ()).await.unwrap();
-        assert!((MOMENT..LOOKS_AGAIN).contains(&start.elapsed()), "{:?}", start.elapsed());
+        assert!((MOMENT..WOKEN).contains(&start.elapsed()), "{:?}", start.elapsed());
     }
 }
 
@@ -95,7 +97,7 @@ fn leave_free_is_refused_where_it_cannot_work() {
         ("redlock://a.invalid,b.invalid,c.invalid/", MOMENT, "one Redis server"),
         ("redisson+redis://redis.invalid/", MOMENT, "leave it out"),
     ] {
-        let error = LockClient::builder().url(url).leave_free(moment).build().unwrap_err();
+        let error = patient(url).leave_free(moment).build().unwrap_err();
         assert_eq!(error.kind(), LockErrorKind::Config);
         assert!(error.to_string().contains(remedy), "{error}");
     }

@@ -6,7 +6,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use distlock::LockClient;
-use testkit::{PostgresServer, Witness, eventually, free_port, postgres_query, unique_key};
+use testkit::{
+    PostgresServer, Witness, eventually, free_port, patient, postgres_query, unique_key,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_postgres::NoTls;
@@ -15,7 +17,7 @@ use crate::common::{LONG, LockText, SLACK, SOON, ms};
 use crate::processes::{Play, assert_no_overlap, freeze_and_kill_processes};
 
 async fn client(url: &str) -> LockClient {
-    let client = LockClient::builder().url(url).connect_timeout(LONG).build().unwrap();
+    let client = patient(url).connect_timeout(LONG).build().unwrap();
     client.migrate().await.unwrap();
     client
 }
@@ -206,7 +208,7 @@ async fn connections_are_encrypted_and_the_server_is_checked() {
     let server = PostgresServer::start_with(&settings, &files);
     let builder = |host: &str, mode: &str| {
         let url = format!("postgres://postgres@{host}:{port}/postgres?sslmode={mode}");
-        LockClient::builder().url(url).connect_timeout(LONG)
+        patient(url).connect_timeout(LONG)
     };
     let trusting = |host: &str| builder(host, "require").tls_root_cert(&trusted);
 

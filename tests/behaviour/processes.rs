@@ -3,10 +3,12 @@
 use std::time::{Duration, Instant};
 
 use distlock::LockClient;
-use testkit::{BodyReporter, Data, Orders, Process, RedisServer, Reporter, Testimony, Witness};
+use testkit::{
+    BodyReporter, Data, Orders, Process, RedisServer, Reporter, Testimony, Witness, patient,
+};
 use testkit::{eventually, unique_key};
 
-use crate::common::{LONG, LOOKS_AGAIN, LockText, SOON, ms, queued_at};
+use crate::common::{LONG, LockText, SOON, WOKEN, ms, queued_at, unpolled};
 
 /// A child's workload: calls on one key, with a body that reports to the witness.
 #[derive(Clone, Debug)]
@@ -27,6 +29,8 @@ enum Body {
     Awaits,
     /// Ticks all the time without an await.
     Spins,
+    /// Says `begun`, and blocks before its first tick until the lock is lost.
+    Hesitates,
 }
 
 impl Play {
@@ -68,7 +72,7 @@ impl Play {
                 ("rounds", self.rounds.to_string()),
                 ("wait", millis(self.wait)),
                 ("lease", millis(self.lease)),
-                ("spins", u8::from(self.body == Body::Spins).to_string()),
+                ("body", (self.body as u8).to_string()),
                 ("lasts", millis(self.lasts)),
             ],
         )
@@ -82,14 +86,22 @@ impl Play {
             rounds: orders.number("rounds"),
             wait: millis("wait"),
             lease: millis("lease"),
-            body: if orders.number("spins") == 1 { Body::Spins } else { Body::Awaits },
+            body: [Body::Awaits, Body::Spins, Body::Hesitates][orders.number("body") as usize],
             lasts: millis("lasts"),
         }
     }
 
     async fn call(&self, client: &LockClient, reporter: &Reporter) {
         let request = client.on(&self.key).wait(self.wait).lease(self.lease).fencing();
-        let call = request.run(|held| reporter.body(held, |body| self.work(body)));
+        let call = request.run(async |held| {
+            if self.body == Body::Hesitates {
+                reporter.say("begun");
+                while !held.is_lost() {
+                    std::thread::sleep(ms(1));
+                }
+            }
+            reporter.body(held, |body| self.work(body)).await;
+        });
         let outcome = Reporter::call(call).await;
         let word = match outcome {
             Ok(()) => "done".to_owned(),
@@ -102,7 +114,7 @@ impl Play {
         let start = Instant::now();
         while start.elapsed() < self.lasts {
             match self.body {
-                Body::Awaits => tokio::time::sleep(ms(3)).await,
+                Body::Awaits | Body::Hesitates => tokio::time::sleep(ms(3)).await,
                 Body::Spins => std::thread::sleep(ms(3)),
             }
             reporter.tick();
@@ -119,7 +131,7 @@ fn child() {
     let runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = { runtime }.worker_threads(2).enable_all().build().unwrap();
     let url = orders.text("url");
-    let client = runtime.block_on(LockClient::connect(&url)).unwrap();
+    let client = runtime.block_on(patient(&url).connect()).unwrap();
     let tasks: Vec<_> = (0..play.tasks)
         .map(|number| {
             let (mut play, client, reporter) = (play.clone(), client.clone(), reporter.clone());
@@ -156,7 +168,7 @@ pub(crate) fn assert_no_overlap(seen: &Testimony) {
 }
 
 fn client(server: &RedisServer) -> LockClient {
-    LockClient::builder().url(server.url()).build().unwrap()
+    unpolled(patient(server.url()))
 }
 
 /// Holds the key in this process for a while, with a body that reports.
@@ -195,9 +207,31 @@ async fn frozen_holder_is_not_polled_again() {
     };
     let entered = witness.frozen(holder.id(), while_frozen, || holder.resume());
 
-    assert!(entered < LOOKS_AGAIN, "at the end of the lease: {entered:?}");
+    assert!(entered < WOKEN, "at the end of the lease: {entered:?}");
     witness.wait_for_word(&format!("{}:Lost {{ completed: false }}", holder.id()));
     assert_no_overlap(&witness.testimony());
+}
+
+/// The first tick of the frozen body comes after the rightful holder has begun.
+#[test]
+fn holder_frozen_before_its_first_tick_is_the_one_that_is_late() {
+    let (server, witness, key) = (RedisServer::start(), Witness::start(), unique_key("first-tick"));
+    let late = Play { body: Body::Hesitates, ..Play::new(&key) }.start(&server, &witness);
+    witness.wait_for_word("begun");
+    let while_frozen = || {
+        late.pause();
+        let rightful = Play { lease: LONG, ..Play::new(&key) }.start(&server, &witness);
+        witness.wait_for_body(rightful.id(), 1);
+        rightful
+    };
+
+    let rightful = witness.frozen(late.id(), while_frozen, || late.resume());
+
+    witness.wait_for_word(&format!("{}:Lost {{ completed: false }}", late.id()));
+    witness.wait_for_next_tick(rightful.id());
+    let seen = witness.testimony();
+    assert_no_overlap(&seen);
+    assert_eq!((seen.frozen_ticks, seen.refused_writes), (1, 1), "{seen:#?}");
 }
 
 /// The frozen holder resumes while the next holder's body is still running.
@@ -275,7 +309,7 @@ async fn killed_holder_costs_its_lease() {
 
     // Two thirds of the lease at least, had the last renewal been in time.
     let took = start.elapsed();
-    assert!(took > ms(300) && took < LOOKS_AGAIN, "{took:?}");
+    assert!(took > ms(300) && took < WOKEN, "{took:?}");
     assert_no_overlap(&witness.testimony());
 }
 
@@ -285,7 +319,7 @@ async fn killed_waiters_are_passed_over() {
     let (server, witness, key) = (RedisServer::start(), Witness::start(), unique_key("waiters"));
     // The releasing client's `claim_lease` sets how long a grant may stay unconfirmed.
     let claim = ms(1_500);
-    let releases = LockClient::builder().url(server.url()).claim_lease(claim).build().unwrap();
+    let releases = patient(server.url()).claim_lease(claim).build().unwrap();
     let guard = releases.on(&key).acquire().await.unwrap();
     let mut waiters = Vec::new();
     for number in 0..6 {
@@ -329,7 +363,7 @@ async fn many_waiters_that_came_and_went_leave_nothing_to_outwait() {
     let guard = client(&server).on(&key).wait(LONG).acquire().await.unwrap();
 
     // One lease, and one dead waiter's claim.
-    assert!(start.elapsed() < LOOKS_AGAIN, "{:?}", start.elapsed());
+    assert!(start.elapsed() < WOKEN, "{:?}", start.elapsed());
     guard.release().await.unwrap();
     assert_no_overlap(&witness.testimony());
 }
@@ -353,7 +387,7 @@ async fn frozen_waiter_is_passed_over_and_served_later() {
 
     guard.release().await.unwrap();
     let guard = next.await.unwrap().unwrap();
-    assert!(start.elapsed() < LOOKS_AGAIN, "one claim of 500 ms: {:?}", start.elapsed());
+    assert!(start.elapsed() < WOKEN, "one claim of 500 ms: {:?}", start.elapsed());
     waiter.resume();
     tokio::time::sleep(ms(300)).await;
     assert!(!guard.is_lost());

@@ -7,7 +7,7 @@ use std::process::exit;
 
 use distlock::LockClient;
 use redis::Commands;
-use testkit::{Cluster, Orders, Process, RedisServer, eventually, unique_key};
+use testkit::{Cluster, Orders, Process, RedisServer, eventually, patient, unique_key};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::common::{LONG, LockText, SOON, ms};
@@ -24,7 +24,7 @@ const WAYS: &[&str] = &[
 #[test]
 fn child() {
     let Some(orders) = Orders::given() else { return };
-    let client = LockClient::builder().url(orders.text("url")).lease(LONG).build().unwrap();
+    let client = patient(orders.text("url")).lease(LONG).build().unwrap();
     let keys: Vec<_> =
         (0..LOCKS).map(|number| format!("{}:{number}", orders.text("key"))).collect();
     let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
@@ -88,7 +88,7 @@ async fn locks_on_a_quorum_are_free_at_once() {
 #[test]
 fn forking_child() {
     let Some(orders) = Orders::given() else { return };
-    let client = LockClient::builder().url(orders.text("url")).build().unwrap().blocking();
+    let client = patient(orders.text("url")).build().unwrap().blocking();
     let request = client.lock(crate::common::literal(&orders.text("key")));
     request.clone().acquire().unwrap().release().unwrap();
     let forked = match fork::fork().unwrap() {

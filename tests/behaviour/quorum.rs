@@ -10,7 +10,7 @@ use redis::AsyncCommands;
 use testkit::{Data, RedisServer, eventually, unique_key};
 use tokio::time::Instant;
 
-use crate::common::{Inside, LONG, LockText, RENEWED, SLACK, SOON, WOKEN, ms};
+use crate::common::{Inside, LONG, LockText, RENEWED, SLACK, SOON, WOKEN, ms, unpolled};
 
 /// The timeout for one node: a quarter of the client's response timeout.
 const NODE_TIMEOUT: Duration = ms(250);
@@ -155,12 +155,12 @@ async fn hold_is_lost_in_time_when_a_majority_falls_silent() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiters_of_other_clients_are_told_of_a_release() {
     let nodes = Nodes::start(3);
-    let (holder, waiter) = (nodes.client(), nodes.client());
+    let (holder, waiter) = (nodes.client(), unpolled(nodes.builder()));
     // Kill the first node, so that the notification must come from another.
     nodes.0[0].kill();
     let held = holder.on("told").lease(ms(60_000)).acquire().await.unwrap();
     let waiting = tokio::spawn(async move {
-        let guard = waiter.on("told").wait(ms(30_000)).acquire().await.unwrap();
+        let guard = waiter.on("told").wait(ms(60_000)).acquire().await.unwrap();
         (Instant::now(), guard)
     });
     let queue = "distlock:{told}:queue";

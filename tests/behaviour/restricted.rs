@@ -5,7 +5,7 @@ use std::time::Duration;
 use distlock::{LockClient, LockErrorKind};
 use futures_util::future::join_all;
 use testkit::scripts::{RENEW_TOGETHER, call_of};
-use testkit::{Proxy, RedisServer, eventually, unique_key};
+use testkit::{Proxy, RedisServer, eventually, patient, unique_key};
 use tokio::time::sleep;
 
 use crate::common::{LockText, ms, queued_at};
@@ -17,7 +17,7 @@ async fn run<T: redis::FromRedisValue>(server: &RedisServer, words: &[&str]) -> 
 
 /// Passes a lock from one client to another, which has the default `wait`.
 async fn passes_on(server: &RedisServer, url: &str, key: &str) {
-    let [first, second] = [(); 2].map(|()| LockClient::builder().url(url).build().unwrap());
+    let [first, second] = [(); 2].map(|()| patient(url).build().unwrap());
     let guard = first.on(key).acquire().await.unwrap();
     let waiter = tokio::spawn({
         let key = key.to_owned();
@@ -29,7 +29,7 @@ async fn passes_on(server: &RedisServer, url: &str, key: &str) {
 }
 
 async fn draws(url: &str, key: &str) {
-    let locks = LockClient::connect(url).await.unwrap();
+    let locks = patient(url).connect().await.unwrap();
     let [first, second] = [
         locks.on(key).fencing().acquire().await.unwrap(),
         locks.on(&format!("{key}:2")).fencing().acquire().await.unwrap(),
@@ -130,7 +130,7 @@ async fn locks_of_several_slots_are_renewed_where_scripts_must_declare_their_key
     let without_keys = format!("{} 0", call_of(RENEW_TOGETHER));
     proxy.answer_next(&without_keys, "-ERR this script uses keys that it does not declare");
     let url = proxy.url().replace("redis://", "redis-cluster://");
-    let locks = LockClient::connect(&url).await.unwrap();
+    let locks = patient(&url).connect().await.unwrap();
     let lease = ms(2_000);
     // Sent together, so that they are to be renewed at the same moment.
     let calls = (0..8).map(|_| locks.on(&unique_key("slot")).lease(lease).acquire());

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use distlock::LockClient;
-use testkit::{Cluster, RedisServer};
+use testkit::{Cluster, RedisServer, patient};
 
 use crate::common::{LONG, LockText};
 
@@ -33,7 +32,7 @@ async fn fill(server: &RedisServer, tag: &str) {
 
 async fn clients_name_their_locks(url: &str) {
     // Use a very long lease, so that a client cannot start listening because of a renewal.
-    let client = || LockClient::builder().url(url).lease(10 * LONG).wait(LONG).build().unwrap();
+    let client = || patient(url).lease(10 * LONG).wait(LONG).build().unwrap();
     let (holder, waiter, viewer) = (client(), client(), client());
     let _guards = [
         holder.on("jobs:held").acquire().await.unwrap(),

@@ -10,12 +10,14 @@ use std::task::{Context, Poll, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use distlock::{LockClient, LockErrorKind, Release};
-use testkit::{Orders, Process, RedisServer, Store, on_every_store_without_a_runtime, unique_key};
+use distlock::{LockErrorKind, Release};
+use testkit::{
+    Orders, Process, RedisServer, Store, on_every_store_without_a_runtime, patient, unique_key,
+};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::common::{
-    Inside, LONG, LOOKS_AGAIN, LockText, PAST_ONE_LEASE, RENEWED, SOON, StandsNow, literal, ms,
+    Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, StandsNow, WOKEN, literal, ms, unpolled,
 };
 
 on_every_store_without_a_runtime! {
@@ -115,9 +117,9 @@ fn lock_passes_from_a_runtime_to_another_one(store: &Store) {
 }
 
 fn waiter_of_a_runtime_that_stopped_is_passed_over(store: &Store) {
-    let (key, client) = (unique_key("stopped-waiter"), store.client());
+    let (key, client) = (unique_key("stopped-waiter"), unpolled(store.builder()));
     let (stopped, running) = (current_thread(), current_thread());
-    let holder = store.client();
+    let holder = unpolled(store.builder());
     let guard = running.block_on(holder.on(&key).acquire()).unwrap();
     let mut waiter = pin!(client.on(&key).wait(LONG).acquire());
     stopped.block_on(async {
@@ -131,7 +133,7 @@ fn waiter_of_a_runtime_that_stopped_is_passed_over(store: &Store) {
     let guard = running.block_on(client.on(&key).wait(LONG).acquire()).unwrap();
 
     // This takes one or two claim leases of 500 ms.
-    assert!(start.elapsed() < LOOKS_AGAIN, "{:?}", start.elapsed());
+    assert!(start.elapsed() < WOKEN, "{:?}", start.elapsed());
     running.block_on(guard.release()).unwrap();
     // When polled again, `waiter` gets its turn.
     stopped.block_on(async { waiter.await.unwrap().release().await.unwrap() });
@@ -349,7 +351,7 @@ fn dropped_clients_leave_no_thread_behind() {
     };
     let (runtime, key) = (current_thread(), unique_key("clients"));
     for _ in 0..20 {
-        let client = LockClient::builder().url(orders.text("url")).build().unwrap();
+        let client = patient(orders.text("url")).build().unwrap();
         let _guard = runtime.block_on(client.on(&key).wait(LONG).acquire()).unwrap();
         eventually("a driver renews the lock", || drivers() > 0);
     }

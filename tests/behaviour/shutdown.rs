@@ -4,7 +4,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind, OnLost};
-use testkit::{Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, unique_key};
+use testkit::{
+    Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, patient, unique_key,
+};
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -245,7 +247,7 @@ async fn try_under_way_at_the_shut_down_is_refused_and_queues_nowhere() {
     let proxy = Proxy::start(server.address());
     let client =
         LockClient::builder().url(proxy.url()).response_timeout(LONG).wait(LONG).build().unwrap();
-    let other = LockClient::builder().url(server.url()).build().unwrap();
+    let other = patient(server.url()).build().unwrap();
     let key = unique_key("late-try");
     let guard = other.on(&key).acquire().await.unwrap();
     let gate = proxy.hold_next_reply(acquire_command());

@@ -10,7 +10,7 @@ use rcgen::{
     KeyPair,
 };
 use tempfile::TempDir;
-use testkit::{RedisServer, eventually, free_port, server_folder, unique_key};
+use testkit::{RedisServer, eventually, free_port, patient, server_folder, unique_key};
 
 use crate::common::{LockText, queued_at};
 
@@ -114,7 +114,7 @@ impl TlsServer {
 }
 
 fn trusting(url: &str, authority: &Authority) -> LockClientBuilder {
-    LockClient::builder().url(url).tls_root_cert(authority.pem())
+    patient(url).tls_root_cert(authority.pem())
 }
 
 async fn refused(builder: LockClientBuilder) -> String {
@@ -209,7 +209,10 @@ async fn server_that_cannot_be_trusted_is_told_with_the_remedy() {
         (LockClient::builder().url(server.url().replace("rediss", "redis")), "write rediss://"),
         (trusting(&server.url(), &other), "issuer that is not trusted here"),
         (trusting(&by_name, &authority), "is for another host"),
-        (trusting(&in_clear, &authority), "does it speak TLS on this port?"),
+        (
+            trusting(&in_clear, &authority).connect_timeout(Duration::from_secs(1)),
+            "does it speak TLS on this port?",
+        ),
     ] {
         let text = refused(builder).await;
         assert!(text.contains(told), "{text}");

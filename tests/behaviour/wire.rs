@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockScope};
 use futures_util::future::join_all;
-use testkit::{CommandLog, RedisServer, unique_key};
+use testkit::{CommandLog, RedisServer, patient, unique_key};
 
 use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, ms, queued_at};
 
@@ -30,9 +30,9 @@ async fn scene() -> Scene {
 }
 
 async fn client_of(server: &RedisServer) -> LockClient {
-    let client = LockClient::builder().url(server.url()).lease(LEASE).build().unwrap();
+    let client = patient(server.url()).lease(LEASE).build().unwrap();
     // A lock that has to be waited for opens the driver's connection, too.
-    let holder = LockClient::builder().url(server.url()).build().unwrap();
+    let holder = patient(server.url()).build().unwrap();
     let guard = holder.on("warm").acquire().await.unwrap();
     let waiter = tokio::spawn(client.on("warm").wait(LONG).acquire());
     queued_at(server, "warm", 1).await;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use distlock::{LockClient, LockClientBuilder};
-use testkit::{Cluster, RedisServer, SentinelOptions, SentinelSetup};
+use distlock::LockClientBuilder;
+use testkit::{Cluster, RedisServer, SentinelOptions, SentinelSetup, patient};
 
 use super::program::{self, Program};
 
@@ -55,7 +55,7 @@ impl Fleet {
     }
 
     pub(crate) fn rust(&self) -> LockClientBuilder {
-        let builder = LockClient::builder().url(format!("redisson+{}", self.url()));
+        let builder = patient(format!("redisson+{}", self.url()));
         match self {
             Self::Server(_) | Self::Cluster(_) => builder,
             Self::Sentinels(_) => builder.min_replicas(1),

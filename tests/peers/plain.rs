@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use distlock::{LockClient, LockErrorKind, LockKey};
+use distlock::{LockErrorKind, LockKey};
 use redis::AsyncCommands;
-use testkit::{RedisServer, eventually};
+use testkit::{RedisServer, eventually, patient};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -85,7 +85,7 @@ with_each! {
 }
 
 async fn each_waits_for_the_other(server: &RedisServer, mut theirs: Program) {
-    let ours = LockClient::builder().url(server.url()).wait(LONG).build().unwrap();
+    let ours = patient(server.url()).wait(LONG).build().unwrap();
 
     assert_eq!(theirs.ask("a", "lock stock:7"), "locked");
     assert!(ours.lock(key()).try_acquire().await.unwrap().is_none());
@@ -108,7 +108,7 @@ async fn each_waits_for_the_other(server: &RedisServer, mut theirs: Program) {
 async fn nobody_is_ever_inside_beside_another(server: &RedisServer, mut theirs: Program) {
     let (stop, mut tasks) = (Arc::new(AtomicBool::new(false)), JoinSet::new());
     let client = || {
-        let builder = LockClient::builder().url(server.url()).wait(LONG);
+        let builder = patient(server.url()).wait(LONG);
         builder.leave_free(Duration::from_millis(20)).build().unwrap()
     };
     let (one, other) = (client(), client());
@@ -146,7 +146,7 @@ mod default_of_redis_py {
     async fn lock_without_ttl_is_named_and_left_alone() {
         let server = RedisServer::start();
         let mut theirs = python(&server.url());
-        let ours = LockClient::builder().url(server.url()).wait(LONG).build().unwrap();
+        let ours = patient(server.url()).wait(LONG).build().unwrap();
         assert_eq!(theirs.ask("a", "lock-for-ever stock:7"), "locked");
 
         let error = ours.lock(key()).acquire().await.unwrap_err();
@@ -168,7 +168,7 @@ mod messages_of_spring {
     async fn waiter_is_kept_out_but_not_woken() {
         let server = RedisServer::start();
         let mut theirs = spring("PUB_SUB_LOCK", &server.url());
-        let ours = LockClient::builder().url(server.url()).wait(LONG).build().unwrap();
+        let ours = patient(server.url()).wait(LONG).build().unwrap();
         assert_eq!(theirs.ask("a", "lock stock:7"), "locked");
         assert!(ours.lock(key()).try_acquire().await.unwrap().is_none());
         assert_eq!(theirs.ask("a", "unlock stock:7"), "unlocked");

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use distlock::{LockClient, LockErrorKind, LockFormat, LockKey};
-use testkit::{Orders, Process, eventually};
+use testkit::{Orders, Process, eventually, patient};
 use tokio::time::sleep;
 
 use super::fleet::{Fleet, WATCHDOG};
@@ -51,7 +51,7 @@ fn child() {
     let Some(orders) = Orders::given() else { return };
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
-        let client = LockClient::builder().url(orders.text("url")).format(LockFormat::Redisson);
+        let client = patient(orders.text("url")).format(LockFormat::Redisson);
         let client = client.lease(Duration::from_secs(3)).build().unwrap();
         let _guard = client.lock(key()).acquire().await.unwrap();
         std::future::pending::<()>().await;
@@ -154,7 +154,7 @@ async fn busy_java_service_leaves_us_a_share(fleet: &Fleet) {
 
 async fn client_of_the_other_format_is_told_what_to_write(fleet: &Fleet) {
     let mut java = fleet.java(WATCHDOG);
-    let client = LockClient::builder().url(fleet.url()).wait(LONG).build().unwrap();
+    let client = patient(fleet.url()).wait(LONG).build().unwrap();
     assert_eq!(java.ask("a", "lock stock:7"), "locked");
 
     let error = client.lock(key()).acquire().await.unwrap_err();

@@ -4,15 +4,15 @@ use std::time::Instant;
 
 use distlock::{LockClient, LockGuard};
 use futures_util::future::{join_all, try_join_all};
-use testkit::{Cluster, eventually, unique_key};
+use testkit::{Cluster, eventually, patient, unique_key};
 
-use crate::common::{LONG, LockText, SOON, WOKEN};
+use crate::common::{LONG, LockText, SOON, WOKEN, unpolled};
 
 const LOCKS: usize = 90;
 
 fn client(cluster: &Cluster) -> LockClient {
-    let client = LockClient::builder().url(cluster.url()).lease(LONG).wait(LONG);
-    client.response_timeout(LONG).strict().build().unwrap()
+    let client = patient(cluster.url()).wait(LONG);
+    unpolled(client.strict())
 }
 
 fn keys() -> Vec<String> {

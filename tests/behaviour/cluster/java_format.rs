@@ -2,21 +2,21 @@
 
 use std::time::Instant;
 
-use distlock::{LockClient, LockClientBuilder, LockErrorKind};
-use testkit::{Cluster, eventually, unique_key};
+use distlock::{LockClientBuilder, LockErrorKind};
+use testkit::{Cluster, eventually, patient, unique_key};
 
 use super::{Load, go_on};
-use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, WOKEN};
+use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, WOKEN, unpolled};
 
 fn builder(cluster: &Cluster) -> LockClientBuilder {
-    LockClient::builder().url(format!("redisson+{}", cluster.url())).wait(LONG).lease(LONG)
+    patient(format!("redisson+{}", cluster.url())).wait(LONG).lease(LONG)
 }
 
 #[tokio::test]
 async fn release_wakes_a_waiter_on_either_kind_of_channel() {
     let cluster = Cluster::start();
     for channels in [|builder| builder, LockClientBuilder::without_sharded_channels] {
-        let [first, second] = [(); 2].map(|()| channels(builder(&cluster)).build().unwrap());
+        let [first, second] = [(); 2].map(|()| unpolled(channels(builder(&cluster))));
         let key = unique_key("woken");
         let guard = first.on(&key).acquire().await.unwrap();
         let asked = cluster.calls_of("hscan");

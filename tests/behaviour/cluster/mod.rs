@@ -12,13 +12,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use distlock::LockClient;
-use testkit::{Cluster, Reporter, Witness, eventually};
+use testkit::{Cluster, Reporter, Witness, eventually, patient};
 use tokio::task::JoinSet;
 
 use crate::common::{LONG, LockText, SOON, ms};
 
 fn client(cluster: &Cluster) -> LockClient {
-    LockClient::builder().url(cluster.url()).build().unwrap()
+    patient(cluster.url()).build().unwrap()
 }
 
 /// Several clients that contend for one lock under a `Witness`, until stopped.
@@ -42,7 +42,7 @@ impl Load {
             tasks: JoinSet::new(),
         };
         for _ in 0..CLIENTS {
-            let client = LockClient::builder().url(url).lease(ms(5_000));
+            let client = patient(url).lease(ms(5_000));
             let client = client.wait(ms(20_000)).build().unwrap();
             load.add(client, key.to_owned(), Reporter::connect(load.witness.address()));
         }

@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
-use testkit::{Cluster, CommandLog, acquire_command, eventually};
+use testkit::{Cluster, CommandLog, acquire_command, eventually, patient};
 use tokio::task::JoinSet;
 
 use super::{Load, client, go_on};
-use crate::common::{LONG, LockText, SOON, WOKEN, literal, ms};
+use crate::common::{LONG, LockText, SOON, WOKEN, literal, ms, unpolled};
 
 /// A request to the slot's old node is redirected, and later requests go straight to the new node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -71,13 +71,13 @@ async fn lock_is_taken_waited_for_and_released_while_its_slot_is_on_its_way() {
 async fn waiters_outlast_the_move_of_their_slot() {
     let cluster = Cluster::start();
     let key = cluster.key_at(0, "queue");
-    let holder = client(&cluster);
+    let holder = unpolled(patient(cluster.url()));
     let guard = holder.on(&key).lease(LONG).acquire().await.unwrap();
     let mut waiters = JoinSet::new();
     for _ in 0..4 {
-        let (client, key) = (client(&cluster), key.clone());
+        let (client, key) = (unpolled(patient(cluster.url())), key.clone());
         waiters.spawn(async move {
-            client.on(&key).wait(ms(20_000)).acquire().await.unwrap().release().await.unwrap();
+            client.on(&key).wait(LONG).acquire().await.unwrap().release().await.unwrap();
         });
     }
     let queue = format!("distlock:{{{key}}}:queue");

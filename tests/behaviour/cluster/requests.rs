@@ -4,11 +4,11 @@ use std::time::Instant;
 
 use distlock::LockClient;
 use testkit::scripts::{CONTEND, RELEASE, RENEW, call_of};
-use testkit::{Cluster, Plan, Proxy, Witness, acquire_command, eventually, unique_key};
+use testkit::{Cluster, Plan, Proxy, Witness, acquire_command, eventually, patient, unique_key};
 use tokio::task::JoinSet;
 
 use super::client;
-use crate::common::{LONG, LockText, SOON, WOKEN, ms};
+use crate::common::{LONG, LockText, SOON, WOKEN, ms, unpolled};
 use crate::processes::{Play, assert_no_overlap};
 
 /// Runs processes with several tasks each, on a key of every primary.
@@ -35,11 +35,11 @@ fn lock_passes_between_processes() {
 async fn lock_passes_between_clients_by_messages_of_a_shard() {
     let cluster = Cluster::start();
     let key = unique_key("shard");
-    let (first, second) = (client(&cluster), client(&cluster));
+    let (first, second) = (unpolled(patient(cluster.url())), unpolled(patient(cluster.url())));
     let guard = first.on(&key).acquire().await.unwrap();
     let waiting = tokio::spawn({
         let (second, key) = (second.clone(), key.clone());
-        async move { second.on(&key).wait(ms(20_000)).acquire().await.unwrap() }
+        async move { second.on(&key).wait(LONG).acquire().await.unwrap() }
     });
     let queue = format!("distlock:{{{key}}}:queue");
     eventually("it waits", SOON, async || cluster.run::<u64>(&["ZCARD", &queue]) == 1).await;
@@ -66,7 +66,7 @@ async fn user_without_shard_channels_hears_by_ordinary_ones() {
         redis::cmd("ACL").arg(&rules).exec_async(&mut connection).await.unwrap();
     }
     let url = cluster.url().replace("://", "://app:secret@");
-    let client = || LockClient::builder().url(&url).build().unwrap();
+    let client = || unpolled(patient(&url));
     let key = unique_key("ordinary");
     let guard = client().on(&key).acquire().await.unwrap();
     let waiting = tokio::spawn({
@@ -109,7 +109,7 @@ async fn keys_of_any_bytes_lock_wait_and_release() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousand_locks_are_renewed_with_few_commands() {
     let cluster = Cluster::start();
-    let client = LockClient::builder().url(cluster.url()).lease(ms(9_000)).connect_timeout(LONG);
+    let client = patient(cluster.url()).lease(ms(9_000)).connect_timeout(LONG);
     let client = client.build().unwrap();
     let mut calls = JoinSet::new();
     for _ in 0..1_000 {

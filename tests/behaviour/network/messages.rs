@@ -4,15 +4,14 @@ use testkit::unique_key;
 use tokio::time::Instant;
 
 use super::Scene;
-use crate::common::{LONG, LOOKS_AGAIN, LockText, WOKEN, ms, queued_at};
+use crate::common::{LONG, LockText, WOKEN, ms, queued_at, unpolled};
 
 /// The lock is released after the waiter's first try and before its subscription.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn release_before_the_subscription_is_not_missed() {
     let scene = Scene::new();
     let guard = scene.direct().on(&scene.key).lease(ms(60_000)).acquire().await.unwrap();
-    let client = scene.builder().connect_timeout(LONG).response_timeout(LONG);
-    let client = client.build().unwrap();
+    let client = unpolled(scene.patient());
     let gate = scene.proxy.hold_next_reply("SUBSCRIBE");
     let waiter = tokio::spawn(client.on(&scene.key).wait(LONG).acquire());
     gate.reached().await;
@@ -31,7 +30,7 @@ async fn release_before_the_subscription_is_not_missed() {
 async fn cut_at_the_first_subscription_is_recovered_from() {
     let scene = Scene::new();
     let guard = scene.direct().on(&scene.key).lease(ms(60_000)).acquire().await.unwrap();
-    let client = scene.builder().build().unwrap();
+    let client = unpolled(scene.patient());
     for _ in 0..2 {
         scene.proxy.cut_at_next_request("SUBSCRIBE");
     }
@@ -50,7 +49,7 @@ async fn cut_at_the_first_subscription_is_recovered_from() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiter_whose_message_was_lost_gets_in_by_the_timer() {
     let scene = Scene::new();
-    let client = scene.client().await;
+    let client = scene.warm(scene.builder().__poll_interval(LONG)).await;
     let guard = scene.direct().on(&scene.key).lease(ms(1_500)).acquire().await.unwrap();
     let waiter = tokio::spawn(client.on(&scene.key).wait(LONG).acquire());
     queued_at(&scene.server, &scene.key, 1).await;
@@ -63,6 +62,6 @@ async fn waiter_whose_message_was_lost_gets_in_by_the_timer() {
     let guard = waiter.await.unwrap().unwrap();
 
     // The waiter polls when the holder's lease would have ended.
-    assert!(start.elapsed() < LOOKS_AGAIN, "{:?}", start.elapsed());
+    assert!(start.elapsed() < WOKEN, "{:?}", start.elapsed());
     assert_eq!(scene.owner().await.as_deref(), Some(guard.owner()));
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockClientBuilder};
 use redis::AsyncCommands;
-use testkit::{Proxy, RedisServer, eventually, unique_key};
+use testkit::{Proxy, RedisServer, eventually, patient, unique_key};
 use tokio::time::Instant;
 
 use crate::common::{LONG, LockText, SOON, literal, ms};
@@ -66,7 +66,7 @@ impl Scene {
 
     /// A client that bypasses the proxy.
     fn direct(&self) -> LockClient {
-        LockClient::builder().url(self.server.url()).build().unwrap()
+        patient(self.server.url()).build().unwrap()
     }
 
     /// An upper bound on when the key expires: the tightest of 20 `PTTL` samples.

@@ -7,9 +7,7 @@ use testkit::{CommandLog, acquire_command};
 use tokio::time::Instant;
 
 use super::{Fault, RESPONSE, Scene};
-use crate::common::{
-    ANSWERED, Inside, LONG, LOOKS_AGAIN, LockText, SOON, ms, poll_once, queued_at,
-};
+use crate::common::{ANSWERED, Inside, LONG, LockText, SOON, WOKEN, ms, poll_once, queued_at};
 
 /// The reply to the first `SET` is lost in each way there is. It is sent again with the same owner, so
 /// that the client recognises its own lock.
@@ -149,7 +147,7 @@ async fn cancelled_call_over_a_slow_network_is_settled_by_one_answer() {
 async fn try_that_is_never_polled_again_is_in_nobodys_way() {
     for held in [false, true] {
         let scene = Scene::new();
-        let client = scene.client().await;
+        let client = scene.warm(scene.patient().__poll_interval(LONG)).await;
         let guard = scene.direct().on(&scene.key).acquire().await.unwrap();
         if !held {
             guard.release().await.unwrap();
@@ -173,7 +171,7 @@ async fn try_that_is_never_polled_again_is_in_nobodys_way() {
         }
 
         // If the forgotten try was granted, the other calls wait out its lease.
-        assert!(start.elapsed() < LOOKS_AGAIN, "held: {held}: {:?}", start.elapsed());
+        assert!(start.elapsed() < WOKEN, "held: {held}: {:?}", start.elapsed());
         assert!(client.on(&scene.key).try_acquire().await.unwrap().is_some());
         // When polled again, the forgotten call either gets the lock or learns that it is too late.
         if let Ok(guard) = forgotten.await {

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::{body_with, builder, owner, run};
 use crate::common::{
-    ANSWERED, LONG, LOOKS_AGAIN, LockText, PAST_ONE_LEASE, RENEWED, ms, never_ends, queued_at,
+    ANSWERED, LONG, LockText, PAST_ONE_LEASE, RENEWED, WOKEN, ms, never_ends, queued_at, unpolled,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -70,7 +70,7 @@ async fn holder_learns_of_a_restart_without_data_at_its_next_renewal() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiter_gets_in_after_everything_was_flushed() {
     let server = RedisServer::start();
-    let (client, waiting) = (builder(&server).build().unwrap(), builder(&server).build().unwrap());
+    let (client, waiting) = (builder(&server).build().unwrap(), unpolled(builder(&server)));
     let guard = client.on("flushed").lease(ms(2_000)).acquire().await.unwrap();
     let waiter = tokio::spawn(waiting.on("flushed").wait(LONG).acquire());
     queued_at(&server, "flushed", 1).await;
@@ -83,7 +83,7 @@ async fn waiter_gets_in_after_everything_was_flushed() {
     assert!(error.to_string().contains("the store says"), "{error}");
     let guard = waiter.await.unwrap().unwrap();
     // No message came, so the waiter polls when the holder's lease would have ended.
-    assert!(start.elapsed() < LOOKS_AGAIN, "{:?}", start.elapsed());
+    assert!(start.elapsed() < WOKEN, "{:?}", start.elapsed());
     assert_eq!(owner(&server, "flushed").await.as_deref(), Some(guard.owner()));
 }
 

@@ -1,12 +1,12 @@
 //! Many keys, threads and clients, keys and names of any text: what they cost, and that nothing is left.
 
-use distlock::{LockClient, LockKey};
+use distlock::LockKey;
 use redis::AsyncCommands;
-use testkit::{CommandLog, RedisServer, eventually, unique_key};
+use testkit::{CommandLog, RedisServer, eventually, patient, unique_key};
 use tokio::time::Instant;
 
 use super::{builder, owner};
-use crate::common::{LONG, LockText, RENEWED, SOON, WOKEN, ms, queued_at};
+use crate::common::{LONG, LockText, RENEWED, SOON, WOKEN, ms, queued_at, unpolled};
 
 /// No lock has a thread of its own, and none is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -37,7 +37,7 @@ async fn sixty_long_bodies_cost_one_thread_and_few_commands() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 8)]
 async fn body_that_changes_threads_releases() {
     let server = RedisServer::shared();
-    let client = LockClient::builder().url(server.url()).build().unwrap();
+    let client = patient(server.url()).build().unwrap();
     let key = unique_key("threads");
     let calls: Vec<_> = (0..4)
         .map(|_| {
@@ -139,12 +139,12 @@ async fn many_keys_cost_two_connections_and_leave_nothing() {
 async fn instance_of_any_name_is_woken_or_refused_at_the_start() {
     let server = RedisServer::shared();
     for name in ["pod/a b", "ключ", "a%b\"c", "two\nlines", "tab\there", "\u{0}"] {
-        let Ok(client) = builder(&server).instance(name).build() else {
+        let Ok(client) = patient(server.url()).__poll_interval(LONG).instance(name).build() else {
             assert!(name.contains(char::is_control), "{name:?} can be used");
             continue;
         };
         let key = unique_key("instance");
-        let guard = builder(&server).build().unwrap().on(&key).acquire().await.unwrap();
+        let guard = unpolled(patient(server.url())).on(&key).acquire().await.unwrap();
         let waiter = tokio::spawn(client.on(&key).wait(LONG).acquire());
         queued_at(&server, &key, 1).await;
         let start = Instant::now();

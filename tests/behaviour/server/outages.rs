@@ -5,7 +5,7 @@ use testkit::{Data, RedisServer, eventually, free_port};
 use tokio::time::Instant;
 
 use super::{body_with, builder, owner, run};
-use crate::common::{Inside, LONG, LOOKS_AGAIN, LockText, SLACK, SOON, ms, queued_at};
+use crate::common::{Inside, LONG, LockText, SLACK, SOON, ms, queued_at, unpolled};
 
 /// Redis is down before the call, and goes down between two calls.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -129,7 +129,7 @@ async fn hold_and_wait_outlast_a_server_that_is_read_only_for_a_moment() {
 async fn killed_clients_come_back() {
     let server = RedisServer::start();
     let client = builder(&server).build().unwrap();
-    let waiting = builder(&server).build().unwrap();
+    let waiting = unpolled(builder(&server));
     let mut waiter = None;
     let fault = async {
         waiter = Some(tokio::spawn(waiting.on("killed").wait(LONG).acquire()));
@@ -140,14 +140,13 @@ async fn killed_clients_come_back() {
         }
     };
 
-    // The body ends after a renewal, and long before the waiter's next poll. The waiter last polled
-    // when it reconnected.
-    body_with(&client, "killed", (ms(6_000), ms(3_200)), fault).await.unwrap();
+    // The body ends after a renewal, and ten seconds before the lease that the waiter would outwait.
+    body_with(&client, "killed", (ms(15_000), ms(5_500)), fault).await.unwrap();
 
     let start = Instant::now();
     waiter.unwrap().await.unwrap().unwrap().release().await.unwrap();
     let took = start.elapsed();
-    assert!(took < LOOKS_AGAIN - ms(2_000), "announced on the new connection: {took:?}");
+    assert!(took < SOON, "announced on the new connection: {took:?}");
 }
 
 /// The server had every write on disk.
@@ -155,7 +154,7 @@ async fn killed_clients_come_back() {
 async fn hold_and_queue_outlast_a_restart_with_data() {
     let server = RedisServer::durable();
     let client = builder(&server).build().unwrap();
-    let waiting = builder(&server).build().unwrap();
+    let waiting = unpolled(builder(&server));
     let mut waiter = None;
     let fault = async {
         waiter = Some(tokio::spawn(waiting.on("restart").wait(LONG).acquire()));
@@ -165,11 +164,10 @@ async fn hold_and_queue_outlast_a_restart_with_data() {
         assert!(owner(&server, "restart").await.is_some());
     };
 
-    // The body ends after a renewal, and long before the waiter's next poll. The waiter last polled
-    // when the server came back.
-    body_with(&client, "restart", (ms(6_000), ms(2_500)), fault).await.unwrap();
+    // The body ends after a renewal, and ten seconds before the lease that the waiter would outwait.
+    body_with(&client, "restart", (ms(15_000), ms(5_500)), fault).await.unwrap();
 
     let start = Instant::now();
     waiter.unwrap().await.unwrap().unwrap().release().await.unwrap();
-    assert!(start.elapsed() < LOOKS_AGAIN - ms(2_000), "{:?}", start.elapsed());
+    assert!(start.elapsed() < SOON, "{:?}", start.elapsed());
 }

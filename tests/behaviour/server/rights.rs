@@ -1,11 +1,11 @@
 //! Passwords, and what a user may do.
 
 use distlock::{LockClient, LockErrorKind};
-use testkit::RedisServer;
+use testkit::{RedisServer, patient};
 use tokio::time::Instant;
 
 use super::{builder, run};
-use crate::common::{LONG, LockText, SOON, WOKEN, ms, queued_at};
+use crate::common::{LONG, LockText, SOON, WOKEN, ms, queued_at, unpolled};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wrong_password_is_told_at_once() {
@@ -13,7 +13,7 @@ async fn wrong_password_is_told_at_once() {
     let url = |password: &str| format!("redis://:{password}@{}/", server.address());
     for url in [server.url(), url("wrong")] {
         let start = Instant::now();
-        let builder = || LockClient::builder().url(&url).wait(LONG);
+        let builder = || patient(&url).wait(LONG);
         let connected = builder().connect().await.unwrap_err();
         let acquired = builder().build().unwrap().on("password").acquire().await.unwrap_err();
         for error in [connected, acquired] {
@@ -71,7 +71,7 @@ async fn user_without_channels_is_served_all_the_same() {
     let server = RedisServer::start();
     run(&server, &["ACL", "SETUSER", "app", "on", ">pw", "~*", "resetchannels", "+@all"]).await;
     let url = format!("redis://app:pw@{}/", server.address());
-    let client = || LockClient::builder().url(&url).build().unwrap();
+    let client = || unpolled(patient(&url));
     let guard = client().on("deaf").acquire().await.unwrap();
     let waiter = tokio::spawn(client().on("deaf").wait(LONG).acquire());
     queued_at(&server, "deaf", 1).await;

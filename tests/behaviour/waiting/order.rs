@@ -10,7 +10,7 @@ use testkit::{Store, eventually, on_every_store, unique_key};
 use tokio::time::Instant;
 
 use crate::common::{
-    Inside, LONG, LockText, SLACK, SOON, WOKEN, bound, connected, ms, poll_once, queued,
+    Inside, LONG, LockText, SLACK, SOON, WOKEN, bound, connected, ms, poll_once, queued, unpolled,
 };
 
 on_every_store! {
@@ -93,14 +93,14 @@ async fn clients_are_served_in_order_of_arrival(store: Store) {
 
 async fn waiters_that_leave_do_not_hold_up_the_others(store: Store) {
     let key = unique_key("leave");
-    let guard = store.client().on(&key).acquire().await.unwrap();
-    let leavers: Vec<_> = (0..3).map(|_| store.client()).collect();
+    let guard = unpolled(store.builder()).on(&key).acquire().await.unwrap();
+    let leavers: Vec<_> = (0..3).map(|_| unpolled(store.builder())).collect();
     let mut tasks = Vec::new();
     for (number, client) in leavers.iter().enumerate() {
         tasks.push(tokio::spawn(client.on(&key).wait(LONG).acquire()));
         queued(&store, &key, number + 1).await;
     }
-    let last = tokio::spawn(store.client().on(&key).wait(LONG).acquire());
+    let last = tokio::spawn(unpolled(store.builder()).on(&key).wait(LONG).acquire());
     queued(&store, &key, 4).await;
     tasks.iter().for_each(tokio::task::JoinHandle::abort);
     queued(&store, &key, 1).await;

@@ -8,7 +8,7 @@ use testkit::{Store, on_every_store, unique_key};
 use tokio::time::Instant;
 
 use crate::common::{
-    LONG, LOOKS_AGAIN, LockText, SOON, bound, freed, freed_within, ms, poll_once, queued,
+    LONG, LockText, SOON, WOKEN, bound, freed, freed_within, ms, poll_once, queued, unpolled,
 };
 
 on_every_store! {
@@ -55,16 +55,16 @@ async fn sleeper<'a>(
 
 async fn unpolled_waiter_does_not_own_the_lock(store: Store) {
     let key = unique_key("unpolled");
-    let guard = store.client().on(&key).acquire().await.unwrap();
-    let client = store.client();
+    let guard = unpolled(store.builder()).on(&key).acquire().await.unwrap();
+    let client = unpolled(store.builder());
     let sleeper = sleeper(&store, &client, &key).await;
     let start = Instant::now();
 
     guard.release().await.unwrap();
-    let other = store.client().on(&key).wait(LONG).acquire().await.unwrap();
+    let other = unpolled(store.builder()).on(&key).wait(LONG).acquire().await.unwrap();
 
     // The lock passes on after one claim lease (500 ms).
-    assert!(start.elapsed() < bound(&store, ms(600), LOOKS_AGAIN), "{:?}", start.elapsed());
+    assert!(start.elapsed() < bound(&store, ms(600), WOKEN), "{:?}", start.elapsed());
     assert_eq!(store.owner_of(&key).await.as_deref(), Some(other.owner()));
     other.release().await.unwrap();
     let own = client.on(&key).wait(LONG).acquire().await.unwrap();
@@ -120,16 +120,16 @@ async fn waiter_dropped_at_the_grant_gives_it_back(store: Store) {
 }
 
 async fn unpolled_local_waiter_does_not_own_what_is_passed_on(store: Store) {
-    let (key, client) = (unique_key("unpolled-local"), store.client());
+    let (key, client) = (unique_key("unpolled-local"), unpolled(store.builder()));
     let guard = client.on(&key).acquire().await.unwrap();
     let mut sleeper = Box::pin(client.on(&key).wait(LONG).acquire());
     assert!(poll_once(sleeper.as_mut()).await.is_pending());
     let start = Instant::now();
 
     guard.release().await.unwrap();
-    let other = store.client().on(&key).wait(LONG).acquire().await.unwrap();
+    let other = unpolled(store.builder()).on(&key).wait(LONG).acquire().await.unwrap();
 
-    assert!(start.elapsed() < bound(&store, ms(600), LOOKS_AGAIN), "{:?}", start.elapsed());
+    assert!(start.elapsed() < bound(&store, ms(600), WOKEN), "{:?}", start.elapsed());
     other.release().await.unwrap();
     // `sleeper` is served when it is polled again.
     sleeper.await.unwrap().release().await.unwrap();
@@ -137,7 +137,7 @@ async fn unpolled_local_waiter_does_not_own_what_is_passed_on(store: Store) {
 }
 
 async fn waiters_behind_an_unpolled_one_have_it_in_their_order_after_one_claim(store: Store) {
-    let (key, client) = (unique_key("unpolled-behind"), store.client());
+    let (key, client) = (unique_key("unpolled-behind"), unpolled(store.builder()));
     let guard = client.on(&key).acquire().await.unwrap();
     let mut sleeper = Box::pin(client.on(&key).wait(LONG).acquire());
     assert!(poll_once(sleeper.as_mut()).await.is_pending());
@@ -153,7 +153,7 @@ async fn waiters_behind_an_unpolled_one_have_it_in_their_order_after_one_claim(s
 
     for waiter in waiters {
         let guard = waiter.await.unwrap().unwrap();
-        assert!(start.elapsed() < bound(&store, ms(600), LOOKS_AGAIN), "{:?}", start.elapsed());
+        assert!(start.elapsed() < bound(&store, ms(600), WOKEN), "{:?}", start.elapsed());
         guard.release().await.unwrap();
     }
     drop(sleeper);

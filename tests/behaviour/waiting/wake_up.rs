@@ -4,7 +4,7 @@ use testkit::{Store, on_every_store, unique_key};
 use tokio::time::Instant;
 
 use crate::common::{
-    LONG, LOOKS_AGAIN, LockText, SOON, WOKEN, bound, freed_within, ms, poll_once, queued,
+    LONG, LockText, SOON, WOKEN, bound, freed_within, ms, poll_once, queued, unpolled,
 };
 
 on_every_store! {
@@ -17,8 +17,8 @@ on_every_store! {
 
 async fn waiter_gets_the_lock_when_it_is_released(store: Store) {
     let key = unique_key("handover");
-    let guard = store.client().on(&key).acquire().await.unwrap();
-    let waiter = tokio::spawn(store.client().on(&key).wait(LONG).acquire());
+    let guard = unpolled(store.builder()).on(&key).acquire().await.unwrap();
+    let waiter = tokio::spawn(unpolled(store.builder()).on(&key).wait(LONG).acquire());
     queued(&store, &key, 1).await;
     let start = Instant::now();
 
@@ -50,10 +50,10 @@ async fn waiter_outwaits_a_holder_that_never_releases(store: Store) {
     let (start, lease) = (Instant::now(), ms(1_500));
     store.put_foreign(&key, "dead:1/0", Some(lease)).await;
 
-    let guard = store.client().on(&key).wait(LONG).acquire().await.unwrap();
+    let guard = unpolled(store.builder()).on(&key).wait(LONG).acquire().await.unwrap();
 
     let took = start.elapsed();
-    let latest = bound(&store, lease + ms(10), LOOKS_AGAIN);
+    let latest = bound(&store, lease + ms(10), WOKEN);
     assert!(took >= lease && took < latest, "at the end of its lease, not {took:?}");
     guard.release().await.unwrap();
 }

@@ -17,7 +17,7 @@ impl Store {
 #[async_trait]
 impl OtherStore for Etcd {
     fn builder(&self) -> LockClientBuilder {
-        patient(&self.url())
+        patient(self.url())
     }
 
     async fn owner_of(&self, key: &str) -> Option<String> {

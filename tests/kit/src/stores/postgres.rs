@@ -36,7 +36,7 @@ impl Database {
 #[async_trait]
 impl OtherStore for Database {
     fn builder(&self) -> LockClientBuilder {
-        patient(&self.0.url("postgres"))
+        patient(self.0.url("postgres"))
     }
 
     async fn owner_of(&self, key: &str) -> Option<String> {

@@ -4,12 +4,12 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use distlock::{LockClient, LockClientBuilder};
+use distlock::LockClientBuilder;
 use redis::FromRedisValue;
 
 use super::super::commands::CommandLog;
 use super::super::redis_server::RedisServer;
-use super::{OtherStore, Store};
+use super::{OtherStore, Store, patient};
 
 #[derive(Debug)]
 struct RedissonServer {
@@ -41,7 +41,7 @@ impl RedissonServer {
 #[async_trait]
 impl OtherStore for RedissonServer {
     fn builder(&self) -> LockClientBuilder {
-        LockClient::builder().url(format!("redisson+{}", self.server.url()))
+        patient(format!("redisson+{}", self.server.url()))
     }
 
     async fn owner_of(&self, key: &str) -> Option<String> {
