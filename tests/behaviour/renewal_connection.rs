@@ -63,13 +63,13 @@ fn connect_timeout_bounds_each_round_trip(store: &str) {
 #[tokio::test]
 async fn full_server_renews_on_the_connection_of_a_caller() {
     let server = RedisServer::start();
-    is_renewed_after(patient(&server.url()), "full", || take_no_more_clients(&server)).await;
+    is_renewed_after(patient(server.url()), "full", || take_no_more_clients(&server)).await;
 }
 
 #[tokio::test]
 async fn full_server_renews_a_redisson_lock_on_the_connection_of_a_caller() {
     let server = RedisServer::start();
-    let builder = patient(&format!("redisson+{}", server.url()));
+    let builder = patient(format!("redisson+{}", server.url()));
     is_renewed_after(builder, "full", || take_no_more_clients(&server)).await;
 }
 
@@ -82,7 +82,7 @@ async fn full_primary_with_replicas_renews_on_the_connection_of_a_caller() {
         primary.run::<String>(&["INFO", "replication"]).contains("state=online")
     })
     .await;
-    let builder = patient(&primary.url()).min_replicas(1);
+    let builder = patient(primary.url()).min_replicas(1);
     is_renewed_after(builder, "full", || take_no_more_clients(&primary)).await;
 }
 
@@ -90,7 +90,7 @@ async fn full_primary_with_replicas_renews_on_the_connection_of_a_caller() {
 async fn full_master_of_sentinels_renews_on_the_connection_of_a_caller() {
     let setup = SentinelSetup::start();
     let fill = || take_no_more_clients(setup.wait_for_master(None));
-    is_renewed_after(patient(&setup.url()), "full", fill).await;
+    is_renewed_after(patient(setup.url()), "full", fill).await;
 }
 
 #[tokio::test]
@@ -98,7 +98,7 @@ async fn full_cluster_renews_on_the_connection_of_a_caller() {
     let cluster = Cluster::start();
     let key = cluster.key_at(1, "full");
     let fill = || cluster.primaries().iter().for_each(take_no_more_clients);
-    is_renewed_after(patient(&cluster.url()), &key, fill).await;
+    is_renewed_after(patient(cluster.url()), &key, fill).await;
 }
 
 #[test]
@@ -144,7 +144,7 @@ async fn defaults_keep_a_lock_over_a_round_trip_of_600_ms() {
 #[tokio::test]
 async fn connect_timeout_bounds_each_round_trip_to_a_cluster() {
     let cluster = Cluster::planned(Plan { proxies: true, ..Plan::default() });
-    connects_from_afar(patient(&cluster.url()), (0..3).map(|node| cluster.proxy(node))).await;
+    connects_from_afar(patient(cluster.url()), (0..3).map(|node| cluster.proxy(node))).await;
 }
 
 #[tokio::test]
@@ -160,7 +160,7 @@ async fn connect_timeout_bounds_each_round_trip_to_a_sentinel() {
 async fn lost_names_the_last_reason_why_a_renewal_failed() {
     let server = RedisServer::start();
     let proxy = Proxy::start(server.address());
-    let locks = patient(&proxy.url()).wait(LONG).connect().await.unwrap();
+    let locks = patient(proxy.url()).wait(LONG).connect().await.unwrap();
     let call = begun(locks.on("lost").lease(2 * RENEWED), |_| pending()).await;
     let scripts = || proxy.requests().iter().filter(|it| it.contains(" lost ")).count();
 
@@ -185,7 +185,7 @@ struct Scene {
 impl Scene {
     fn start(store: &str) -> Self {
         let server = StoreServer::start(store).unwrap();
-        let locks = patient(&server.url_by(&server.addresses())).build().unwrap();
+        let locks = patient(server.url_by(&server.addresses())).build().unwrap();
         runtime().block_on(locks.migrate()).unwrap();
         Self { proxies: server.addresses().into_iter().map(Proxy::blind).collect(), server }
     }
@@ -195,7 +195,7 @@ impl Scene {
     }
 
     fn builder(&self) -> LockClientBuilder {
-        patient(&self.url())
+        patient(self.url())
     }
 }
 

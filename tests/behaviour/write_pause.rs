@@ -10,7 +10,7 @@ use crate::common::{LONG, LockText};
 #[tokio::test]
 async fn single_try_and_release_outlast_a_pause_of_writes() {
     let server = RedisServer::start();
-    let locks = patient(&server.url()).wait(LONG).connect().await.unwrap();
+    let locks = patient(server.url()).wait(LONG).connect().await.unwrap();
     let pause = || server.run::<()>(&["CLIENT", "PAUSE", "700", "WRITE"]);
     for fencing in [false, true] {
         let request = locks.on(&unique_key("paused")).wait(Duration::ZERO);

@@ -100,7 +100,7 @@ impl payment::Provider for Bank {
 async fn child() {
     let Some(orders) = Orders::given() else { return };
     let seconds = |name| Duration::from_secs(orders.number(name));
-    let locks = patient(&orders.text("redis")).wait(LONG).lease(seconds("lease"));
+    let locks = patient(orders.text("redis")).wait(LONG).lease(seconds("lease"));
     locks.connect().await.unwrap().install_default().unwrap();
     let db = PgPool::connect(&orders.text("database")).await.unwrap();
 

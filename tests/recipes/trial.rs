@@ -110,7 +110,7 @@ impl Trial {
 
         let to_b = b.send(self.request(3));
         if is_unattended && layers == Layers::AsPrinted {
-            let locks = patient(&redis.url()).wait(LONG).connect().await.unwrap();
+            let locks = patient(redis.url()).wait(LONG).connect().await.unwrap();
             until("B waits for the lock that A has kept", async || {
                 !locks.inspect(LockKey::literal(work.key())).await.unwrap().waiting().is_empty()
             })
