@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 /// Waits until `condition` holds; panics with `what` when it does not within `limit`.
 ///
-/// ```ignore
+/// ```text
 /// eventually("the key is gone", Duration::from_secs(1), async || owner_of(&key).await.is_none()).await;
 /// ```
 #[track_caller]

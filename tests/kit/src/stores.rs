@@ -30,7 +30,7 @@ mod zookeeper;
 /// it is about (keep it short), takes the time from `tokio::time::Instant`, and waits for everything else by
 /// [`eventually`](super::eventually). Servers are shared: keys come from [`unique_key`](super::unique_key).
 ///
-/// ```ignore
+/// ```text
 /// on_every_store! {
 ///     async fn ttl_is_the_lease(store: Store): leases {
 ///         let key = unique_key("lease");
@@ -166,7 +166,7 @@ stores! { $
     zookeeper: detach foreign groups leases min_hold;
 }
 
-/// Runs a test on a runtime of its own.
+/// Runs a test on a runtime of its own. On real time, a test that hangs fails after five minutes.
 pub fn run(test: Pin<Box<dyn Future<Output = ()>>>, has_paused_time: bool) {
     let mut runtime = if has_paused_time {
         let mut runtime = Builder::new_current_thread();
@@ -177,7 +177,14 @@ pub fn run(test: Pin<Box<dyn Future<Output = ()>>>, has_paused_time: bool) {
         runtime.worker_threads(2);
         runtime
     };
-    runtime.enable_all().build().expect("a runtime").block_on(test);
+    runtime.enable_all().build().expect("a runtime").block_on(async {
+        // A paused clock would jump to the limit.
+        if has_paused_time {
+            return test.await;
+        }
+        let limit = Duration::from_secs(300);
+        tokio::time::timeout(limit, test).await.expect("the test waits for what never happens");
+    });
 }
 
 /// A builder for a test that is not about timeouts. A busy machine can stall for longer than the
