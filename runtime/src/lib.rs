@@ -72,7 +72,7 @@ pub use call::guard::{GuardScope, LockGuard};
 pub use client::blocking::{BlockingClient, BlockingGuard, BlockingRequest};
 pub use client::{
     ClientStats, ForcedUnlock, LocalLocks, LocalWait, LockClient, LockClientBuilder, LockHolder,
-    LockKind, LockOwner, LockPages, LockRequest, LockStats, LockStatus, QuorumNode, UnlockTarget,
+    LockOwner, LockPages, LockRequest, LockStats, LockStatus, QuorumNode, UnlockTarget,
 };
 pub use error::{LockError, LockErrorKind};
 pub use fencing::FencingToken;
@@ -80,7 +80,7 @@ pub use fencing::FencingToken;
 #[doc(inline)]
 pub use guide::stores;
 pub use key::{IntoLockKey, LockKey};
-pub use options::{LockOptions, OnLost, Release};
+pub use options::{LockKind, LockOptions, OnLost, Release};
 pub use scope::finish::{Finish, finish};
 pub use scope::held::HeldLock;
 pub use scope::spawned::{Instrumented, LockScope};

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::options::LockKind;
 use crate::util::clock::Timestamp;
 
 /// The answer of a store, or why there is none.
@@ -15,6 +16,14 @@ pub(crate) type StoreResult<T> = Result<T, StoreError>;
 pub(crate) struct Lock {
     pub(crate) key: Arc<str>,
     pub(crate) owner: Arc<str>,
+    /// What the owner string asks for.
+    pub(crate) kind: LockKind,
+}
+
+impl Lock {
+    pub(crate) fn new(key: Arc<str>, owner: Arc<str>) -> Self {
+        Self { key, kind: LockKind::of(&owner), owner }
+    }
 }
 
 /// The owner that has a lock.

@@ -28,18 +28,21 @@
 //!   renews it before it relies on it.
 //! * **Leases run by the store's clock**, from the moment a request takes effect. They may be a
 //!   millisecond shorter than requested, which callers allow for. A store with coarser timing may
-//!   make them longer: it reports its [shortest lease](Backend::shortest_lease), and rounds shorter
+//!   make them longer: it reports its [shortest lease](Capabilities::shortest_lease), and rounds shorter
 //!   requests up to it.
 //! * **Events are hints.** Any event may be late, duplicated or lost: callers verify each against
 //!   the store, and also poll from time to time.
 //!
-//! A store that lacks something says so in its answers: without a queue [`contend`](Channel::contend)
+//! A store switches on what it has in its [`Capabilities`]. What it lacks shows in its answers too: without a queue [`contend`](Channel::contend)
 //! answers [`Held`](Contended::Held), without events [`delivers_events`](Channel::delivers_events) is
 //! false, and what it cannot do at all is an error of kind [`Refused`](StoreErrorKind::Refused).
 //!
 //! Optional capabilities are separate traits, reached through [`Channel`]: [`NodeChannel`] for the
 //! nodes of a quorum, [`PrimaryChannel`] for servers with replicas, [`AdminChannel`] for listing
 //! locks and changing their owners. A store implements only those it supports.
+//!
+//! The stores share a toolkit: [`url`] parses their URLs and hides secrets, `per_runtime` keeps a
+//! channel for each runtime, and [`reporter`] carries events to the client.
 
 use std::fmt;
 use std::future::Future;
@@ -48,8 +51,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use crate::util::clock::Clock;
+use crate::util::pool::Pooled;
 
 mod answers;
+mod capabilities;
 #[cfg(test)]
 pub(crate) mod contract;
 #[cfg(feature = "etcd")]
@@ -61,13 +66,17 @@ mod login;
 pub(crate) mod memory;
 #[cfg(feature = "mysql")]
 pub(crate) mod mysql;
+#[cfg(any(feature = "etcd", feature = "mysql", feature = "postgres", feature = "redis"))]
+mod per_runtime;
 #[cfg(feature = "postgres")]
 pub(crate) mod postgres;
 pub(crate) mod quorum;
 #[cfg(feature = "redis")]
 pub(crate) mod redis;
+mod reporter;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
+pub(crate) mod url;
 #[cfg(feature = "zookeeper")]
 pub(crate) mod zookeeper;
 
@@ -76,42 +85,23 @@ pub(crate) use self::answers::{
     ROLL_LENGTH, Released, Renewal, Renewed, Replaced, RollStep, StoreError, StoreErrorKind,
     StoreResult,
 };
+pub(crate) use self::capabilities::{Capabilities, HoldsEnd};
 
 /// A boxed `Send + 'static` future.
 pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// A store as one client sees it: opens the [`Channel`]s on which requests are made.
 pub(crate) trait Backend: fmt::Debug + Send + Sync {
+    fn capabilities(&self) -> Capabilities;
+
     /// The clock against which the deadlines of holds on this store are checked.
-    fn clock(&self) -> Clock;
+    fn clock(&self) -> Clock {
+        Clock::Boot
+    }
 
     /// Where the client's driver runs.
-    fn driver_home(&self) -> DriverHome;
-
-    /// How a hold ends if it is never released. Override this if it does not end with its lease.
-    fn holds_end(&self) -> HoldsEnd {
-        HoldsEnd::WithLease
-    }
-
-    /// The shortest lease that the store supports. Override this if the minimum is noticeable.
-    fn shortest_lease(&self) -> Duration {
-        Duration::ZERO
-    }
-
-    /// Whether the driver's channel reports lost holds immediately ([`Events::replaced`]). If so,
-    /// the driver opens it with the first hold instead of the first renewal.
-    fn watches_holds(&self) -> bool {
-        self.holds_end() == HoldsEnd::WithProcess
-    }
-
-    /// The reason why the store does not support this kind of lock, or `None` if it does.
-    fn refuses(&self, _kind: SpecialKind) -> Option<&'static str> {
-        None
-    }
-
-    /// Whether the store keeps a queue of contenders and can notify them when a lock is free.
-    fn has_queue(&self) -> bool {
-        true
+    fn driver_home(&self) -> DriverHome {
+        DriverHome::OwnThread
     }
 
     /// Creates whatever the store needs before it can keep locks, such as tables.
@@ -134,11 +124,6 @@ pub(crate) trait Backend: fmt::Debug + Send + Sync {
     /// holds may be lost with it. The driver needs this because it opens its own channel lazily.
     fn tell_losses_to(&self, _events: Weak<dyn Events>) {}
 
-    /// The reason why the channels do not implement [`AdminChannel`], or `None` if they do.
-    fn lacks_admin(&self) -> Option<&'static str> {
-        None
-    }
-
     /// Takes the warnings about risky settings found while opening channels. Each is returned once.
     fn take_warnings(&self) -> Vec<StoreWarning> {
         Vec::new()
@@ -160,36 +145,6 @@ pub(crate) enum DriverHome {
     Caller,
     /// On a dedicated thread, where user code cannot starve it.
     OwnThread,
-}
-
-/// How a hold ends if it is never released.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::enum_variant_names, reason = "a hold ends with something")]
-pub(crate) enum HoldsEnd {
-    /// The hold ends when its lease expires without a renewal.
-    WithLease,
-    /// The hold ends with this process, regardless of the lease. The driver renews nothing, but
-    /// releases holds that exceed their `max_hold`. The store calls [`Events::interrupted`] if a
-    /// hold may have been lost anyway.
-    #[cfg_attr(not(all(feature = "file", target_os = "linux")), allow(dead_code))]
-    WithProcess,
-    /// The hold ends when the store notices that this process is gone, regardless of the lease.
-    /// Each reply proves that all holds of the process last for this duration from the time of the
-    /// request. The driver renews holds to get such replies, and releases holds that exceed their
-    /// `max_hold`.
-    #[cfg_attr(not(feature = "zookeeper"), allow(dead_code))]
-    WithSession(Duration),
-}
-
-/// A kind of lock that not every store has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SpecialKind {
-    /// Several owners may hold the lock at once.
-    Group,
-    /// The key stays locked for a minimum time, however early it is released.
-    Lasting,
-    /// The holding process leaves the lock for another process to take over later.
-    Inherited,
 }
 
 /// A path to a store on which requests keep their order, usually one connection.
@@ -268,7 +223,7 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
     }
 
     /// This channel, if its store lets people look at locks and change their owners. Otherwise
-    /// [`lacks_admin`](Backend::lacks_admin) says why.
+    /// [`Capabilities::admin`] says why.
     fn into_admin(self: Arc<Self>) -> Option<Arc<dyn AdminChannel>> {
         None
     }
@@ -276,6 +231,12 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
     /// This channel, if its store has replicas that can be waited for.
     fn into_primary(self: Arc<Self>) -> Option<Arc<dyn PrimaryChannel>> {
         None
+    }
+}
+
+impl<C: Channel + ?Sized + 'static> Pooled for Arc<C> {
+    fn is_open(&self) -> bool {
+        Channel::is_open(&**self)
     }
 }
 
@@ -354,7 +315,7 @@ pub(crate) trait AdminChannel: Channel {
     /// Atomically transfers the hold of `former` to `lock.owner`, for `lease` from now. If the new
     /// owner already has it, this request is a retry, and can only extend the lease. If several
     /// owners hold the lock, the others are unaffected, and the old and new owner must have the
-    /// same [limit](crate::util::instance::limit_of).
+    /// same [kind](Lock::kind).
     ///
     /// Without `former` the new owner replaces whoever holds the lock, all of them if there are several.
     fn replace(

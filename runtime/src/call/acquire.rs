@@ -23,7 +23,6 @@ use crate::observe::name::Name;
 use crate::observe::telemetry;
 use crate::options::{Capacity, Settings};
 use crate::scope::{self, Frame, NestedPermit, begun};
-use crate::util::instance::limit_of;
 use crate::util::sort::sort_by;
 
 /// The future of [`Entries`]: ready at the first poll for a nested call that need not wait.
@@ -326,7 +325,7 @@ fn enter_nested(
         let error = LockError::new(LockErrorKind::Reentrant, text);
         return Begun::Decided(Err(refused(error.with_key(around.lease().key()))));
     }
-    if !has_room_inside(limit_of(&around.lease().lock().owner), settings.capacity.limit()) {
+    if !has_room_inside(around.lease().lock().kind.limit(), settings.capacity.limit()) {
         let text = "the calling chain holds the lock together with others, and this call lets in fewer: it would \
                     wait for its own caller. Take the stricter lock in the outer call";
         let error = LockError::new(LockErrorKind::Reentrant, text);

@@ -6,16 +6,16 @@ use std::time::Duration;
 use super::detached::DetachedLock;
 use super::entries::Entries;
 use super::guard::LockGuard;
-use crate::backend::{Lock, SpecialKind};
+use crate::backend::Lock;
 use crate::driver::Core;
 use crate::error::{LockError, LockErrorKind};
 use crate::hold::Hold;
 use crate::hold::attach::{Abandoned, Attach, Attached};
 use crate::observe::attempt::Stay;
+use crate::options::LockKind;
 use crate::options::{LockOptions, Settings};
 use crate::protocol::waiters::ContentionReport;
 use crate::scope;
-use crate::util::instance::limit_of;
 
 impl LockGuard {
     /// Reserves the lock for a caller that [attaches](crate::LockClient::attach) to the result
@@ -106,7 +106,7 @@ impl LockGuard {
                 format!("the guard cannot be put back into the lock of {:?}", detached.key());
             return Err(LockError::config(text).with_key(hold.lease().key()));
         }
-        if limit_of(&hold.lease().lock().owner) != limit_of(&detached.owner) {
+        if hold.lease().lock().kind != LockKind::of(&detached.owner) {
             let text = "the guard cannot be put back into a lock of another kind: they differ in \
                         `shared` or `max_holders`; use `detach`";
             return Err(LockError::config(text).with_key(hold.lease().key()));
@@ -137,11 +137,11 @@ pub(crate) async fn attach(
     let (begun_at, scope) = (core.now(), scope::current());
     let DetachedLock { key, owner } = detached;
     // Several holders have no fencing tokens.
-    settings.fencing &= limit_of(owner).is_none();
-    if let Some(reason) = core.lacks_admin().or_else(|| core.refuses(SpecialKind::Inherited)) {
+    settings.fencing &= LockKind::of(owner).is_exclusive();
+    if let Err(reason) = core.capabilities.admin.and(core.capabilities.detach) {
         return Err(LockError::config(reason).with_key(key));
     }
-    let detached = Lock { key: Arc::clone(key), owner: Arc::clone(owner) };
+    let detached = Lock::new(Arc::clone(key), Arc::clone(owner));
     match (Attach { core, abandoned, detached, settings: &settings }).run().await {
         Ok(Attached::Held(hold)) => {
             Ok(LockGuard::new(Entries::first(&settings, hold, scope, Stay::none())))

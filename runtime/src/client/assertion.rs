@@ -6,7 +6,6 @@ use std::sync::Arc;
 use super::LockClient;
 use crate::key::LockKey;
 use crate::scope::{self, Frame};
-use crate::util::instance::limit_of;
 
 impl LockClient {
     /// Whether the calling code runs under an exclusive lock on `key` that is still valid.
@@ -31,7 +30,7 @@ impl LockClient {
     #[must_use]
     pub fn holds(&self, key: &LockKey) -> bool {
         let frame = self.frame_of(key);
-        frame.is_some_and(|frame| limit_of(&frame.lease().lock().owner).is_none())
+        frame.is_some_and(|frame| frame.lease().lock().kind.is_exclusive())
     }
 
     /// Like [`holds`](Self::holds), but also true for a lock that allows several holders. This is

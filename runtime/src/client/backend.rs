@@ -1,11 +1,10 @@
 //! Creates the backend for a store and its settings.
 
 use std::sync::Arc;
-#[cfg(feature = "redis")]
 use std::time::Duration;
 
 use super::quorum;
-use super::store::{Store, StoreSettings};
+use super::store::{LONGEST_TIMEOUT, Store, StoreSettings};
 use crate::backend::Backend;
 #[cfg(feature = "etcd")]
 use crate::backend::etcd::{EtcdBackend, EtcdConfig};
@@ -24,18 +23,25 @@ use crate::backend::redis::{
     LeaveFreeBackend, LockFormat, RedisBackend, RedisConfig, RedissonBackend, ReplicatedBackend,
     config_from_url,
 };
+use crate::backend::url::StoreUrl;
 #[cfg(feature = "zookeeper")]
 use crate::backend::zookeeper::{ZookeeperBackend, ZookeeperConfig};
 use crate::error::LockError;
 
+#[allow(clippy::needless_pass_by_ref_mut)]
 impl StoreSettings {
-    /// The backend for `store`, with these settings. It connects when it is first used.
-    pub(super) fn backend(&self, store: &Store) -> Result<Arc<dyn Backend>, LockError> {
+    /// The backend for `store`, with these settings. It connects when it is first used. Adds the
+    /// parameters of URLs that nothing uses to `ignored`.
+    pub(super) fn backend(
+        &self,
+        store: &Store,
+        ignored: &mut Vec<String>,
+    ) -> Result<Arc<dyn Backend>, LockError> {
         #[cfg(feature = "redis")]
         self.check_format(store)?;
         match store {
             Store::Memory(store) => self.memory(store),
-            Store::Quorum(nodes) => self.quorum(nodes),
+            Store::Quorum(nodes) => self.quorum(nodes, ignored),
             #[cfg(feature = "redis")]
             Store::Redis(client) => {
                 let redis = RedisConfig::new(client.get_connection_info().clone());
@@ -43,23 +49,40 @@ impl StoreSettings {
                     LockError::config(format!("the redis client cannot be used: {error}"))
                 })?)
             }
-            Store::Url(url) => self.at_url(url),
+            Store::Url(url) => {
+                // The text is not shown: it may be a password, or a connection string with one.
+                let mut url = StoreUrl::parse(url).ok_or_else(not_a_url)?;
+                let backend = self.for_url(&mut url).at_url(&mut url, ignored)?;
+                ignored.extend(url.ignored());
+                Ok(backend)
+            }
         }
     }
 
-    fn at_url(&self, url: &str) -> Result<Arc<dyn Backend>, LockError> {
+    /// These settings, with what a URL may set for every store.
+    fn for_url(&self, url: &mut StoreUrl) -> Self {
+        let mut settings = self.clone();
         #[cfg(feature = "redis")]
-        if let Some(url) = url.strip_prefix(REDISSON) {
-            let settings = Self { format: LockFormat::Redisson, ..self.clone() };
-            return settings.backend(&Store::Url(url.to_owned()));
+        if url.strip_scheme_prefix(REDISSON) {
+            settings.format = LockFormat::Redisson;
         }
-        let Some((scheme, _)) =
-            url.split_once(':').filter(|(scheme, _)| !scheme.contains(['=', '@']))
-        else {
-            // A connection string of another form may contain a password.
-            let shown = if url.contains(['=', '@']) { "***" } else { url };
-            return Err(LockError::config(format!("{shown:?} is not a URL: {SCHEMES}")));
-        };
+        // A value that is no duration stays untaken, for the store to refuse or the client to warn of.
+        let timeout = url.untaken().filter(|(name, _)| *name == "connect_timeout").last();
+        if let Some(timeout) = timeout.and_then(|(_, text)| timeout_of(text)) {
+            settings.connect_timeout = timeout.min(LONGEST_TIMEOUT);
+            url.take_encoded("connect_timeout");
+        }
+        settings
+    }
+
+    fn at_url(
+        &self,
+        url: &mut StoreUrl,
+        ignored: &mut Vec<String>,
+    ) -> Result<Arc<dyn Backend>, LockError> {
+        let scheme = &*url.scheme().to_owned();
+        #[cfg(feature = "redis")]
+        self.check_format(&Store::Url(url.expose()))?;
         match scheme {
             "memory" => self.memory(&MemoryStore::new()),
             #[cfg(feature = "etcd")]
@@ -87,19 +110,19 @@ impl StoreSettings {
                 "{scheme}: URLs need the feature \"mysql\" of distlock"
             ))),
             "redlock" => {
-                let urls = quorum::node_urls(url).ok_or_else(|| {
+                let urls = quorum::node_urls(&url.expose()).ok_or_else(|| {
                     LockError::config("a redlock: URL names no nodes: write redlock://h1,h2,h3/")
                 })?;
                 let mut nodes = Vec::new();
                 for url in urls {
                     nodes.push(Store::Url(url));
                 }
-                self.quorum(&nodes)
+                self.quorum(&nodes, ignored)
             }
             #[cfg(feature = "redis")]
             "redis" | "rediss" | "redis+unix" | "unix" | "redis-sentinel" | "rediss-sentinel" => {
-                let redis =
-                    config_from_url(url).map_err(|error| LockError::config(error.to_string()))?;
+                let redis = config_from_url(&url.expose())
+                    .map_err(|error| LockError::config(error.to_string()))?;
                 self.redis(redis)
             }
             #[cfg(not(feature = "redis"))]
@@ -110,8 +133,8 @@ impl StoreSettings {
             }
             #[cfg(feature = "cluster")]
             "redis-cluster" | "rediss-cluster" => {
-                let cluster =
-                    cluster_from_url(url).map_err(|error| LockError::config(error.to_string()))?;
+                let cluster = cluster_from_url(&url.expose())
+                    .map_err(|error| LockError::config(error.to_string()))?;
                 self.cluster(cluster)
             }
             #[cfg(not(feature = "cluster"))]
@@ -124,7 +147,10 @@ impl StoreSettings {
             "zookeeper" => {
                 Err(LockError::config("zookeeper: URLs need the feature \"zookeeper\" of distlock"))
             }
-            _ => Err(LockError::config(format!("{scheme:?} is not a known store: {SCHEMES}"))),
+            _ if url.has_slashes() => {
+                Err(LockError::config(format!("{scheme:?} is not a known store: {SCHEMES}")))
+            }
+            _ => Err(not_a_url()),
         }
     }
 
@@ -136,15 +162,15 @@ impl StoreSettings {
     }
 
     #[cfg(all(feature = "file", target_os = "linux"))]
-    fn files(&self, url: &str) -> Result<Arc<dyn Backend>, LockError> {
+    fn files(&self, url: &mut StoreUrl) -> Result<Arc<dyn Backend>, LockError> {
         if self.min_replicas > 0 {
             return Err(LockError::config("min_replicas: locks in files have no replicas"));
         }
-        Ok(Arc::new(FileBackend::new(folder_of(url).map_err(LockError::config)?)))
+        Ok(Arc::new(FileBackend::new(folder_of(&url.expose()).map_err(LockError::config)?)))
     }
 
     #[cfg(feature = "etcd")]
-    fn etcd(&self, url: &str, is_secure: bool) -> Result<Arc<dyn Backend>, LockError> {
+    fn etcd(&self, url: &mut StoreUrl, is_secure: bool) -> Result<Arc<dyn Backend>, LockError> {
         if self.min_replicas > 0 {
             let text =
                 "min_replicas: etcd has every lock on most of its members, without being asked";
@@ -152,7 +178,7 @@ impl StoreSettings {
         }
         #[cfg(feature = "redis")]
         self.refuse_credentials("etcd")?;
-        let config = EtcdConfig::from_url(url).map_err(LockError::config)?;
+        let config = EtcdConfig::from_url(&url.expose()).map_err(LockError::config)?;
         #[cfg(feature = "tls")]
         let config = match (is_secure, self.pem.is_empty()) {
             (true, _) => {
@@ -174,7 +200,7 @@ impl StoreSettings {
     }
 
     #[cfg(feature = "postgres")]
-    fn postgres(&self, url: &str) -> Result<Arc<dyn Backend>, LockError> {
+    fn postgres(&self, url: &mut StoreUrl) -> Result<Arc<dyn Backend>, LockError> {
         if self.min_replicas > 0 {
             return Err(LockError::config(
                 "min_replicas: in PostgreSQL the setting synchronous_standby_names says which replicas must have a \
@@ -183,7 +209,7 @@ impl StoreSettings {
         }
         #[cfg(feature = "redis")]
         self.refuse_credentials("postgres")?;
-        let config = PostgresConfig::from_url(url).map_err(LockError::config)?;
+        let config = PostgresConfig::from_url(&url.expose()).map_err(LockError::config)?;
         #[cfg(feature = "tls")]
         let config =
             config.secured(&self.pem).map_err(|error| LockError::config(error.to_string()))?;
@@ -195,7 +221,7 @@ impl StoreSettings {
     }
 
     #[cfg(feature = "mysql")]
-    fn mysql(&self, url: &str) -> Result<Arc<dyn Backend>, LockError> {
+    fn mysql(&self, url: &mut StoreUrl) -> Result<Arc<dyn Backend>, LockError> {
         if self.min_replicas > 0 {
             return Err(LockError::config(
                 "min_replicas: in MariaDB and MySQL the server decides how many replicas must have a lock: switch \
@@ -206,13 +232,13 @@ impl StoreSettings {
         self.refuse_credentials("mysql")?;
         #[cfg(feature = "tls")]
         self.refuse_certificates("mysql")?;
-        let config = MysqlConfig::from_url(url).map_err(LockError::config)?;
+        let config = MysqlConfig::from_url(&url.expose()).map_err(LockError::config)?;
         let config = config.with_timeouts(self.connect_timeout, self.response_timeout);
         Ok(Arc::new(MysqlBackend::new(config)))
     }
 
     #[cfg(feature = "zookeeper")]
-    fn zookeeper(&self, url: &str) -> Result<Arc<dyn Backend>, LockError> {
+    fn zookeeper(&self, url: &mut StoreUrl) -> Result<Arc<dyn Backend>, LockError> {
         if self.min_replicas > 0 {
             return Err(LockError::config(
                 "min_replicas: in ZooKeeper most of the servers have a lock before it is granted, always",
@@ -222,7 +248,7 @@ impl StoreSettings {
         self.refuse_credentials("zookeeper")?;
         #[cfg(feature = "tls")]
         self.refuse_certificates("zookeeper")?;
-        let mut config = ZookeeperConfig::from_url(url).map_err(LockError::config)?;
+        let mut config = ZookeeperConfig::from_url(&url.expose()).map_err(LockError::config)?;
         config.connect_timeout = self.connect_timeout;
         config.response_timeout = self.response_timeout;
         Ok(Arc::new(ZookeeperBackend::new(config)))
@@ -250,7 +276,11 @@ impl StoreSettings {
         )))
     }
 
-    fn quorum(&self, nodes: &[Store]) -> Result<Arc<dyn Backend>, LockError> {
+    fn quorum(
+        &self,
+        nodes: &[Store],
+        ignored: &mut Vec<String>,
+    ) -> Result<Arc<dyn Backend>, LockError> {
         quorum::check(nodes).map_err(LockError::config)?;
         #[cfg(feature = "redis")]
         if nodes.iter().any(|node| matches!(node, Store::Url(url) if url.starts_with(REDISSON))) {
@@ -260,7 +290,7 @@ impl StoreSettings {
         let node = Self { response_timeout: self.response_timeout / 4, ..self.clone() };
         let mut backends = Vec::new();
         for store in nodes {
-            backends.push(node.backend(store)?);
+            backends.push(node.backend(store, ignored)?);
         }
         Ok(Arc::new(QuorumBackend::new(backends, node.response_timeout)))
     }
@@ -313,6 +343,17 @@ impl StoreSettings {
     }
 }
 
+/// Reads `5s`, or a number of seconds as PostgreSQL's URLs have it.
+fn timeout_of(text: &str) -> Option<Duration> {
+    let timeout =
+        text.parse().map(Duration::from_secs).or_else(|_| distlock_template::duration(text));
+    timeout.ok().filter(|timeout| !timeout.is_zero())
+}
+
+fn not_a_url() -> LockError {
+    LockError::config(format!("the address of the store is not a URL: {SCHEMES}"))
+}
+
 /// Wraps `backend` so that its locks stay free for `moment` after each release.
 #[cfg(feature = "redis")]
 pub(super) fn leaving_free(
@@ -327,7 +368,7 @@ pub(super) fn leaving_free(
         &format!("is {moment:?}: use 1s at most")
     } else if !store.is_one_redis() {
         FOR_ONE_REDIS
-    } else if !backend.has_queue() {
+    } else if !backend.capabilities().has_queue {
         "is not needed beside Redisson, which hears of every release: leave it out"
     } else {
         return Ok(Arc::new(LeaveFreeBackend::new(backend, moment)));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::connect::connect;
 use super::quorum::QuorumNode;
-use super::store::{Store, StoreSettings};
+use super::store::{LONGEST_TIMEOUT, Store, StoreSettings};
 use super::{Handle, LockClient};
 use crate::backend::Backend;
 use crate::backend::memory::MemoryStore;
@@ -20,6 +20,7 @@ use crate::driver::{Core, Tuning};
 use crate::error::LockError;
 #[cfg(feature = "metrics")]
 use crate::observe::metrics;
+use crate::observe::telemetry;
 use crate::options::{LockOptions, OnLost, Release, Settings};
 use crate::protocol::contender::Pace;
 use crate::protocol::offer::HandOff;
@@ -316,7 +317,8 @@ impl LockClientBuilder {
     /// Sets how long each round trip of an attempt to connect may take. The whole attempt may take
     /// twenty times as long.
     ///
-    /// Defaults to 1 second. More than a day counts as a day.
+    /// Defaults to 1 second. More than a day counts as a day. `?connect_timeout=5s` in the URL
+    /// overrides this.
     pub fn connect_timeout(mut self, connect_timeout: Duration) -> Self {
         self.store_settings.connect_timeout = connect_timeout.min(LONGEST_TIMEOUT);
         self
@@ -390,15 +392,25 @@ impl LockClientBuilder {
                  builder",
             ));
         };
-        let backend = self.store_settings.backend(store)?;
+        let mut ignored = Vec::new();
+        let backend = self.store_settings.backend(store, &mut ignored)?;
         #[cfg(feature = "redis")]
         let backend = super::backend::leaving_free(backend, store, self.tuning.leave_free)?;
+        // The nodes of a quorum have the same ones.
+        ignored.sort();
+        ignored.dedup();
+        let address = store.address();
+        if !ignored.is_empty() {
+            telemetry::ignored_parameters(&address, &ignored.join(", "));
+        }
         let instance = self.instance.as_deref().map_or_else(Instance::of_process, Instance::named);
         Ok(LockClient(Arc::new(Handle {
             core: Core::new(backend, instance, self.namespace.map(Into::into), self.tuning),
             abandoned: Arc::default(),
             defaults,
             max_key_bytes: self.max_key_bytes,
+            address,
+            ignored,
         })))
     }
 
@@ -477,6 +489,8 @@ pub(super) fn on(backend: Arc<dyn Backend>) -> LockClient {
         abandoned: Arc::default(),
         defaults: Settings::DEFAULT,
         max_key_bytes: defaults.max_key_bytes,
+        address: "memory:".to_owned(),
+        ignored: Vec::new(),
     }))
 }
 
@@ -495,6 +509,3 @@ impl fmt::Debug for LockClientBuilder {
             .finish_non_exhaustive()
     }
 }
-
-/// Stands in for "no timeout", so that deadlines can be computed without overflow.
-const LONGEST_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);

@@ -106,7 +106,7 @@ impl LockClient {
         let core = &self.0.core;
         // The new owner has the same holder limit as the owner that it replaces.
         let owner = core.instance.new_owner_like(former.as_deref().unwrap_or_default());
-        let lock = Lock { key: Arc::clone(&key), owner };
+        let lock = Lock::new(Arc::clone(&key), owner);
         let claim = core.tuning().claim;
         let mut settings = self.0.defaults;
         settings.resolve(Capacity::ONE)?;

@@ -66,7 +66,7 @@ impl LockClient {
         let mut seen = admin.look(key, MAX_LISTED).await?;
         let status = status(std::mem::take(&mut seen.holders));
         // A store without a queue does not know its waiters.
-        Ok(if self.0.core.has_queue() { status.with_waiting(seen) } else { status })
+        Ok(if self.0.core.capabilities.has_queue { status.with_waiting(seen) } else { status })
     }
 
     /// Lists the held locks whose keys begin with `prefix`, within the client's namespace if it has
@@ -155,9 +155,7 @@ impl LockClient {
     /// The channel for listing locks and changing their owners, if the store supports that.
     pub(super) async fn admin(&self) -> Result<Arc<dyn AdminChannel>, LockError> {
         let core = &self.0.core;
-        if let Some(reason) = core.lacks_admin() {
-            return Err(LockError::config(reason));
-        }
+        core.capabilities.admin.map_err(LockError::config)?;
         let channel = core.channel().await.map_err(refusal::store)?;
         channel
             .into_admin()

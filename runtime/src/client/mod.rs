@@ -39,7 +39,7 @@ pub use builder::LockClientBuilder;
 pub use default::default_client;
 pub use force_unlock::{ForcedUnlock, UnlockTarget};
 pub use look::LockPages;
-pub use occupancy::{LocalLocks, LocalWait, LockHolder, LockKind, LockOwner, LockStatus};
+pub use occupancy::{LocalLocks, LocalWait, LockHolder, LockOwner, LockStatus};
 pub use quorum::QuorumNode;
 pub use request::LockRequest;
 pub use stats::{ClientStats, LockStats};
@@ -64,6 +64,9 @@ struct Handle {
     abandoned: Arc<Abandoned>,
     defaults: Settings,
     max_key_bytes: usize,
+    address: String,
+    /// The parameters of the URL that nothing uses.
+    ignored: Vec<String>,
 }
 
 impl LockClient {
@@ -297,6 +300,25 @@ impl LockClient {
     #[must_use]
     pub fn instance(&self) -> &str {
         self.0.core.instance.name()
+    }
+
+    /// Where the store is, for logs and pages: its URL without user, password and parameters.
+    ///
+    /// ```
+    /// let locks = distlock::LockClient::builder().url("redis://app:secret@redis.example/2").build()?;
+    /// assert_eq!(locks.address(), "redis://redis.example/2");
+    /// # Ok::<(), distlock::LockError>(())
+    /// ```
+    #[must_use]
+    pub fn address(&self) -> &str {
+        &self.0.address
+    }
+
+    /// For `distlock doctor`: the parameters of the URL that nothing uses.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn __ignored_parameters(&self) -> &[String] {
+        &self.0.ignored
     }
 
     /// Validates `key` and returns its full text, namespace included.

@@ -5,19 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend::{Holder, Occupancy};
-use crate::util::instance::{instance_of, limit_of};
-
-/// How many callers may hold a lock at once, as requested by one of its owners.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum LockKind {
-    /// A single holder.
-    Exclusive,
-    /// At most this many holders: see [`max_holders`](crate::LockOptions::max_holders).
-    Limited(u32),
-    /// Any number of holders: see [`shared`](crate::LockOptions::shared).
-    Shared,
-}
+use crate::options::LockKind;
+use crate::util::instance::instance_of;
 
 /// The owner of a lock, or of a place in its queue: one call of one process.
 ///
@@ -94,11 +83,7 @@ impl LockOwner {
     /// The kind of lock that this owner requested.
     #[must_use]
     pub fn kind(&self) -> LockKind {
-        match limit_of(&self.0) {
-            None => LockKind::Exclusive,
-            Some(0) => LockKind::Shared,
-            Some(limit) => LockKind::Limited(limit),
-        }
+        LockKind::of(&self.0)
     }
 
     fn host_and_process(&self) -> Option<(&str, u32)> {

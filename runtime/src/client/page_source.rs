@@ -51,7 +51,7 @@ impl LockClient {
 
     /// Why this store cannot list locks or change their owners; `None` if it can.
     pub(crate) fn lacks_admin(&self) -> Option<&'static str> {
-        self.0.core.lacks_admin()
+        self.0.core.capabilities.admin.err()
     }
 
     /// Whether `owner` belongs to a call of this client.
@@ -61,7 +61,7 @@ impl LockClient {
 
     /// Whether a lock in this store ends without renewals, and not only with its process.
     pub(crate) fn has_leases(&self) -> bool {
-        self.0.core.holds_end() != HoldsEnd::WithProcess
+        self.0.core.capabilities.holds_end != HoldsEnd::WithProcess
     }
 
     /// The time by the clock of this client.

@@ -7,6 +7,7 @@ use crate::backend::memory::MemoryStore;
 use crate::backend::redis::{AskCredentials, LockFormat};
 #[cfg(feature = "tls")]
 use crate::backend::tls::Pem;
+use crate::backend::url::StoreUrl;
 
 pub(super) enum Store {
     Memory(MemoryStore),
@@ -17,13 +18,29 @@ pub(super) enum Store {
 }
 
 impl Store {
+    /// Where the store is, without secrets.
+    pub(super) fn address(&self) -> String {
+        match self {
+            Self::Memory(_) => "memory:".to_owned(),
+            Self::Quorum(nodes) => nodes.iter().map(Self::address).collect::<Vec<_>>().join(", "),
+            #[cfg(feature = "redis")]
+            Self::Redis(client) => {
+                let info = client.get_connection_info();
+                format!("redis://{}/{}", info.addr(), info.redis_settings().db())
+            }
+            Self::Url(url) => StoreUrl::parse(url).map(|url| url.to_string()).unwrap_or_default(),
+        }
+    }
+
     /// Whether each key has one Redis master.
     #[cfg(feature = "redis")]
     pub(super) fn is_one_redis(&self) -> bool {
         match self {
             Self::Memory(_) | Self::Quorum(_) => false,
             Self::Redis(_) => true,
-            Self::Url(url) => url.starts_with("redis") || url.starts_with("unix:"),
+            Self::Url(url) => StoreUrl::parse(url).is_some_and(|url| {
+                ["redis", "unix", "valkey"].iter().any(|start| url.scheme().starts_with(start))
+            }),
         }
     }
 }
@@ -65,3 +82,6 @@ impl Default for StoreSettings {
         }
     }
 }
+
+/// Stands in for "no timeout", so that deadlines can be computed without overflow.
+pub(super) const LONGEST_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);

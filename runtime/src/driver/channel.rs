@@ -8,7 +8,7 @@ use super::core::Core;
 use super::state::DriverConnection;
 use crate::backend::{Channel, Events, StoreError, StoreErrorKind, StoreResult};
 use crate::observe::telemetry;
-use crate::util::pool::{Pool, Pooled};
+use crate::util::pool::Pool;
 
 /// The channel for the driver's requests.
 #[derive(Debug, Default)]
@@ -43,7 +43,9 @@ impl DriverChannel {
         core.log_warnings();
         let channel = opened?;
         let announced = channel.delivers_events();
-        if !announced && core.has_queue() && !self.logged_unannounced.swap(true, Ordering::Relaxed)
+        if !announced
+            && core.capabilities.has_queue
+            && !self.logged_unannounced.swap(true, Ordering::Relaxed)
         {
             telemetry::unannounced();
         }
@@ -68,11 +70,5 @@ impl Core {
             }
             tried.await;
         }
-    }
-}
-
-impl Pooled for Arc<dyn Channel> {
-    fn is_open(&self) -> bool {
-        Channel::is_open(&**self)
     }
 }

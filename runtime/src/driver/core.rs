@@ -18,7 +18,7 @@ use super::state::{DriverConnection, DriverLocation, Phase, State};
 #[cfg(feature = "blocking")]
 use super::thread::Thread;
 use crate::backend::{
-    Backend, Channel, Drawn, DriverHome, Events, HoldsEnd, Lock, SpecialKind, StoreError,
+    Backend, Capabilities, Channel, Drawn, DriverHome, Events, HoldsEnd, Lock, StoreError,
     StoreErrorKind, StoreResult,
 };
 use crate::error::LockError;
@@ -39,8 +39,7 @@ pub(crate) struct Core {
     pub(super) backend: Arc<dyn Backend>,
     pub(crate) clock: Clock,
     driver_home: DriverHome,
-    holds_end: HoldsEnd,
-    shortest_lease: Duration,
+    pub(crate) capabilities: Capabilities,
     pub(crate) instance: Instance,
     /// What the client puts before every key.
     pub(crate) namespace: Option<Arc<str>>,
@@ -91,17 +90,16 @@ impl Core {
         namespace: Option<Arc<str>>,
         tuning: Tuning,
     ) -> Arc<Self> {
-        let (clock, driver_home, holds_end) =
-            (backend.clock(), backend.driver_home(), backend.holds_end());
+        let (clock, driver_home, capabilities) =
+            (backend.clock(), backend.driver_home(), backend.capabilities());
         let process = Process { clock, instance: instance.clone() };
         let pace = Pace { poll: tuning.poll, ..Pace::new(tuning.claim) };
         let waiters = Waiters::new(process, pace, tuning.hand_off);
-        let state = State::new(waiters, backend.watches_holds());
+        let state = State::new(waiters, capabilities.watches_holds);
         let core = Arc::new_cyclic(|this| Self {
             clock,
             driver_home,
-            holds_end,
-            shortest_lease: backend.shortest_lease(),
+            capabilities,
             backend,
             tuning,
             state: Mutex::new(state),
@@ -215,12 +213,8 @@ impl Core {
 
     /// Whether holds need renewals, and these a channel besides those of the callers.
     pub(super) fn renews_on_own_thread(&self) -> bool {
-        self.driver_home == DriverHome::OwnThread && self.holds_end != HoldsEnd::WithProcess
-    }
-
-    /// Whether the store keeps a queue of waiters.
-    pub(crate) fn has_queue(&self) -> bool {
-        self.backend.has_queue()
+        self.driver_home == DriverHome::OwnThread
+            && self.capabilities.holds_end != HoldsEnd::WithProcess
     }
 
     /// Creates whatever the store needs to keep locks, such as tables.
@@ -303,20 +297,16 @@ impl Core {
 
     /// Adapts the settings to this store. Fails if the store cannot honour them.
     pub(crate) fn adapt(&self, settings: Settings) -> Result<Settings, LockError> {
-        if settings.lease() < self.shortest_lease {
+        if settings.lease() < self.capabilities.shortest_lease {
             return Err(self.too_short(settings.lease()));
         }
-        if settings.capacity.limit().is_some()
-            && let Some(reason) = self.refuses(SpecialKind::Group)
-        {
-            return Err(LockError::config(reason));
+        if settings.capacity.limit().is_some() {
+            self.capabilities.shared.map_err(LockError::config)?;
         }
-        if !settings.min_hold().is_zero()
-            && let Some(reason) = self.refuses(SpecialKind::Lasting)
-        {
-            return Err(LockError::config(reason));
+        if !settings.min_hold().is_zero() {
+            self.capabilities.min_hold.map_err(LockError::config)?;
         }
-        Ok(match self.holds_end {
+        Ok(match self.capabilities.holds_end {
             HoldsEnd::WithLease => settings,
             HoldsEnd::WithProcess => settings.without_lease(),
             HoldsEnd::WithSession(lease) => settings.with_lease(lease),
@@ -325,26 +315,11 @@ impl Core {
 
     #[cold]
     fn too_short(&self, lease: Duration) -> LockError {
-        let shortest = self.shortest_lease;
+        let shortest = self.capabilities.shortest_lease;
         LockError::config(format!(
             "lease is {lease:?}, but a lock in this store lasts for {shortest:?} at least: set a lease of \
              {shortest:?} or more"
         ))
-    }
-
-    /// The reason why this store does not support locks of this `kind`, if it does not.
-    pub(crate) fn refuses(&self, kind: SpecialKind) -> Option<&'static str> {
-        self.backend.refuses(kind)
-    }
-
-    /// The reason why this store cannot show locks or change their owners, if it cannot.
-    pub(crate) fn lacks_admin(&self) -> Option<&'static str> {
-        self.backend.lacks_admin()
-    }
-
-    /// How a hold ends in this store if it is never released.
-    pub(crate) fn holds_end(&self) -> HoldsEnd {
-        self.holds_end
     }
 
     pub(crate) fn tuning(&self) -> &Tuning {

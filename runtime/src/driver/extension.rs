@@ -20,7 +20,7 @@ impl Core {
         let channel = self.channel().await?;
         let _extension = Extension::begin(self, id);
         let sent_at = self.now();
-        let wanted = match self.holds_end() {
+        let wanted = match self.capabilities.holds_end {
             HoldsEnd::WithSession(lease) => lease,
             HoldsEnd::WithLease | HoldsEnd::WithProcess => wanted,
         };

@@ -120,7 +120,11 @@ async fn contend(core: Arc<Core>, shared: Arc<Shared>, shard: usize) {
             Ok(channel) => {
                 sent_at = core.now();
                 let reply = channel.contend(&lock, lease, Pace::KEEP_PLACE).await;
-                if core.has_queue() { reply.map(poll_if_holder_is_foreign) } else { reply }
+                if core.capabilities.has_queue {
+                    reply.map(poll_if_holder_is_foreign)
+                } else {
+                    reply
+                }
             }
             Err(error) => Err(unreachable.insert(error).clone()),
         };

@@ -53,7 +53,7 @@ impl Core {
         state.watchdog.step(now, &mut turn.renewals, &mut turn.ended, &mut turn.overlong);
         for EndedHold { lock, granted, .. } in &turn.ended {
             state.waiters.hold_ended(lock);
-            if self.holds_end() != HoldsEnd::WithLease {
+            if self.capabilities.holds_end != HoldsEnd::WithLease {
                 // The lock will not expire in this store, and the holder may keep its guard for
                 // ever.
                 let release = Release::of_grant(lock.clone(), *granted, now);

@@ -337,7 +337,7 @@ mod tests {
     fn insert(watchdog: &mut Watchdog, key: &str) -> (HoldId, Arc<Lease>) {
         let now = Clock::Boot.now();
         let hold = HoldState::new(Granted::new(now, LEASE), now, None);
-        let lock = Lock { key: key.into(), owner: format!("test/{key}").into() };
+        let lock = Lock::new(key.into(), format!("test/{key}").into());
         let lease = Arc::new(Lease::new(lock, (Clock::Boot, now), &hold, None));
         (watchdog.insert(hold, Arc::clone(&lease), &Name::UNNAMED), lease)
     }

@@ -102,7 +102,7 @@ impl Attach<'_> {
             detached_until: sent_at + former.remaining,
             owner: core.instance.new_owner_like(&detached.owner),
         });
-        let lock = Lock { key: Arc::clone(&detached.key), owner: Arc::clone(&attempt.owner) };
+        let lock = Lock::new(Arc::clone(&detached.key), Arc::clone(&attempt.owner));
         let admin = admin(core).await?;
         let mut unsettled = Unsettled {
             attempt: Some(Arc::clone(&attempt)),

@@ -214,7 +214,7 @@ impl Caller {
             state.watchdog.by_name.failed(&self.name);
             state.waiters.report(&self.queue, self.begun_at)
         });
-        if core.holds_end() != HoldsEnd::WithLease {
+        if core.capabilities.holds_end != HoldsEnd::WithLease {
             // Without leases, the end of the other hold cannot be predicted.
             report.expected_end = None;
         }
@@ -268,7 +268,7 @@ impl Caller {
         let (core, until) = (&self.core, self.until);
         let may_wait = until.is_some() && self.settings.max_waiters > 0;
         let owner = self.queue.owner.clone().unwrap_or_else(|| core.instance.new_owner());
-        let lock = Lock { key: Arc::clone(&self.queue.key), owner };
+        let lock = Lock::new(Arc::clone(&self.queue.key), owner);
         let (channel, sent_at) = match open {
             Some((channel, now)) => (Ok(channel), now),
             None => (core.channel().await, core.now()),

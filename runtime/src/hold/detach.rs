@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::takeover::Takeover;
 use super::{EndState, Hold, PendingRelease};
-use crate::backend::{Lock, SpecialKind};
+use crate::backend::Lock;
 use crate::error::{LockError, LockErrorKind};
 use crate::lease::Ended;
 use crate::protocol::hold::End;
@@ -21,7 +21,7 @@ impl Hold {
         within: Duration,
     ) -> Result<(), LockError> {
         let key = Arc::clone(self.lease.key());
-        if let Some(reason) = self.core.refuses(SpecialKind::Inherited) {
+        if let Err(reason) = self.core.capabilities.detach {
             return Err(LockError::config(reason).with_key(&key));
         }
         if let Some(ended) = self.end_without_passing_on() {
@@ -30,7 +30,7 @@ impl Hold {
         let (core, former) = (Arc::clone(&self.core), Arc::clone(&self.lease.lock().owner));
         // The key must stay for at least the rest of `min_hold`.
         let within = within.max(self.lease.stays_for());
-        let lock = Lock { key: Arc::clone(&key), owner: heir };
+        let lock = Lock::new(Arc::clone(&key), heir);
         let until = self.lease.deadline();
         match Takeover::begin(&core, Some(&former), lock, within, until).await {
             Ok(takeover) => {

@@ -97,7 +97,7 @@ impl Hold {
         if !settings.min_hold().is_zero() {
             hold = hold.keep(settings.min_hold(), settings.lease(), now);
         }
-        if core.holds_end() == HoldsEnd::WithProcess {
+        if core.capabilities.holds_end == HoldsEnd::WithProcess {
             hold = hold.by_our_clock_alone();
         }
         let lease = Arc::new(Lease::new(lock, (core.clock, now), &hold, token));

@@ -50,7 +50,7 @@ impl Takeover {
         lease: Duration,
         until: Timestamp,
     ) -> Result<Self, NotReplaced> {
-        if let Some(reason) = core.lacks_admin() {
+        if let Err(reason) = core.capabilities.admin {
             return Err(NotReplaced::Failed(LockError::config(reason).with_key(&lock.key)));
         }
         let granted = Granted::new(core.now(), lease);
@@ -142,7 +142,7 @@ impl Takeover {
     }
 }
 
-/// The admin channel, if the store [supports one](Core::lacks_admin).
+/// The admin channel, if the store [supports one](crate::backend::Capabilities::admin).
 pub(super) async fn admin(core: &Core) -> StoreResult<Arc<dyn AdminChannel>> {
     core.channel().await?.into_admin().ok_or_else(|| {
         let text = "this store does not let anybody change the owner of a lock";

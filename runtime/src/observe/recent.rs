@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     fn lose(recent: &Recent, key: &str) {
-        recent.lost(&Lock { key: key.into(), owner: "o".into() }, End::Taken);
+        recent.lost(&Lock::new(key.into(), "o".into()), End::Taken);
     }
 
     #[test]

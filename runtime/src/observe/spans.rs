@@ -71,7 +71,7 @@ impl AcquireSpan {
     /// Records the owner and starts the span for the hold of `lease`.
     pub(super) fn acquired(&self, name: &Name, lease: &Lease) -> HoldSpan {
         let Some(wait) = &self.0 else { return HoldSpan(None) };
-        let Lock { key, owner } = lease.lock();
+        let Lock { key, owner, .. } = lease.lock();
         wait.span.record("distlock.owner", &**owner);
         let span = info_span!(
             target: TARGET,

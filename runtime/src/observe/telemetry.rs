@@ -203,6 +203,17 @@ pub(crate) fn unannounced() {
     );
 }
 
+/// The store's URL has parameters that nothing uses.
+pub(crate) fn ignored_parameters(address: &str, names: &str) {
+    event!(
+        WARN,
+        "parameters of the store's URL are ignored: remove them; settings of locks, such as wait, \
+         belong into the program",
+        "distlock.address" = address,
+        "distlock.parameters" = names
+    );
+}
+
 /// A setting of the store puts locks at risk.
 pub(crate) fn store_warning(warning: &StoreWarning) {
     let StoreWarning::Evicts { address, policy } = warning;

@@ -17,7 +17,6 @@ use crate::lease::Ended;
 use crate::observe::telemetry;
 use crate::options::LockOptions;
 use crate::protocol::hold::End;
-use crate::util::instance::limit_of;
 
 /// A view of a held lock: tells whether it is still valid, and for how long.
 ///
@@ -284,7 +283,7 @@ impl HeldLock {
 impl Frame {
     async fn fencing_token(&self) -> Result<u64, LockError> {
         self.check()?;
-        if limit_of(&self.lease().lock().owner).is_some() {
+        if !self.lease().lock().kind.is_exclusive() {
             let text = "a lock that several hold at once has no fencing tokens, by which each would refuse the \
                         writes of the others";
             return Err(LockError::config(text).with_key(self.lease().key()));

@@ -19,10 +19,10 @@ use crate::driver::watchdog::HoldId;
 use crate::hold::Hold;
 use crate::lease::{Ended, Lease};
 use crate::observe::telemetry;
+use crate::options::LockKind;
 use crate::options::{OnLost, Settings};
 use crate::protocol::hold::End;
 use crate::util::clock::Timestamp;
-use crate::util::instance::limit_of;
 
 pub(crate) mod begun;
 pub(crate) mod body;
@@ -245,7 +245,7 @@ impl Frame {
 
 /// How many nested calls may run at once.
 fn turns(lease: &Lease) -> usize {
-    let is_shared = limit_of(&lease.lock().owner) == Some(0);
+    let is_shared = lease.lock().kind == LockKind::Shared;
     if is_shared { Semaphore::MAX_PERMITS } else { 1 }
 }
 

@@ -18,11 +18,15 @@ pub(crate) async fn examine(
 ) -> Result<u8, String> {
     let url = store::url(store)?;
     // A URL that cannot work is refused before anything is sent.
-    store::builder(store)?.build().map_err(|error| error.to_string())?;
-    let mut findings = match url.split(':').next() {
+    let locks = store::builder(store)?.build().map_err(|error| error.to_string())?;
+    let mut findings = match locks.address().split(':').next() {
         Some("postgres" | "postgresql") => postgres::check(&url).await,
         _ => redis::check(&url).await,
     };
+    if let names @ [_, ..] = locks.__ignored_parameters() {
+        let text = format!("these parameters are ignored: {}", names.join(", "));
+        findings.push(Finding::note("URL", text).mend("remove them from the URL"));
+    }
     findings.extend(locks::check(|| store::builder(store)).await?);
     written(finding::print(&findings, arguments.json))?;
     Ok(if findings.iter().any(Finding::is_wrong) { exit::NOT_DONE } else { 0 })

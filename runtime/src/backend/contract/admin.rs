@@ -76,13 +76,13 @@ async fn keys_under(admin: &dyn AdminChannel, prefix: &str) -> Vec<String> {
 async fn a_store_says_that_operators_can_look_at_its_locks(store: &dyn TestStore) {
     let backend = store.backend();
     assert!(backend.open().await.unwrap().into_admin().is_some());
-    assert_eq!(backend.lacks_admin(), None);
+    assert_eq!(backend.capabilities().admin, Ok(()));
 }
 
 async fn a_store_says_why_nobody_can_look_at_its_locks(store: &dyn TestStore) {
     let backend = store.backend();
     assert!(backend.open().await.unwrap().into_admin().is_none());
-    assert!(backend.lacks_admin().is_some());
+    assert!(backend.capabilities().admin.is_err());
 }
 
 async fn a_look_names_the_holder_and_who_waits_in_order(store: &dyn TestStore) {

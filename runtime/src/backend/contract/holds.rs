@@ -118,7 +118,7 @@ async fn an_inspection_tells_owner_and_time(store: &dyn TestStore) {
     let holder = channel.inspect(&key).await.unwrap().unwrap();
     assert_eq!(&*holder.owner, "ours");
     // A lock that lasts as long as its process has no expiry.
-    let ends = store.backend().holds_end() != HoldsEnd::WithProcess;
+    let ends = store.backend().capabilities().holds_end != HoldsEnd::WithProcess;
     assert_eq!(holder.remaining <= LEASE, ends, "{holder:?}");
 }
 

@@ -97,7 +97,7 @@ impl dyn TestStore + '_ {
 }
 
 pub(crate) fn lock(key: &str, owner: &str) -> Lock {
-    Lock { key: key.into(), owner: owner.into() }
+    Lock::new(key.into(), owner.into())
 }
 
 pub(crate) fn granted_to(lock: &Lock) -> Released {

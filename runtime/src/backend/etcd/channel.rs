@@ -14,7 +14,6 @@ use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Holder, ListPage, ListPosition,
     Lock, Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
 };
-use crate::util::pool::Pooled;
 use crate::util::task;
 use crate::util::timeout::READING_TIME;
 
@@ -209,12 +208,6 @@ impl Drop for EtcdChannel {
         if let Some(listener) = &self.listener {
             listener.abort();
         }
-    }
-}
-
-impl Pooled for Arc<EtcdChannel> {
-    fn is_open(&self) -> bool {
-        self.requests.session.is_open()
     }
 }
 

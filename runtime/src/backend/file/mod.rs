@@ -17,10 +17,9 @@ use self::folder::Folder;
 pub(crate) use self::url::folder_of;
 use self::watch::Watch;
 use super::{
-    Acquired, Backend, BoxFuture, Channel, Contended, Drawn, DriverHome, Events, Holder, HoldsEnd,
-    Lock, Released, Renewal, Renewed, SpecialKind, StoreError, StoreErrorKind, StoreResult,
+    Acquired, Backend, BoxFuture, Capabilities, Channel, Contended, Drawn, Events, Holder,
+    HoldsEnd, Lock, Released, Renewal, Renewed, StoreError, StoreErrorKind, StoreResult,
 };
-use crate::util::clock::Clock;
 
 mod counter;
 mod folder;
@@ -60,32 +59,21 @@ impl Client {
 }
 
 impl Backend for FileBackend {
-    fn clock(&self) -> Clock {
-        Clock::Boot
-    }
-
-    fn lacks_admin(&self) -> Option<&'static str> {
-        Some(BOUND_TO_PROCESS)
-    }
-
-    fn driver_home(&self) -> DriverHome {
-        DriverHome::OwnThread
-    }
-
-    fn refuses(&self, kind: SpecialKind) -> Option<&'static str> {
-        Some(match kind {
-            SpecialKind::Group => {
-                "locks in files have one holder: use a server for locks that several hold at once"
-            }
-            SpecialKind::Lasting => {
-                "locks in files end with their process, so min_hold is not supported: use a server"
-            }
-            SpecialKind::Inherited => BOUND_TO_PROCESS,
-        })
-    }
-
-    fn holds_end(&self) -> HoldsEnd {
-        HoldsEnd::WithProcess
+    fn capabilities(&self) -> Capabilities {
+        Capabilities {
+            shared: Err(
+                "locks in files have one holder: use a server for locks that several hold at once",
+            ),
+            min_hold: Err(
+                "locks in files end with their process, so min_hold is not supported: use a server",
+            ),
+            detach: Err(BOUND_TO_PROCESS),
+            admin: Err(BOUND_TO_PROCESS),
+            has_queue: true,
+            watches_holds: true,
+            holds_end: HoldsEnd::WithProcess,
+            ..Capabilities::NONE
+        }
     }
 
     fn channel(&self) -> Option<Arc<dyn Channel>> {
@@ -134,7 +122,7 @@ async fn listen(folder: Arc<Folder>, watch: Option<Arc<Watch>>, events: Weak<dyn
         // Stop at an error: inotify reports nothing after that.
         while let Ok(changed) = watch.changed().await {
             let Some(events) = events.upgrade() else { return };
-            for Lock { key, owner } in changed {
+            for Lock { key, owner, .. } in changed {
                 events.next_in_line(&key, &owner, Duration::ZERO);
             }
         }

@@ -11,9 +11,9 @@ use uuid::Uuid;
 
 use self::state::{State, Value};
 use super::{
-    Acquired, AdminChannel, Backend, BoxFuture, Channel, Contended, Drawn, DriverHome, Events,
-    Freed, Holder, ListPage, ListPosition, Lock, NodeChannel, Occupancy, Released, Renewal,
-    Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
+    Acquired, AdminChannel, Backend, BoxFuture, Capabilities, Channel, Contended, Drawn,
+    DriverHome, Events, Freed, Holder, ListPage, ListPosition, Lock, NodeChannel, Occupancy,
+    Released, Renewal, Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
 };
 use crate::util::clock::{Clock, Timestamp, unix_micros};
 
@@ -172,6 +172,10 @@ impl MemoryBackend {
 }
 
 impl Backend for MemoryBackend {
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::FULL
+    }
+
     fn clock(&self) -> Clock {
         self.channel.store.0.clock
     }

@@ -61,7 +61,7 @@ impl State {
         }
         self.put_queue(key, places);
         let owner = chosen.owner;
-        let granted = Lock { key: Arc::clone(key), owner: Arc::clone(&owner) };
+        let granted = Lock::new(Arc::clone(key), Arc::clone(&owner));
         self.hold(&granted, now + claim, now);
         Released::Granted { owner }
     }

@@ -15,7 +15,7 @@ use crate::backend::{
     StoreError, StoreErrorKind, StoreResult, contender_of,
 };
 use crate::util::clock::Timestamp;
-use crate::util::instance::{is_owner, limit_of};
+use crate::util::instance::is_owner;
 
 #[derive(Default)]
 #[cfg_attr(test, derive(Clone))]
@@ -130,7 +130,7 @@ impl State {
         (lease, claim): (Duration, Duration),
         now: Timestamp,
     ) -> StoreResult<Acquired> {
-        if limit_of(&lock.owner).is_some() {
+        if !lock.kind.is_exclusive() {
             return Ok(match self.enter(lock, (lease, claim), now)? {
                 GroupEntry::Granted => Acquired::Granted,
                 GroupEntry::Held { holder, .. } => Acquired::HeldBy(holder),
@@ -156,7 +156,7 @@ impl State {
         (keep, listener): (Duration, Uuid),
         now: Timestamp,
     ) -> StoreResult<Contended> {
-        if limit_of(&lock.owner).is_some() {
+        if !lock.kind.is_exclusive() {
             return Ok(match self.enter(lock, (lease, claim), now)? {
                 GroupEntry::Granted => Contended::Granted,
                 GroupEntry::Mine => Contended::Mine,
@@ -223,7 +223,7 @@ impl State {
 
     /// If this request also admits queued contenders to a group, they must confirm within `claim`.
     pub(crate) fn renew(&mut self, renewal: &Renewal, claim: Duration, now: Timestamp) -> Renewed {
-        if limit_of(&renewal.lock.owner).is_some() {
+        if !renewal.lock.kind.is_exclusive() {
             return self.renew_place(renewal, claim, now);
         }
         match self.value(&renewal.lock.key, now) {

@@ -7,7 +7,7 @@ use super::*;
 use crate::util::clock::Timestamp;
 
 fn lock(key: &str, owner: &str) -> Lock {
-    Lock { key: key.into(), owner: owner.into() }
+    Lock::new(key.into(), owner.into())
 }
 
 /// Every request is answered at its first poll, within a runtime or without one.

@@ -9,15 +9,14 @@ use uuid::Uuid;
 use super::answer::TextRow;
 use super::config::MysqlConfig;
 use super::connection::Connection;
-use super::listener::Listener;
 use super::step::{PAGE, Tables};
 use crate::backend::answers::SURPLUS;
+use crate::backend::reporter::Reporter;
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Holder, ListPage, ListPosition,
     Lock, Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
 };
 use crate::util::join::all;
-use crate::util::pool::Pooled;
 use crate::util::timeout::READING_TIME;
 
 #[derive(Debug)]
@@ -26,19 +25,19 @@ pub(super) struct MysqlChannel {
     tables: Tables,
     /// Whether the channel came from `open_listening`, which `contend` requires.
     is_listening: bool,
-    listener: Listener,
+    reporter: Reporter,
 }
 
 impl MysqlChannel {
-    /// Opens a new connection, which notifies `listener` when it is lost.
+    /// Opens a new connection, which notifies `reporter` when it is lost.
     pub(super) async fn open(
         config: &Arc<MysqlConfig>,
         is_listening: bool,
-        listener: Listener,
+        reporter: Reporter,
     ) -> StoreResult<Self> {
-        let connection = Arc::new(Connection::open(config, listener.clone()).await?);
+        let connection = Arc::new(Connection::open(config, reporter.clone()).await?);
         let tables = config.tables.clone();
-        Ok(Self { connection, tables, is_listening, listener })
+        Ok(Self { connection, tables, is_listening, reporter })
     }
 
     /// Takes the lock if it is free, or returns its holder.
@@ -241,19 +240,11 @@ impl AdminChannel for MysqlChannel {
 
     // Notifies only this client. Other clients find out at their next renewal.
     fn announce(&self, key: &Arc<str>) -> BoxFuture<StoreResult<()>> {
-        let (listener, key) = (self.listener.clone(), Arc::clone(key));
+        let (reporter, key) = (self.reporter.clone(), Arc::clone(key));
         Box::pin(async move {
-            if let Some(events) = listener.events() {
-                events.replaced(&key);
-            }
+            reporter.tell(|events| events.replaced(&key));
             Ok(())
         })
-    }
-}
-
-impl Pooled for Arc<MysqlChannel> {
-    fn is_open(&self) -> bool {
-        self.connection.is_open()
     }
 }
 

@@ -20,8 +20,8 @@ use super::answer::Answer;
 use super::asked::{Asked, Reply};
 use super::config::MysqlConfig;
 use super::error::{explain, is_conflict, is_no_table, is_read_only};
-use super::listener::Listener;
 use super::step::Step;
+use crate::backend::reporter::Reporter;
 use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
 use crate::util::task;
 use crate::util::timeout::each_trip_within;
@@ -32,7 +32,7 @@ pub(super) struct Connection {
     home: Handle,
     state: Mutex<State>,
     closed: Notify,
-    listener: Listener,
+    reporter: Reporter,
 }
 
 struct State {
@@ -53,8 +53,8 @@ enum Session {
 }
 
 impl Connection {
-    /// Opens a connection, which tells `listener` when it is lost.
-    pub(super) async fn open(config: &Arc<MysqlConfig>, listener: Listener) -> StoreResult<Self> {
+    /// Opens a connection, which tells `reporter` when it is lost.
+    pub(super) async fn open(config: &Arc<MysqlConfig>, reporter: Reporter) -> StoreResult<Self> {
         let opening = async {
             let mut conn = connect(config).await?;
             match conn.query_drop(config.tables.check()).await {
@@ -80,7 +80,7 @@ impl Connection {
             home: Handle::current(),
             state: Mutex::new(state),
             closed: Notify::new(),
-            listener,
+            reporter,
         })
     }
 
@@ -110,10 +110,7 @@ impl Connection {
         unanswered.iter().for_each(|reply| reply.answer(Err(lost.clone())));
         if !matches!(session, Session::Closed) {
             self.closed.notify_one();
-            // After a failover, the database may have lost the most recent locks.
-            if let Some(events) = self.listener.events() {
-                events.interrupted();
-            }
+            self.reporter.closed();
         }
         // Dropping a `Conn` disconnects gracefully, which needs its runtime.
         let _context = self.home.enter();

@@ -9,17 +9,11 @@
 
 use std::sync::{Arc, Weak};
 
-use tokio::runtime::{self, Handle};
-
 use self::channel::MysqlChannel;
 pub(crate) use self::config::MysqlConfig;
-use self::listener::Listener;
-use super::{
-    Backend, BoxFuture, Channel, DriverHome, Events, SpecialKind, StoreError, StoreErrorKind,
-    StoreResult,
-};
-use crate::util::clock::Clock;
-use crate::util::pool::Pool;
+use super::per_runtime::{PerRuntime, current_runtime};
+use super::reporter::Reporter;
+use super::{Backend, BoxFuture, Capabilities, Channel, Events, StoreResult};
 
 mod answer;
 mod asked;
@@ -27,7 +21,6 @@ mod channel;
 mod config;
 mod connection;
 mod error;
-mod listener;
 mod migrate;
 mod step;
 #[cfg(test)]
@@ -37,97 +30,58 @@ pub(crate) mod tests;
 #[derive(Debug)]
 pub(crate) struct MysqlBackend {
     config: Arc<MysqlConfig>,
-    channels: Arc<Pool<runtime::Id, Arc<MysqlChannel>, StoreError>>,
-    listener: Listener,
+    channels: PerRuntime<MysqlChannel>,
 }
 
 impl MysqlBackend {
     /// Creates the backend without connecting.
     pub(crate) fn new(config: MysqlConfig) -> Self {
-        Self { config: Arc::new(config), channels: Arc::default(), listener: Listener::default() }
+        Self { config: Arc::new(config), channels: PerRuntime::default() }
     }
 }
 
 impl Backend for MysqlBackend {
-    fn clock(&self) -> Clock {
-        Clock::Boot
-    }
-
-    fn driver_home(&self) -> DriverHome {
-        DriverHome::OwnThread
-    }
-
-    fn has_queue(&self) -> bool {
-        false
-    }
-
-    fn refuses(&self, kind: SpecialKind) -> Option<&'static str> {
-        Some(match kind {
-            SpecialKind::Group => {
-                "locks in MariaDB and MySQL have one holder: use Redis for locks that several hold at once"
-            }
-            SpecialKind::Lasting => {
-                "locks in MariaDB and MySQL are free as soon as they are released, so min_hold is not supported: use \
-                 Redis"
-            }
-            SpecialKind::Inherited => return None,
-        })
+    fn capabilities(&self) -> Capabilities {
+        Capabilities {
+            shared: Err(
+                "locks in MariaDB and MySQL have one holder: use Redis for locks that several hold at once",
+            ),
+            detach: Ok(()),
+            admin: Ok(()),
+            ..Capabilities::NONE
+        }
     }
 
     fn migrate(&self) -> BoxFuture<StoreResult<()>> {
         let config = Arc::clone(&self.config);
         Box::pin(async move {
-            Handle::try_current().map_err(|_| no_runtime())?;
+            current_runtime()?;
             migrate::migrate(&config).await
         })
     }
 
     fn channel(&self) -> Option<Arc<dyn Channel>> {
-        let channel = self.channels.get(&Handle::try_current().ok()?.id())?;
-        Some(channel)
+        Some(self.channels.current()?)
     }
 
     fn open(&self) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
-        let (config, channels) = (Arc::clone(&self.config), Arc::clone(&self.channels));
-        let listener = self.listener.clone();
-        Box::pin(async move {
-            let runtime = Handle::try_current().map_err(|_| no_runtime())?.id();
-            let open = move || {
-                Box::pin(
-                    async move { MysqlChannel::open(&config, false, listener).await.map(Arc::new) },
-                ) as _
-            };
-            let opened = channels.get_or_open(runtime, open).await;
-            let channel = opened.unwrap_or_else(|| Err(given_up()))?;
-            Ok(channel as Arc<dyn Channel>)
-        })
+        let config = Arc::clone(&self.config);
+        let opening = self.channels.open(|reporter| async move {
+            MysqlChannel::open(&config, false, reporter).await.map(Arc::new)
+        });
+        Box::pin(async move { Ok(opening.await? as _) })
     }
 
     fn open_listening(&self, events: Weak<dyn Events>) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
         let config = Arc::clone(&self.config);
         Box::pin(async move {
-            Handle::try_current().map_err(|_| no_runtime())?;
-            let listener = Listener::from(events);
-            let channel = MysqlChannel::open(&config, true, listener).await?;
+            current_runtime()?;
+            let channel = MysqlChannel::open(&config, true, Reporter::to(events)).await?;
             Ok(Arc::new(channel) as Arc<dyn Channel>)
         })
     }
 
     fn tell_losses_to(&self, events: Weak<dyn Events>) {
-        self.listener.set(events);
+        self.channels.tell_losses_to(events);
     }
-}
-
-fn no_runtime() -> StoreError {
-    StoreError::new(
-        StoreErrorKind::Refused,
-        "mysql can be reached from within a tokio runtime only: call this from async code on tokio",
-    )
-}
-
-fn given_up() -> StoreError {
-    StoreError::new(
-        StoreErrorKind::Unavailable,
-        "connecting to mysql ended early: the runtime was shut down, or was built without enable_all",
-    )
 }

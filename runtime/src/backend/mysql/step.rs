@@ -248,7 +248,7 @@ mod tests {
 
     #[test]
     fn text_never_becomes_sql() {
-        let lock = Lock { key: "'; DROP TABLE".into(), owner: "\\'`".into() };
+        let lock = Lock::new("'; DROP TABLE".into(), "\\'`".into());
         let tables = Tables::of("shop`s");
         let steps = [
             tables.acquire(&lock, Duration::from_secs(1), 7),

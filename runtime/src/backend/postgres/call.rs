@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn text_never_becomes_sql() {
-        let lock = Lock { key: "'; DROP".into(), owner: "\\', 店:1/ab+3".into() };
+        let lock = Lock::new("'; DROP".into(), "\\', 店:1/ab+3".into());
         assert_eq!(
             Call::of("acquire", &lock).number(10).message(),
             "SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE; SELECT * FROM \

@@ -10,9 +10,7 @@ use crate::backend::{
     Renewed, StoreError, StoreErrorKind, StoreResult,
 };
 use crate::util::group::pick;
-use crate::util::instance::limit_of;
 use crate::util::join::all;
-use crate::util::pool::Pooled;
 use crate::util::timeout::READING_TIME;
 
 #[derive(Debug)]
@@ -82,7 +80,7 @@ impl Channel for PostgresChannel {
     }
 
     fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
-        if limit_of(&lock.owner).is_some() {
+        if !lock.kind.is_exclusive() {
             let (entering, owner) = (self.enter(lock, lease, None), Arc::clone(&lock.owner));
             return Box::pin(async move {
                 Ok(match entering.await? {
@@ -112,7 +110,7 @@ impl Channel for PostgresChannel {
             let text = "a contender needs a listening channel: open one with open_listening";
             return Box::pin(async move { Err(StoreError::new(StoreErrorKind::Refused, text)) });
         }
-        if limit_of(&lock.owner).is_some() {
+        if !lock.kind.is_exclusive() {
             return self.enter(lock, lease, Some(keep));
         }
         let call = Call::of("contend", lock).number(millis(lease)).number(millis(keep));
@@ -132,7 +130,7 @@ impl Channel for PostgresChannel {
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
-        let is_alone = |at: &usize| limit_of(&batch[*at].lock.owner).is_none();
+        let is_alone = |at: &usize| batch[*at].lock.kind.is_exclusive();
         let (alone, others): (Vec<_>, Vec<_>) = (0..batch.len()).partition(is_alone);
         let together = (!alone.is_empty()).then(|| self.renew_together(&pick(batch, &alone)));
         let places = all(others.iter().map(|at| self.renew_place(&batch[*at])).collect());
@@ -175,12 +173,6 @@ impl Channel for PostgresChannel {
 
     fn into_admin(self: Arc<Self>) -> Option<Arc<dyn AdminChannel>> {
         Some(self)
-    }
-}
-
-impl Pooled for Arc<PostgresChannel> {
-    fn is_open(&self) -> bool {
-        self.connection.is_open()
     }
 }
 

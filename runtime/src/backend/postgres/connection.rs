@@ -3,8 +3,8 @@
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
 
 use tokio::task::AbortHandle;
 use tokio_postgres::{AsyncMessage, Client, Error, SimpleQueryRow};
@@ -14,7 +14,8 @@ use super::config::PostgresConfig;
 use super::dial::{self, Link, Reader};
 use super::error::{explain, is_conflict, is_read_only, is_unprepared};
 use super::messages;
-use crate::backend::{BoxFuture, Events, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::reporter::Reporter;
+use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
 use crate::util::task;
 use crate::util::timeout::{each_trip_within, within};
 
@@ -37,22 +38,18 @@ pub(super) struct Connection {
     answered: AtomicU64,
 }
 
-/// The name of a `LISTEN` channel, and the receiver of its notifications.
-pub(super) type Listener = (Arc<str>, Weak<dyn Events>);
-
 impl Connection {
-    /// Opens a connection, which calls `lost` when it ends.
+    /// Opens a connection, which listens on `channel` if given.
     pub(super) async fn open(
         config: &Arc<PostgresConfig>,
-        listener: Option<Listener>,
-        lost: Box<dyn FnOnce() + Send>,
+        channel: Option<Arc<str>>,
+        reporter: Reporter,
     ) -> StoreResult<Self> {
         let limit = config.connect_timeout;
         let opening = Box::pin(async {
-            let (channel, events) = listener.unzip();
             let Link { client, reader, listens, is_prepared } =
                 dial::connect(config, channel.as_deref()).await?;
-            let reader = task::spawn(Box::pin(read(Lost(Some(lost)), reader, events)));
+            let reader = task::spawn(Box::pin(read(Lost(reporter), reader)));
             let listens_to = channel.filter(|_| listens).unwrap_or_default();
             Ok(Self {
                 client,
@@ -145,26 +142,22 @@ impl Connection {
     }
 }
 
-/// Drives the connection, and passes notifications to `events`. `_lost` is the first parameter so
-/// that it is dropped last, after the connection has closed.
-async fn read(_lost: Lost, mut reader: Reader, events: Option<Weak<dyn Events>>) {
+/// Drives the connection, and passes notifications on. `lost` is the first parameter so that it is
+/// dropped last, after the connection has closed.
+async fn read(lost: Lost, mut reader: Reader) {
     while let Some(Ok(message)) = poll_fn(|cx| reader.poll_message(cx)).await {
-        if let AsyncMessage::Notification(notification) = message
-            && let Some(events) = events.as_ref().and_then(Weak::upgrade)
-        {
-            messages::deliver(notification.payload(), &*events);
+        if let AsyncMessage::Notification(notification) = message {
+            lost.0.tell(|events| messages::deliver(notification.payload(), events));
         }
     }
 }
 
-/// A guard that reports the connection as lost when the reader task ends, for whatever reason.
-struct Lost(Option<Box<dyn FnOnce() + Send>>);
+/// A guard that reports the connection as closed when the reader task ends, for whatever reason.
+struct Lost(Reporter);
 
 impl Drop for Lost {
     fn drop(&mut self) {
-        if let Some(tell) = self.0.take() {
-            tell();
-        }
+        self.0.closed();
     }
 }
 
@@ -185,7 +178,7 @@ mod tests {
 
     async fn open(database: &Database) -> Arc<Connection> {
         let config = Arc::new(database.config());
-        Arc::new(Connection::open(&config, None, Box::new(|| ())).await.unwrap())
+        Arc::new(Connection::open(&config, None, Reporter::default()).await.unwrap())
     }
 
     /// Acquires and releases a free lock.

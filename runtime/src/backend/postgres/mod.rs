@@ -6,19 +6,16 @@
 //!
 //! A client has one connection for each runtime that calls it, and one that listens for the driver.
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 
-use tokio::runtime::{self, Handle};
 use uuid::Uuid;
 
 use self::channel::PostgresChannel;
 pub(crate) use self::config::PostgresConfig;
 use self::connection::Connection;
-use super::{
-    Backend, BoxFuture, Channel, DriverHome, Events, StoreError, StoreErrorKind, StoreResult,
-};
-use crate::util::clock::Clock;
-use crate::util::pool::Pool;
+use super::per_runtime::{PerRuntime, current_runtime};
+use super::reporter::Reporter;
+use super::{Backend, BoxFuture, Capabilities, Channel, Events, StoreResult};
 
 mod admin;
 mod call;
@@ -38,9 +35,7 @@ mod tls;
 #[derive(Debug)]
 pub(crate) struct PostgresBackend {
     config: Arc<PostgresConfig>,
-    channels: Arc<Pool<runtime::Id, Arc<PostgresChannel>, StoreError>>,
-    /// Told when a connection is lost.
-    losses: Arc<OnceLock<Weak<dyn Events>>>,
+    channels: PerRuntime<PostgresChannel>,
     /// The `LISTEN` channel on which this client receives grants.
     name: Arc<str>,
 }
@@ -50,20 +45,15 @@ impl PostgresBackend {
     pub(crate) fn new(config: PostgresConfig) -> Self {
         Self {
             config: Arc::new(config),
-            channels: Arc::default(),
-            losses: Arc::default(),
+            channels: PerRuntime::default(),
             name: format!("distlock_{}", Uuid::new_v4().simple()).into(),
         }
     }
 }
 
 impl Backend for PostgresBackend {
-    fn clock(&self) -> Clock {
-        Clock::Boot
-    }
-
-    fn driver_home(&self) -> DriverHome {
-        DriverHome::OwnThread
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::FULL
     }
 
     fn migrate(&self) -> BoxFuture<StoreResult<()>> {
@@ -72,68 +62,28 @@ impl Backend for PostgresBackend {
     }
 
     fn channel(&self) -> Option<Arc<dyn Channel>> {
-        let channel = self.channels.get(&Handle::try_current().ok()?.id())?;
-        Some(channel)
+        Some(self.channels.current()?)
     }
 
     fn open(&self) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
-        let (config, channels) = (Arc::clone(&self.config), Arc::clone(&self.channels));
-        let losses = Arc::clone(&self.losses);
-        Box::pin(async move {
-            let runtime = Handle::try_current().map_err(|_| no_runtime())?.id();
-            let pool = Arc::downgrade(&channels);
-            let open = move || {
-                Box::pin(async move {
-                    let lost = move || {
-                        // Remove the dead channel now: its runtime may never replace it.
-                        let is_closed = |channel: &Arc<PostgresChannel>| !channel.is_open();
-                        drop(pool.upgrade().map(|pool| pool.remove(&runtime, is_closed)));
-                        if let Some(events) = losses.get().and_then(Weak::upgrade) {
-                            events.interrupted();
-                        }
-                    };
-                    let connection = Connection::open(&config, None, Box::new(lost)).await?;
-                    Ok(Arc::new(PostgresChannel::new(connection, false)))
-                }) as _
-            };
-            let opened = channels.get_or_open(runtime, open).await;
-            let channel = opened.unwrap_or_else(|| Err(given_up()))?;
-            Ok(channel as Arc<dyn Channel>)
-        })
+        let config = Arc::clone(&self.config);
+        let opening = self.channels.open(|reporter| async move {
+            let connection = Connection::open(&config, None, reporter).await?;
+            Ok(Arc::new(PostgresChannel::new(connection, false)))
+        });
+        Box::pin(async move { Ok(opening.await? as _) })
     }
 
     fn open_listening(&self, events: Weak<dyn Events>) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
         let (config, name) = (Arc::clone(&self.config), Arc::clone(&self.name));
         Box::pin(async move {
-            Handle::try_current().map_err(|_| no_runtime())?;
-            let told = Weak::clone(&events);
-            let lost = move || {
-                if let Some(events) = told.upgrade() {
-                    events.interrupted();
-                }
-            };
-            let listener = Some((name, events));
-            let connection = Connection::open(&config, listener, Box::new(lost)).await?;
+            current_runtime()?;
+            let connection = Connection::open(&config, Some(name), Reporter::to(events)).await?;
             Ok(Arc::new(PostgresChannel::new(connection, true)) as Arc<dyn Channel>)
         })
     }
 
     fn tell_losses_to(&self, events: Weak<dyn Events>) {
-        // A client calls this once; later calls are ignored.
-        let _ = self.losses.set(events);
+        self.channels.tell_losses_to(events);
     }
-}
-
-fn no_runtime() -> StoreError {
-    StoreError::new(
-        StoreErrorKind::Refused,
-        "postgres can be reached from within a tokio runtime only: call this from async code on tokio",
-    )
-}
-
-fn given_up() -> StoreError {
-    StoreError::new(
-        StoreErrorKind::Unavailable,
-        "connecting to postgres ended early: the runtime was shut down, or was built without enable_all",
-    )
 }

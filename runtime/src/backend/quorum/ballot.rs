@@ -176,7 +176,7 @@ impl Ballots {
         }
         let owner = format!("{}~{}", lock.owner, self.next_round).into();
         self.next_round += 1;
-        let ballot = Arc::new(Ballot::new(Lock { key: Arc::clone(&lock.key), owner }, self.nodes));
+        let ballot = Arc::new(Ballot::new(Lock::new(Arc::clone(&lock.key), owner), self.nodes));
         entry.ballot = Some(Arc::clone(&ballot));
         ballot
     }
@@ -250,7 +250,7 @@ mod tests {
     const T0: Timestamp = Timestamp::from_nanos(1);
 
     fn lock(owner: &str) -> Lock {
-        Lock { key: "k".into(), owner: owner.into() }
+        Lock::new("k".into(), owner.into())
     }
 
     #[test]

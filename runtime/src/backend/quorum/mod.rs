@@ -18,7 +18,7 @@ use self::channel::QuorumChannel;
 use self::node::Node;
 use self::round::Quorum;
 use super::{
-    Backend, BoxFuture, Channel, DriverHome, Events, SpecialKind, StoreResult, StoreWarning,
+    Backend, BoxFuture, Capabilities, Channel, DriverHome, Events, StoreResult, StoreWarning,
 };
 use crate::util::clock::Clock;
 
@@ -75,27 +75,30 @@ impl QuorumBackend {
 }
 
 impl Backend for QuorumBackend {
+    fn capabilities(&self) -> Capabilities {
+        Capabilities {
+            shared: Err(
+                "a quorum has no locks that several hold at once: its nodes could let in more than the limit \
+                 together, and keep no order in which one who wants the lock alone would get it. Use one server, \
+                 Sentinel or a cluster",
+            ),
+            min_hold: Ok(()),
+            detach: Ok(()),
+            admin: Err(
+                "a quorum has no order in which all of its servers see requests, so two of them could give the lock to \
+                 two owners: use one server, Sentinel or a cluster for this",
+            ),
+            has_queue: true,
+            ..Capabilities::NONE
+        }
+    }
+
     fn clock(&self) -> Clock {
         self.0.clock
     }
 
-    fn lacks_admin(&self) -> Option<&'static str> {
-        Some(
-            "a quorum has no order in which all of its servers see requests, so two of them could give the lock to \
-             two owners: use one server, Sentinel or a cluster for this",
-        )
-    }
-
     fn driver_home(&self) -> DriverHome {
         self.0.driver_home
-    }
-
-    fn refuses(&self, kind: SpecialKind) -> Option<&'static str> {
-        (kind == SpecialKind::Group).then_some(
-            "a quorum has no locks that several hold at once: its nodes could let in more than the limit \
-             together, and keep no order in which one who wants the lock alone would get it. Use one server, \
-             Sentinel or a cluster",
-        )
     }
 
     fn channel(&self) -> Option<Arc<dyn Channel>> {

@@ -117,7 +117,7 @@ mod tests {
     const T0: Timestamp = Timestamp::from_nanos(1);
 
     fn owed(answer: impl FnOnce(&Ballot)) -> OwedDeletes {
-        let lock = Lock { key: "k".into(), owner: "a".into() };
+        let lock = Lock::new("k".into(), "a".into());
         let mut ballots = Ballots::new(1);
         let ballot = ballots.begin(&lock, T0 + LEASE, T0);
         assert!(ballot.state().begin(0, LEASE));

@@ -27,8 +27,6 @@ use crate::backend::{
     ListPosition, Lock, NodeChannel, Occupancy, PrimaryChannel, Released, Renewal, Renewed,
     Replaced, RollStep, StoreError, StoreErrorKind, StoreResult,
 };
-use crate::util::instance::limit_of;
-use crate::util::pool::Pooled;
 use crate::util::timeout::READING_TIME;
 
 pub(crate) struct RedisChannel {
@@ -120,7 +118,7 @@ impl Channel for RedisChannel {
     }
 
     fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
-        if limit_of(&lock.owner).is_some() {
+        if !lock.kind.is_exclusive() {
             let request = Request::enter(lock, lease, None, self.connection.server.claim());
             let (connection, lock) = (Arc::clone(&self.connection), lock.clone());
             return Box::pin(async move {
@@ -149,7 +147,7 @@ impl Channel for RedisChannel {
             Subscription::NotListening => return Box::pin(async { Err(not_listening()) }),
             Subscription::Subscribed(name) => name,
         };
-        let request = if limit_of(&lock.owner).is_some() {
+        let request = if !lock.kind.is_exclusive() {
             let claim = self.connection.server.claim();
             Request::enter(lock, lease, Some((keep, name)), claim)
         } else {
@@ -306,12 +304,6 @@ impl PrimaryChannel for RedisChannel {
             let reply = connection.send(&Request::wait(replicas, within), SendMode::Plain).await?;
             Ok((renewed, reply::acknowledged(reply, connection.address())?))
         })
-    }
-}
-
-impl Pooled for Arc<RedisChannel> {
-    fn is_open(&self) -> bool {
-        self.connection.state().is_open()
     }
 }
 

@@ -10,11 +10,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use crate::backend::{
-    Acquired, AdminChannel, Backend, BoxFuture, Channel, Contended, Drawn, DriverHome, Events,
+    Acquired, AdminChannel, Backend, BoxFuture, Capabilities, Channel, Contended, Drawn, Events,
     Holder, Lock, Released, Renewal, Renewed, StoreResult, StoreWarning,
 };
 use crate::util::clock::{Clock, Timestamp};
-use crate::util::instance::limit_of;
 
 /// A store whose locks stay free for a moment after each release.
 #[derive(Debug)]
@@ -61,12 +60,8 @@ impl LeaveFreeBackend {
 }
 
 impl Backend for LeaveFreeBackend {
-    fn clock(&self) -> Clock {
-        self.store.clock()
-    }
-
-    fn driver_home(&self) -> DriverHome {
-        self.store.driver_home()
+    fn capabilities(&self) -> Capabilities {
+        self.store.capabilities()
     }
 
     fn channel(&self) -> Option<Arc<dyn Channel>> {
@@ -100,7 +95,7 @@ impl LeaveFreeChannel {
         claim: Duration,
         release: &dyn Fn(Duration) -> BoxFuture<StoreResult<Released>>,
     ) -> BoxFuture<StoreResult<Released>> {
-        if limit_of(&lock.owner).is_some() {
+        if !lock.kind.is_exclusive() {
             return release(claim);
         }
         let freeing = release(Duration::ZERO);

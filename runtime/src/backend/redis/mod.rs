@@ -10,15 +10,13 @@
 
 use std::sync::{Arc, Weak};
 
-use tokio::runtime::Handle;
 use uuid::Uuid;
 
 use self::channel::RedisChannel;
 use self::listener::Listener;
-use self::per_runtime::{RuntimeChannels, no_runtime};
 use self::server::Server;
-use super::{Backend, BoxFuture, Channel, DriverHome, Events, StoreResult, StoreWarning};
-use crate::util::clock::Clock;
+use super::{Backend, BoxFuture, Capabilities, Channel, Events, StoreResult, StoreWarning};
+use crate::backend::per_runtime::{PerRuntime, current_runtime};
 
 mod batch;
 mod channel;
@@ -66,7 +64,7 @@ pub(crate) use self::replicas::ReplicatedBackend;
 #[derive(Debug)]
 pub(crate) struct RedisBackend {
     server: Arc<Server>,
-    runtimes: RuntimeChannels,
+    runtimes: PerRuntime<RedisChannel>,
     /// The pub/sub channel on which this client is notified of grants.
     name: Arc<str>,
 }
@@ -76,19 +74,15 @@ impl RedisBackend {
     pub(crate) fn new(config: RedisConfig) -> Self {
         Self {
             server: Arc::new(Server::new(config)),
-            runtimes: RuntimeChannels::default(),
+            runtimes: PerRuntime::default(),
             name: format!("distlock:{}", Uuid::new_v4()).into(),
         }
     }
 }
 
 impl Backend for RedisBackend {
-    fn clock(&self) -> Clock {
-        Clock::Boot
-    }
-
-    fn driver_home(&self) -> DriverHome {
-        DriverHome::OwnThread
+    fn capabilities(&self) -> Capabilities {
+        LockFormat::Distlock.capabilities()
     }
 
     fn channel(&self) -> Option<Arc<dyn Channel>> {
@@ -96,14 +90,14 @@ impl Backend for RedisBackend {
     }
 
     fn open(&self) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
-        let opening = self.runtimes.open(&self.server);
+        let opening = self.runtimes.open_to(&self.server);
         Box::pin(async move { opening.await.map(|channel| channel as Arc<dyn Channel>) })
     }
 
     fn open_listening(&self, events: Weak<dyn Events>) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
         let (server, name) = (Arc::clone(&self.server), Arc::clone(&self.name));
         Box::pin(async move {
-            Handle::try_current().map_err(|_| no_runtime())?;
+            current_runtime()?;
             let listener = Arc::new(Listener::new(events, None));
             Ok(RedisChannel::open(server, listener, Some(name)).await? as Arc<dyn Channel>)
         })

@@ -9,7 +9,6 @@ use super::connection::Connection;
 use super::format::LockFormat;
 use super::redisson::names::channel_of;
 use crate::backend::{Lock, Released, StoreError, StoreErrorKind, StoreResult};
-use crate::util::instance::limit_of;
 use crate::util::task;
 
 /// Records a release made on `connection`. Fails if its server had been replaced by then.
@@ -41,7 +40,7 @@ pub(crate) fn release_again(connection: &Arc<Connection>) {
     task::spawn(Box::pin(async move {
         let is_redisson = connection.server.config.format == LockFormat::Redisson;
         let (singly, locks): (Vec<_>, Vec<_>) =
-            locks.into_iter().partition(|lock| is_redisson || limit_of(&lock.owner).is_some());
+            locks.into_iter().partition(|lock| is_redisson || !lock.kind.is_exclusive());
         for locks in locks.chunks(LARGEST_BATCH).chain(singly.chunks(1)) {
             let answered = match locks {
                 [lock] if is_redisson => {

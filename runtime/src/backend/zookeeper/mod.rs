@@ -9,8 +9,7 @@ use std::sync::{Arc, Weak};
 use self::channel::ZookeeperChannel;
 pub(crate) use self::config::ZookeeperConfig;
 use self::session::Sessions;
-use super::{Backend, BoxFuture, Channel, DriverHome, Events, HoldsEnd, SpecialKind, StoreResult};
-use crate::util::clock::Clock;
+use super::{Backend, BoxFuture, Capabilities, Channel, Events, HoldsEnd, StoreResult};
 
 mod admin;
 mod channel;
@@ -40,30 +39,22 @@ impl ZookeeperBackend {
 }
 
 impl Backend for ZookeeperBackend {
-    fn clock(&self) -> Clock {
-        Clock::Boot
-    }
-
-    fn driver_home(&self) -> DriverHome {
-        DriverHome::OwnThread
-    }
-
-    fn holds_end(&self) -> HoldsEnd {
-        HoldsEnd::WithSession(self.0.config.hold())
-    }
-
-    fn refuses(&self, kind: SpecialKind) -> Option<&'static str> {
-        Some(match kind {
-            SpecialKind::Group => {
-                "locks in ZooKeeper have one holder: use Redis for locks that several hold at once"
-            }
-            SpecialKind::Lasting => {
-                "a lock in ZooKeeper ends with its process, so min_hold is not supported: use Redis for this"
-            }
-            SpecialKind::Inherited => {
-                "a lock in ZooKeeper ends with its process, so it cannot be left to another one: use Redis for this"
-            }
-        })
+    fn capabilities(&self) -> Capabilities {
+        Capabilities {
+            shared: Err(
+                "locks in ZooKeeper have one holder: use Redis for locks that several hold at once",
+            ),
+            min_hold: Err(
+                "a lock in ZooKeeper ends with its process, so min_hold is not supported: use Redis for this",
+            ),
+            detach: Err(
+                "a lock in ZooKeeper ends with its process, so it cannot be left to another one: use Redis for this",
+            ),
+            admin: Ok(()),
+            has_queue: true,
+            holds_end: HoldsEnd::WithSession(self.0.config.hold()),
+            ..Capabilities::NONE
+        }
     }
 
     fn channel(&self) -> Option<Arc<dyn Channel>> {
@@ -82,13 +73,13 @@ impl Backend for ZookeeperBackend {
     fn open_listening(&self, events: Weak<dyn Events>) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
         let sessions = Arc::clone(&self.0);
         Box::pin(async move {
-            sessions.listener.set(events);
+            sessions.reporter.set(events);
             let session = Arc::clone(&sessions).open().await?;
             Ok(Arc::new(ZookeeperChannel { session, sessions, listens: true }) as Arc<dyn Channel>)
         })
     }
 
     fn tell_losses_to(&self, events: Weak<dyn Events>) {
-        self.0.listener.set(events);
+        self.0.reporter.set(events);
     }
 }

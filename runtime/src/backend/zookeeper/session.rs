@@ -9,7 +9,7 @@ use std::fmt;
 use std::pin::pin;
 use std::process;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ use zookeeper_client::{Client, Error, SessionState};
 use super::config::ZookeeperConfig;
 use super::error::{refused, unavailable};
 use super::node::Node;
-use crate::backend::{Events, Lock, StoreError, StoreResult};
+use crate::backend::reporter::Reporter;
+use crate::backend::{Lock, StoreError, StoreResult};
 use crate::util::attempt::{Attempt, Report};
 use crate::util::timeout::each_trip_within;
 
@@ -27,7 +28,7 @@ use crate::util::timeout::each_trip_within;
 pub(super) struct Session {
     pub(super) client: Client,
     pub(super) config: Arc<ZookeeperConfig>,
-    pub(super) listener: Arc<Listener>,
+    pub(super) reporter: Reporter,
     /// The runtime on the session's thread, which runs the watches.
     pub(super) home: Handle,
     /// This client's nodes, according to the replies so far.
@@ -38,14 +39,10 @@ pub(super) struct Session {
     process: u32,
 }
 
-/// The receiver of store events, once the driver has registered.
-#[derive(Default)]
-pub(super) struct Listener(Mutex<Option<Weak<dyn Events>>>);
-
 /// Holds the current session, and opens a new session on demand.
 pub(super) struct Sessions {
     pub(super) config: Arc<ZookeeperConfig>,
-    pub(super) listener: Arc<Listener>,
+    pub(super) reporter: Reporter,
     slot: Mutex<SessionSlot>,
 }
 
@@ -57,8 +54,8 @@ enum SessionSlot {
 
 impl Sessions {
     pub(super) fn new(config: ZookeeperConfig) -> Self {
-        let (config, listener) = (Arc::new(config), Arc::default());
-        Self { config, listener, slot: Mutex::new(SessionSlot::None) }
+        let (config, reporter) = (Arc::new(config), Reporter::default());
+        Self { config, reporter, slot: Mutex::new(SessionSlot::None) }
     }
 
     /// The session, if it has not ended.
@@ -103,8 +100,8 @@ impl Sessions {
     }
 
     fn begin(self: &Arc<Self>, report: Report<StoreResult<Arc<Session>>>) {
-        let (sessions, config, listener) =
-            (Arc::downgrade(self), Arc::clone(&self.config), Arc::clone(&self.listener));
+        let (sessions, config, reporter) =
+            (Arc::downgrade(self), Arc::clone(&self.config), self.reporter.clone());
         let live = move || {
             let runtime = match Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => runtime,
@@ -114,7 +111,7 @@ impl Sessions {
                 }
             };
             runtime.block_on(async {
-                let opened = Session::open(config, Arc::clone(&listener)).await;
+                let opened = Session::open(config, reporter.clone()).await;
                 let states = opened.as_ref().ok().map(|session| session.client.state_watcher());
                 if let Some(sessions) = sessions.upgrade() {
                     let slot = opened
@@ -131,7 +128,7 @@ impl Sessions {
                         SessionState::Disconnected => {}
                         state => {
                             // Holders and waiters must recheck, on a new session if needed.
-                            listener.tell(|events| events.interrupted());
+                            reporter.closed();
                             if state.is_terminated() {
                                 return;
                             }
@@ -152,7 +149,7 @@ impl Sessions {
 
 impl Session {
     /// Opens a session. Must be called on the session's thread.
-    async fn open(config: Arc<ZookeeperConfig>, listener: Arc<Listener>) -> StoreResult<Arc<Self>> {
+    async fn open(config: Arc<ZookeeperConfig>, reporter: Reporter) -> StoreResult<Arc<Self>> {
         let mut connector = Client::connector()
             .with_session_timeout(config.session)
             .with_connection_timeout(config.session / IDLE_PART)
@@ -184,7 +181,7 @@ impl Session {
         Ok(Arc::new(Self {
             client,
             config,
-            listener,
+            reporter,
             home: Handle::current(),
             nodes: Mutex::default(),
             has_expired: AtomicBool::new(false),
@@ -201,19 +198,6 @@ impl Session {
     pub(super) fn nodes(&self) -> MutexGuard<'_, HashMap<Lock, Node>> {
         // Poisoning is harmless: each change is a single insertion or removal.
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Listener {
-    pub(super) fn set(&self, events: Weak<dyn Events>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(events);
-    }
-
-    pub(super) fn tell(&self, deliver: impl FnOnce(&dyn Events)) {
-        let events = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if let Some(events) = events.as_ref().and_then(Weak::upgrade) {
-            deliver(&*events);
-        }
     }
 }
 

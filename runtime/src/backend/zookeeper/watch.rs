@@ -85,7 +85,7 @@ async fn look_at_own(session: &Session, lock: &Lock, path: &str) -> Result<Next,
         return Ok(Next::Wait(watcher));
     }
     if session.forget(lock, path) {
-        session.listener.tell(|events| events.replaced(&lock.key));
+        session.reporter.tell(|events| events.replaced(&lock.key));
     }
     Ok(Next::Stop)
 }
@@ -104,7 +104,7 @@ async fn look_at_previous(session: &Arc<Session>, lock: &Lock, path: &str) -> Re
             // The waiter's node is gone, so it must queue again.
             let tell =
                 |events: &dyn Events| events.next_in_line(&lock.key, &lock.owner, Duration::ZERO);
-            session.listener.tell(tell);
+            session.reporter.tell(tell);
             return Ok(Next::Stop);
         }
         Some(0) => {
@@ -112,7 +112,7 @@ async fn look_at_previous(session: &Arc<Session>, lock: &Lock, path: &str) -> Re
             if session.keep(lock, path, holds, None).is_err() {
                 return Ok(Next::Stop);
             }
-            session.listener.tell(|events| events.granted(&lock.key, &lock.owner));
+            session.reporter.tell(|events| events.granted(&lock.key, &lock.owner));
             return Ok(Next::Look);
         }
         Some(at) => format!("{directory}/{}", queue[at - 1].name),

@@ -152,7 +152,7 @@ impl Process {
     fn try_directly(&mut self, at: usize, ticket: Ticket, until: Timestamp) {
         let of_queue = self.queues[at].owner.clone();
         let owner = of_queue.unwrap_or_else(|| format!("{}/direct-{at}", self.index).into());
-        let lock = Lock { key: key(), owner };
+        let lock = Lock::new(key(), owner);
         let sent_at = self.now();
         let channel = self.messages.channel;
         let (met, tries) = (None, 1);

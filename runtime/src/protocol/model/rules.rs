@@ -6,7 +6,6 @@ use super::caller::Caller;
 use super::process::{Life, Process};
 use super::world::World;
 use crate::options::Release;
-use crate::util::instance::limit_of;
 
 use stateright::Property;
 
@@ -94,7 +93,7 @@ impl World {
     fn valid_holds_are_lawful(&self) -> bool {
         let holdings = self.processes.iter().flat_map(Process::holdings);
         let valid: Vec<_> = holdings.filter(|holding| holding.is_valid(self.now)).collect();
-        valid.iter().all(|holding| match limit_of(&holding.lock.owner) {
+        valid.iter().all(|holding| match holding.lock.kind.limit() {
             None => valid.len() == 1,
             Some(0) => true,
             Some(limit) => valid.len() <= limit as usize,

@@ -8,7 +8,7 @@ const END: Timestamp = Timestamp::from_nanos(LEASE.as_nanos() as u64);
 
 /// One pending release, of a contender with an unanswered request.
 fn uncertain() -> Releases<()> {
-    let lock = Lock { key: "stock:lock:7".into(), owner: "test/1".into() };
+    let lock = Lock::new("stock:lock:7".into(), "test/1".into());
     let leftovers = Leftovers::Uncertain { until: END };
     let mut releases = Releases::new();
     releases.add(Release::of_leftovers(lock, LEASE, leftovers, Timestamp::ZERO).unwrap());
@@ -23,7 +23,7 @@ fn sent(releases: &mut Releases<()>, now: Timestamp) -> Option<ReleaseId> {
 
 #[test]
 fn release_is_repeated_for_a_lease_since_a_renewal_may_be_under_way() {
-    let lock = Lock { key: "stock:lock:7".into(), owner: "test/1".into() };
+    let lock = Lock::new("stock:lock:7".into(), "test/1".into());
     let granted = Granted::new(Timestamp::ZERO, LEASE);
 
     let release = Release::<()>::of_grant(lock, granted, Timestamp::ZERO + LEASE / 2);
@@ -33,7 +33,7 @@ fn release_is_repeated_for_a_lease_since_a_renewal_may_be_under_way() {
 
 #[test]
 fn release_sent_by_its_caller_is_sent_from_here_only_if_no_answer_comes() {
-    let lock = Lock { key: "stock:lock:7".into(), owner: "test/1".into() };
+    let lock = Lock::new("stock:lock:7".into(), "test/1".into());
     let granted = Granted::new(Timestamp::ZERO, LEASE);
     let release = || Release::of_grant(lock.clone(), granted, Timestamp::ZERO);
     let silence = Err(StoreError::new(StoreErrorKind::Unavailable, "cut"));
@@ -59,8 +59,7 @@ fn postponed_releases_of_one_moment_are_sent_together_unless_a_caller_takes_one_
     let mut releases = Releases::<()>::new();
     let granted = Granted::new(Timestamp::ZERO, LEASE);
     for (key, nanos) in [("a", 5_000_001), ("b", 5_500_000), ("c", 5_999_999)] {
-        let (lock, now) =
-            (Lock { key: key.into(), owner: "test/1".into() }, Timestamp::from_nanos(nanos));
+        let (lock, now) = (Lock::new(key.into(), "test/1".into()), Timestamp::from_nanos(nanos));
         releases.postpone(Release::of_grant(lock, granted, now), now);
     }
 

@@ -234,7 +234,7 @@ impl<E: Environment> Waiters<E> {
             // The key cannot be idle here.
             let _ = context.settle(queue, state);
             self.note_departure(queue);
-            return Poll::Ready(Ok((Lock { key: Arc::clone(&queue.key), owner }, granted)));
+            return Poll::Ready(Ok((Lock::new(Arc::clone(&queue.key), owner), granted)));
         }
         if let Some(waiter) = contention.waiters.get_mut(ticket)
             && !waiter.waker.as_ref().is_some_and(|known| known.will_wake(waker))

@@ -4,7 +4,6 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use crate::backend::Lock;
-use crate::util::instance::limit_of;
 
 /// Identifies a local queue. Callers that want an exclusive lock share one queue per key. For a
 /// lock with several holders, each caller has its own queue and its own place in the store, so that
@@ -24,7 +23,7 @@ impl QueueId {
 
     /// The queue of the caller that has `lock`, or wants it.
     pub(crate) fn of(lock: &Lock) -> Self {
-        let owner = limit_of(&lock.owner).map(|_| Arc::clone(&lock.owner));
+        let owner = lock.kind.limit().map(|_| Arc::clone(&lock.owner));
         Self { key: Arc::clone(&lock.key), owner }
     }
 }

@@ -95,7 +95,7 @@ impl<E: Environment> Waiters<E> {
     }
 
     fn tell(&mut self, key: &str, owner: &str, event: &dyn Fn(&mut Contender, Timestamp)) {
-        let queue = QueueId::of(&Lock { key: key.into(), owner: owner.into() });
+        let queue = QueueId::of(&Lock::new(key.into(), owner.into()));
         self.change(&queue, |state, context| {
             // Ignore events for an owner that was given up: its release is already pending.
             if let Some(contender) = state.contender_of(owner) {
@@ -182,7 +182,7 @@ impl<E: Environment> QueueContext<E> {
         let contention = state.contention();
         if let Some(contender) = &mut contention.contender {
             let (key, owner) = (Arc::clone(&queue.key), Arc::clone(contender.owner()));
-            let lock = Lock { key, owner };
+            let lock = Lock::new(key, owner);
             match contender.step(now, wanted) {
                 Step::Contend(lease) => commands.push(Command::Contend { lock, lease }),
                 Step::Confirm(lease) => commands.push(Command::Confirm { lock, lease }),
@@ -240,7 +240,7 @@ impl<E: Environment> QueueContext<E> {
 impl Offer {
     /// The command that releases a lock which no waiter takes.
     fn give_back(self, key: &Arc<str>, now: Timestamp) -> Command {
-        let lock = Lock { key: Arc::clone(key), owner: self.owner };
+        let lock = Lock::new(Arc::clone(key), self.owner);
         let leftovers = Leftovers::of(self.granted, now);
         Command::GiveUp { lock, lease: self.granted.lease(), leftovers }
     }

@@ -63,7 +63,7 @@ impl Wake for CountingWaker {
 #[test]
 fn waiter_that_looks_just_after_its_offer_ended_is_told_to_look_again() {
     let mut waiters = waiters();
-    let lock = Lock { key: "stock:lock:7".into(), owner: "test/first".into() };
+    let lock = Lock::new("stock:lock:7".into(), "test/first".into());
     assert!(matches!(
         waiters.enter(&QueueId::of(&lock), SETTINGS, Waker::noop()),
         Admission::Try(_)
@@ -96,7 +96,7 @@ fn late_grant_does_not_replace_an_offer_that_reaches_further() {
     let mut waiters = waiters();
     let key: Arc<str> = "stock:lock:7".into();
     let queue = QueueId::of_key(Arc::clone(&key));
-    let passed_on = Lock { key: Arc::clone(&key), owner: "test/first".into() };
+    let passed_on = Lock::new(Arc::clone(&key), "test/first".into());
     assert!(matches!(waiters.enter(&queue, SETTINGS, Waker::noop()), Admission::Try(_)));
     let Admission::Wait(ticket, _) = waiters.enter(&queue, SETTINGS, Waker::noop()) else {
         panic!("no queue")

@@ -10,8 +10,9 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::backend::memory::{MemoryBackend, MemoryStore};
 use crate::backend::{
-    Acquired, Backend, BoxFuture, Channel, Contended, Drawn, DriverHome, Events, Freed, Holder,
-    Lock, NodeChannel, Released, Renewal, Renewed, StoreError, StoreErrorKind, StoreResult,
+    Acquired, Backend, BoxFuture, Capabilities, Channel, Contended, Drawn, DriverHome, Events,
+    Freed, Holder, Lock, NodeChannel, Released, Renewal, Renewed, StoreError, StoreErrorKind,
+    StoreResult,
 };
 use crate::util::clock::Clock;
 
@@ -143,6 +144,10 @@ impl FaultyBackend {
 }
 
 impl Backend for FaultyBackend {
+    fn capabilities(&self) -> Capabilities {
+        self.inner.capabilities()
+    }
+
     fn clock(&self) -> Clock {
         self.inner.clock()
     }

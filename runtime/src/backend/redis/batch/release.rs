@@ -9,7 +9,6 @@ use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::connection::{Connection, SendMode};
 use crate::backend::{BoxFuture, Freed, Lock, Released, StoreErrorKind, StoreResult};
-use crate::util::instance::limit_of;
 use crate::util::join::all;
 
 /// Ends one owner's hold, even if the caller is cancelled before the batch is sent.
@@ -24,7 +23,7 @@ impl Batched for Release {
     const OUTLIVES_ITS_CALLER: bool = true;
 
     fn may_join(&self, connection: &Connection) -> bool {
-        !connection.server.is_clustered() && limit_of(&self.lock.owner).is_none()
+        !connection.server.is_clustered() && self.lock.kind.is_exclusive()
     }
 
     fn fits(&self, other: &Self) -> bool {
@@ -33,7 +32,7 @@ impl Batched for Release {
 
     async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Freed> {
         let Self { lock, claim } = &self;
-        if limit_of(&lock.owner).is_some()
+        if !lock.kind.is_exclusive()
             && let Some(released) = leave(connection, lock).await?
         {
             return Ok(Freed { released, is_awaited: false });

@@ -8,7 +8,6 @@ use crate::backend::redis::command::slot::slot;
 use crate::backend::redis::connection::{Connection, SendMode};
 use crate::backend::{BoxFuture, Renewal, Renewed, StoreResult};
 use crate::util::group::{by_group, pick, put_back};
-use crate::util::instance::limit_of;
 use crate::util::join::all;
 
 /// Resolves to one result for each renewal of a batch, in order.
@@ -34,7 +33,7 @@ pub(crate) fn groups(
 }
 
 fn is_shared(renewal: &Renewal) -> bool {
-    limit_of(&renewal.lock.owner).is_some()
+    !renewal.lock.kind.is_exclusive()
 }
 
 /// Renews shared holds, with one script call each.

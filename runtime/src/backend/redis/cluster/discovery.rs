@@ -16,8 +16,8 @@ use tokio::time::sleep;
 use super::first_success::first_success;
 use super::node_connections::{NodeConnections, Purpose};
 use super::topology::{Address, Layout};
+use crate::backend::per_runtime::{current_runtime, given_up};
 use crate::backend::redis::command::error;
-use crate::backend::redis::per_runtime::{given_up, no_runtime};
 use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
 use crate::util::attempt::Attempt;
 use crate::util::clock::{Clock, Timestamp};
@@ -99,7 +99,8 @@ impl Discovery {
         if self.connections.cluster().topology().is_some() {
             return Ok(());
         }
-        let handle = Handle::try_current().map_err(|_| no_runtime())?;
+        current_runtime()?;
+        let handle = Handle::current();
         let attempt = self.begin(&handle, None, Urgency::Now);
         attempt.outcome().await.unwrap_or_else(|| Err(given_up()))
     }

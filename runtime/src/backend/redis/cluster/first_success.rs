@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::topology::Address;
-use crate::backend::redis::per_runtime::given_up;
+use crate::backend::per_runtime::given_up;
 use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
 use crate::util::join::next;
 

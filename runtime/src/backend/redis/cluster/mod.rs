@@ -12,20 +12,17 @@
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use tokio::runtime::Handle;
 use uuid::Uuid;
 
 use self::config::ClusterConfig;
 use self::nodes::Nodes;
 use self::per_runtime::{RuntimeNodes, channel_of};
 use self::state::ClusterState;
-use super::format::LockFormat;
-use super::per_runtime::no_runtime;
+use crate::backend::per_runtime::current_runtime;
 use crate::backend::{
-    Backend, BoxFuture, Channel, DriverHome, Events, SpecialKind, StoreError, StoreErrorKind,
-    StoreResult, StoreWarning,
+    Backend, BoxFuture, Capabilities, Channel, Events, StoreError, StoreErrorKind, StoreResult,
+    StoreWarning,
 };
-use crate::util::clock::Clock;
 
 mod admin;
 mod batch;
@@ -71,7 +68,7 @@ impl ClusterBackend {
     /// Returns the driver's nodes. They survive a reconnect, because the driver keeps a closed
     /// channel until the next is open.
     fn driver(&self, events: Weak<dyn Events>) -> StoreResult<Arc<Nodes>> {
-        let runtime = Handle::try_current().map_err(|_| no_runtime())?.id();
+        let runtime = current_runtime()?;
         // Poisoning is harmless: each update is a single assignment.
         let mut driver = self.driver.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(nodes) = driver.upgrade().filter(|nodes| nodes.belong_to(&events, runtime)) {
@@ -84,24 +81,8 @@ impl ClusterBackend {
 }
 
 impl Backend for ClusterBackend {
-    fn clock(&self) -> Clock {
-        Clock::Boot
-    }
-
-    fn driver_home(&self) -> DriverHome {
-        DriverHome::OwnThread
-    }
-
-    fn refuses(&self, kind: SpecialKind) -> Option<&'static str> {
-        self.state.format().refuses(kind)
-    }
-
-    fn has_queue(&self) -> bool {
-        self.state.format() == LockFormat::Distlock
-    }
-
-    fn lacks_admin(&self) -> Option<&'static str> {
-        self.state.format().lacks_admin()
+    fn capabilities(&self) -> Capabilities {
+        self.state.format().capabilities()
     }
 
     fn channel(&self) -> Option<Arc<dyn Channel>> {

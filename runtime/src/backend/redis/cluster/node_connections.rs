@@ -9,17 +9,16 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use redis::Value;
-use tokio::runtime::Handle;
 
 use super::connection_set::ConnectionSet;
 use super::state::{ClusterState, TopologyReader};
 use super::topology::{Address, Topology};
+use crate::backend::per_runtime::{current_runtime, given_up};
 use crate::backend::redis::command::messages;
 use crate::backend::redis::connection::Connection;
 use crate::backend::redis::connection::open::open;
 use crate::backend::redis::connection::state::{ConnectionState, Owner};
 use crate::backend::redis::format::LockFormat;
-use crate::backend::redis::per_runtime::{given_up, no_runtime};
 use crate::backend::{Events, StoreError, StoreResult};
 use crate::util::pool::{Pool, Pooled};
 
@@ -75,7 +74,7 @@ impl NodeConnections {
         address: &Address,
         purpose: Purpose,
     ) -> StoreResult<Arc<Connection>> {
-        Handle::try_current().map_err(|_| no_runtime())?;
+        current_runtime()?;
         let node = Node { address: address.clone(), purpose };
         let server = self.cluster.server(address);
         let owner = Arc::new(NodeOwner { connections: Arc::downgrade(self), node: node.clone() });

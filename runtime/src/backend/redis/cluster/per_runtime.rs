@@ -8,8 +8,8 @@ use super::channel::ClusterChannel;
 use super::nodes::Nodes;
 use super::redisson::RedissonClusterChannel;
 use super::state::ClusterState;
+use crate::backend::per_runtime::current_runtime;
 use crate::backend::redis::format::LockFormat;
-use crate::backend::redis::per_runtime::no_runtime;
 use crate::backend::{Channel, StoreResult};
 
 /// The nodes of each runtime. A `Vec` is enough, since there are few runtimes.
@@ -45,7 +45,7 @@ impl RuntimeNodes {
 
     /// The nodes of the calling runtime.
     pub(super) fn join(&self, cluster: &Arc<ClusterState>) -> StoreResult<Arc<Nodes>> {
-        let runtime = Handle::try_current().map_err(|_| no_runtime())?.id();
+        let runtime = current_runtime()?;
         let mut runtimes = self.runtimes();
         if let Some(known) = runtimes.iter().find(|it| it.runtime == runtime) {
             return Ok(Arc::clone(&known.nodes));

@@ -129,7 +129,7 @@ impl Channel for RedissonClusterChannel {
     }
 
     fn inspect(&self, key: &Arc<str>) -> BoxFuture<StoreResult<Option<Holder>>> {
-        let nobodys = Lock { key: Arc::clone(key), owner: Arc::default() };
+        let nobodys = Lock::new(Arc::clone(key), Arc::default());
         self.request(&nobodys, Request::redisson_inspect(key), reply::holder)
     }
 

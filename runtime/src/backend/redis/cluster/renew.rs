@@ -18,7 +18,6 @@ use crate::backend::redis::command::slot::slot;
 use crate::backend::redis::format::LockFormat;
 use crate::backend::{Renewal, Renewed, StoreError, StoreErrorKind, StoreResult};
 use crate::util::group::{by_group, pick};
-use crate::util::instance::limit_of;
 use crate::util::join::all;
 use crate::util::timeout::within;
 
@@ -151,7 +150,7 @@ async fn renew_each_kind(
 
 /// Whether the renewal is for a member of a group of holders.
 fn is_group_hold(renewal: &Renewal) -> bool {
-    limit_of(&renewal.lock.owner).is_some()
+    !renewal.lock.kind.is_exclusive()
 }
 
 async fn renew_group_hold(

@@ -14,7 +14,6 @@ use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::slot::slot;
 use crate::backend::redis::connection::Connection;
 use crate::backend::{Acquired, Contended, Drawn, Freed, Holder, Lock, Released};
-use crate::util::instance::limit_of;
 use crate::util::timeout::within;
 
 impl ClusterRouter {
@@ -57,9 +56,7 @@ impl ClusterRouter {
 
     /// `None` before there is a connection to the node, and for a lock that several may hold.
     fn batches_for(&self, lock: &Lock) -> Option<(&Arc<Connection>, &NodeBatches)> {
-        self.connections
-            .of_slot(slot(lock.key.as_bytes()))
-            .filter(|_| limit_of(&lock.owner).is_none())
+        self.connections.of_slot(slot(lock.key.as_bytes())).filter(|_| lock.kind.is_exclusive())
     }
 
     /// Tries to acquire a lock without batching. An exclusive acquire touches only the lock's key.
@@ -70,7 +67,7 @@ impl ClusterRouter {
         turn: SendPosition<'_>,
     ) -> Result<Acquired, RouteError> {
         let slot = slot(lock.key.as_bytes());
-        if limit_of(&lock.owner).is_some() {
+        if !lock.kind.is_exclusive() {
             let request = Request::enter(lock, lease, None, self.claim());
             let (reply, address) = self.request(slot, &request, turn).await?;
             return Ok(reply::entered(reply, lock, &address)?);
@@ -90,7 +87,7 @@ impl ClusterRouter {
         let turn = self.nodes.order.turn(&lock.owner, Role::Takes).late();
         let subscription = self.subscribe(slot, None).await?;
         let channel = subscription.as_ref().map_or("", |subscription| &subscription.channel);
-        let is_alone = limit_of(&lock.owner).is_none();
+        let is_alone = lock.kind.is_exclusive();
         let request = if is_alone {
             Request::contend(lock, lease, keep, channel)
         } else {
@@ -182,7 +179,7 @@ impl ClusterRouter {
         let slot = slot(lock.key.as_bytes());
         let request = Request::release(std::slice::from_ref(lock), claim);
         let mut turn = self.nodes.order.turn(&lock.owner, request.role);
-        if limit_of(&lock.owner).is_some() {
+        if !lock.kind.is_exclusive() {
             if let Some(released) = self.leave(lock, turn).await? {
                 return Ok(Freed { released, is_awaited: false });
             }

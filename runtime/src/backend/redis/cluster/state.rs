@@ -2,13 +2,14 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use super::config::ClusterConfig;
 use super::topology::{Address, Layout, Topology};
 use crate::backend::redis::format::LockFormat;
 use crate::backend::redis::redisson::contenders::Contenders;
 use crate::backend::redis::server::Server;
+use crate::backend::reporter::Reporter;
 use crate::backend::{Events, StoreWarning};
 
 pub(super) struct ClusterState {
@@ -16,7 +17,7 @@ pub(super) struct ClusterState {
     /// The client's unique name, which is part of the names of its grant channels.
     name: Arc<str>,
     /// Told when a connection is lost.
-    losses: OnceLock<Weak<dyn Events>>,
+    losses: Reporter,
     /// The contenders that wait for Redisson locks.
     pub(super) contenders: Contenders,
     known: Mutex<Known>,
@@ -74,7 +75,7 @@ impl ClusterState {
         Self {
             config,
             name,
-            losses: OnceLock::new(),
+            losses: Reporter::default(),
             contenders: Contenders::default(),
             known,
             readers: Mutex::default(),
@@ -95,16 +96,13 @@ impl ClusterState {
 
     /// From now on `events` is told when a connection is lost.
     pub(super) fn tell_losses_to(&self, events: Weak<dyn Events>) {
-        // Each client calls this only once.
-        let _ = self.losses.set(events);
+        self.losses.set(events);
     }
 
     /// Tells the driver to verify holds and places in queues: they may be lost with a connection,
     /// or unknown to a new primary.
     pub(super) fn interrupted(&self) {
-        if let Some(events) = self.losses.get().and_then(Weak::upgrade) {
-            events.interrupted();
-        }
+        self.losses.closed();
     }
 
     /// The newest topology, if there is one.

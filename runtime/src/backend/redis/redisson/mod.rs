@@ -6,20 +6,17 @@
 
 use std::sync::{Arc, Weak};
 
-use tokio::runtime::Handle;
-
 use self::channel::RedissonChannel;
 use self::contenders::Contenders;
 use super::channel::RedisChannel;
 use super::config::RedisConfig;
 use super::format::LockFormat;
 use super::listener::Listener;
-use super::per_runtime::{RuntimeChannels, no_runtime};
 use super::server::Server;
+use crate::backend::per_runtime::{PerRuntime, current_runtime};
 use crate::backend::{
-    Backend, BoxFuture, Channel, DriverHome, Events, SpecialKind, StoreResult, StoreWarning,
+    Backend, BoxFuture, Capabilities, Channel, Events, StoreResult, StoreWarning,
 };
-use crate::util::clock::Clock;
 
 mod channel;
 pub(super) mod contenders;
@@ -32,31 +29,19 @@ pub(crate) mod tests;
 #[derive(Debug)]
 pub(crate) struct RedissonBackend {
     server: Arc<Server>,
-    runtimes: RuntimeChannels,
+    runtimes: PerRuntime<RedisChannel>,
 }
 
 impl RedissonBackend {
     /// Creates the backend without connecting.
     pub(crate) fn new(config: RedisConfig) -> Self {
-        Self { server: Arc::new(Server::new(config)), runtimes: RuntimeChannels::default() }
+        Self { server: Arc::new(Server::new(config)), runtimes: PerRuntime::default() }
     }
 }
 
 impl Backend for RedissonBackend {
-    fn clock(&self) -> Clock {
-        Clock::Boot
-    }
-
-    fn driver_home(&self) -> DriverHome {
-        DriverHome::OwnThread
-    }
-
-    fn refuses(&self, kind: SpecialKind) -> Option<&'static str> {
-        LockFormat::Redisson.refuses(kind)
-    }
-
-    fn has_queue(&self) -> bool {
-        false
+    fn capabilities(&self) -> Capabilities {
+        LockFormat::Redisson.capabilities()
     }
 
     fn channel(&self) -> Option<Arc<dyn Channel>> {
@@ -64,14 +49,14 @@ impl Backend for RedissonBackend {
     }
 
     fn open(&self) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
-        let opening = self.runtimes.open(&self.server);
+        let opening = self.runtimes.open_to(&self.server);
         Box::pin(async move { Ok(Arc::new(RedissonChannel::new(opening.await?, None)) as _) })
     }
 
     fn open_listening(&self, events: Weak<dyn Events>) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
         let server = Arc::clone(&self.server);
         Box::pin(async move {
-            Handle::try_current().map_err(|_| no_runtime())?;
+            current_runtime()?;
             let contenders = Arc::new(Contenders::default());
             let listener = Arc::new(Listener::new(events, Some(Arc::clone(&contenders))));
             let every_lock = Arc::from(names::EVERY_CHANNEL);
@@ -82,10 +67,6 @@ impl Backend for RedissonBackend {
 
     fn tell_losses_to(&self, events: Weak<dyn Events>) {
         self.runtimes.tell_losses_to(events);
-    }
-
-    fn lacks_admin(&self) -> Option<&'static str> {
-        LockFormat::Redisson.lacks_admin()
     }
 
     fn take_warnings(&self) -> Vec<StoreWarning> {

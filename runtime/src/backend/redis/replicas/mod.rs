@@ -17,11 +17,10 @@ use std::time::Duration;
 
 use self::rounds::{Requirement, WaitConnection, WaitConnections};
 use crate::backend::{
-    Acquired, AdminChannel, Backend, BoxFuture, Channel, Contended, Drawn, DriverHome, Events,
+    Acquired, AdminChannel, Backend, BoxFuture, Capabilities, Channel, Contended, Drawn, Events,
     Freed, Holder, ListPage, ListPosition, Lock, NodeChannel, Occupancy, Released, Renewal,
-    Renewed, Replaced, RollStep, SpecialKind, StoreResult, StoreWarning,
+    Renewed, Replaced, RollStep, StoreResult, StoreWarning,
 };
-use crate::util::clock::Clock;
 
 mod rounds;
 
@@ -60,32 +59,16 @@ impl ReplicatedBackend {
 }
 
 impl Backend for ReplicatedBackend {
+    fn capabilities(&self) -> Capabilities {
+        self.main.capabilities()
+    }
+
     fn tell_losses_to(&self, events: Weak<dyn Events>) {
         self.main.tell_losses_to(events);
     }
 
     fn take_warnings(&self) -> Vec<StoreWarning> {
         self.main.take_warnings()
-    }
-
-    fn refuses(&self, kind: SpecialKind) -> Option<&'static str> {
-        self.main.refuses(kind)
-    }
-
-    fn has_queue(&self) -> bool {
-        self.main.has_queue()
-    }
-
-    fn lacks_admin(&self) -> Option<&'static str> {
-        self.main.lacks_admin()
-    }
-
-    fn clock(&self) -> Clock {
-        self.main.clock()
-    }
-
-    fn driver_home(&self) -> DriverHome {
-        self.main.driver_home()
     }
 
     fn channel(&self) -> Option<Arc<dyn Channel>> {

@@ -9,8 +9,8 @@ use std::time::Duration;
 use tokio::runtime::{self, Handle};
 use tokio::sync::oneshot;
 
+use crate::backend::per_runtime::current_runtime;
 use crate::backend::redis::batch::renew::{Renewing, groups};
-use crate::backend::redis::per_runtime::no_runtime;
 use crate::backend::{
     Backend, BoxFuture, Lock, PrimaryChannel, Renewal, Renewed, StoreError, StoreErrorKind,
     StoreResult,
@@ -44,7 +44,7 @@ impl WaitConnections {
 
     /// The connection of the calling runtime, opened if need be. Fails at once if the server refuses `WAIT`.
     pub(crate) async fn open(self: Arc<Self>) -> StoreResult<Arc<WaitConnection>> {
-        let runtime = Handle::try_current().map_err(|_| no_runtime())?.id();
+        let runtime = current_runtime()?;
         if let Some(connection) = self.current() {
             return Ok(connection);
         }

@@ -125,6 +125,6 @@ mod tests {
     }
 
     fn lock(owner: &str) -> Lock {
-        Lock { key: "k".into(), owner: owner.into() }
+        Lock::new("k".into(), owner.into())
     }
 }

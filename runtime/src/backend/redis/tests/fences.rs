@@ -108,7 +108,7 @@ async fn draws_of_one_moment_are_one() {
     assert_eq!(server.calls_of("xadd"), 2);
     for lock in &locks[..7] {
         channel.release(lock, CLAIM).await.unwrap();
-        let next = Lock { owner: "next".into(), ..lock.clone() };
+        let next = Lock::new(lock.key.clone(), "next".into());
         assert!(token(&*channel, &next).await > *tokens.iter().max().unwrap());
     }
 }

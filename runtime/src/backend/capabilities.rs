@@ -1,0 +1,75 @@
+//! What a store can do beyond a plain lock with a lease.
+
+use std::time::Duration;
+
+/// What a store can do. Each store begins with [`NONE`](Self::NONE), and switches on what it has.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Capabilities {
+    /// Shared and limited locks, which several owners hold at once.
+    pub(crate) shared: Support,
+    /// A key stays locked for a minimum time, however early it is released.
+    pub(crate) min_hold: Support,
+    /// The holding process leaves the lock for another process to take over later.
+    pub(crate) detach: Support,
+    /// The channels implement [`AdminChannel`](super::AdminChannel).
+    pub(crate) admin: Support,
+    /// The store keeps a queue of contenders, and notifies them when a lock is free.
+    pub(crate) has_queue: bool,
+    /// The driver's channel reports lost holds at once ([`replaced`](super::Events::replaced)), so
+    /// the driver opens it with the first hold instead of the first renewal.
+    pub(crate) watches_holds: bool,
+    pub(crate) holds_end: HoldsEnd,
+    /// The store rounds shorter leases up to this one.
+    pub(crate) shortest_lease: Duration,
+}
+
+/// Nothing, or the text of the error for those who ask for a capability that the store lacks.
+pub(crate) type Support = Result<(), &'static str>;
+
+/// How a hold ends if it is never released.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::enum_variant_names, reason = "a hold ends with something")]
+pub(crate) enum HoldsEnd {
+    /// The hold ends when its lease expires without a renewal.
+    WithLease,
+    /// The hold ends with this process, regardless of the lease. The driver renews nothing, but
+    /// releases holds that exceed their `max_hold`. The store calls
+    /// [`interrupted`](super::Events::interrupted) if a hold may have been lost anyway.
+    #[cfg_attr(not(all(feature = "file", target_os = "linux")), allow(dead_code))]
+    WithProcess,
+    /// The hold ends when the store notices that this process is gone, regardless of the lease.
+    /// Each reply proves that all holds of the process last for this duration from the time of the
+    /// request. The driver renews holds to get such replies, and releases holds that exceed their
+    /// `max_hold`.
+    #[cfg_attr(not(feature = "zookeeper"), allow(dead_code))]
+    WithSession(Duration),
+}
+
+impl Capabilities {
+    pub(crate) const NONE: Self = Self {
+        shared: Err(
+            "locks in this store have one holder: use Redis or PostgreSQL for shared and limited locks",
+        ),
+        min_hold: Err("min_hold is not supported by this store: use Redis or PostgreSQL"),
+        detach: Err(
+            "a lock in this store cannot be left to another process: use Redis or PostgreSQL",
+        ),
+        admin: Err(
+            "locks in this store cannot be listed or taken from their holders: use Redis or PostgreSQL",
+        ),
+        has_queue: false,
+        watches_holds: false,
+        holds_end: HoldsEnd::WithLease,
+        shortest_lease: Duration::ZERO,
+    };
+
+    /// Every kind of lock, a queue, and the operators' requests.
+    pub(crate) const FULL: Self = Self {
+        shared: Ok(()),
+        min_hold: Ok(()),
+        detach: Ok(()),
+        admin: Ok(()),
+        has_queue: true,
+        ..Self::NONE
+    };
+}
