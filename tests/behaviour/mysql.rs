@@ -50,11 +50,7 @@ async fn holder_whose_lock_was_taken_learns_of_it_by_its_next_renewal() {
 #[tokio::test]
 async fn what_the_database_does_not_have_is_refused_by_the_call() {
     let client = patient(mysql_url()).connect().await.unwrap();
-    for options in [
-        LockOptions::new().shared(),
-        LockOptions::new().max_holders(3),
-        LockOptions::new().min_hold(Duration::from_secs(1)),
-    ] {
+    for options in [LockOptions::new().shared(), LockOptions::new().max_holders(3)] {
         let key = LockKey::literal(unique_key("refused"));
         let error = client.lock(key).options(options).acquire().await.unwrap_err();
         assert_eq!(error.kind(), LockErrorKind::Config, "{error}");

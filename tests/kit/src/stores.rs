@@ -161,7 +161,7 @@ stores! { $
     postgres: foreign;
     #[cfg(target_os = "linux")]
     file: admin foreign groups leases min_hold offers order;
-    mysql: foreign groups min_hold offers order;
+    mysql: foreign groups offers order;
     etcd: foreign groups min_hold short unwatched;
     zookeeper: detach foreign groups leases min_hold;
 }

@@ -46,6 +46,7 @@ impl Backend for MysqlBackend {
             shared: Err(
                 "locks in MariaDB and MySQL have one holder: use Redis for locks that several hold at once",
             ),
+            min_hold: Ok(()),
             detach: Ok(()),
             admin: Ok(()),
             ..Capabilities::NONE
