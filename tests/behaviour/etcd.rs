@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep};
 
-use crate::common::{LONG, LockText, RENEWED, SOON, WOKEN, ms, unpolled};
+use crate::common::{LONG, LockText, SOON, WOKEN, ms, unpolled};
 
 /// Longer than any member takes to notice that the leader is gone, on a busy machine.
 const FAILOVER: Duration = Duration::from_secs(30);
@@ -247,7 +247,6 @@ async fn what_etcd_cannot_do_is_refused_by_the_request() {
         (LockOptions::new().lease(ms(1_999)), "2s or more"),
         (LockOptions::new().shared(), "one holder"),
         (LockOptions::new().max_holders(3), "one holder"),
-        (LockOptions::new().min_hold(RENEWED), "min_hold"),
     ] {
         let error = locks.on("k").options(options).acquire().await.unwrap_err();
         assert_eq!(error.kind(), LockErrorKind::Config, "{error}");

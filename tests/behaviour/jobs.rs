@@ -33,7 +33,7 @@ async fn key_stays_for_its_minimum_however_the_body_ends(store: Store) {
     let (client, other) = (connected(&store).await, connected(&store).await);
     for end in ["returns", "is dropped", "panics"] {
         let (key, start) = (unique_key("stays"), Instant::now());
-        let request = client.on(&key).options(once_a_tick()).lease(ms(1_000));
+        let request = client.on(&key).options(once_a_tick()).lease(ms(2_000));
         match end {
             "returns" => request.run(|_| async {}).await.unwrap(),
             "is dropped" => {

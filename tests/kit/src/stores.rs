@@ -162,7 +162,7 @@ stores! { $
     #[cfg(target_os = "linux")]
     file: admin foreign groups leases min_hold offers order;
     mysql: foreign groups offers order;
-    etcd: foreign groups min_hold short unwatched;
+    etcd: foreign groups short unwatched;
     zookeeper: detach foreign groups leases min_hold;
 }
 

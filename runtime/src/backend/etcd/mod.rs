@@ -67,6 +67,7 @@ impl Backend for EtcdBackend {
             shared: Err(
                 "locks in etcd have one holder: use redis:// for locks that several hold at once",
             ),
+            min_hold: Ok(()),
             detach: Ok(()),
             admin: Ok(()),
             has_queue: true,

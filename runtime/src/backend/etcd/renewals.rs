@@ -29,7 +29,7 @@ impl LeaseTtls {
         if self.seconds.is_empty() {
             self.term = term;
         }
-        if seconds > 0 && term == self.term {
+        if term == self.term {
             self.seconds.insert(lease, seconds);
         }
     }
@@ -112,7 +112,7 @@ impl Requests {
     }
 
     /// Sends keep-alives for the leases of `batch`. If a lease is longer than requested, only reads
-    /// its remaining time: a lock must not outlast its `max_hold` by much if its process dies.
+    /// its remaining time: a lock must not outlast its `min_hold` or `max_hold` by much.
     async fn lengthen(&self, batch: impl Iterator<Item = &Renewal>) -> StoreResult<LeaseTtls> {
         let (mut anew, mut long) = (Vec::new(), Vec::new());
         for renewal in batch {
@@ -123,7 +123,10 @@ impl Requests {
         let mut ttls = self.keep_alive(anew).await?;
         for lease in long {
             let (seconds, term) = self.session.time_to_live(lease).await?;
-            ttls.add(lease, seconds, term);
+            // Zero is less than a second here. A lease that has ended has -1.
+            if seconds >= 0 {
+                ttls.add(lease, seconds, term);
+            }
         }
         Ok(ttls)
     }
@@ -142,7 +145,9 @@ impl Requests {
             let answer = answers.message().await.map_err(|status| self.session.failed(&status))?;
             let answer = answer.ok_or_else(|| self.cut_short())?;
             let term = answer.header.unwrap_or_default().raft_term;
-            ttls.add(answer.id, answer.ttl, term);
+            if answer.ttl > 0 {
+                ttls.add(answer.id, answer.ttl, term);
+            }
         }
         Ok(ttls)
     }
