@@ -163,33 +163,10 @@ pub(crate) struct Occupancy {
 pub(crate) struct ListPage {
     /// Keys and their holders.
     pub(crate) locks: Vec<(Arc<str>, Vec<Holder>)>,
-    /// Where the next page begins. `None` after the last one.
-    pub(crate) next: Option<ListPosition>,
+    /// Where the next page begins, in a text that only the store understands. `None` after the last
+    /// page.
+    pub(crate) next: Option<Arc<str>>,
 }
-
-/// Where a page of a list begins. The default is the first page.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ListPosition {
-    /// The part of the store, if it has several.
-    pub(crate) part: Arc<str>,
-    /// The store's own cursor within that part.
-    pub(crate) cursor: u64,
-}
-
-/// A step of a roll call, in which clients name their locks to a viewer.
-#[derive(Debug)]
-#[cfg_attr(not(feature = "redis"), expect(dead_code))]
-pub(crate) enum RollStep<'a> {
-    /// Asks all listening clients for their keys with this prefix.
-    Call { prefix: &'a str },
-    /// Names keys, each with the time for which it has been held or waited for.
-    Answer(&'a [(Duration, Arc<str>)]),
-    /// Reads the [`ROLL_LENGTH`] oldest keys of the answers so far.
-    Read,
-}
-
-/// The maximum number of locks reported in a roll call.
-pub(crate) const ROLL_LENGTH: usize = 100;
 
 /// The answer to [`AdminChannel::replace`](super::AdminChannel::replace).
 #[derive(Clone, Debug, PartialEq, Eq)]

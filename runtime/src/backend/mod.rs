@@ -50,6 +50,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use self::roll_call::{RollCallChannel, Roster};
 use crate::util::clock::Clock;
 use crate::util::pool::Pooled;
 
@@ -74,6 +75,7 @@ pub(crate) mod quorum;
 #[cfg(feature = "redis")]
 pub(crate) mod redis;
 mod reporter;
+pub(crate) mod roll_call;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
 pub(crate) mod url;
@@ -81,9 +83,8 @@ pub(crate) mod url;
 pub(crate) mod zookeeper;
 
 pub(crate) use self::answers::{
-    Acquired, Contended, Drawn, Freed, Holder, ListPage, ListPosition, Lock, Occupancy,
-    ROLL_LENGTH, Released, Renewal, Renewed, Replaced, RollStep, StoreError, StoreErrorKind,
-    StoreResult,
+    Acquired, Contended, Drawn, Freed, Holder, ListPage, Lock, Occupancy, Released, Renewal,
+    Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
 };
 pub(crate) use self::capabilities::{Capabilities, HoldsEnd};
 
@@ -297,20 +298,8 @@ pub(crate) trait AdminChannel: Channel {
 
     /// The held locks whose keys begin with `prefix`, page by page. A page takes the store about the same time
     /// however many keys it has, so it may be empty. A lock that is held from the first page to the last is on one
-    /// of them, perhaps on two.
-    fn list(&self, prefix: &Arc<str>, from: ListPosition) -> BoxFuture<StoreResult<ListPage>>;
-
-    /// Performs a step of the roll call `id`; only the last step returns keys. Override this if
-    /// `list` is slow because it scans all data in the store.
-    fn roll(&self, _id: &str, _step: RollStep<'_>) -> BoxFuture<StoreResult<Vec<Arc<str>>>> {
-        Box::pin(async { Ok(Vec::new()) })
-    }
-
-    /// A counter that grows with the requests of all clients to this [`part`](ListPosition::part)
-    /// of the store. Override this if `list` delays other clients.
-    fn traffic(&self, _part: &Arc<str>) -> BoxFuture<StoreResult<u64>> {
-        Box::pin(async { Ok(0) })
-    }
+    /// of them, perhaps on two. `from` is the last page's [`next`](ListPage::next), or empty for the first page.
+    fn list(&self, prefix: &Arc<str>, from: Arc<str>) -> BoxFuture<StoreResult<ListPage>>;
 
     /// Atomically transfers the hold of `former` to `lock.owner`, for `lease` from now. If the new
     /// owner already has it, this request is a retry, and can only extend the lease. If several
@@ -327,6 +316,11 @@ pub(crate) trait AdminChannel: Channel {
 
     /// Tells all listening clients that `key` has a new owner ([`Events::replaced`]).
     fn announce(&self, key: &Arc<str>) -> BoxFuture<StoreResult<()>>;
+
+    /// This channel, if its store has a [roll call](roll_call).
+    fn roll_call(&self) -> Option<&dyn RollCallChannel> {
+        None
+    }
 }
 
 /// Notifications that a store pushes to the driver of a client.
@@ -344,9 +338,10 @@ pub(crate) trait Events: Send + Sync {
     /// An owner of `key` was [replaced](AdminChannel::replace): holds on that key must be verified.
     fn replaced(&self, _key: &str) {}
 
-    /// A viewer [calls the roll](AdminChannel::roll) of the keys with this prefix.
-    #[cfg(feature = "redis")]
-    fn roll_called(&self, _id: &str, _prefix: &str) {}
+    /// The client, if it takes part in [roll calls](roll_call).
+    fn roster(&self) -> Option<&dyn Roster> {
+        None
+    }
 
     /// Events may have been missed, or the store may have lost data: all contenders and holds must
     /// be verified. A store calls this after each reconnect and failover.

@@ -16,6 +16,7 @@ use crate::options::LockKind;
 use crate::options::{LockOptions, Settings};
 use crate::protocol::waiters::ContentionReport;
 use crate::scope;
+use crate::util::owner_id::{Mark, marked};
 
 impl LockGuard {
     /// Reserves the lock for a caller that [attaches](crate::LockClient::attach) to the result
@@ -59,7 +60,7 @@ impl LockGuard {
     pub async fn detach(self, within: Duration) -> Result<DetachedLock, LockError> {
         let hold = self.into_hold(within)?;
         let lock = hold.lease().lock();
-        let owner = hold.core().instance.new_owner_like(&lock.owner);
+        let owner = marked(&hold.core().instance.new_owner_like(&lock.owner), Mark::Detached);
         let detached = DetachedLock { key: Arc::clone(&lock.key), owner };
         hold.detach(Arc::clone(&detached.owner), within).await?;
         Ok(detached)

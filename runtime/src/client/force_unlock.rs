@@ -13,6 +13,7 @@ use crate::hold::refusal;
 use crate::hold::takeover::{NotReplaced, Takeover};
 use crate::key::LockKey;
 use crate::options::Capacity;
+use crate::util::owner_id::unmarked;
 
 /// The target of [`LockClient::force_unlock`]: a key, or one holder of it.
 #[derive(Clone, Debug)]
@@ -104,8 +105,9 @@ impl LockClient {
             Target::Stored(key, former) => (key, former),
         };
         let core = &self.0.core;
-        // The new owner has the same holder limit as the owner that it replaces.
-        let owner = core.instance.new_owner_like(former.as_deref().unwrap_or_default());
+        // The new owner has the same holder limit as the owner that it replaces. It is no hold,
+        // so no roll call names it.
+        let owner = unmarked(&core.instance.new_owner_like(former.as_deref().unwrap_or_default()));
         let lock = Lock::new(Arc::clone(&key), owner);
         let claim = core.tuning().claim;
         let mut settings = self.0.defaults;

@@ -9,7 +9,7 @@ use tokio::task::coop::consume_budget;
 use super::LockClient;
 use super::occupancy::{LocalLocks, LocalWait, LockHolder, LockStatus};
 use super::pace::Pace;
-use crate::backend::{AdminChannel, Holder, ListPosition, StoreResult};
+use crate::backend::{AdminChannel, Holder, StoreResult};
 use crate::error::LockError;
 use crate::hold::refusal;
 use crate::key::IntoLockKey;
@@ -53,7 +53,7 @@ impl LockClient {
     }
 
     /// Like [`inspect`](Self::inspect), for a key that includes the namespace.
-    pub(super) async fn look(&self, key: &Arc<str>) -> StoreResult<LockStatus> {
+    pub(crate) async fn look(&self, key: &Arc<str>) -> StoreResult<LockStatus> {
         let channel = self.0.core.channel().await?;
         let ages = self.ages();
         let status = |holders: Vec<Holder>| {
@@ -94,11 +94,20 @@ impl LockClient {
     /// # }
     /// ```
     pub fn locks(&self, prefix: &str) -> LockPages {
-        let prefix = match &self.0.core.namespace {
+        self.locks_under(&self.stored_prefix(prefix))
+    }
+
+    /// Like [`locks`](Self::locks), for a prefix that includes the namespace.
+    pub(crate) fn locks_under(&self, prefix: &Arc<str>) -> LockPages {
+        let (client, prefix) = (self.clone(), Arc::clone(prefix));
+        LockPages { client, prefix, next: Some(Arc::default()), pace: None }
+    }
+
+    pub(crate) fn stored_prefix(&self, prefix: &str) -> Arc<str> {
+        match &self.0.core.namespace {
             Some(namespace) => format!("{namespace}:{prefix}").into(),
             None => prefix.into(),
-        };
-        LockPages { client: self.clone(), prefix, next: Some(ListPosition::default()), pace: None }
+        }
     }
 
     /// Returns the locks that this client holds and waits for. Does not contact the store, so a
@@ -153,7 +162,7 @@ impl LockClient {
     }
 
     /// The channel for listing locks and changing their owners, if the store supports that.
-    pub(super) async fn admin(&self) -> Result<Arc<dyn AdminChannel>, LockError> {
+    pub(crate) async fn admin(&self) -> Result<Arc<dyn AdminChannel>, LockError> {
         let core = &self.0.core;
         core.capabilities.admin.map_err(LockError::config)?;
         let channel = core.channel().await.map_err(refusal::store)?;
@@ -168,7 +177,7 @@ impl LockClient {
 pub struct LockPages {
     client: LockClient,
     prefix: Arc<str>,
-    next: Option<ListPosition>,
+    next: Option<Arc<str>>,
     pace: Option<Pace>,
 }
 
@@ -214,7 +223,7 @@ impl LockPages {
         let admin = self.client.admin().await?;
         let core = &self.client.0.core;
         let mut locks = match &mut self.pace {
-            Some(pace) => pace.wait(core, &*admin, &self.prefix, &from.part).await,
+            Some(pace) => pace.wait(core, &*admin, &self.prefix, &from).await,
             None => Vec::new(),
         };
         if locks.is_empty() {

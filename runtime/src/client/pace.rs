@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use uuid::Uuid;
 
-use crate::backend::{AdminChannel, Holder, ROLL_LENGTH, RollStep, StoreResult};
+use crate::backend::roll_call::{Question, ROLL_LENGTH, RollCall, RollCallChannel, Traffic};
+use crate::backend::{AdminChannel, Holder, StoreResult};
 use crate::driver::Core;
 use crate::util::clock::Timestamp;
 use crate::util::join::all;
@@ -21,8 +21,8 @@ pub(super) struct Pace {
     page_at: Timestamp,
     /// When to next sample the traffic and advance the roll call. `None` before the first page.
     tick_at: Option<Timestamp>,
-    /// The last traffic sample: the part of the store, its request count, and the time.
-    traffic: Option<(Arc<str>, u64, Timestamp)>,
+    /// The last traffic sample, and its time.
+    traffic: Option<(Traffic, Timestamp)>,
     is_busy: bool,
     /// The roll call whose answers are coming in.
     roll: Option<String>,
@@ -32,21 +32,20 @@ type Locks = Vec<(Arc<str>, Vec<Holder>)>;
 
 impl Pace {
     /// Waits until the next page is due. Returns any locks from the roll call, to be listed before
-    /// that page. `part` is the part of the store being scanned.
+    /// that page, which begins at `position`.
     pub(super) async fn wait(
         &mut self,
         core: &Core,
         admin: &dyn AdminChannel,
-        prefix: &str,
-        part: &Arc<str>,
+        prefix: &Arc<str>,
+        position: &str,
     ) -> Locks {
         sleep(self.page_at.since(core.now())).await;
-        if self.tick_at.is_none_or(|at| core.now() < at) {
-            return Vec::new();
-        }
-        self.note_traffic(part, admin.traffic(part).await.ok(), core.now());
+        let is_due = self.tick_at.is_some_and(|at| core.now() >= at);
+        let Some(roll_call) = admin.roll_call().filter(|_| is_due) else { return Vec::new() };
+        self.note_traffic(roll_call.traffic(position).await.ok(), core.now());
         // Errors are ignored: the scan finds the same locks later, and reports store failures.
-        let named = self.go_on_with_roll(admin, prefix).await.unwrap_or_default();
+        let named = self.go_on_with_roll(admin, roll_call, prefix).await.unwrap_or_default();
         self.tick_at = Some(core.now() + TICK);
         named
     }
@@ -59,17 +58,17 @@ impl Pace {
         self.tick_at.get_or_insert(now + TICK / 4);
     }
 
-    /// Updates `is_busy`. A server that reports no request `count` is assumed to be busy.
-    fn note_traffic(&mut self, part: &Arc<str>, count: Option<u64>, now: Timestamp) {
-        let Some(count) = count else {
+    /// Updates `is_busy`. A server that reports no `traffic` is assumed to be busy.
+    fn note_traffic(&mut self, traffic: Option<Traffic>, now: Timestamp) {
+        let Some(traffic) = traffic else {
             self.is_busy = true;
             return;
         };
-        if let Some((known, before, at)) = self.traffic.replace((Arc::clone(part), count, now))
-            && known == *part
+        if let Some((before, at)) = self.traffic.replace((traffic.clone(), now))
+            && before.server == traffic.server
         {
-            self.is_busy =
-                count.saturating_sub(before) as f64 > BUSY_FROM * now.since(at).as_secs_f64();
+            let requests = traffic.requests.saturating_sub(before.requests);
+            self.is_busy = requests as f64 > BUSY_FROM * now.since(at).as_secs_f64();
         }
     }
 
@@ -77,16 +76,17 @@ impl Pace {
     async fn go_on_with_roll(
         &mut self,
         admin: &dyn AdminChannel,
-        prefix: &str,
+        roll_call: &dyn RollCallChannel,
+        prefix: &Arc<str>,
     ) -> StoreResult<Locks> {
         let mut locks = Vec::new();
         let Some(id) = self.roll.take() else {
-            let id = Uuid::new_v4().simple().to_string();
-            admin.roll(&id, RollStep::Call { prefix }).await?;
-            self.roll = Some(id);
+            let call = RollCall::new(Question::Keys { prefix: Arc::clone(prefix) });
+            roll_call.call(&call).await?;
+            self.roll = Some(call.id);
             return Ok(locks);
         };
-        let keys = admin.roll(&id, RollStep::Read).await?;
+        let keys = roll_call.answers(&id, ROLL_LENGTH).await?;
         let mut looks = Vec::new();
         for key in &keys {
             looks.push(admin.look(key, ROLL_LENGTH));
@@ -94,7 +94,7 @@ impl Pace {
         for (key, seen) in keys.iter().zip(all(looks).await) {
             // Like the scan, skip keys that this user may not read.
             if let Ok(seen) = seen
-                && key.starts_with(prefix)
+                && key.starts_with(&**prefix)
             {
                 locks.push((Arc::clone(key), seen.holders));
             }
@@ -130,7 +130,7 @@ mod tests {
             ("b", None, 500),
         ] {
             now = now + TICK;
-            pace.note_traffic(&part.into(), count, now);
+            pace.note_traffic(count.map(|requests| Traffic { server: part.into(), requests }), now);
             pace.note_page(Duration::from_millis(5), now);
             assert_eq!(pace.page_at.since(now).as_millis(), pause_ms, "{part} {count:?}");
         }

@@ -56,7 +56,8 @@ impl LockClient {
 
     /// Whether `owner` belongs to a call of this client.
     pub(crate) fn made(&self, owner: &str) -> bool {
-        self.0.core.instance.made_itself(owner)
+        crate::util::owner_id::OwnerId::of(owner)
+            .is_some_and(|id| id.client() == self.0.core.instance.client())
     }
 
     /// Whether a lock in this store ends without renewals, and not only with its process.

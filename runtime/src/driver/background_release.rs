@@ -27,7 +27,8 @@ use crate::lease::Ended;
 use crate::observe::telemetry;
 use crate::protocol::hold::End;
 use crate::protocol::releases::{Release, ReleaseId, ReleaseProgress, SettledBy};
-use crate::util::clock::Timestamp;
+use crate::util::clock::{Clock, Timestamp};
+use crate::util::owner_id::{Mark, marked};
 use crate::util::task;
 
 impl Core {
@@ -55,7 +56,7 @@ impl Core {
         let (lock, valid_until) = (release.lock.clone(), release.valid_until.take());
         let sent_at = self.now();
         let left = release.stays_until.since(sent_at);
-        let mut request = self.request_release_in_order(&*channel, &lock, left);
+        let mut request = self.request_release_in_order(&channel, &lock, left);
         let waker =
             Arc::new(AnswerWaker { here: here.clone(), state: Mutex::new(AnswerState::Sending) });
         match request.as_mut().poll(&mut Context::from_waker(&Waker::from(Arc::clone(&waker)))) {
@@ -137,7 +138,7 @@ impl Core {
     /// The request that releases `lock`, or lets it expire if some of its `min_hold` is `left`.
     pub(crate) fn request_release(
         &self,
-        channel: &dyn Channel,
+        channel: &Arc<dyn Channel>,
         lock: &Lock,
         left: Duration,
     ) -> BoxFuture<StoreResult<Released>> {
@@ -145,14 +146,14 @@ impl Core {
         if left.is_zero() {
             channel.release(lock, claim)
         } else {
-            expire_after(channel, lock, left, claim)
+            expire_after(channel, lock, left, claim, self.clock)
         }
     }
 
     /// Like `request_release`, but with `Channel::release_in_order`.
     pub(super) fn request_release_in_order(
         &self,
-        channel: &dyn Channel,
+        channel: &Arc<dyn Channel>,
         lock: &Lock,
         left: Duration,
     ) -> BoxFuture<StoreResult<Released>> {
@@ -160,7 +161,7 @@ impl Core {
         if left.is_zero() {
             channel.release_in_order(lock, claim)
         } else {
-            expire_after(channel, lock, left, claim)
+            expire_after(channel, lock, left, claim, self.clock)
         }
     }
 
@@ -168,7 +169,7 @@ impl Core {
     fn release_here(&self, release: &Release) -> bool {
         let Some(channel) = self.open_channel() else { return false };
         let left = release.stays_until.since(self.now());
-        let mut request = self.request_release(&*channel, &release.lock, left);
+        let mut request = self.request_release(&channel, &release.lock, left);
         let Poll::Ready(reply) = request.as_mut().poll(&mut Context::from_waker(Waker::noop()))
         else {
             return false;
@@ -183,18 +184,20 @@ impl Core {
 /// Ends a hold by shortening its TTL to `left`, the rest of its `min_hold`. The request is sent on
 /// the first poll, and its reply is mapped to that of a release.
 fn expire_after(
-    channel: &dyn Channel,
+    channel: &Arc<dyn Channel>,
     lock: &Lock,
     left: Duration,
     claim: Duration,
+    clock: Clock,
 ) -> BoxFuture<StoreResult<Released>> {
     let renewal = Renewal { lock: lock.clone(), lease: left, shortens: true };
     let (renewing, waking) = (channel.renew(&[renewal]), channel.wake(&lock.key, claim));
+    let resting = mark_resting(Arc::clone(channel), lock.clone(), clock.now() + left, clock);
     Box::pin(async move {
         match renewing.await?.first() {
             Some(Renewed::Renewed | Renewed::RenewedForLonger) => {
                 // Waiters still expect the old TTL. If waking them fails, they retry when it ends.
-                drop(waking.await);
+                drop(tokio::join!(resting, waking));
                 Ok(Released::Freed)
             }
             Some(Renewed::Foreign) => Ok(Released::Foreign),
@@ -207,6 +210,19 @@ fn expire_after(
         }
     })
 }
+
+/// Marks the owner of a key that only stays `until` the end of its `min_hold`, so that viewers do not
+/// take it for a dead holder. Nothing else depends on the mark, so a failure is ignored.
+async fn mark_resting(channel: Arc<dyn Channel>, lock: Lock, until: Timestamp, clock: Clock) {
+    let left = until.since(clock.now());
+    if let Some(admin) = channel.into_admin().filter(|_| left >= SHORTEST_REST) {
+        let resting = Lock { owner: marked(&lock.owner, Mark::Resting), ..lock.clone() };
+        drop(admin.replace(Some(&lock.owner), &resting, left).await);
+    }
+}
+
+/// A key that ends sooner is gone before a viewer would suspect it.
+const SHORTEST_REST: Duration = Duration::from_secs(2);
 
 /// Whether the answer to a release says that the lock had been lost before.
 ///

@@ -49,7 +49,12 @@ impl DriverChannel {
         {
             telemetry::unannounced();
         }
-        core.edit().waiters.set_announced(announced);
+        let admin = Arc::clone(&channel).into_admin();
+        let answers = admin.is_some_and(|it| it.roll_call().is_some_and(|it| it.hears_calls()));
+        let mut state = core.edit();
+        state.waiters.set_announced(announced);
+        state.watches_holds |= answers;
+        core.instance.set_answers_roll_calls(answers);
         Ok(channel)
     }
 }

@@ -17,6 +17,7 @@ use super::home::Home;
 use super::state::{DriverConnection, DriverLocation, Phase, State};
 #[cfg(feature = "blocking")]
 use super::thread::Thread;
+use crate::backend::roll_call::{RollCall, Roster};
 use crate::backend::{
     Backend, Capabilities, Channel, Drawn, DriverHome, Events, HoldsEnd, Lock, StoreError,
     StoreErrorKind, StoreResult,
@@ -384,11 +385,8 @@ impl Events for Core {
         self.edit_on_event().watchdog.verify(key, now);
     }
 
-    #[cfg(feature = "redis")]
-    fn roll_called(&self, id: &str, prefix: &str) {
-        let call = super::state::RollCall { id: id.to_owned(), prefix: prefix.to_owned() };
-        let now = self.now();
-        self.edit_on_event().note_roll_call(call, now);
+    fn roster(&self) -> Option<&dyn Roster> {
+        Some(self)
     }
 
     fn interrupted(&self) {
@@ -398,6 +396,13 @@ impl Events for Core {
         state.waiters.interrupted();
         state.watchdog.interrupted(now);
         state.releases.interrupted(now, Chance::roll());
+    }
+}
+
+impl Roster for Core {
+    fn called(&self, call: RollCall) {
+        let now = self.now();
+        self.edit_on_event().note_roll_call(call, now);
     }
 }
 

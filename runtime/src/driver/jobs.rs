@@ -13,8 +13,8 @@ use super::turn::DriverTurn;
 use super::watchdog::HoldId;
 use super::window::Window;
 use crate::backend::{
-    BoxFuture, Channel, Contended, Lock, Released, Renewal, RollStep, StoreError, StoreErrorKind,
-    StoreResult, contender_of,
+    AdminChannel, BoxFuture, Channel, Contended, Lock, Released, Renewal, StoreError,
+    StoreErrorKind, StoreResult, contender_of,
 };
 use crate::protocol::contender::Pace;
 use crate::protocol::hold::Granted;
@@ -76,11 +76,11 @@ pub(super) fn jobs(core: &Arc<Core>, shared: &Arc<Shared>, turn: DriverTurn) -> 
         }
     }
     for call in &turn.roll_calls {
-        let keys = core.oldest_keys(&call.prefix);
-        let admin = channel.clone().and_then(Channel::into_admin);
-        if let Some(admin) = admin.filter(|_| !keys.is_empty()) {
-            let answering = admin.roll(&call.id, RollStep::Answer(&keys));
-            // If this fails, the viewer finds the locks by its next roll call, or by its search.
+        let lines = core.answer(&call.question);
+        let admin = channel.clone().and_then(Channel::into_admin).filter(|_| !lines.is_empty());
+        if let Some(roll_call) = admin.as_deref().and_then(AdminChannel::roll_call) {
+            let answering = roll_call.answer(&call.id, &lines);
+            // If this fails, the viewer asks again.
             jobs.push(Box::pin(async { drop(answering.await) }));
         }
     }
@@ -173,7 +173,7 @@ impl SendRelease {
         let mut request: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(async {
             let channel = channel.get(core).await?;
             let left = self.stays_until.since(core.now());
-            core.request_release(&*channel, &self.lock, left).await
+            core.request_release(&channel, &self.lock, left).await
         });
         let reply = match timeout(ANSWERED_WITHIN, &mut request).await {
             Ok(reply) => reply,
@@ -193,7 +193,7 @@ impl SendRelease {
     async fn on_callers_channel(self, channel: Arc<dyn Channel>) {
         // Not batched: a batch is sent only when the caller's runtime is polled.
         let left = self.stays_until.since(self.core.now());
-        let mut request = self.core.request_release_in_order(&*channel, &self.lock, left);
+        let mut request = self.core.request_release_in_order(&channel, &self.lock, left);
         if let Ok(reply) = timeout(ANSWERED_WITHIN, &mut request).await {
             return self.answered(&reply);
         }

@@ -17,6 +17,7 @@ mod home;
 mod jobs;
 mod overview;
 mod renewals;
+mod roll_call;
 mod run;
 mod state;
 #[cfg(feature = "blocking")]

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::core::Core;
-use crate::backend::ROLL_LENGTH;
+use super::roll_call::keep_oldest;
+use crate::backend::roll_call::report::{ToldHold, ToldWait, presence};
+use crate::backend::roll_call::{Line, Question, ROLL_LENGTH, Scope};
 use crate::lease::Lease;
-use crate::observe::by_name::Snapshot;
-#[cfg(feature = "page")]
+use crate::observe::by_name::{Counts, Snapshot};
 use crate::observe::name::Name;
 use crate::util::clock::Timestamp;
 use crate::util::sort::sort_by;
@@ -47,25 +48,69 @@ impl Core {
         snapshots
     }
 
-    /// The answer to a roll call: the keys that this client has held or waited for the longest.
-    pub(super) fn oldest_keys(&self, prefix: &str) -> Vec<(Duration, Arc<str>)> {
-        let now = self.now();
-        let mut oldest: Vec<(Duration, Arc<str>)> = Vec::new();
-        let mut note = |key: &Arc<str>, since| {
-            let age = now.since(since);
-            let at = oldest.partition_point(|(other, _)| *other >= age);
-            if at < ROLL_LENGTH && key.starts_with(prefix) {
-                oldest.insert(at, (age, Arc::clone(key)));
-                oldest.truncate(ROLL_LENGTH);
+    /// The answer to a roll call. Empty if this client has nothing to do with those keys.
+    pub(super) fn answer(&self, question: &Question) -> Vec<Line> {
+        match question {
+            Question::Keys { prefix } => {
+                let scope = Scope::Under(Arc::clone(prefix));
+                let holds = self.told_holds(&scope, ROLL_LENGTH).into_iter();
+                let waits = self.told_waits(&scope, ROLL_LENGTH).into_iter();
+                let holds = holds.map(|(hold, _)| (hold.age, hold.key));
+                let mut lines = holds.chain(waits.map(|wait| (wait.waited, wait.key))).collect();
+                keep_oldest(&mut lines, ROLL_LENGTH, |(age, _): &Line| *age);
+                lines
             }
-        };
-        for lease in &self.leases() {
-            note(lease.key(), lease.begun_at());
+            Question::Report { most: 0, .. } => vec![presence(&self.instance.signature())],
+            Question::Report { scope, most } => {
+                let mut lines = vec![presence(&self.instance.signature())];
+                lines.extend(self.told_holds(scope, *most).iter().map(|(hold, _)| hold.line()));
+                lines.extend(self.told_waits(scope, *most).iter().map(ToldWait::line));
+                if lines.len() == 1 { Vec::new() } else { lines }
+            }
         }
-        for (key, _, since) in &self.awaited() {
-            note(key, *since);
-        }
-        oldest
+    }
+
+    /// The `most` oldest holds in `scope`, each with the time that it has left.
+    pub(crate) fn told_holds(&self, scope: &Scope, most: usize) -> Vec<(ToldHold, Duration)> {
+        let state = self.lock();
+        let leases = state.watchdog.named_leases().filter(|(_, lease)| scope.has(lease.key()));
+        let mut leases: Vec<_> = leases.map(|(name, lease)| (name, Arc::clone(lease))).collect();
+        let names = state.watchdog.by_name.all().to_vec();
+        drop(state);
+        let now = self.now();
+        leases.retain(|(_, lease)| lease.over_at(now).is_none());
+        keep_oldest(&mut leases, most, |(_, lease)| now.since(lease.begun_at()));
+        let told = leases.into_iter().map(|(name, lease)| {
+            // Locks without a name have nothing in common, so nothing is usual for them.
+            let counts = Some(&names[name.index()]).filter(|counts| counts.name != Name::UNNAMED);
+            let age = now.since(lease.begun_at());
+            let hold = ToldHold {
+                key: Arc::clone(lease.key()),
+                owner: Arc::clone(&lease.lock().owner),
+                name: counts.map(|counts| (*counts.name).into()),
+                age,
+                usual: counts.and_then(Counts::usual_hold),
+                is_long: counts.and_then(Counts::overlong_after).is_some_and(|long| age >= long),
+                is_failing: lease.renewal_failure().is_some(),
+            };
+            (hold, lease.remaining())
+        });
+        told.collect()
+    }
+
+    /// The `most` longest waits in `scope`.
+    pub(crate) fn told_waits(&self, scope: &Scope, most: usize) -> Vec<ToldWait> {
+        let (client, now) = (self.instance.signature(), self.now());
+        let awaited = self.awaited().into_iter().filter(|(key, ..)| scope.has(key));
+        let told = awaited.map(|(key, callers, since)| ToldWait {
+            key,
+            client: Arc::clone(&client),
+            callers,
+            waited: now.since(since),
+        });
+        let mut waits = told.collect();
+        keep_oldest(&mut waits, most, |wait: &ToldWait| wait.waited);
+        waits
     }
 
     /// Whether a call of this client holds a lock as `owner`.

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::roll_call::RollCalls;
 use super::watchdog::{HoldId, Watchdog};
+use crate::backend::roll_call::RollCall;
 use crate::lease::Lease;
 use crate::observe::name::Name;
 use crate::protocol::hold::HoldState;
@@ -17,11 +19,7 @@ pub(crate) struct State {
     pub(crate) waiters: Waiters,
     pub(crate) watchdog: Watchdog,
     pub(crate) releases: Releases,
-    /// Roll calls that are not answered yet.
-    pub(super) roll_calls: Vec<RollCall>,
-    /// The rate limit for roll calls: each accepted call moves this time 100 ms ahead.
-    #[cfg(feature = "redis")]
-    rolls_paid_at: Timestamp,
+    pub(super) roll_calls: RollCalls,
     pub(super) phase: Phase,
     pub(super) connection: DriverConnection,
     /// How many holds are not dropped yet. Lost holds count, since their code may still be running.
@@ -32,15 +30,9 @@ pub(crate) struct State {
     pub(super) sleeps_until: Timestamp,
     /// Where drivers run.
     pub(super) drivers: Vec<DriverLocation>,
-    /// Whether the store reports lost holds on the driver's channel.
-    watches_holds: bool,
-}
-
-/// A viewer's request for the keys under `prefix` that this client holds or waits for.
-#[derive(Debug)]
-pub(super) struct RollCall {
-    pub(super) id: String,
-    pub(super) prefix: String,
+    /// Whether every hold needs the driver's channel: the store reports lost holds on it, or the
+    /// owners promise to answer roll calls.
+    pub(super) watches_holds: bool,
 }
 
 /// Where a driver runs.
@@ -80,9 +72,7 @@ impl State {
             watches_holds,
             watchdog: Watchdog::new(),
             releases: Releases::new(),
-            roll_calls: Vec::new(),
-            #[cfg(feature = "redis")]
-            rolls_paid_at: Timestamp::ZERO,
+            roll_calls: RollCalls::default(),
             phase: Phase::Open,
             connection: DriverConnection::Unknown { retry_from: Timestamp::ZERO },
             holds: 0,
@@ -127,14 +117,8 @@ impl State {
         };
     }
 
-    /// Queues a roll call for the driver, at most ten a second: each scans all holds, and renewals
-    /// have priority.
-    #[cfg(feature = "redis")]
     pub(super) fn note_roll_call(&mut self, call: RollCall, now: Timestamp) {
-        if self.rolls_paid_at < now + Duration::from_secs(1) {
-            self.rolls_paid_at = self.rolls_paid_at.max(now) + Duration::from_millis(100);
-            self.roll_calls.push(call);
-        }
+        self.roll_calls.add(call, self.holds, now);
     }
 
     pub(super) fn is_quiet(&self) -> bool {

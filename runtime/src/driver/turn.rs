@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::core::Core;
-use super::state::{DriverConnection, DriverLocation, Phase, RollCall};
+use super::state::{DriverConnection, DriverLocation, Phase};
 use super::watchdog::{EndedHold, HoldId, OverlongHold};
 use crate::backend::HoldsEnd;
+use crate::backend::roll_call::RollCall;
 use crate::protocol::releases::{DueRelease, Release};
 use crate::protocol::waiters::{Command, Wakers};
 use crate::util::clock::Timestamp;
@@ -43,7 +44,7 @@ impl Core {
             renewals: Vec::new(),
             commands: Vec::new(),
             releases: Vec::new(),
-            roll_calls: std::mem::take(&mut state.roll_calls),
+            roll_calls: state.roll_calls.take(),
             connect: false,
             wakers: None,
             sleep_until: Timestamp::NEVER,

@@ -180,7 +180,7 @@ impl Hold {
     async fn send_release(&self) -> StoreResult<Released> {
         let channel = self.core.channel().await?;
         let left = self.lease.stays_for();
-        self.core.request_release(&*channel, self.lease.lock(), left).await
+        self.core.request_release(&channel, self.lease.lock(), left).await
     }
 
     /// Invalidates the hold, stops its renewals, and passes the lock to a local waiter if possible.

@@ -1,24 +1,28 @@
 //! The name of a client instance, and the owner strings that it makes.
 
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use uuid::Uuid;
-use uuid::fmt::Simple;
+use super::owner_id::{ClientId, LENGTH, Mark, OwnerId};
 
 /// Makes owner strings, `<instance>/<id>`, which show an operator who holds a lock. For locks with
 /// several holders, the [limit](limit_of) follows: `<instance>/<id>+<limit>`.
 ///
-/// The first half of an id is the random number of the process. Names are not enough to tell
-/// processes apart: in two containers with the same host name both may have the process id 1.
+/// An [id](OwnerId) contains a random number of the process. Names are not enough to tell processes
+/// apart: in two containers with the same host name both may have the process id 1.
 #[derive(Clone)]
 pub(crate) struct Instance {
     name: Arc<str>,
-    process: u64,
-    /// Random, so that no two instances of a process count through the same ids.
-    first_id: u64,
-    ids_given: Arc<AtomicU64>,
+    first_id: OwnerId,
+    ids: Arc<Ids>,
+}
+
+/// Relaxed: no other memory is read by these.
+#[derive(Default)]
+struct Ids {
+    given: AtomicU64,
+    answers_roll_calls: AtomicBool,
 }
 
 impl Instance {
@@ -28,8 +32,7 @@ impl Instance {
     }
 
     pub(crate) fn named(name: &str) -> Self {
-        let process = *PROCESS;
-        Self { name: name.into(), process, first_id: random(), ids_given: Arc::default() }
+        Self { name: name.into(), first_id: OwnerId::first(), ids: Arc::default() }
     }
 
     /// A new owner string. Each acquire attempt has one of its own, which is never used again.
@@ -55,30 +58,41 @@ impl Instance {
     /// A new owner string with `room` bytes of spare capacity.
     fn write_owner(&self, room: usize) -> String {
         // Counted up from a random number, because drawing one each time would cost a system call.
-        let given = self.ids_given.fetch_add(1, Ordering::Relaxed);
-        let id = Uuid::from_u64_pair(self.process, self.first_id.wrapping_add(given)).simple();
-        let mut owner = String::with_capacity(self.name.len() + 1 + Simple::LENGTH + room);
+        let mut id = self.first_id.after(self.ids.given.fetch_add(1, Ordering::Relaxed));
+        if self.answers_roll_calls() {
+            id = id.with(Mark::Answers);
+        }
+        let mut owner = String::with_capacity(self.name.len() + 1 + LENGTH + room);
         owner.push_str(&self.name);
         owner.push('/');
-        owner.push_str(id.encode_lower(&mut [0; Simple::LENGTH]));
+        id.write_to(&mut owner);
         owner
+    }
+
+    /// Whether new owners promise viewers that this client answers roll calls.
+    pub(crate) fn answers_roll_calls(&self) -> bool {
+        self.ids.answers_roll_calls.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_answers_roll_calls(&self, answers: bool) {
+        self.ids.answers_roll_calls.store(answers, Ordering::Relaxed);
     }
 
     /// Whether an instance of this name and this process made `owner`.
     pub(crate) fn made(&self, owner: &str) -> bool {
         let id = without_limit(owner).strip_prefix(&*self.name);
-        let id = id.and_then(|rest| rest.strip_prefix('/'));
-        let id = id.and_then(|id| Uuid::try_parse(id).ok());
-        id.is_some_and(|id| id.as_u64_pair().0 == self.process)
+        let id = id.filter(|id| id.len() == 1 + LENGTH).and_then(OwnerId::of);
+        id.is_some_and(|id| id.is_of_same_process(self.first_id))
     }
 
-    /// Whether this very instance made `owner`, and not another one of its name and process.
-    #[cfg(feature = "page")]
-    pub(crate) fn made_itself(&self, owner: &str) -> bool {
-        let id = without_limit(owner).rsplit_once('/').and_then(|(_, id)| Uuid::try_parse(id).ok());
-        let number = id.map(|id| id.as_u64_pair().1.wrapping_sub(self.first_id));
-        self.made(owner)
-            && number.is_some_and(|number| number < self.ids_given.load(Ordering::Relaxed))
+    /// What tells this very instance from others of its name and process.
+    pub(crate) fn client(&self) -> ClientId {
+        self.first_id.client()
+    }
+
+    /// Stands for this client in a roll call. It has the form of an owner.
+    pub(crate) fn signature(&self) -> Arc<str> {
+        format!("{}/{}", self.name, self.first_id).into()
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -86,19 +100,10 @@ impl Instance {
     }
 }
 
-static PROCESS: LazyLock<u64> = LazyLock::new(random);
-
-fn random() -> u64 {
-    // This half has two fixed bits; the other half has four.
-    Uuid::new_v4().as_u64_pair().1
-}
-
 /// Whether `text` has the form of an owner string.
 pub(crate) fn is_owner(text: &str) -> bool {
     without_limit(text).rsplit_once('/').is_some_and(|(name, id)| {
-        is_name(name)
-            && id.len() == Simple::LENGTH
-            && id.bytes().all(|byte| byte.is_ascii_hexdigit())
+        is_name(name) && id.len() == LENGTH && id.bytes().all(|byte| byte.is_ascii_hexdigit())
     })
 }
 
@@ -123,7 +128,7 @@ pub(crate) fn instance_of(owner: &str) -> Option<&str> {
 /// exclusive lock.
 pub(crate) fn limit_of(owner: &str) -> Option<u32> {
     // Fast path: an exclusive owner string ends with its id.
-    let id_begins = owner.len().checked_sub(Simple::LENGTH + 1);
+    let id_begins = owner.len().checked_sub(LENGTH + 1);
     if id_begins.is_some_and(|at| owner.as_bytes()[at] == b'/') {
         return None;
     }
@@ -138,7 +143,7 @@ fn without_limit(owner: &str) -> &str {
 fn split_limit(owner: &str) -> Option<(&str, u32)> {
     let (owner, limit) = owner.rsplit_once('+')?;
     let is_limit = !limit.is_empty() && has_only_digits(limit);
-    let id_begins = owner.len().checked_sub(Simple::LENGTH + 1)?;
+    let id_begins = owner.len().checked_sub(LENGTH + 1)?;
     if !is_limit || owner.as_bytes()[id_begins] != b'/' {
         return None;
     }
@@ -180,12 +185,12 @@ mod tests {
         assert!(owners.iter().all(|owner| is_owner(owner)));
     }
 
-    #[cfg(feature = "page")]
     #[test]
     fn instance_knows_its_own_owners_from_those_of_another_one_of_its_name() {
         let [one, other] = [Instance::named("host:1"), Instance::named("host:1")];
         for owner in [one.new_owner(), one.new_owner_among(3)] {
-            assert!(one.made_itself(&owner) && !other.made_itself(&owner), "{owner}");
+            let client = OwnerId::of(&owner).unwrap().client();
+            assert!(client == one.client() && client != other.client(), "{owner}");
             assert!(other.made(&owner), "{owner}");
         }
     }
@@ -207,7 +212,8 @@ mod tests {
     #[test]
     fn processes_of_one_name_know_their_own_owners() {
         let ours = Instance::named("host:1");
-        let theirs = Instance { process: random(), ..Instance::named("host:1") };
+        let first_id = OwnerId::of("/d10123456789812300000123456789ab").unwrap();
+        let theirs = Instance { first_id, ..Instance::named("host:1") };
 
         assert!(Instance::named("host:1").made(&ours.new_owner()));
         assert!(!theirs.made(&ours.new_owner()) && !ours.made(&theirs.new_owner()));

@@ -9,6 +9,7 @@ pub(crate) mod instance;
 pub(crate) mod join;
 #[cfg(feature = "tower")]
 pub(crate) mod json;
+pub(crate) mod owner_id;
 #[cfg(feature = "tower")]
 pub(crate) mod percent;
 pub(crate) mod pool;

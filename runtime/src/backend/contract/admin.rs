@@ -1,7 +1,7 @@
 //! Admin requests: listing and inspecting locks, and replacing their owners.
 
 use super::*;
-use crate::backend::{AdminChannel, Holder, ListPosition, Renewal, Renewed, Replaced};
+use crate::backend::{AdminChannel, Holder, Renewal, Renewed, Replaced};
 use crate::util::join::all;
 
 on_every_store! {
@@ -49,7 +49,7 @@ async fn holders(admin: &dyn AdminChannel, key: &str) -> Vec<Arc<str>> {
 
 /// All pages of a list.
 async fn list(admin: &dyn AdminChannel, prefix: &str) -> Vec<(Arc<str>, Vec<Holder>)> {
-    let (prefix, mut from, mut locks) = (prefix.into(), ListPosition::default(), Vec::new());
+    let (prefix, mut from, mut locks) = (prefix.into(), "".into(), Vec::new());
     loop {
         let page = admin.list(&prefix, from).await.unwrap();
         locks.extend(page.locks);

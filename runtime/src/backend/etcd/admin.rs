@@ -8,7 +8,7 @@ use super::requests::Requests;
 use super::rpc::messages::request_op::Request;
 use super::rpc::messages::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 use crate::backend::{
-    Holder, ListPage, ListPosition, Lock, Occupancy, Renewal, Replaced, StoreResult, contender_of,
+    Holder, ListPage, Lock, Occupancy, Renewal, Replaced, StoreResult, contender_of,
 };
 use crate::util::instance::is_owner;
 use crate::util::join::all;
@@ -32,10 +32,10 @@ impl Requests {
     }
 
     /// Lists one page of the locks under `prefix`, starting after the key in `from`.
-    pub(super) async fn list(&self, prefix: &str, from: ListPosition) -> StoreResult<ListPage> {
+    pub(super) async fn list(&self, prefix: &str, from: Arc<str>) -> StoreResult<ListPage> {
         let names = &self.session.config().names;
         let range = names.entries_under(prefix);
-        let first = if from.part.is_empty() { range.first } else { names.entries(&from.part).end };
+        let first = if from.is_empty() { range.first } else { names.entries(&from).end };
         let request = RangeRequest {
             key: first,
             range_end: range.end,
@@ -59,7 +59,7 @@ impl Requests {
             let ours = holder?.filter(|holder| is_owner(contender_of(&holder.owner)));
             locks.extend(ours.map(|holder| (key, vec![holder])));
         }
-        Ok(ListPage { locks, next: last.map(|part| ListPosition { part, cursor: 0 }) })
+        Ok(ListPage { locks, next: last })
     }
 
     /// Gives the holder's entry to `lock.owner`. The entry stays at the head of the queue.

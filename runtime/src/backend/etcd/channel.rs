@@ -11,8 +11,8 @@ use tokio::time::timeout;
 use super::requests::Requests;
 use super::turns::Turns;
 use crate::backend::{
-    Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Holder, ListPage, ListPosition,
-    Lock, Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
+    Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Holder, ListPage, Lock,
+    Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
 };
 use crate::util::task;
 use crate::util::timeout::READING_TIME;
@@ -174,7 +174,7 @@ impl AdminChannel for EtcdChannel {
         )
     }
 
-    fn list(&self, prefix: &Arc<str>, from: ListPosition) -> BoxFuture<StoreResult<ListPage>> {
+    fn list(&self, prefix: &Arc<str>, from: Arc<str>) -> BoxFuture<StoreResult<ListPage>> {
         let prefix = Arc::clone(prefix);
         self.request(Vec::new(), Abandoned::Skipped, move |to| async move {
             to.list(&prefix, from).await

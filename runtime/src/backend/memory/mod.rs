@@ -12,8 +12,8 @@ use uuid::Uuid;
 use self::state::{State, Value};
 use super::{
     Acquired, AdminChannel, Backend, BoxFuture, Capabilities, Channel, Contended, Drawn,
-    DriverHome, Events, Freed, Holder, ListPage, ListPosition, Lock, NodeChannel, Occupancy,
-    Released, Renewal, Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
+    DriverHome, Events, Freed, Holder, ListPage, Lock, NodeChannel, Occupancy, Released, Renewal,
+    Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
 };
 use crate::util::clock::{Clock, Timestamp, unix_micros};
 
@@ -308,7 +308,7 @@ impl AdminChannel for MemoryChannel {
         self.request(move |state, now| state.look(&key, most, now))
     }
 
-    fn list(&self, prefix: &Arc<str>, _from: ListPosition) -> BoxFuture<StoreResult<ListPage>> {
+    fn list(&self, prefix: &Arc<str>, _from: Arc<str>) -> BoxFuture<StoreResult<ListPage>> {
         let prefix = Arc::clone(prefix);
         // One page: the store is there for tests.
         self.request(move |state, now| {

@@ -13,8 +13,8 @@ use super::step::{PAGE, Tables};
 use crate::backend::answers::SURPLUS;
 use crate::backend::reporter::Reporter;
 use crate::backend::{
-    Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Holder, ListPage, ListPosition,
-    Lock, Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
+    Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Holder, ListPage, Lock,
+    Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
 };
 use crate::util::join::all;
 use crate::util::timeout::READING_TIME;
@@ -195,17 +195,14 @@ impl AdminChannel for MysqlChannel {
         })
     }
 
-    fn list(&self, prefix: &Arc<str>, from: ListPosition) -> BoxFuture<StoreResult<ListPage>> {
+    fn list(&self, prefix: &Arc<str>, from: Arc<str>) -> BoxFuture<StoreResult<ListPage>> {
         // The next page starts after the last key of this page.
-        self.connection.request(self.tables.list(prefix, &from.part), |answer| {
+        self.connection.request(self.tables.list(prefix, &from), |answer| {
             let rows = answer.rows();
             let held = |row: &TextRow| Some((row.text(0)?, vec![holder(row, 1)?]));
             let last = rows.last().filter(|_| rows.len() == PAGE);
             let next = last.and_then(|row| row.text(0));
-            Ok(Some(ListPage {
-                locks: rows.iter().filter_map(held).collect(),
-                next: next.map(|part| ListPosition { part, cursor: 0 }),
-            }))
+            Ok(Some(ListPage { locks: rows.iter().filter_map(held).collect(), next }))
         })
     }
 

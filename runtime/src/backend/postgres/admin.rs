@@ -9,7 +9,7 @@ use super::call::{Answer, Call, number, owner, text};
 use super::channel::{PostgresChannel, duration, millis};
 use super::messages::decode_key;
 use crate::backend::{
-    AdminChannel, BoxFuture, Holder, ListPage, ListPosition, Lock, Occupancy, Replaced, StoreResult,
+    AdminChannel, BoxFuture, Holder, ListPage, Lock, Occupancy, Replaced, StoreResult,
 };
 
 impl AdminChannel for PostgresChannel {
@@ -28,9 +28,9 @@ impl AdminChannel for PostgresChannel {
         })
     }
 
-    /// `from.part` is the last key of the previous page, in hexadecimal.
-    fn list(&self, prefix: &Arc<str>, from: ListPosition) -> BoxFuture<StoreResult<ListPage>> {
-        let first = match decode_key(&from.part) {
+    /// `from` is the last key of the previous page, in hexadecimal.
+    fn list(&self, prefix: &Arc<str>, from: Arc<str>) -> BoxFuture<StoreResult<ListPage>> {
+        let first = match decode_key(&from) {
             // The smallest key greater than `last`.
             Some(last) if !last.is_empty() => format!("{last}\0"),
             _ => prefix.as_ref().to_owned(),
@@ -86,7 +86,7 @@ fn page(answer: &Answer) -> Option<ListPage> {
             _ => locks.push((key.into(), vec![holder(row)?])),
         }
     }
-    let next = (keys == PAGE).then(|| ListPosition { part: last.into(), cursor: 0 });
+    let next = (keys == PAGE).then(|| last.into());
     Some(ListPage { locks, next })
 }
 

@@ -22,10 +22,11 @@ use super::list;
 #[cfg(feature = "sentinel")]
 use super::re_release;
 use super::server::Server;
+use crate::backend::roll_call::{Line, RollCall, RollCallChannel, Traffic};
 use crate::backend::{
-    Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Freed, Holder, ListPage,
-    ListPosition, Lock, NodeChannel, Occupancy, PrimaryChannel, Released, Renewal, Renewed,
-    Replaced, RollStep, StoreError, StoreErrorKind, StoreResult,
+    Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Freed, Holder, ListPage, Lock,
+    NodeChannel, Occupancy, PrimaryChannel, Released, Renewal, Renewed, Replaced, StoreError,
+    StoreErrorKind, StoreResult,
 };
 use crate::util::timeout::READING_TIME;
 
@@ -237,23 +238,13 @@ impl AdminChannel for RedisChannel {
         self.connection.request(Request::look(key, most), admin_reply::occupancy)
     }
 
-    fn list(&self, prefix: &Arc<str>, from: ListPosition) -> BoxFuture<StoreResult<ListPage>> {
+    fn list(&self, prefix: &Arc<str>, from: Arc<str>) -> BoxFuture<StoreResult<ListPage>> {
         let (connection, prefix) = (Arc::clone(&self.connection), Arc::clone(prefix));
         Box::pin(async move {
-            let (locks, cursor) = list::page(&connection, &prefix, from.cursor).await?;
-            let next = (cursor != 0).then_some(ListPosition { cursor, ..from });
-            Ok(ListPage { locks, next })
+            let (locks, cursor) =
+                list::page(&connection, &prefix, from.parse().unwrap_or(0)).await?;
+            Ok(ListPage { locks, next: (cursor != 0).then(|| cursor.to_string().into()) })
         })
-    }
-
-    fn roll(&self, id: &str, step: RollStep<'_>) -> BoxFuture<StoreResult<Vec<Arc<str>>>> {
-        let read = |reply, _: &str| Ok(admin_reply::roll(&reply));
-        self.connection.request(Request::roll(id, &step), read)
-    }
-
-    fn traffic(&self, _part: &Arc<str>) -> BoxFuture<StoreResult<u64>> {
-        let read = |reply, address: &str| admin_reply::traffic(&reply, address);
-        self.connection.request(Request::statistics(), read)
     }
 
     fn replace(
@@ -268,6 +259,32 @@ impl AdminChannel for RedisChannel {
 
     fn announce(&self, key: &Arc<str>) -> BoxFuture<StoreResult<()>> {
         self.connection.request(Request::announce(key), |_, _| Ok(()))
+    }
+
+    fn roll_call(&self) -> Option<&dyn RollCallChannel> {
+        Some(self)
+    }
+}
+
+impl RollCallChannel for RedisChannel {
+    fn hears_calls(&self) -> bool {
+        matches!(self.subscription, Subscription::Subscribed(_))
+    }
+
+    fn call(&self, call: &RollCall) -> BoxFuture<StoreResult<()>> {
+        self.connection.request(Request::call_roll(call), |_, _| Ok(()))
+    }
+
+    fn answer(&self, id: &str, lines: &[Line]) -> BoxFuture<StoreResult<()>> {
+        self.connection.request(Request::answer_roll(id, lines), |_, _| Ok(()))
+    }
+
+    fn answers(&self, id: &str, most: usize) -> BoxFuture<StoreResult<Vec<Arc<str>>>> {
+        self.connection.request(Request::read_roll(id, most), admin_reply::roll)
+    }
+
+    fn traffic(&self, _position: &str) -> BoxFuture<StoreResult<Traffic>> {
+        self.connection.request(Request::statistics(), admin_reply::traffic)
     }
 }
 

@@ -40,8 +40,8 @@ impl Owner for Listener {
     fn message(&self, push: &[Value]) {
         if let Some(events) = self.events.upgrade() {
             match &self.redisson {
-                Some(contenders) => contenders.wake(push, &*events),
-                None => messages::deliver(push, &*events),
+                Some(contenders) if !messages::is_for_all(push) => contenders.wake(push, &*events),
+                _ => messages::deliver(push, &*events),
             }
         }
     }

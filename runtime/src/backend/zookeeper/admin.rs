@@ -7,7 +7,7 @@ use zookeeper_client::{CreateMode, Error, MultiWriteError};
 
 use super::place;
 use super::session::Session;
-use crate::backend::{Holder, ListPage, ListPosition, Lock, Occupancy, Replaced, StoreResult};
+use crate::backend::{Holder, ListPage, Lock, Occupancy, Replaced, StoreResult};
 use crate::util::join::all;
 
 impl Session {
@@ -23,13 +23,14 @@ impl Session {
     }
 
     /// Lists one page of the held locks, ordered by the hashes of their keys.
-    pub(super) async fn list(&self, prefix: &str, from: &ListPosition) -> StoreResult<ListPage> {
+    pub(super) async fn list(&self, prefix: &str, from: &str) -> StoreResult<ListPage> {
         let mut nodes = match self.client.list_children(&self.config.root).await {
             Ok(nodes) => nodes,
             Err(Error::NoNode) => Vec::new(),
             Err(error) => return Err(self.failed(&error)),
         };
-        nodes.retain(|node| position(node).is_some_and(|position| position >= from.cursor));
+        let from = from.parse().unwrap_or(0);
+        nodes.retain(|node| position(node).is_some_and(|position| position >= from));
         nodes.sort_unstable();
         // The next page starts at the first omitted node, and includes all nodes at that position.
         let next = nodes.get(PAGE).and_then(|node| position(node));
@@ -38,8 +39,7 @@ impl Session {
         for lock in all(looks.collect()).await {
             locks.extend(lock?);
         }
-        let next = next.map(|cursor| ListPosition { cursor, ..from.clone() });
-        Ok(ListPage { locks, next })
+        Ok(ListPage { locks, next: next.map(|position| position.to_string().into()) })
     }
 
     async fn list_one(

@@ -12,8 +12,8 @@ use super::config::ZookeeperConfig;
 use super::error::{refused, unavailable};
 use super::session::{Session, Sessions};
 use crate::backend::{
-    Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Holder, ListPage, ListPosition,
-    Lock, Occupancy, Released, Renewal, Renewed, Replaced, StoreResult,
+    Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Holder, ListPage, Lock,
+    Occupancy, Released, Renewal, Renewed, Replaced, StoreResult,
 };
 
 #[derive(Debug)]
@@ -144,7 +144,7 @@ impl AdminChannel for ZookeeperChannel {
         self.request(async move |session| session.look(&key, most).await)
     }
 
-    fn list(&self, prefix: &Arc<str>, from: ListPosition) -> BoxFuture<StoreResult<ListPage>> {
+    fn list(&self, prefix: &Arc<str>, from: Arc<str>) -> BoxFuture<StoreResult<ListPage>> {
         let prefix = Arc::clone(prefix);
         self.request(async move |session| session.list(&prefix, &from).await)
     }

@@ -5,9 +5,7 @@ use testkit::MariadbServer;
 use super::Database;
 use crate::backend::contract::{CLAIM, LEASE, TestStore, hold, lock};
 use crate::backend::mysql::{MysqlBackend, MysqlConfig};
-use crate::backend::{
-    Backend, Drawn, ListPosition, Released, Renewal, Renewed, Replaced, StoreErrorKind,
-};
+use crate::backend::{Backend, Drawn, Released, Renewal, Renewed, Replaced, StoreErrorKind};
 use crate::util::join::all;
 
 #[tokio::test]
@@ -75,7 +73,7 @@ async fn use_everything(database: &Database) -> Result<(), String> {
     let renewed = admin.renew(&[Renewal::new(ours.clone(), LEASE)]).await.map_err(text)?;
     assert_eq!(renewed, [Renewed::Renewed]);
     assert_eq!(admin.look(&ours.key, 9).await.map_err(text)?.holders.len(), 1);
-    let page = admin.list(&"".into(), ListPosition::default()).await.map_err(text)?;
+    let page = admin.list(&"".into(), "".into()).await.map_err(text)?;
     assert_eq!(page.locks.len(), 1);
     let replaced = admin.replace(None, &theirs, LEASE).await.map_err(text)?;
     assert!(matches!(replaced, Replaced::Done { .. }));

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::backend::contract::{LEASE, hold, kind_of, lock};
-use crate::backend::{ListPosition, Renewal, Renewed, StoreErrorKind};
+use crate::backend::{Renewal, Renewed, StoreErrorKind};
 
 /// Returns the statement in `docs/postgres.md` that starts with `beginning`.
 fn documented(beginning: &str) -> &'static str {
@@ -40,7 +40,7 @@ async fn a_user_needs_the_documented_right_alone() {
     contender.channel().wake(&ours.key, CLAIM).await.unwrap();
     let admin = as_user("app", &database).open().await.unwrap().into_admin().unwrap();
     admin.look(&ours.key, 9).await.unwrap();
-    admin.list(&"".into(), ListPosition::default()).await.unwrap();
+    admin.list(&"".into(), "".into()).await.unwrap();
     admin.replace(None, &lock("k", "other"), LEASE).await.unwrap();
     admin.announce(&ours.key).await.unwrap();
     as_user("app", &database).migrate().await.unwrap();

@@ -1,7 +1,8 @@
 //! Admin requests on a cluster: listing and inspecting locks, and replacing their owners.
 
-use std::sync::Arc;
 use std::time::Duration;
+
+use redis::Value;
 
 use super::router::{ClusterRouter, RouteError};
 use crate::backend::redis::command::request::Request;
@@ -9,7 +10,8 @@ use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::slot::slot;
 use crate::backend::redis::command::{admin_reply, messages};
 use crate::backend::redis::list;
-use crate::backend::{ListPage, ListPosition, Lock, Occupancy, Replaced};
+use crate::backend::roll_call::Traffic;
+use crate::backend::{BoxFuture, ListPage, Lock, Occupancy, Replaced, StoreResult};
 
 pub(super) async fn look(
     router: &ClusterRouter,
@@ -27,41 +29,52 @@ pub(super) async fn look(
 pub(super) async fn list(
     router: &ClusterRouter,
     prefix: &str,
-    from: ListPosition,
+    from: &str,
 ) -> Result<ListPage, RouteError> {
+    let (cursor, node) = read_position(from);
     let primaries = router.connections.topology().primaries().iter();
     let mut nodes: Vec<_> = primaries.map(|address| (address.to_string(), address)).collect();
     nodes.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
-    let mut left = nodes.into_iter().skip_while(|(name, _)| **name < *from.part);
+    let mut left = nodes.into_iter().skip_while(|(name, _)| **name < *node);
     let Some((name, address)) = left.next() else { return Ok(ListPage::default()) };
     // The node where the last page ended may be gone.
-    let cursor = if *name == *from.part { from.cursor } else { 0 };
+    let cursor = if name == node { cursor } else { 0 };
     let connection = router.connection(address).await?;
     let (locks, cursor) = list::page(&connection, prefix, cursor).await?;
-    let next = match cursor {
-        0 => left.next().map(|(name, _)| ListPosition { part: name.into(), cursor: 0 }),
-        cursor => Some(ListPosition { part: name.into(), cursor }),
-    };
-    Ok(ListPage { locks, next })
+    let node = if cursor == 0 { left.next().map(|(name, _)| name) } else { Some(name) };
+    Ok(ListPage { locks, next: node.map(|node| format!("{cursor} {node}").into()) })
 }
 
-/// Sends one step of a roll call to the node that stores its answers.
-pub(super) async fn roll(
+/// Reads `<cursor> <node>`, where a listing goes on.
+fn read_position(position: &str) -> (u64, &str) {
+    let (cursor, node) = position.split_once(' ').unwrap_or_default();
+    (cursor.parse().unwrap_or(0), node)
+}
+
+/// Sends a request of the roll call `id` to the node that stores its answers.
+pub(super) fn roll<T: 'static>(
     router: &ClusterRouter,
     id: &str,
-    request: &Request,
-) -> Result<Vec<Arc<str>>, RouteError> {
-    let turn = router.nodes.order.turn("", request.role);
-    let (reply, _) = router.request(slot(messages::roll_key(id).as_bytes()), request, turn).await?;
-    Ok(admin_reply::roll(&reply))
+    request: Request,
+    read: fn(Value, &str) -> StoreResult<T>,
+) -> BoxFuture<StoreResult<T>> {
+    let (router, slot) = (router.clone(), slot(messages::roll_key(id).as_bytes()));
+    Box::pin(async move {
+        let turn = router.nodes.order.turn("", request.role);
+        let (reply, address) = router.request(slot, &request, turn).await?;
+        read(reply, &address)
+    })
 }
 
-/// Returns the traffic of the node whose `ListPosition::part` is `name`, or 0 if it is gone.
-pub(super) async fn traffic(router: &ClusterRouter, name: &str) -> Result<u64, RouteError> {
+/// Returns the traffic of the node that a listing has reached, or none if that node is gone.
+pub(super) async fn traffic(router: &ClusterRouter, position: &str) -> Result<Traffic, RouteError> {
+    let (_, node) = read_position(position);
     let mut primaries = router.connections.topology().primaries().iter();
-    let Some(address) = primaries.find(|address| address.to_string() == name) else { return Ok(0) };
-    let read = |reply, address: &str| admin_reply::traffic(&reply, address);
-    Ok(router.connection(address).await?.request(Request::statistics(), read).await?)
+    let Some(address) = primaries.find(|address| address.to_string() == node) else {
+        return Ok(Traffic { server: node.into(), requests: 0 });
+    };
+    let connection = router.connection(address).await?;
+    Ok(connection.request(Request::statistics(), admin_reply::traffic).await?)
 }
 
 pub(super) async fn replace(

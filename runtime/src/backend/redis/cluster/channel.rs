@@ -11,15 +11,16 @@ use super::replicas;
 use super::requests::WAKE_WITHIN;
 use super::router::ClusterRouter;
 use crate::backend::redis::channel::not_listening;
+use crate::backend::redis::command::admin_reply;
 use crate::backend::redis::command::fence::FenceKey;
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::slot::slot;
 use crate::backend::redis::connection::Connection;
+use crate::backend::roll_call::{Line, RollCall, RollCallChannel, Traffic};
 use crate::backend::{
-    Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Freed, Holder, ListPage,
-    ListPosition, Lock, NodeChannel, Occupancy, PrimaryChannel, Released, Renewal, Renewed,
-    Replaced, RollStep, StoreResult,
+    Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Freed, Holder, ListPage, Lock,
+    NodeChannel, Occupancy, PrimaryChannel, Released, Renewal, Renewed, Replaced, StoreResult,
 };
 
 #[derive(Clone, Debug)]
@@ -148,19 +149,9 @@ impl AdminChannel for ClusterChannel {
         Box::pin(async move { Ok(admin::look(&router, &key, most).await?) })
     }
 
-    fn list(&self, prefix: &Arc<str>, from: ListPosition) -> BoxFuture<StoreResult<ListPage>> {
+    fn list(&self, prefix: &Arc<str>, from: Arc<str>) -> BoxFuture<StoreResult<ListPage>> {
         let (router, prefix) = (self.0.clone(), Arc::clone(prefix));
-        Box::pin(async move { Ok(admin::list(&router, &prefix, from).await?) })
-    }
-
-    fn roll(&self, id: &str, step: RollStep<'_>) -> BoxFuture<StoreResult<Vec<Arc<str>>>> {
-        let (router, id, request) = (self.0.clone(), id.to_owned(), Request::roll(id, &step));
-        Box::pin(async move { Ok(admin::roll(&router, &id, &request).await?) })
-    }
-
-    fn traffic(&self, part: &Arc<str>) -> BoxFuture<StoreResult<u64>> {
-        let (router, part) = (self.0.clone(), Arc::clone(part));
-        Box::pin(async move { Ok(admin::traffic(&router, &part).await?) })
+        Box::pin(async move { Ok(admin::list(&router, &prefix, &from).await?) })
     }
 
     fn replace(
@@ -176,6 +167,33 @@ impl AdminChannel for ClusterChannel {
     fn announce(&self, key: &Arc<str>) -> BoxFuture<StoreResult<()>> {
         let (router, key) = (self.0.clone(), Arc::clone(key));
         Box::pin(async move { Ok(admin::announce(&router, &key).await?) })
+    }
+
+    fn roll_call(&self) -> Option<&dyn RollCallChannel> {
+        Some(self)
+    }
+}
+
+impl RollCallChannel for ClusterChannel {
+    fn hears_calls(&self) -> bool {
+        self.0.nodes.connections.hears_all_clients()
+    }
+
+    fn call(&self, call: &RollCall) -> BoxFuture<StoreResult<()>> {
+        admin::roll(&self.0, &call.id, Request::call_roll(call), |_, _| Ok(()))
+    }
+
+    fn answer(&self, id: &str, lines: &[Line]) -> BoxFuture<StoreResult<()>> {
+        admin::roll(&self.0, id, Request::answer_roll(id, lines), |_, _| Ok(()))
+    }
+
+    fn answers(&self, id: &str, most: usize) -> BoxFuture<StoreResult<Vec<Arc<str>>>> {
+        admin::roll(&self.0, id, Request::read_roll(id, most), admin_reply::roll)
+    }
+
+    fn traffic(&self, position: &str) -> BoxFuture<StoreResult<Traffic>> {
+        let (router, position) = (self.0.clone(), position.to_owned());
+        Box::pin(async move { Ok(admin::traffic(&router, &position).await?) })
     }
 }
 

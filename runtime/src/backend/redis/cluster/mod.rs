@@ -23,6 +23,7 @@ use crate::backend::{
     Backend, BoxFuture, Capabilities, Channel, Events, StoreError, StoreErrorKind, StoreResult,
     StoreWarning,
 };
+use crate::util::task;
 
 mod admin;
 mod batch;
@@ -103,11 +104,14 @@ impl Backend for ClusterBackend {
         Box::pin(async move {
             let nodes = nodes?;
             nodes.discovery.ready().await?;
-            // Probe only once, so that a node that is down cannot delay later channels.
+            let listening = Arc::clone(&nodes.connections).listen_to_all_clients();
+            // Wait only once, so that a node that is down cannot delay later channels.
             if let Some(subscriptions) = &nodes.subscriptions
                 && !nodes.cluster().messages_tried()
             {
-                subscriptions.probe().await;
+                tokio::join!(subscriptions.probe(), listening);
+            } else {
+                task::spawn(Box::pin(listening));
             }
             channel_of(nodes).ok_or_else(no_topology)
         })

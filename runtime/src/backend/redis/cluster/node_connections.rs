@@ -6,11 +6,13 @@
 //! requests.
 
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use redis::Value;
 
 use super::connection_set::ConnectionSet;
+use super::first_success::first_success;
 use super::state::{ClusterState, TopologyReader};
 use super::topology::{Address, Topology};
 use crate::backend::per_runtime::{current_runtime, given_up};
@@ -28,6 +30,9 @@ pub(super) struct NodeConnections {
     events: Option<Weak<dyn Events>>,
     pool: Arc<Pool<Node, Arc<Connection>, StoreError>>,
     set: Mutex<Option<Arc<ConnectionSet>>>,
+    /// Whether the latest connection for requests may listen to the messages for all clients.
+    /// Relaxed: no other memory is read by it.
+    hears_all_clients: Arc<AtomicBool>,
 }
 
 /// The key of a connection in the pool.
@@ -53,6 +58,7 @@ impl NodeConnections {
             events,
             pool: Arc::default(),
             set: Mutex::default(),
+            hears_all_clients: Arc::default(),
         });
         let reader = Arc::downgrade(&connections);
         cluster.add_reader(reader);
@@ -83,10 +89,35 @@ impl NodeConnections {
             Purpose::Requests if self.events.is_some() => &[messages::ALL_CLIENTS],
             _ => &[],
         };
+        let hears = Arc::clone(&self.hears_all_clients);
         let open = move || {
-            Box::pin(async move { Ok(open(&server, owner, channels).await?.connection) }) as _
+            Box::pin(async move {
+                let opened = open(&server, owner, channels).await?;
+                if purpose == Purpose::Requests {
+                    hears.store(opened.is_subscribed, Ordering::Relaxed);
+                }
+                Ok(opened.connection)
+            }) as _
         };
         self.pool.get_or_open(node, open).await.unwrap_or_else(|| Err(given_up()))
+    }
+
+    pub(super) fn hears_all_clients(&self) -> bool {
+        self.hears_all_clients.load(Ordering::Relaxed)
+    }
+
+    /// Opens a connection for requests unless there is one, to hear the messages for all clients.
+    /// A failure is left to the next request to report.
+    pub(super) async fn listen_to_all_clients(self: Arc<Self>) {
+        let Some(topology) = self.cluster.topology() else { return };
+        if topology.primaries().iter().any(|address| self.reaches(address)) {
+            return;
+        }
+        let open = |address| {
+            let connections = Arc::clone(&self);
+            Box::pin(async move { connections.get(&address, Purpose::Requests).await }) as _
+        };
+        drop(first_success(topology.primaries().to_vec(), open).await);
     }
 
     /// Whether a connection for requests to the node is open.
@@ -179,9 +210,10 @@ impl Owner for NodeOwner {
     fn message(&self, push: &[Value]) {
         let Some(connections) = self.connections.upgrade() else { return };
         let Some(events) = connections.events().and_then(Weak::upgrade) else { return };
-        match connections.cluster.format() {
-            LockFormat::Distlock => messages::deliver(push, &*events),
-            LockFormat::Redisson => connections.cluster.contenders.wake(push, &*events),
+        if connections.cluster.format() == LockFormat::Redisson && !messages::is_for_all(push) {
+            connections.cluster.contenders.wake(push, &*events);
+        } else {
+            messages::deliver(push, &*events);
         }
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use redis::Value;
 
 use super::reply::{foreign, info_field, remaining, text, unexpected};
+use crate::backend::roll_call::Traffic;
 use crate::backend::{Holder, Occupancy, Replaced, StoreResult};
 
 /// The holders and waiters of a lock.
@@ -49,23 +50,24 @@ pub(crate) fn scanned(reply: &Value, address: &str) -> StoreResult<(Vec<Arc<str>
     Ok((texts, next))
 }
 
-/// The keys in the reply to a step of a roll call. Only the last step has any.
-pub(crate) fn roll(reply: &Value) -> Vec<Arc<str>> {
-    let mut keys = Vec::new();
-    for key in reply.as_sequence().unwrap_or_default() {
-        if let Value::BulkString(key) = key {
-            keys.push(text(key));
-        }
+/// The lines of the answers to a roll call.
+pub(crate) fn roll(reply: Value, address: &str) -> StoreResult<Vec<Arc<str>>> {
+    match reply {
+        Value::Array(lines) => Ok(lines.iter().filter_map(owner).collect()),
+        reply => Err(unexpected(&reply, address)),
     }
-    keys
 }
 
 /// The number of socket reads that the server has processed. The number of commands would not do:
 /// it includes the commands in the listing's own scripts.
-pub(crate) fn traffic(reply: &Value, address: &str) -> StoreResult<u64> {
-    let statistics: String = redis::from_redis_value_ref(reply).unwrap_or_default();
-    let reads = info_field(&statistics, "total_reads_processed:");
-    reads.and_then(|reads| reads.parse().ok()).ok_or_else(|| unexpected(reply, address))
+#[expect(clippy::needless_pass_by_value, reason = "all readers of replies have this signature")]
+pub(crate) fn traffic(reply: Value, address: &str) -> StoreResult<Traffic> {
+    let statistics: String = redis::from_redis_value_ref(&reply).unwrap_or_default();
+    let reads = info_field(&statistics, "total_reads_processed:").and_then(|it| it.parse().ok());
+    Ok(Traffic {
+        server: address.into(),
+        requests: reads.ok_or_else(|| unexpected(&reply, address))?,
+    })
 }
 
 /// Keys of locks, each with its holders.

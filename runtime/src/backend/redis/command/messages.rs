@@ -6,6 +6,7 @@ use redis::Value;
 
 use super::reply::is_hex_id;
 use crate::backend::Events;
+use crate::backend::roll_call::{Question, RollCall, Scope};
 
 /// The pub/sub channel to which every listening client subscribes.
 pub(crate) const ALL_CLIENTS: &str = "distlock:all";
@@ -15,14 +16,27 @@ pub(crate) fn replaced(key: &str) -> String {
     format!("replaced\n{key}")
 }
 
-/// The message that asks all clients for their keys that start with `prefix`.
-pub(crate) fn roll_call(id: &str, prefix: &str) -> String {
-    format!("roll\n{id}\n{prefix}")
+/// The message that asks all clients. A release that does not know its first word ignores it.
+pub(crate) fn roll_call(RollCall { id, question }: &RollCall) -> String {
+    match question {
+        Question::Keys { prefix } => format!("roll\n{id}\n{prefix}"),
+        Question::Report { scope: Scope::Under(prefix), most } => {
+            format!("report\n{id}\n{most}\nunder\n{prefix}")
+        }
+        Question::Report { scope: Scope::Only(key), most } => {
+            format!("report\n{id}\n{most}\nonly\n{key}")
+        }
+    }
 }
 
 /// The key under which clients answer a roll call.
 pub(crate) fn roll_key(id: &str) -> String {
     format!("distlock:roll:{id}")
+}
+
+/// Whether a message came on the channel [`ALL_CLIENTS`].
+pub(crate) fn is_for_all(push: &[Value]) -> bool {
+    matches!(push, [Value::BulkString(channel), _] if channel == ALL_CLIENTS.as_bytes())
 }
 
 /// Parses a message and passes it to `events`. Ignores unknown messages: anyone can publish.
@@ -33,7 +47,11 @@ pub(crate) fn deliver(push: &[Value], events: &dyn Events) {
         Some(Message::Granted { key, owner }) => events.granted(key, owner),
         Some(Message::NextInLine { key, owner, claim }) => events.next_in_line(key, owner, claim),
         Some(Message::Replaced { key }) => events.replaced(key),
-        Some(Message::RollCall { id, prefix }) => events.roll_called(id, prefix),
+        Some(Message::RollCall(call)) => {
+            if let Some(roster) = events.roster() {
+                roster.called(call);
+            }
+        }
     }
 }
 
@@ -42,11 +60,12 @@ enum Message<'a> {
     Granted { key: &'a str, owner: &'a str },
     NextInLine { key: &'a str, owner: &'a str, claim: Duration },
     Replaced { key: &'a str },
-    RollCall { id: &'a str, prefix: &'a str },
+    RollCall(RollCall),
 }
 
-/// Reads `grant\n<owner>\n<key>`, `next\n<claim_ms>\n<owner>\n<key>`, `replaced\n<key>` or
-/// `roll\n<id>\n<prefix>`. The key comes last because it may contain anything.
+/// Reads `grant\n<owner>\n<key>`, `next\n<claim_ms>\n<owner>\n<key>`, `replaced\n<key>`,
+/// `roll\n<id>\n<prefix>` or `report\n<id>\n<most>\n<under or only>\n<prefix or key>`. The key comes
+/// last because it may contain anything.
 fn parse(payload: &[u8]) -> Option<Message<'_>> {
     let (what, rest) = std::str::from_utf8(payload).ok()?.split_once('\n')?;
     match what {
@@ -61,14 +80,29 @@ fn parse(payload: &[u8]) -> Option<Message<'_>> {
             Some(Message::NextInLine { key, owner, claim })
         }
         "replaced" => Some(Message::Replaced { key: rest }),
-        "roll" => {
-            let (id, prefix) = rest.split_once('\n')?;
+        "roll" | "report" => {
+            let (id, rest) = rest.split_once('\n')?;
+            let question =
+                if what == "roll" { Question::Keys { prefix: rest.into() } } else { report(rest)? };
             // Validate the id, since it becomes part of a key.
-            is_hex_id(id).then_some(Message::RollCall { id, prefix })
+            is_hex_id(id).then(|| Message::RollCall(RollCall { id: id.to_owned(), question }))
         }
         _ => None,
     }
 }
+
+fn report(text: &str) -> Option<Question> {
+    let (most, rest) = text.split_once('\n')?;
+    let scope = match rest.split_once('\n')? {
+        ("under", prefix) => Scope::Under(prefix.into()),
+        ("only", key) => Scope::Only(key.into()),
+        _ => return None,
+    };
+    Some(Question::Report { scope, most: most.parse::<usize>().ok()?.min(MOST_REPORTED) })
+}
+
+/// Whatever a viewer asks for: a script can pass on only 8000 arguments.
+const MOST_REPORTED: usize = 1000;
 
 #[cfg(test)]
 mod tests {
@@ -94,6 +128,18 @@ mod tests {
     fn a_replacement_is_told_of_any_key() {
         let message = replaced("a\nb\n");
         assert_eq!(parse(message.as_bytes()), Some(Message::Replaced { key: "a\nb\n" }));
+    }
+
+    #[test]
+    fn a_roll_call_is_about_any_key() {
+        for question in [
+            Question::Keys { prefix: "a\n".into() },
+            Question::Report { scope: Scope::Under("".into()), most: 7 },
+            Question::Report { scope: Scope::Only("only\n".into()), most: 0 },
+        ] {
+            let call = RollCall::new(question);
+            assert_eq!(parse(roll_call(&call).as_bytes()), Some(Message::RollCall(call)));
+        }
     }
 
     #[test]

@@ -14,7 +14,8 @@ use super::role::Role;
 use super::script::{self, Script};
 use super::side_keys::SideKey;
 use crate::backend::redis::format::LockFormat;
-use crate::backend::{Lock, ROLL_LENGTH, Renewal, RollStep};
+use crate::backend::roll_call::{ANSWERS_LAST, Line, RollCall};
+use crate::backend::{Lock, Renewal};
 
 #[derive(Debug)]
 pub(crate) struct Request {
@@ -249,27 +250,25 @@ impl Request {
         Self { command, role: Role::Harmless, form: Form::Script(&script::HELD) }
     }
 
-    pub(crate) fn roll(id: &str, step: &RollStep<'_>) -> Self {
-        let (mut command, mut form) = (Cmd::new(), Form::Plain);
-        match step {
-            RollStep::Call { prefix } => {
-                command
-                    .arg("PUBLISH")
-                    .arg(messages::ALL_CLIENTS)
-                    .arg(messages::roll_call(id, prefix));
-            }
-            RollStep::Answer(keys) => {
-                (command, form) = (script::ROLL.call(1), Form::Script(&script::ROLL));
-                command.arg(messages::roll_key(id));
-                for (age, key) in *keys {
-                    command.arg(millis(*age)).arg(&**key);
-                }
-            }
-            RollStep::Read => {
-                command.arg("ZREVRANGE").arg(messages::roll_key(id)).arg(0).arg(ROLL_LENGTH - 1);
-            }
+    pub(crate) fn call_roll(call: &RollCall) -> Self {
+        let mut command = redis::cmd("PUBLISH");
+        command.arg(messages::ALL_CLIENTS).arg(messages::roll_call(call));
+        Self { command, role: Role::Harmless, form: Form::Plain }
+    }
+
+    pub(crate) fn answer_roll(id: &str, lines: &[Line]) -> Self {
+        let mut command = script::ROLL.call(1);
+        command.arg(messages::roll_key(id)).arg(millis(ANSWERS_LAST));
+        for (age, line) in lines {
+            command.arg(millis(*age)).arg(&**line);
         }
-        Self { command, role: Role::Harmless, form }
+        Self { command, role: Role::Harmless, form: Form::Script(&script::ROLL) }
+    }
+
+    pub(crate) fn read_roll(id: &str, most: usize) -> Self {
+        let mut command = redis::cmd("ZREVRANGE");
+        command.arg(messages::roll_key(id)).arg(0).arg(most.saturating_sub(1));
+        Self { command, role: Role::Harmless, form: Form::Plain }
     }
 
     /// Asks for the server's statistics.

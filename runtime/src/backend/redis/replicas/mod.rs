@@ -16,10 +16,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use self::rounds::{Requirement, WaitConnection, WaitConnections};
+use crate::backend::roll_call::RollCallChannel;
 use crate::backend::{
     Acquired, AdminChannel, Backend, BoxFuture, Capabilities, Channel, Contended, Drawn, Events,
-    Freed, Holder, ListPage, ListPosition, Lock, NodeChannel, Occupancy, Released, Renewal,
-    Renewed, Replaced, RollStep, StoreResult, StoreWarning,
+    Freed, Holder, ListPage, Lock, NodeChannel, Occupancy, Released, Renewal, Renewed, Replaced,
+    StoreResult, StoreWarning,
 };
 
 mod rounds;
@@ -172,16 +173,12 @@ impl AdminChannel for ReplicatedChannel<dyn AdminChannel> {
         self.main.look(key, most)
     }
 
-    fn list(&self, prefix: &Arc<str>, from: ListPosition) -> BoxFuture<StoreResult<ListPage>> {
+    fn list(&self, prefix: &Arc<str>, from: Arc<str>) -> BoxFuture<StoreResult<ListPage>> {
         self.main.list(prefix, from)
     }
 
-    fn roll(&self, id: &str, step: RollStep<'_>) -> BoxFuture<StoreResult<Vec<Arc<str>>>> {
-        self.main.roll(id, step)
-    }
-
-    fn traffic(&self, part: &Arc<str>) -> BoxFuture<StoreResult<u64>> {
-        self.main.traffic(part)
+    fn roll_call(&self) -> Option<&dyn RollCallChannel> {
+        self.main.roll_call()
     }
 
     fn replace(

@@ -2,7 +2,7 @@
 
 use super::rights::documented;
 use super::*;
-use crate::backend::{AdminChannel, ListPosition, Replaced};
+use crate::backend::{AdminChannel, Replaced};
 
 async fn admin(backend: RedisBackend) -> Arc<dyn AdminChannel> {
     backend.open().await.unwrap().into_admin().unwrap()
@@ -19,7 +19,7 @@ async fn a_list_needs_one_more_right_than_locks_do() {
     let url = format!("redis://app:password@{}", server.address());
     let admin = admin(backend_at(&url)).await;
     hold(&*admin, &lock("stock:7", &owner(7))).await;
-    let everywhere = || admin.list(&"".into(), ListPosition::default());
+    let everywhere = || admin.list(&"".into(), "".into());
     let error = everywhere().await.unwrap_err();
     assert_eq!(error.kind, StoreErrorKind::Refused);
     assert!(error.message.contains("grant +scan"), "{error}");
@@ -57,7 +57,7 @@ async fn several_holders_are_read_and_replaced_as_they_stand() {
         seen.holders.iter().map(|holder| holder.owner.as_ref().to_owned()).collect::<Vec<_>>()
     };
     assert_eq!(holders().await, [second.clone(), first.clone()]);
-    let listed = admin.list(&"k".into(), ListPosition::default()).await.unwrap().locks;
+    let listed = admin.list(&"k".into(), "".into()).await.unwrap().locks;
     assert_eq!(listed[0].1.len(), 2);
 
     let (former, ours) = (Arc::from(&*second), lock("k", &new));
@@ -93,7 +93,7 @@ async fn keys_that_are_no_locks_are_not_sent() {
         sent.unwrap().trim().parse().unwrap()
     };
     let before = sent();
-    let page = admin.list(&"cache:".into(), ListPosition::default()).await.unwrap();
+    let page = admin.list(&"cache:".into(), "".into()).await.unwrap();
     assert_eq!(page.locks.len(), 1);
     assert!(sent() - before < 1_000_000);
 }

@@ -1,0 +1,158 @@
+//! What clients report in a roll call, and its text. Line breaks separate the parts of a line:
+//!
+//! ```text
+//! client  <client>
+//! hold    <age_ms> <usual_ms> <flags> <name> <owner> <key>
+//! wait    <waited_ms> <callers> <client> <key>
+//! ```
+//!
+//! The key comes last because it may contain anything. `<client>` has the form of an owner.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Line;
+use crate::util::owner_id::{ClientId, OwnerId};
+
+/// A hold, as its client knows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ToldHold {
+    pub(crate) key: Arc<str>,
+    pub(crate) owner: Arc<str>,
+    pub(crate) name: Option<Arc<str>>,
+    pub(crate) age: Duration,
+    /// How long locks of this name are usually held.
+    pub(crate) usual: Option<Duration>,
+    /// Whether it lasts far longer than that.
+    pub(crate) is_long: bool,
+    /// Whether its last renewal failed.
+    pub(crate) is_failing: bool,
+}
+
+/// The callers of one client that wait for one key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ToldWait {
+    pub(crate) key: Arc<str>,
+    pub(crate) client: Arc<str>,
+    pub(crate) callers: usize,
+    /// How long the first of them has waited.
+    pub(crate) waited: Duration,
+}
+
+/// The reports of all clients.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Reports {
+    pub(crate) clients: HashSet<ClientId>,
+    pub(crate) holds: Vec<ToldHold>,
+    pub(crate) waits: Vec<ToldWait>,
+}
+
+/// The line that says that `client` is there. It counts as the oldest, so it is read first.
+pub(crate) fn presence(client: &str) -> Line {
+    (Duration::MAX, format!("client\n{client}").into())
+}
+
+impl ToldHold {
+    pub(crate) fn line(&self) -> Line {
+        let Self { key, owner, age, .. } = self;
+        let usual = self.usual.map(|usual| usual.as_millis().to_string()).unwrap_or_default();
+        let flags = [self.is_long.then_some(LONG), self.is_failing.then_some(FAILING)];
+        let flags = flags.into_iter().flatten().collect::<Vec<_>>().join(" ");
+        let name = self.name.as_deref().unwrap_or_default().replace('\n', " ");
+        let line = format!("hold\n{}\n{usual}\n{flags}\n{name}\n{owner}\n{key}", age.as_millis());
+        (*age, line.into())
+    }
+
+    fn read(text: &str) -> Option<Self> {
+        let [age, usual, flags, name, owner, key] = parts(text)?;
+        let has = |flag| flags.split(' ').any(|given| given == flag);
+        Some(Self {
+            key: key.into(),
+            owner: owner.into(),
+            name: (!name.is_empty()).then(|| name.into()),
+            age: duration(age)?,
+            usual: duration(usual),
+            is_long: has(LONG),
+            is_failing: has(FAILING),
+        })
+    }
+}
+
+impl ToldWait {
+    pub(crate) fn line(&self) -> Line {
+        let Self { key, client, callers, waited } = self;
+        (*waited, format!("wait\n{}\n{callers}\n{client}\n{key}", waited.as_millis()).into())
+    }
+
+    fn read(text: &str) -> Option<Self> {
+        let [waited, callers, client, key] = parts(text)?;
+        // Small enough to be summed, whoever wrote it.
+        let callers = callers.parse::<u32>().ok()?.try_into().ok()?;
+        Some(Self { key: key.into(), client: client.into(), callers, waited: duration(waited)? })
+    }
+}
+
+impl Reports {
+    /// Skips lines of unknown forms, which a later release may add.
+    pub(crate) fn read(lines: &[Arc<str>]) -> Self {
+        let mut reports = Self::default();
+        for (what, rest) in lines.iter().filter_map(|line| line.split_once('\n')) {
+            match what {
+                "client" => reports.clients.extend(OwnerId::of(rest).map(OwnerId::client)),
+                "hold" => reports.holds.extend(ToldHold::read(rest)),
+                "wait" => reports.waits.extend(ToldWait::read(rest)),
+                _ => {}
+            }
+        }
+        reports
+    }
+}
+
+fn parts<const N: usize>(text: &str) -> Option<[&str; N]> {
+    text.splitn(N, '\n').collect::<Vec<_>>().try_into().ok()
+}
+
+fn duration(milliseconds: &str) -> Option<Duration> {
+    milliseconds.parse().ok().map(Duration::from_millis)
+}
+
+const LONG: &str = "long";
+const FAILING: &str = "failing";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_come_back_whatever_is_in_their_keys() {
+        let id = OwnerId::first();
+        let client: Arc<str> = format!("web:1/{id}").into();
+        let hold = ToldHold {
+            key: "a\nwait\n".into(),
+            owner: format!("{client}+3").into(),
+            name: Some("a:<id>".into()),
+            age: Duration::from_millis(1500),
+            usual: Some(Duration::from_millis(20)),
+            is_long: true,
+            is_failing: false,
+        };
+        let bare =
+            ToldHold { name: None, usual: None, is_long: false, is_failing: true, ..hold.clone() };
+        let waited = Duration::from_secs(9);
+        let wait = ToldWait { key: "\n".into(), client: Arc::clone(&client), callers: 12, waited };
+
+        let lines = [presence(&client), hold.line(), bare.line(), wait.line()].map(|line| line.1);
+
+        let clients = [id.client()].into();
+        let sent = Reports { clients, holds: vec![hold, bare], waits: vec![wait] };
+        assert_eq!(Reports::read(&lines), sent);
+    }
+
+    #[test]
+    fn what_is_no_report_is_skipped() {
+        let lines =
+            ["", "client\nme", "hold\n1", "wait\n-1\n1\nc\nk", "wait\n1\nmany\nc\nk", "new\n1"];
+        assert_eq!(Reports::read(&lines.map(Arc::from)), Reports::default());
+    }
+}
