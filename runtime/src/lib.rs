@@ -31,6 +31,7 @@ mod options;
 pub mod page;
 mod protocol;
 mod scope;
+pub mod survey;
 mod util;
 
 // See `guide.rs` for how these pages and their links are made.

@@ -116,6 +116,7 @@ mod sentinel;
 mod server;
 mod several_keys;
 mod shutdown;
+mod surveying;
 mod tls;
 mod waiting;
 mod wire;

@@ -15,6 +15,7 @@ const ROOMS: &[&[&str]] = &[
     &["lib", "__private", "guide"],
     &["layer"],
     &["page"],
+    &["survey"],
     &["client"],
     &["call"],
     &["scope"],

@@ -321,8 +321,12 @@ impl LockClient {
         &self.0.ignored
     }
 
+    pub(crate) fn core(&self) -> &Core {
+        &self.0.core
+    }
+
     /// Validates `key` and returns its full text, namespace included.
-    fn stored_text(&self, key: LockKey) -> Result<Arc<str>, LockError> {
+    pub(crate) fn stored_text(&self, key: LockKey) -> Result<Arc<str>, LockError> {
         let stored = key.into_stored(self.0.core.namespace.as_deref(), self.0.max_key_bytes);
         stored.map(|(text, _)| text.into()).map_err(|unusable| unusable.error)
     }

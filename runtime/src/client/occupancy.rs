@@ -93,8 +93,7 @@ impl LockOwner {
 }
 
 impl LockHolder {
-    /// `age` is only known for this client's own locks.
-    pub(super) fn new(key: &Arc<str>, holder: Holder, age: Option<Duration>) -> Self {
+    pub(crate) fn new(key: &Arc<str>, holder: Holder, age: Option<Duration>) -> Self {
         let Holder { owner, remaining } = holder;
         Self { key: Arc::clone(key), owner: LockOwner(owner), remaining, age }
     }
@@ -117,17 +116,18 @@ impl LockHolder {
         self.remaining
     }
 
-    /// How long the lock has been held. Only known for the inspecting client's own locks.
+    /// How long the lock has been held. Known for the inspecting client's own locks, and in a
+    /// [survey](crate::LockClient::survey) if the holder told it.
     #[must_use]
     pub fn age(&self) -> Option<Duration> {
         self.age
     }
 
-    pub(super) fn shared_key(&self) -> &Arc<str> {
+    pub(crate) fn shared_key(&self) -> &Arc<str> {
         &self.key
     }
 
-    pub(super) fn shared_owner(&self) -> &Arc<str> {
+    pub(crate) fn shared_owner(&self) -> &Arc<str> {
         &self.owner.0
     }
 }

@@ -107,6 +107,7 @@ impl Core {
             client: Arc::clone(&client),
             callers,
             waited: now.since(since),
+            stands_by: false,
         });
         let mut waits = told.collect();
         keep_oldest(&mut waits, most, |wait: &ToldWait| wait.waited);

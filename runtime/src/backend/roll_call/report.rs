@@ -3,7 +3,7 @@
 //! ```text
 //! client  <client>
 //! hold    <age_ms> <usual_ms> <flags> <name> <owner> <key>
-//! wait    <waited_ms> <callers> <client> <key>
+//! wait    <waited_ms> <callers> <flags> <client> <key>
 //! ```
 //!
 //! The key comes last because it may contain anything. `<client>` has the form of an owner.
@@ -38,6 +38,8 @@ pub(crate) struct ToldWait {
     pub(crate) callers: usize,
     /// How long the first of them has waited.
     pub(crate) waited: Duration,
+    /// Whether they wait to become the leader, which may never happen.
+    pub(crate) stands_by: bool,
 }
 
 /// The reports of all clients.
@@ -66,30 +68,35 @@ impl ToldHold {
 
     fn read(text: &str) -> Option<Self> {
         let [age, usual, flags, name, owner, key] = parts(text)?;
-        let has = |flag| flags.split(' ').any(|given| given == flag);
         Some(Self {
             key: key.into(),
             owner: owner.into(),
             name: (!name.is_empty()).then(|| name.into()),
             age: duration(age)?,
             usual: duration(usual),
-            is_long: has(LONG),
-            is_failing: has(FAILING),
+            is_long: has(flags, LONG),
+            is_failing: has(flags, FAILING),
         })
     }
 }
 
 impl ToldWait {
     pub(crate) fn line(&self) -> Line {
-        let Self { key, client, callers, waited } = self;
-        (*waited, format!("wait\n{}\n{callers}\n{client}\n{key}", waited.as_millis()).into())
+        let Self { key, client, callers, waited, stands_by } = self;
+        let flags = if *stands_by { STANDBY } else { "" };
+        let line = format!("wait\n{}\n{callers}\n{flags}\n{client}\n{key}", waited.as_millis());
+        (*waited, line.into())
     }
 
     fn read(text: &str) -> Option<Self> {
-        let [waited, callers, client, key] = parts(text)?;
-        // Small enough to be summed, whoever wrote it.
-        let callers = callers.parse::<u32>().ok()?.try_into().ok()?;
-        Some(Self { key: key.into(), client: client.into(), callers, waited: duration(waited)? })
+        let [waited, callers, flags, client, key] = parts(text)?;
+        Some(Self {
+            key: key.into(),
+            client: client.into(),
+            callers: callers.parse().ok()?,
+            waited: duration(waited)?,
+            stands_by: has(flags, STANDBY),
+        })
     }
 }
 
@@ -113,12 +120,17 @@ fn parts<const N: usize>(text: &str) -> Option<[&str; N]> {
     text.splitn(N, '\n').collect::<Vec<_>>().try_into().ok()
 }
 
+fn has(flags: &str, flag: &str) -> bool {
+    flags.split(' ').any(|given| given == flag)
+}
+
 fn duration(milliseconds: &str) -> Option<Duration> {
     milliseconds.parse().ok().map(Duration::from_millis)
 }
 
 const LONG: &str = "long";
 const FAILING: &str = "failing";
+const STANDBY: &str = "standby";
 
 #[cfg(test)]
 mod tests {
@@ -140,7 +152,13 @@ mod tests {
         let bare =
             ToldHold { name: None, usual: None, is_long: false, is_failing: true, ..hold.clone() };
         let waited = Duration::from_secs(9);
-        let wait = ToldWait { key: "\n".into(), client: Arc::clone(&client), callers: 12, waited };
+        let wait = ToldWait {
+            key: "\n".into(),
+            client: Arc::clone(&client),
+            callers: 12,
+            waited,
+            stands_by: true,
+        };
 
         let lines = [presence(&client), hold.line(), bare.line(), wait.line()].map(|line| line.1);
 
@@ -152,7 +170,7 @@ mod tests {
     #[test]
     fn what_is_no_report_is_skipped() {
         let lines =
-            ["", "client\nme", "hold\n1", "wait\n-1\n1\nc\nk", "wait\n1\nmany\nc\nk", "new\n1"];
+            ["", "client\nme", "hold\n1", "wait\n-1\n1\n\nc\nk", "wait\n1\nmany\n\nc\nk", "new\n1"];
         assert_eq!(Reports::read(&lines.map(Arc::from)), Reports::default());
     }
 }

@@ -1,0 +1,134 @@
+//! How a survey begins.
+
+use std::time::Duration;
+
+use super::monitor::Monitor;
+use super::once::once;
+use super::overview::Overview;
+use super::report::LockReport;
+use super::source::Source;
+use crate::backend::roll_call::Scope;
+use crate::client::LockClient;
+use crate::error::LockError;
+use crate::key::IntoLockKey;
+
+/// A look at locks that judges their states: see [`LockClient::survey`].
+#[derive(Debug)]
+#[must_use = "a survey does nothing until `once` or `follow`"]
+pub struct Survey {
+    source: Source,
+    observed: Duration,
+}
+
+impl LockClient {
+    /// Begins a survey of the locks whose keys begin with `prefix`, within the client's namespace.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
+    /// use distlock::survey::LockState;
+    /// use distlock::{LockClient, LockKey};
+    ///
+    /// let locks = LockClient::in_memory();
+    /// let guard = locks.lock(LockKey::literal("jobs:nightly")).acquire().await?;
+    ///
+    /// let overview = locks.survey("jobs:").once().await?;
+    /// assert_eq!(overview.locks[0].state, LockState::Held);
+    /// # drop(guard);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn survey(&self, prefix: &str) -> Survey {
+        let source = Source::new(self.clone(), Scope::Under(self.stored_prefix(prefix)));
+        Survey { source, observed: Duration::ZERO }
+    }
+
+    /// Judges the state of one lock, held or free. This is [`inspect`](Self::inspect), and what
+    /// its holders and waiters tell. It watches the lock for the time `observed`, like
+    /// [`Survey::observe`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it changes no lock.
+    ///
+    /// # Errors
+    ///
+    /// `InvalidKey`, `Backend`, or `ForeignValue` for a value that is not a lock.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
+    /// use std::time::Duration;
+    ///
+    /// use distlock::survey::LockState;
+    /// use distlock::{LockClient, LockKey};
+    ///
+    /// let locks = LockClient::in_memory();
+    /// let report = locks.diagnose(LockKey::literal("jobs:nightly"), Duration::ZERO).await?;
+    /// assert_eq!(report.state, LockState::Free);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn diagnose(
+        &self,
+        key: impl IntoLockKey,
+        observed: Duration,
+    ) -> Result<LockReport, LockError> {
+        let key = self.stored_text(key.into_lock_key())?;
+        let source = Source::new(self.clone(), Scope::Only(key.clone()));
+        let report = once(&source, observed).await?.locks.pop();
+        Ok(report.unwrap_or_else(|| LockReport::free(&key, source.has_queue())))
+    }
+}
+
+impl Survey {
+    /// Makes [`once`](Self::once) look a second time, after `time`, to see which locks are not
+    /// renewed. Half a lease is enough. Only Redis shows a dead holder without this.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
+    /// # let locks = distlock::LockClient::in_memory();
+    /// let overview = locks.survey("").observe(std::time::Duration::from_secs(6)).once().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn observe(self, time: Duration) -> Self {
+        Self { observed: time, ..self }
+    }
+
+    /// Lists the locks at full speed, like [`LockClient::locks`], and judges them. On Redis this
+    /// takes a tenth of a second more, and two seconds if a holder does not answer.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it changes no lock.
+    ///
+    /// # Errors
+    ///
+    /// - `Config`: the store cannot list its locks (a quorum, or locks in files).
+    /// - `Backend`: the store did not answer, or refused.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
+    /// # let locks = distlock::LockClient::in_memory();
+    /// for lock in locks.survey("").once().await?.locks {
+    ///     println!("{} is {}", lock.key, lock.state);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn once(self) -> Result<Overview, LockError> {
+        once(&self.source, self.observed).await
+    }
+
+    /// Follows the locks for a view that refreshes, at a pace that does not slow down the store.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() {
+    /// let monitor = distlock::LockClient::in_memory().survey("").follow();
+    /// assert!(monitor.overview().locks.is_empty());
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn follow(self) -> Monitor {
+        Monitor::new(self.source)
+    }
+}

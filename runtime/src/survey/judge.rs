@@ -1,0 +1,196 @@
+//! Makes the reports on locks from what is known.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::known::{Known, KnownLock};
+use super::overview::{Order, Overview};
+use super::report::{Count, HolderReport, LockReport, LockState, WaiterReport};
+use super::sighting::Sighting;
+use super::source::Source;
+use crate::backend::roll_call::report::ToldWait;
+use crate::util::clock::Timestamp;
+use crate::util::instance::instance_of;
+use crate::util::owner_id::{ClientId, OwnerId};
+
+/// The locks as they are at `now`. What the survey's own client holds and waits for is taken from
+/// the client, which knows it better than the store.
+pub(super) fn overview(known: &Known, source: &Source, now: Timestamp) -> Overview {
+    let own = source.own_client();
+    let mut own_holds: HashMap<Arc<str>, Vec<Sighting>> = HashMap::new();
+    for (hold, remaining) in source.own_holds() {
+        let stored = known.locks.get(&hold.key).map_or(&[][..], |lock| &lock.holders);
+        let stored = stored.iter().find(|seen| seen.owner == hold.owner).cloned();
+        let mut seen =
+            stored.unwrap_or_else(|| Sighting::new(Arc::clone(&hold.owner), remaining, now));
+        seen.see(remaining, now);
+        let holders = own_holds.entry(Arc::clone(&hold.key)).or_default();
+        seen.hear(hold, now);
+        holders.push(seen);
+    }
+    let own_waits: HashMap<_, _> =
+        source.own_waits().into_iter().map(|wait| (Arc::clone(&wait.key), wait)).collect();
+
+    let unseen = KnownLock::default();
+    let only_own = own_holds.keys().filter(|key| !known.locks.contains_key(*key));
+    let locks = known.locks.iter().chain(only_own.map(|key| (key, &unseen)));
+    let reports = locks.filter_map(|(key, lock)| {
+        let ours = own_holds.get(key).map_or(&[][..], Vec::as_slice);
+        let holders = holders(key, lock, ours, own, now);
+        let told = known.waits.get(key).into_iter().flatten();
+        let told = told.filter(|wait| client_of(&wait.client) != Some(own));
+        let told = told.map(|wait| (wait, now.since(known.told_at)));
+        let waits = told.chain(own_waits.get(key).map(|wait| (wait, Duration::ZERO)));
+        let name = ours.iter().chain(&lock.holders).find_map(Sighting::name);
+        (!holders.is_empty()).then(|| report(key, name, lock, holders, waiters(lock, waits, own)))
+    });
+    let mut overview = Overview { locks: reports.collect(), ..Overview::default() };
+    overview.sort(Order::Key);
+    overview
+}
+
+fn holders(
+    key: &Arc<str>,
+    lock: &KnownLock,
+    ours: &[Sighting],
+    own: ClientId,
+    now: Timestamp,
+) -> Vec<HolderReport> {
+    let mut holders: Vec<_> = ours.iter().map(|seen| seen.report(key, own, now)).collect();
+    // Whoever was seen before our exclusive hold began is gone.
+    let alone = holders.iter().find(|report| report.holder.owner().kind().is_exclusive());
+    let alone_for = alone.and_then(|report| report.holder.age());
+    let is_current = |seen: &&Sighting| {
+        let is_ours = seen.client() == Some(own) && !seen.is_left_behind();
+        !is_ours && alone_for.is_none_or(|age| now.since(seen.seen_at) < age)
+    };
+    holders.extend(lock.holders.iter().filter(is_current).map(|seen| seen.report(key, own, now)));
+    holders.sort_by(|one, other| {
+        let owner = |report: &HolderReport| Arc::clone(report.holder.shared_owner());
+        one.state.cmp(&other.state).then_with(|| owner(one).cmp(&owner(other)))
+    });
+    holders
+}
+
+/// One entry for each client. `waits` are what clients told, each with how long ago that was.
+fn waiters<'a>(
+    lock: &KnownLock,
+    waits: impl Iterator<Item = (&'a ToldWait, Duration)>,
+    own: ClientId,
+) -> Vec<WaiterReport> {
+    let mut told: Vec<_> = waits.map(|(wait, ago)| (client_of(&wait.client), wait, ago)).collect();
+    let of_wait = |wait: &ToldWait, ago: Duration| WaiterReport {
+        instance: who(&wait.client).to_owned(),
+        kind: None,
+        callers: Count::Exactly(wait.callers),
+        waited: Some(wait.waited.saturating_add(ago)),
+        stands_by: wait.stands_by,
+    };
+    let mut waiters: Vec<WaiterReport> = Vec::new();
+    let mut places = HashMap::new();
+    for (owner, _) in &lock.queue {
+        let client = client_of(owner.as_str());
+        // An earlier release has no id for its client, so its name stands in.
+        let identity = (client, who(owner.as_str()));
+        if let Some(&place) = places.get(&identity) {
+            let waiter: &mut WaiterReport = &mut waiters[place];
+            if let Count::AtLeast(entries) = &mut waiter.callers {
+                *entries += 1;
+            }
+            continue;
+        }
+        let its_own = told.iter().position(|(teller, ..)| client.is_some() && *teller == client);
+        let waiter = match its_own.map(|at| told.remove(at)) {
+            Some((_, wait, ago)) => of_wait(wait, ago),
+            // Our callers have left since the look.
+            None if client == Some(own) => continue,
+            None => WaiterReport {
+                instance: identity.1.to_owned(),
+                kind: None,
+                callers: Count::AtLeast(1),
+                waited: None,
+                stands_by: false,
+            },
+        };
+        places.insert(identity, waiters.len());
+        waiters.push(WaiterReport { kind: Some(owner.kind()), ..waiter });
+    }
+    waiters.extend(told.into_iter().map(|(_, wait, ago)| of_wait(wait, ago)));
+    waiters
+}
+
+fn report(
+    key: &str,
+    name: Option<&str>,
+    lock: &KnownLock,
+    holders: Vec<HolderReport>,
+    waiters: Vec<WaiterReport>,
+) -> LockReport {
+    // A queue that was not read, or not to its end, may have more.
+    let is_all = lock.queue_length.is_some_and(|length| length <= lock.queue.len());
+    let callers: Count = waiters.iter().map(|waiter| waiter.callers).sum();
+    let least = callers.known().max(lock.queue_length.unwrap_or_default());
+    let mut report = LockReport {
+        key: key.to_owned(),
+        name: name.map(str::to_owned),
+        state: holders[0].state,
+        explanation: explain(&holders[0]),
+        holders,
+        waiters,
+        callers: if is_all { callers } else { Count::AtLeast(least) },
+        queue: lock.queue.iter().map(|(owner, _)| owner.clone()).collect(),
+        queue_length: lock.queue_length,
+    };
+    let waited = report.longest_wait();
+    // That callers wait for a resting lock is what `min_hold` is for.
+    if let Some(waited) = waited.filter(|waited| *waited >= LONG_WAIT)
+        && !report.state.is_problem()
+        && report.state != LockState::Resting
+    {
+        let reason = report.explanation.map(|reason| format!(" {reason}")).unwrap_or_default();
+        report.explanation = Some(format!("A caller has waited for {}.{reason}", time(waited)));
+        report.state = LockState::LongWait;
+    }
+    report
+}
+
+fn explain(report: &HolderReport) -> Option<String> {
+    let holder = &report.holder;
+    let who = who(holder.owner().as_str());
+    Some(match report.state {
+        LockState::Silent => format!("{who} does not answer: it is dead, frozen or cut off."),
+        LockState::NotRenewed => {
+            format!("{who} does not renew: it may be dead, frozen or cut off.")
+        }
+        LockState::LongHold => {
+            let (age, usual) = (time(holder.age()?), time(report.usual_hold?));
+            format!("{who} has held it for {age}, and {usual} is usual.")
+        }
+        LockState::Detached => format!("{who} has left it for another process to attach."),
+        LockState::Resting => format!("{who} is done, and the key stays for its min_hold."),
+        LockState::Foreign => {
+            "This is no lock of distlock: it is another program's data, or its lock.".to_owned()
+        }
+        LockState::LongWait | LockState::Held | LockState::Free => return None,
+    })
+}
+
+fn who(owner: &str) -> &str {
+    instance_of(owner).unwrap_or(owner)
+}
+
+fn client_of(owner: &str) -> Option<ClientId> {
+    OwnerId::of(owner).map(OwnerId::client)
+}
+
+fn time(time: Duration) -> String {
+    match time.as_secs() {
+        0 => format!("{} ms", time.as_millis()),
+        seconds @ 1..120 => format!("{seconds} s"),
+        seconds @ 120..7200 => format!("{} min", seconds / 60),
+        seconds => format!("{} h", seconds / 3600),
+    }
+}
+
+const LONG_WAIT: Duration = Duration::from_secs(10);

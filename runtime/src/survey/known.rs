@@ -1,0 +1,176 @@
+//! What a survey has learnt so far, from the store and from roll calls.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use super::sighting::Sighting;
+use crate::backend::roll_call::report::{Reports, ToldHold, ToldWait};
+use crate::client::{LockHolder, LockOwner, LockStatus};
+use crate::util::clock::Timestamp;
+use crate::util::owner_id::{ClientId, Mark, OwnerId};
+
+#[derive(Debug, Default)]
+pub(super) struct Known {
+    pub(super) locks: HashMap<Arc<str>, KnownLock>,
+    /// The number of the current search. Locks not seen during it are removed at its end.
+    search: u64,
+    /// The latest answers: who gave them, the holds by owner, the waits by key, and their time.
+    answered: HashSet<ClientId>,
+    holds: HashMap<Arc<str>, ToldHold>,
+    pub(super) waits: HashMap<Arc<str>, Vec<ToldWait>>,
+    pub(super) told_at: Timestamp,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct KnownLock {
+    pub(super) holders: Vec<Sighting>,
+    /// The store's queue, and when each entry was first seen.
+    pub(super) queue: Vec<(LockOwner, Timestamp)>,
+    /// `None` before the first look, and in a store without a queue.
+    pub(super) queue_length: Option<usize>,
+    /// When the queue was last read. A search does not read it.
+    pub(super) looked_at: Timestamp,
+    search: u64,
+}
+
+impl Known {
+    /// Records a page of the current search. Returns false if locks were left out, because `most`
+    /// are known already.
+    pub(super) fn note_page(&mut self, page: &[LockHolder], most: usize, now: Timestamp) -> bool {
+        let mut has_all = true;
+        // The holders of one key follow each other.
+        for holders in page.chunk_by(|one, other| one.key() == other.key()) {
+            if self.locks.len() < most || self.locks.contains_key(holders[0].key()) {
+                self.note_holders(holders, now);
+            } else {
+                has_all = false;
+            }
+        }
+        has_all
+    }
+
+    /// Ends a complete search, and removes the locks that it did not see.
+    pub(super) fn note_end_of_search(&mut self) {
+        self.locks.retain(|_, lock| lock.search == self.search);
+        self.search += 1;
+    }
+
+    /// Records a look at one lock.
+    pub(super) fn note_status(&mut self, status: &LockStatus, now: Timestamp) {
+        if status.holders().is_empty() {
+            self.locks.remove(status.key());
+            return;
+        }
+        let lock = self.note_holders(status.holders(), now);
+        let before: HashMap<_, _> = lock.queue.drain(..).collect();
+        let since = |owner: &LockOwner| (owner.clone(), before.get(owner).copied().unwrap_or(now));
+        lock.queue = status.waiting().iter().map(since).collect();
+        lock.queue_length = status.waiting_total();
+        lock.looked_at = now;
+    }
+
+    /// `holders` are all those of one key.
+    fn note_holders(&mut self, holders: &[LockHolder], now: Timestamp) -> &mut KnownLock {
+        let lock = self.locks.entry(Arc::clone(holders[0].shared_key())).or_default();
+        let mut before: HashMap<_, _> =
+            lock.holders.drain(..).map(|seen| (Arc::clone(&seen.owner), seen)).collect();
+        for holder in holders {
+            let (owner, remaining) = (holder.shared_owner(), holder.remaining());
+            let mut seen = before.remove(owner).unwrap_or_else(|| {
+                let mut seen = Sighting::new(Arc::clone(owner), remaining, now);
+                if let Some(hold) = self.holds.get(owner) {
+                    seen.hear(hold.clone(), self.told_at);
+                }
+                seen
+            });
+            seen.see(remaining, now);
+            lock.holders.push(seen);
+        }
+        lock.search = self.search;
+        lock
+    }
+
+    /// Removes one holder of `key`.
+    pub(super) fn remove(&mut self, key: &str, owner: &str) {
+        if let Some(lock) = self.locks.get_mut(key) {
+            lock.holders.retain(|seen| *seen.owner != *owner);
+        }
+    }
+
+    /// Records the answers so far to the roll call made at `called_at`.
+    pub(super) fn note_reports(&mut self, reports: Reports, called_at: Timestamp) {
+        (self.answered, self.told_at) = (reports.clients, called_at);
+        self.holds =
+            reports.holds.into_iter().map(|hold| (Arc::clone(&hold.owner), hold)).collect();
+        self.waits.clear();
+        for wait in reports.waits {
+            self.waits.entry(Arc::clone(&wait.key)).or_default().push(wait);
+        }
+        for seen in self.locks.values_mut().flat_map(|lock| &mut lock.holders) {
+            if let Some(hold) = self.holds.get(&seen.owner) {
+                seen.hear(hold.clone(), called_at);
+            }
+            if seen.client().is_some_and(|client| self.answered.contains(&client)) {
+                seen.forget_missed();
+            }
+        }
+    }
+
+    /// Ends the latest roll call: who has not answered by now has missed it.
+    pub(super) fn note_end_of_call(&mut self, own: ClientId) {
+        for seen in self.locks.values_mut().flat_map(|lock| &mut lock.holders) {
+            let due = seen.due_to_answer(self.told_at);
+            if due.is_some_and(|client| client != own && !self.answered.contains(&client)) {
+                seen.note_missed(self.told_at);
+            }
+        }
+    }
+
+    /// A roll call has failed, so nobody is to blame for a missing answer.
+    pub(super) fn forget_answers(&mut self) {
+        self.note_reports(Reports::default(), self.told_at);
+        self.locks
+            .values_mut()
+            .flat_map(|lock| &mut lock.holders)
+            .for_each(Sighting::forget_missed);
+    }
+
+    /// The keys with a holder or a waiter that has yet to answer the latest roll call.
+    pub(super) fn unanswered(&self, own: ClientId) -> Vec<Arc<str>> {
+        let is_missing = |client: ClientId| client != own && !self.answered.contains(&client);
+        self.keys(|_, lock| {
+            let holders = lock.holders.iter().filter_map(|seen| seen.due_to_answer(self.told_at));
+            let waiters = lock.queue.iter().filter(|(_, since)| *since <= self.told_at);
+            let waiters = waiters.filter_map(|(owner, _)| OwnerId::of(owner.as_str()));
+            let waiters = waiters.filter(|id| id.has(Mark::Answers)).map(OwnerId::client);
+            holders.chain(waiters).any(is_missing)
+        })
+    }
+
+    /// The keys with a holder that has missed a roll call.
+    pub(super) fn suspects(&self) -> Vec<Arc<str>> {
+        self.keys(|_, lock| lock.holders.iter().any(Sighting::is_suspect))
+    }
+
+    /// The keys that clients named, and that the search has not found yet. Leaves out young holds,
+    /// most of which have ended by now.
+    pub(super) fn unseen(&self) -> impl Iterator<Item = &Arc<str>> {
+        let lasting = self.holds.values().filter(|hold| hold.age.as_secs() >= 1);
+        lasting.map(|hold| &hold.key).filter(|key| !self.locks.contains_key(*key))
+    }
+
+    pub(super) fn keys(&self, is_wanted: impl Fn(&str, &KnownLock) -> bool) -> Vec<Arc<str>> {
+        let wanted = self.locks.iter().filter(|(key, lock)| is_wanted(key, lock));
+        wanted.map(|(key, _)| Arc::clone(key)).collect()
+    }
+
+    /// The `most` of `keys` that were looked at least recently.
+    pub(super) fn stalest(&self, keys: Vec<Arc<str>>, most: usize) -> Vec<Arc<str>> {
+        let looked_at = |key: &str| self.locks.get(key).map(|lock| lock.looked_at);
+        let mut keys: Vec<_> = keys.into_iter().map(|key| (looked_at(&key), key)).collect();
+        if keys.len() > most {
+            keys.select_nth_unstable_by_key(most, |(looked_at, _)| *looked_at);
+        }
+        keys.into_iter().take(most).map(|(_, key)| key).collect()
+    }
+}

@@ -1,0 +1,340 @@
+//! A survey that goes on while somebody looks at it.
+
+use std::collections::{BTreeSet, HashMap};
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::judge;
+use super::known::Known;
+use super::overview::{Overview, Trouble};
+use super::source::{Call, LOOKS_AT_ONCE, Source, TO_ANSWER, without_roll_call};
+use crate::backend::roll_call::Scope;
+use crate::client::{LockClient, LockHolder};
+use crate::error::{LockError, LockErrorKind};
+use crate::util::clock::Timestamp;
+use crate::util::task;
+
+/// Follows locks for a view that refreshes: see [`Survey::follow`](super::Survey::follow).
+///
+/// It asks the store from the first [`overview`](Self::overview) until ten seconds after the last.
+/// Clones share that work.
+#[derive(Clone)]
+pub struct Monitor(Arc<Shared>);
+
+struct Shared {
+    source: Source,
+    progress: Mutex<Progress>,
+}
+
+#[derive(Debug, Default)]
+struct Progress {
+    known: Known,
+    is_running: bool,
+    /// Whether the whole store has been searched, and whether it has more locks than are kept.
+    is_complete: bool,
+    is_cut: bool,
+    /// Why the store refuses to list its locks, and to call the roll.
+    cannot_list: Option<String>,
+    cannot_call: Option<String>,
+    /// The errors of the search and of the looks, each until that succeeds again.
+    search_error: Option<String>,
+    look_error: Option<String>,
+    /// When the store last answered while nothing was wrong.
+    fresh_at: Timestamp,
+    viewed_at: Timestamp,
+    /// The keys on viewers' screens, and when each was last shown.
+    in_focus: HashMap<Arc<str>, Timestamp>,
+}
+
+impl Monitor {
+    pub(super) fn new(source: Source) -> Self {
+        Self(Arc::new(Shared { source, progress: Mutex::default() }))
+    }
+
+    /// Returns what is known now, without waiting for the store.
+    ///
+    /// # Panics
+    ///
+    /// Outside a tokio runtime.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() {
+    /// let monitor = distlock::LockClient::in_memory().survey("").follow();
+    /// let overview = monitor.overview();
+    /// println!("{} of {} locks have a problem", overview.problems(), overview.locks.len());
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn overview(&self) -> Overview {
+        self.keep_running();
+        let (source, progress) = (&self.0.source, self.0.progress());
+        let now = source.now();
+        let stale_for = now.since(progress.fresh_at);
+        let reason = progress.search_error.clone().or_else(|| progress.look_error.clone());
+        let hangs = || (stale_for > STALE_AFTER).then(|| "the store does not answer".to_owned());
+        let trouble = reason.or_else(hangs).map(|reason| Trouble { reason, stale_for });
+        let cut = progress.is_cut.then(|| format!("The store has more than {MOST_LOCKS} locks."));
+        let notes = [progress.cannot_list.clone(), progress.cannot_call.clone(), cut];
+        // Stale times stand still.
+        let shown_at = if trouble.is_some() { progress.fresh_at } else { now };
+        Overview {
+            is_complete: progress.is_complete || progress.cannot_list.is_some(),
+            trouble,
+            notes: notes.into_iter().flatten().collect(),
+            ..judge::overview(&progress.known, source, shown_at)
+        }
+    }
+
+    /// Names the keys that are on a screen. For five seconds they are refreshed before others.
+    ///
+    /// ```
+    /// # let monitor = distlock::LockClient::in_memory().survey("").follow();
+    /// monitor.focus(["jobs:nightly"]);
+    /// ```
+    pub fn focus<'a>(&self, keys: impl IntoIterator<Item = &'a str>) {
+        let now = self.0.source.now();
+        self.0.progress().in_focus.extend(keys.into_iter().map(|key| (key.into(), now)));
+    }
+
+    /// Stops showing a holder at once, after [`force_unlock`](LockClient::force_unlock).
+    ///
+    /// ```
+    /// # use distlock::{LockClient, LockError, LockHolder, survey::Monitor};
+    /// async fn free(locks: &LockClient, monitor: &Monitor, holder: &LockHolder) -> Result<(), LockError> {
+    ///     locks.force_unlock(holder).await?;
+    ///     monitor.forget(holder);
+    ///     Ok(())
+    /// }
+    /// ```
+    pub fn forget(&self, holder: &LockHolder) {
+        self.forget_owner(holder.key(), holder.owner().as_str());
+    }
+
+    pub(crate) fn forget_owner(&self, key: &str, owner: &str) {
+        self.0.progress().known.remove(key, owner);
+    }
+
+    pub(crate) fn client(&self) -> &LockClient {
+        &self.0.source.client
+    }
+
+    fn keep_running(&self) {
+        let mut progress = self.0.progress();
+        progress.viewed_at = self.0.source.now();
+        if std::mem::replace(&mut progress.is_running, true) {
+            return;
+        }
+        progress.fresh_at = progress.viewed_at;
+        let lacks = self.client().core().capabilities.admin.err();
+        progress.cannot_list = lacks.map(|reason| {
+            format!("Only the locks of this process and what it waits for are shown: {reason}.")
+        });
+        drop(progress);
+        let running = Running(Arc::downgrade(&self.0));
+        task::spawn(Box::pin(async move {
+            // The task ends when no viewer is left; the next viewer starts a new task.
+            tokio::select! {
+                () = running.search(), if lacks.is_none() => {}
+                () = running.ask_and_look() => {}
+            }
+        }));
+    }
+}
+
+impl Shared {
+    fn progress(&self) -> MutexGuard<'_, Progress> {
+        // Poisoning is harmless: the data is only displayed, and the next search replaces it.
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reads the answers to `call`, and returns how many clients gave one.
+    async fn end_call(&self, call: &Call) -> Result<usize, LockError> {
+        let reports = self.source.answers(call, MOST_LINES).await?;
+        let mut progress = self.progress();
+        progress.cannot_call = None;
+        let Some(reports) = reports else {
+            progress.known.forget_answers();
+            return Ok(0);
+        };
+        let clients = reports.clients.len();
+        progress.known.note_reports(reports, call.at);
+        progress.known.note_end_of_call(self.source.own_client());
+        Ok(clients)
+    }
+
+    /// Looks at the keys whose turn it is.
+    async fn look(&self) -> Result<(), LockError> {
+        let awaited = self.source.own_waits().into_iter().map(|wait| wait.key).collect();
+        let keys = self.progress().next_keys(awaited, self.source.now());
+        for keys in keys.chunks(LOOKS_AT_ONCE) {
+            let statuses = self.source.look(keys).await;
+            let (mut progress, now) = (self.progress(), self.source.now());
+            for (key, status) in keys.iter().zip(statuses) {
+                match status {
+                    Ok(status) => progress.known.note_status(&status, now),
+                    Err(error) if error.is_retryable() => return Err(error),
+                    // A client may name a key that this user has no right to.
+                    Err(error)
+                        if error.kind() == LockErrorKind::ForeignValue
+                            || !progress.known.locks.contains_key(key) =>
+                    {
+                        progress.known.locks.remove(key);
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+            progress.note_answer(now);
+        }
+        Ok(())
+    }
+}
+
+impl Progress {
+    fn note_answer(&mut self, now: Timestamp) {
+        if self.search_error.is_none() && self.look_error.is_none() {
+            self.fresh_at = now;
+        }
+    }
+
+    /// First come the locks that may be stuck, then those on screens, then all others.
+    fn next_keys(&mut self, mut urgent: Vec<Arc<str>>, now: Timestamp) -> Vec<Arc<str>> {
+        self.in_focus.retain(|_, shown_at| now.since(*shown_at) < IN_FOCUS_FOR);
+        let known = &self.known;
+        urgent.extend(known.suspects());
+        urgent.extend(known.waits.keys().chain(known.unseen()).cloned());
+        let shown = self.in_focus.keys().cloned().collect();
+        let mut keys = BTreeSet::new();
+        for (mut candidates, tenths) in [(urgent, 5), (shown, 8), (known.keys(|_, _| true), 10)] {
+            candidates.retain(|key| !keys.contains(key));
+            keys.extend(known.stalest(candidates, LOOKS_PER_ROUND * tenths / 10 - keys.len()));
+        }
+        keys.into_iter().collect()
+    }
+}
+
+/// The work of a monitor. It ends when the monitor is dropped, some time after the last view, or
+/// with its runtime. Dropping it clears the results, which would be stale for the next viewer.
+struct Running(Weak<Shared>);
+
+impl Running {
+    /// The shared state, if the monitor still exists and was viewed recently.
+    fn viewed(&self) -> Option<Arc<Shared>> {
+        let shared = self.0.upgrade()?;
+        let viewed_at = shared.progress().viewed_at;
+        (shared.source.now().since(viewed_at) < RUNS_FOR).then_some(shared)
+    }
+
+    /// Searches the whole store again and again.
+    ///
+    /// Cancel safe: it only reads.
+    async fn search(&self) {
+        let (mut pages, mut is_cut) = (None, false);
+        while let Some(shared) = self.viewed() {
+            let (Scope::Under(prefix) | Scope::Only(prefix)) = &shared.source.scope;
+            let begin = || shared.source.client.locks_under(prefix).paced();
+            let page = pages.get_or_insert_with(begin).next().await;
+            {
+                let (mut progress, now) = (shared.progress(), shared.source.now());
+                (progress.search_error, progress.cannot_list) = (None, None);
+                match page {
+                    Ok(Some(page)) => {
+                        is_cut |= !progress.known.note_page(&page, MOST_LOCKS, now);
+                        progress.is_cut |= is_cut;
+                        progress.note_answer(now);
+                        continue;
+                    }
+                    Ok(None) => {
+                        progress.known.note_end_of_search();
+                        (progress.is_complete, progress.is_cut) = (true, is_cut);
+                        (pages, is_cut) = (None, false);
+                    }
+                    // Roll calls and looks may still work. If they do not, they report it.
+                    Err(error) if !error.is_retryable() => {
+                        let note = format!("Only the locks that clients name are shown: {error}.");
+                        progress.cannot_list = Some(note);
+                    }
+                    Err(error) => progress.search_error = Some(error.to_string()),
+                }
+            }
+            // Do not keep the monitor alive during the sleep.
+            drop(shared);
+            sleep(BETWEEN_SEARCHES).await;
+        }
+    }
+
+    /// In each round, ends the last roll call, looks at some locks, and calls again if that is due.
+    /// The more clients answer, the less often they are asked, and the fewer holds each names.
+    ///
+    /// Cancel safe: it changes no lock.
+    async fn ask_and_look(&self) {
+        let (mut call, mut clients, mut call_at) = (None, 0, Timestamp::ZERO);
+        // In this time the search finds the locks of a small store.
+        sleep(TO_ANSWER / 10).await;
+        while let Some(shared) = self.viewed() {
+            let source = &shared.source;
+            let mut called = Ok(());
+            if let Some(call) = call.take() {
+                called = shared.end_call(&call).await.map(|answered| clients = answered);
+                let pause = PAUSE_FOR_CLIENT.saturating_mul(clients.try_into().unwrap_or(u32::MAX));
+                call_at = call.at + pause.min(LONGEST_PAUSE);
+            }
+            let looked = shared.look().await;
+            if called.is_ok() && source.now() >= call_at {
+                let most = (MOST_LINES / 2 / clients.max(1)).clamp(10, 500);
+                called = source.call(most).await.map(|made| call = made);
+            }
+            {
+                let mut progress = shared.progress();
+                progress.look_error = looked.err().map(|error| error.to_string());
+                if let Err(error) = called {
+                    progress.known.forget_answers();
+                    if error.is_retryable() {
+                        progress.look_error = Some(error.to_string());
+                    } else {
+                        progress.cannot_call = Some(without_roll_call(&error));
+                    }
+                }
+                // Otherwise the search shows that the store answers.
+                if progress.cannot_list.is_some() {
+                    progress.note_answer(source.now());
+                }
+            }
+            drop(shared);
+            sleep(TO_ANSWER).await;
+        }
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if let Some(shared) = self.0.upgrade() {
+            *shared.progress() = Progress::default();
+        }
+    }
+}
+
+impl fmt::Debug for Monitor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Monitor").field(&self.0.source).finish()
+    }
+}
+
+/// A search adds no more locks once this many are known, at about 500 bytes each.
+const MOST_LOCKS: usize = 50_000;
+const BETWEEN_SEARCHES: Duration = Duration::from_secs(1);
+
+/// A look takes a server about 0.02 ms.
+const LOOKS_PER_ROUND: usize = 100;
+
+/// So a viewer causes about 50 answers a second at most, with this many lines in all.
+const PAUSE_FOR_CLIENT: Duration = Duration::from_millis(20);
+const MOST_LINES: usize = 4000;
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+
+/// Browsers ask every two seconds.
+const IN_FOCUS_FOR: Duration = Duration::from_secs(5);
+const RUNS_FOR: Duration = Duration::from_secs(10);
+const STALE_AFTER: Duration = Duration::from_secs(5);

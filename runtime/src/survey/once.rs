@@ -1,0 +1,103 @@
+//! A survey that is made once, as fast as the store and the holders answer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::judge;
+use super::known::Known;
+use super::overview::Overview;
+use super::source::{LOOKS_AT_ONCE, Source, TO_ANSWER, without_roll_call};
+use crate::backend::roll_call::Scope;
+use crate::error::{LockError, LockErrorKind};
+
+pub(super) async fn once(source: &Source, observed: Duration) -> Result<Overview, LockError> {
+    let mut known = Known::default();
+    let mut keys = search(source, &mut known).await?;
+    let mut notes = Vec::new();
+    if keys.len() > MOST_LOOKS {
+        keys.truncate(MOST_LOOKS);
+        notes.push(format!(
+            "Only the first {MOST_LOOKS} locks were looked at closely: a longer prefix shows more."
+        ));
+    }
+    look(source, &mut known, &keys).await?;
+    if !observed.is_zero() && !known.locks.is_empty() {
+        sleep(observed).await;
+        look(source, &mut known, &keys).await?;
+    }
+    match call_the_roll(source, &mut known).await {
+        Err(error) if !error.is_retryable() => notes.push(without_roll_call(&error)),
+        called => called?,
+    }
+    Ok(Overview { is_complete: true, notes, ..judge::overview(&known, source, source.now()) })
+}
+
+/// Finds the locks, and returns the keys to look at.
+async fn search(source: &Source, known: &mut Known) -> Result<Vec<Arc<str>>, LockError> {
+    let mut pages = match &source.scope {
+        Scope::Only(key) => return Ok(vec![Arc::clone(key)]),
+        Scope::Under(prefix) => source.client.locks_under(prefix),
+    };
+    while let Some(page) = pages.next().await? {
+        known.note_page(&page, usize::MAX, source.now());
+    }
+    let mut keys = known.keys(|_, _| true);
+    keys.sort_unstable();
+    Ok(keys)
+}
+
+async fn look(source: &Source, known: &mut Known, keys: &[Arc<str>]) -> Result<(), LockError> {
+    let is_listing = matches!(source.scope, Scope::Under(_));
+    for keys in keys.chunks(LOOKS_AT_ONCE) {
+        for (key, status) in keys.iter().zip(source.look(keys).await) {
+            match status {
+                // The lock has ended, and something else has its key.
+                Err(error) if is_listing && error.kind() == LockErrorKind::ForeignValue => {
+                    known.locks.remove(key);
+                }
+                status => known.note_status(&status?, source.now()),
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Asks the clients, and once more if a holder does not answer.
+async fn call_the_roll(source: &Source, known: &mut Known) -> Result<(), LockError> {
+    if known.locks.is_empty() {
+        return Ok(());
+    }
+    let own = source.own_client();
+    for _ in 0..2 {
+        let Some(call) = source.call(MOST_TOLD).await? else { break };
+        // Clients that are not known to answer get the first of these times.
+        for due in [TO_ANSWER / 10, TO_ANSWER / 4, TO_ANSWER / 2, TO_ANSWER] {
+            sleep((call.at + due).since(source.now())).await;
+            let Some(reports) = source.answers(&call, MOST_LINES).await? else {
+                known.forget_answers();
+                return Ok(());
+            };
+            known.note_reports(reports, call.at);
+            // A client has nothing to say if it has released its lock in the meantime.
+            let keys = known.stalest(known.unanswered(own), LOOKS_AT_ONCE * 10);
+            look(source, known, &keys).await?;
+            if known.unanswered(own).is_empty() {
+                return Ok(());
+            }
+        }
+        known.note_end_of_call(own);
+        if known.suspects().is_empty() {
+            break;
+        }
+    }
+    let suspects = known.stalest(known.suspects(), MOST_LOOKS);
+    look(source, known, &suspects).await
+}
+
+const MOST_LOOKS: usize = 5000;
+
+/// How many holds each client names, and how many lines of all answers are read.
+const MOST_TOLD: usize = 1000;
+const MOST_LINES: usize = 10_000;

@@ -1,0 +1,113 @@
+//! All locks of a survey, and how a viewer sorts and filters them.
+
+use std::cmp::{Ordering, Reverse};
+use std::time::Duration;
+
+use super::report::{Count, LockReport};
+
+/// The locks that a survey has found.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Overview {
+    /// The locks that are held: problems first, then by key.
+    pub locks: Vec<LockReport>,
+    /// Whether the whole store has been searched.
+    pub is_complete: bool,
+    /// Set while the store cannot be read. The locks are then shown as they were last seen.
+    pub trouble: Option<Trouble>,
+    /// Sentences on what this survey cannot see, and why.
+    pub notes: Vec<String>,
+}
+
+/// Why an [`Overview`] is stale.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Trouble {
+    /// The last error.
+    pub reason: String,
+    /// How long ago the store last answered.
+    pub stale_for: Duration,
+}
+
+/// The order of locks. Problems come first in each, the worst at the top.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Order {
+    /// By key.
+    #[default]
+    Key,
+    /// The oldest hold first, unknown ages last.
+    Oldest,
+    /// The lock that would end soonest first.
+    LeastLeft,
+    /// The lock with the most waiting callers first.
+    MostWaiters,
+}
+
+impl Overview {
+    /// Sorts the locks.
+    ///
+    /// ```
+    /// use distlock::survey::{Order, Overview};
+    ///
+    /// Overview::default().sort(Order::MostWaiters);
+    /// ```
+    pub fn sort(&mut self, order: Order) {
+        let urgency = |lock: &LockReport| {
+            let problem =
+                lock.state.is_problem().then(|| (lock.state, Reverse(lock.callers.known())));
+            (problem.is_none(), problem)
+        };
+        self.locks.sort_by(|one, other| {
+            let chosen = || match order {
+                Order::Key => Ordering::Equal,
+                Order::Oldest => other.age().cmp(&one.age()),
+                Order::LeastLeft => one.remaining().cmp(&other.remaining()),
+                Order::MostWaiters => other.callers.known().cmp(&one.callers.known()),
+            };
+            urgency(one)
+                .cmp(&urgency(other))
+                .then_with(chosen)
+                .then_with(|| one.key.cmp(&other.key))
+        });
+    }
+
+    /// Keeps the locks that have `text` in their key, name, state, holders or waiters, in any case.
+    ///
+    /// ```
+    /// distlock::survey::Overview::default().filter("web-3");
+    /// ```
+    pub fn filter(&mut self, text: &str) {
+        if text.is_empty() {
+            return;
+        }
+        let text = text.to_lowercase();
+        let has_it = |field: &str| field.to_lowercase().contains(&text);
+        self.locks.retain(|lock| {
+            // Not the id of an owner, in which any few digits can be found.
+            let holders = lock.holders.iter().map(|report| report.holder.owner());
+            let mut who = holders.map(|owner| owner.instance().unwrap_or(owner.as_str()));
+            has_it(&lock.key)
+                || lock.name.as_deref().is_some_and(has_it)
+                || has_it(&lock.state.to_string())
+                || who.any(has_it)
+                || lock
+                    .holders
+                    .iter()
+                    .any(|report| report.holder.owner().as_str().eq_ignore_ascii_case(&text))
+                || lock.waiters.iter().any(|waiter| has_it(&waiter.instance))
+        });
+    }
+
+    /// How many callers wait for these locks.
+    #[must_use]
+    pub fn callers(&self) -> Count {
+        self.locks.iter().map(|lock| lock.callers).sum()
+    }
+
+    /// How many of these locks have a [problem](super::LockState::is_problem).
+    #[must_use]
+    pub fn problems(&self) -> usize {
+        self.locks.iter().filter(|lock| lock.state.is_problem()).count()
+    }
+}

@@ -1,0 +1,209 @@
+//! What a survey says of one lock.
+
+use std::fmt;
+use std::iter::Sum;
+use std::time::Duration;
+
+use crate::client::{LockHolder, LockOwner};
+use crate::options::LockKind;
+
+/// The state of a lock, or of one of its holders. The worst state is the least.
+///
+/// Its `Display` is the word that the page and the command show. These words are stable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum LockState {
+    /// `silent`: the holder is known to answer roll calls, and has not answered for two seconds.
+    Silent,
+    /// `not renewed`: a renewal is overdue, or the holder says that it failed.
+    NotRenewed,
+    /// `long hold`: held ten times as long as is usual for its name, and five seconds at least.
+    LongHold,
+    /// `long wait`: a caller has waited for ten seconds, and nothing else is known to be wrong.
+    LongWait,
+    /// `held`: nothing is known to be wrong.
+    Held,
+    /// `detached`: it waits for a process to [attach](crate::LockClient::attach).
+    Detached,
+    /// `resting`: the work has ended, and the key stays for its
+    /// [`min_hold`](crate::LockOptions::min_hold).
+    Resting,
+    /// `foreign`: another program wrote the value. It may be data, or the lock of another library.
+    Foreign,
+    /// `free`: nobody holds it.
+    Free,
+}
+
+/// A number of callers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Count {
+    /// All of them are known.
+    Exactly(usize),
+    /// There may be more: some processes did not say how many of their callers wait.
+    AtLeast(usize),
+}
+
+/// One lock, with its holders and waiters.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct LockReport {
+    /// The full key, namespace included.
+    pub key: String,
+    /// The name of the lock, if a holder told it.
+    pub name: Option<String>,
+    /// The worst of the holders' states, unless callers have waited long.
+    pub state: LockState,
+    /// A sentence that explains any state but `Held` and `Free`.
+    pub explanation: Option<String>,
+    /// The holders, the worst state first. At most 1000.
+    pub holders: Vec<HolderReport>,
+    /// The processes whose callers wait, in the order of the store's queue.
+    pub waiters: Vec<WaiterReport>,
+    /// How many callers wait.
+    pub callers: Count,
+    /// The entries of the store's queue: see [`LockStatus::waiting`](crate::LockStatus::waiting).
+    pub queue: Vec<LockOwner>,
+    /// The length of that queue, if it is known.
+    pub queue_length: Option<usize>,
+}
+
+/// One holder of a lock.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct HolderReport {
+    /// Who it is, and the time that is left. It has an age if the holder told it.
+    pub holder: LockHolder,
+    /// The state of this hold.
+    pub state: LockState,
+    /// An estimate of its lease: the most time that was seen to be left.
+    pub lease: Duration,
+    /// How long its process usually holds locks of this name.
+    pub usual_hold: Option<Duration>,
+    /// Whether it belongs to the client that makes the survey.
+    pub is_own: bool,
+}
+
+/// The callers of one client that wait for one lock.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct WaiterReport {
+    /// The [name of the client](crate::LockClient::instance).
+    pub instance: String,
+    /// What its first entry in the store's queue asks for, if it has one.
+    pub kind: Option<LockKind>,
+    /// How many callers wait.
+    pub callers: Count,
+    /// How long the first of them has waited, if the client told it.
+    pub waited: Option<Duration>,
+    /// Whether they only stand by to become the leader, so that a long wait is as it should be.
+    pub stands_by: bool,
+}
+
+impl LockState {
+    /// Whether an operator should look at it.
+    ///
+    /// ```
+    /// use distlock::survey::LockState;
+    ///
+    /// assert!(LockState::Silent.is_problem() && !LockState::Resting.is_problem());
+    /// ```
+    #[must_use]
+    pub fn is_problem(self) -> bool {
+        self <= Self::LongWait
+    }
+
+    /// Whether the holder seems to be gone, so that waiting for it is in vain.
+    ///
+    /// ```
+    /// use distlock::survey::LockState;
+    ///
+    /// assert!(LockState::NotRenewed.is_stuck() && !LockState::LongHold.is_stuck());
+    /// ```
+    #[must_use]
+    pub fn is_stuck(self) -> bool {
+        self <= Self::NotRenewed
+    }
+}
+
+impl Count {
+    /// The number that is known.
+    ///
+    /// ```
+    /// assert_eq!(distlock::survey::Count::AtLeast(3).known(), 3);
+    /// ```
+    #[must_use]
+    pub fn known(self) -> usize {
+        let (Self::Exactly(number) | Self::AtLeast(number)) = self;
+        number
+    }
+}
+
+impl LockReport {
+    pub(super) fn free(key: &str, has_queue: bool) -> Self {
+        Self {
+            key: key.to_owned(),
+            name: None,
+            state: LockState::Free,
+            explanation: None,
+            holders: Vec::new(),
+            waiters: Vec::new(),
+            callers: if has_queue { Count::Exactly(0) } else { Count::AtLeast(0) },
+            queue: Vec::new(),
+            queue_length: has_queue.then_some(0),
+        }
+    }
+
+    /// The age of the oldest hold whose age is known.
+    #[must_use]
+    pub fn age(&self) -> Option<Duration> {
+        self.holders.iter().filter_map(|report| report.holder.age()).max()
+    }
+
+    /// How long the lock lasts if nobody renews it. [`Duration::MAX`] if it never expires.
+    #[must_use]
+    pub fn remaining(&self) -> Duration {
+        self.holders.iter().map(|report| report.holder.remaining()).max().unwrap_or_default()
+    }
+
+    /// The longest wait that is known, apart from those who [stand by](WaiterReport::stands_by).
+    #[must_use]
+    pub fn longest_wait(&self) -> Option<Duration> {
+        self.waiters.iter().filter(|waiter| !waiter.stands_by).filter_map(|it| it.waited).max()
+    }
+}
+
+impl fmt::Display for LockState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Silent => "silent",
+            Self::NotRenewed => "not renewed",
+            Self::LongHold => "long hold",
+            Self::LongWait => "long wait",
+            Self::Held => "held",
+            Self::Detached => "detached",
+            Self::Resting => "resting",
+            Self::Foreign => "foreign",
+            Self::Free => "free",
+        })
+    }
+}
+
+/// `12`, `12+`, or `?` if nothing is known.
+impl fmt::Display for Count {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Exactly(number) => write!(f, "{number}"),
+            Self::AtLeast(0) => f.write_str("?"),
+            Self::AtLeast(number) => write!(f, "{number}+"),
+        }
+    }
+}
+
+impl Sum for Count {
+    fn sum<I: Iterator<Item = Self>>(counts: I) -> Self {
+        counts.fold(Self::Exactly(0), |sum, count| match (sum, count) {
+            (Self::Exactly(sum), Self::Exactly(count)) => Self::Exactly(sum.saturating_add(count)),
+            _ => Self::AtLeast(sum.known().saturating_add(count.known())),
+        })
+    }
+}

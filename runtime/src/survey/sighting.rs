@@ -1,0 +1,243 @@
+//! What was seen and heard of one holder, and the state that follows from it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::report::{HolderReport, LockState};
+use crate::backend::roll_call::report::ToldHold;
+use crate::backend::{Holder, contender_of};
+use crate::client::LockHolder;
+use crate::util::clock::Timestamp;
+use crate::util::instance::is_owner;
+use crate::util::owner_id::{ClientId, Mark, OwnerId};
+
+#[derive(Clone, Debug)]
+pub(super) struct Sighting {
+    pub(super) owner: Arc<str>,
+    id: Option<OwnerId>,
+    first_seen_at: Timestamp,
+    pub(super) seen_at: Timestamp,
+    /// What was left at `seen_at`.
+    remaining: Duration,
+    /// The most that was seen to be left.
+    peak: Duration,
+    /// Whether its end was seen to move ahead.
+    was_renewed: bool,
+    /// What its client last said of it, and when.
+    told: Option<(ToldHold, Timestamp)>,
+    /// When the first of the roll calls was made that its client has missed in a row, and how many
+    /// they are.
+    missed: Option<(Timestamp, u32)>,
+}
+
+impl Sighting {
+    pub(super) fn new(owner: Arc<str>, remaining: Duration, now: Timestamp) -> Self {
+        Self {
+            id: OwnerId::of(&owner),
+            owner,
+            first_seen_at: now,
+            seen_at: now,
+            remaining,
+            peak: remaining,
+            was_renewed: false,
+            told: None,
+            missed: None,
+        }
+    }
+
+    /// The store has shown this holder again.
+    pub(super) fn see(&mut self, remaining: Duration, now: Timestamp) {
+        let expected = self.remaining_at(now);
+        self.was_renewed |= remaining > expected.saturating_add(JITTER);
+        // A lease was cut short, as after `attach`: the time before says nothing about it.
+        let was_cut = remaining.saturating_add(JITTER) < expected;
+        self.peak = if was_cut { remaining } else { self.peak.max(remaining) };
+        (self.remaining, self.seen_at) = (remaining, now);
+    }
+
+    pub(super) fn hear(&mut self, hold: ToldHold, at: Timestamp) {
+        self.told = Some((hold, at));
+    }
+
+    /// Its client, if that must answer a roll call made at `called_at`.
+    pub(super) fn due_to_answer(&self, called_at: Timestamp) -> Option<ClientId> {
+        let answers = self.has(Mark::Answers) || self.told.is_some();
+        let is_due = answers && !self.is_left_behind() && self.first_seen_at <= called_at;
+        self.client().filter(|_| is_due)
+    }
+
+    pub(super) fn note_missed(&mut self, called_at: Timestamp) {
+        self.missed.get_or_insert((called_at, 0)).1 += 1;
+    }
+
+    pub(super) fn forget_missed(&mut self) {
+        self.missed = None;
+    }
+
+    /// Whether another look at the store may soon change its state.
+    pub(super) fn is_suspect(&self) -> bool {
+        self.missed.is_some()
+    }
+
+    pub(super) fn client(&self) -> Option<ClientId> {
+        self.id.map(OwnerId::client)
+    }
+
+    /// Whether no process works under this owner, by design.
+    pub(super) fn is_left_behind(&self) -> bool {
+        self.has(Mark::Resting) || self.has(Mark::Detached)
+    }
+
+    pub(super) fn name(&self) -> Option<&str> {
+        self.told.as_ref()?.0.name.as_deref()
+    }
+
+    /// Judges only by what was observed: that time has passed since the last look proves nothing.
+    fn state(&self) -> LockState {
+        let told = self.told.as_ref().filter(|(_, at)| self.seen_at.since(*at) < TOLD_LASTS);
+        let told = told.map(|(hold, _)| hold);
+        if self.has(Mark::Detached) {
+            LockState::Detached
+        } else if self.has(Mark::Resting) {
+            LockState::Resting
+        } else if is_foreign(&self.owner) {
+            LockState::Foreign
+        } else if self.is_silent() {
+            LockState::Silent
+        } else if told.map_or_else(|| self.is_overdue(), |hold| hold.is_failing) {
+            LockState::NotRenewed
+        } else if told.is_some_and(|hold| hold.is_long) {
+            LockState::LongHold
+        } else {
+            LockState::Held
+        }
+    }
+
+    /// It must still be in the store after the silence: a process may release its lock and end.
+    fn is_silent(&self) -> bool {
+        self.missed.is_some_and(|(since, calls)| calls >= 2 && self.seen_at >= since + SILENT_AFTER)
+    }
+
+    /// A holder renews when a third of its lease is over.
+    fn is_overdue(&self) -> bool {
+        let renewals_show = self.was_renewed || !self.has(Mark::MinHold);
+        renewals_show && self.peak.saturating_sub(self.remaining) > (self.peak / 2).max(LEAST_DELAY)
+    }
+
+    pub(super) fn report(&self, key: &Arc<str>, own: ClientId, now: Timestamp) -> HolderReport {
+        let holder = Holder { owner: Arc::clone(&self.owner), remaining: self.remaining_at(now) };
+        let age = self.told.as_ref().map(|(hold, at)| hold.age.saturating_add(now.since(*at)));
+        HolderReport {
+            holder: LockHolder::new(key, holder, age),
+            state: self.state(),
+            lease: self.peak,
+            usual_hold: self.told.as_ref().and_then(|(hold, _)| hold.usual),
+            is_own: self.client() == Some(own),
+        }
+    }
+
+    fn remaining_at(&self, now: Timestamp) -> Duration {
+        match self.remaining {
+            Duration::MAX => Duration::MAX,
+            remaining => remaining.saturating_sub(now.since(self.seen_at)),
+        }
+    }
+
+    fn has(&self, mark: Mark) -> bool {
+        self.id.is_some_and(|id| id.has(mark))
+    }
+}
+
+/// Whether neither this library nor Redisson wrote `owner`. Redisson writes `<uuid>:<thread>`.
+fn is_foreign(owner: &str) -> bool {
+    let is_uuid = |text: &str| text.len() == 36 && uuid::Uuid::try_parse(text).is_ok();
+    let is_java = owner.split_once(':').is_some_and(|(client, thread)| {
+        is_uuid(client) && thread.starts_with(|first: char| first.is_ascii_digit())
+    });
+    !is_java && !is_owner(contender_of(owner))
+}
+
+/// How long a holder must have been silent.
+const SILENT_AFTER: Duration = Duration::from_secs(2);
+
+/// How long a holder's own word counts for more than its time in the store.
+const TOLD_LASTS: Duration = Duration::from_secs(15);
+
+/// Smaller differences may come from slow replies, or from etcd, which counts whole seconds.
+const JITTER: Duration = Duration::from_millis(1500);
+const LEAST_DELAY: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::util::owner_id::marked;
+
+    fn at(seconds: u64) -> Timestamp {
+        Timestamp::ZERO + Duration::from_secs(seconds)
+    }
+
+    fn owner(marks: &[Mark]) -> Arc<str> {
+        let plain = format!("web:1/{}", OwnerId::first()).into();
+        marks.iter().fold(plain, |owner: Arc<str>, mark| marked(&owner, *mark))
+    }
+
+    /// A holder that was seen with these seconds left, at these seconds.
+    fn seen(marks: &[Mark], looks: &[(u64, u64)]) -> Sighting {
+        let mut sighting = Sighting::new(owner(marks), Duration::from_secs(looks[0].1), at(0));
+        for (time, left) in looks {
+            sighting.see(Duration::from_secs(*left), at(*time));
+        }
+        sighting
+    }
+
+    #[test]
+    fn renewal_is_overdue_only_where_one_should_have_shown() {
+        use LockState::{Detached, Held, NotRenewed, Resting};
+        for (marks, looks, state) in [
+            (&[][..], &[(0, 10), (3, 7), (6, 8), (60, 7)][..], Held),
+            (&[], &[(0, 10), (6, 4)], NotRenewed),
+            (&[], &[(0, 10), (6, 4), (7, 10)], Held),
+            // etcd's shortest leases, in whole seconds.
+            (&[], &[(0, 3), (1, 1)], Held),
+            // The time that a detached lock had is cut to the lease.
+            (&[], &[(0, 300), (1, 10)], Held),
+            (&[Mark::MinHold], &[(0, 60), (45, 15)], Held),
+            (&[Mark::MinHold], &[(0, 12), (5, 10), (13, 2)], NotRenewed),
+            (&[Mark::Answers, Mark::Resting], &[(0, 60), (59, 1)], Resting),
+            (&[Mark::Answers, Mark::Detached], &[(0, 60), (59, 1)], Detached),
+        ] {
+            assert_eq!(seen(marks, looks).state(), state, "{marks:?} {looks:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_client_that_is_known_to_answer_has_to() {
+        let is_due = |marks| seen(marks, &[(0, 1800)]).due_to_answer(at(0)).is_some();
+        assert!(is_due(&[Mark::Answers]));
+        assert!(!is_due(&[]) && !is_due(&[Mark::Answers, Mark::Resting]));
+        let newcomer = Sighting::new(owner(&[Mark::Answers]), Duration::from_secs(9), at(1));
+        assert_eq!(newcomer.due_to_answer(at(0)), None);
+    }
+
+    #[test]
+    fn holder_is_silent_once_it_is_seen_after_two_missed_calls() {
+        let mut sighting = seen(&[Mark::Answers], &[(0, 1800)]);
+        sighting.note_missed(at(0));
+        sighting.see(Duration::from_secs(1797), at(3));
+        assert_eq!(sighting.state(), LockState::Held, "one message may be lost");
+
+        let mut sighting = seen(&[Mark::Answers], &[(0, 1800)]);
+        sighting.note_missed(at(0));
+        sighting.note_missed(at(1));
+        assert_eq!(sighting.state(), LockState::Held, "it may have released the lock");
+        sighting.see(Duration::from_secs(1798), at(2));
+        assert_eq!(sighting.state(), LockState::Silent);
+    }
+
+    #[test]
+    fn values_of_other_programs_are_told_from_locks() {
+        assert!(is_foreign("{\"user\":7}") && is_foreign("a:1"));
+        assert!(!is_foreign("8743c9c0-0795-4907-87fd-6c719a6b4586:17"));
+        assert!(!is_foreign("web:1/0123456789abcdef0123456789abcdef~2"));
+    }
+}
