@@ -86,6 +86,7 @@ mod fencing_several;
 #[cfg(target_os = "linux")]
 mod file;
 mod finishing;
+mod groups;
 mod handing_over;
 mod held;
 mod jobs;

@@ -58,6 +58,17 @@ pub(crate) enum Contended {
     Queued { holder: Arc<str>, remaining: Duration, ahead: usize },
 }
 
+impl Contended {
+    /// The same outcome as the answer to an acquire of `lock`.
+    pub(crate) fn into_acquired(self, lock: &Lock) -> Acquired {
+        match self {
+            Self::Granted => Acquired::Granted,
+            Self::Mine => Acquired::HeldBy(Arc::clone(&lock.owner)),
+            Self::Held { holder, .. } | Self::Queued { holder, .. } => Acquired::HeldBy(holder),
+        }
+    }
+}
+
 /// The answer to [`Channel::draw`](super::Channel::draw).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Drawn {

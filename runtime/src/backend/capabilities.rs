@@ -18,6 +18,9 @@ pub(crate) struct Capabilities {
     /// The driver's channel reports lost holds at once ([`replaced`](super::Events::replaced)), so
     /// the driver opens it with the first hold instead of the first renewal.
     pub(crate) watches_holds: bool,
+    /// Clients of the second release cannot join the first holder of a shared or limited lock before
+    /// it has renewed, so it does that soon.
+    pub(crate) groups_by_renewal: bool,
     pub(crate) holds_end: HoldsEnd,
     /// The store rounds shorter leases up to this one.
     pub(crate) shortest_lease: Duration,
@@ -59,6 +62,7 @@ impl Capabilities {
         ),
         has_queue: false,
         watches_holds: false,
+        groups_by_renewal: false,
         holds_end: HoldsEnd::WithLease,
         shortest_lease: Duration::ZERO,
     };

@@ -30,6 +30,9 @@
 //!   millisecond shorter than requested, which callers allow for. A store with coarser timing may
 //!   make them longer: it reports its [shortest lease](Capabilities::shortest_lease), and rounds shorter
 //!   requests up to it.
+//! * **Shared and limited locks are served in order too.** An owner joins the holders only if no
+//!   reachable contender is ahead of it; those ahead that fit are admitted first. When holders come or
+//!   go, the first contender that is left is told when its wait ends ([`Events::next_in_line`]).
 //! * **Events are hints.** Any event may be late, duplicated or lost: callers verify each against
 //!   the store, and also poll from time to time.
 //!
@@ -188,6 +191,22 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
     /// Returns one result per renewal, in order: a failure on one key does not affect the others.
     /// Fails only if no renewal got a reply.
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>>;
+
+    /// Renews `holder`, a place in a group. If it is held, admits queued contenders as a renewal
+    /// does, and then gives places to `others` (same key and limit, each for its own lease), in order,
+    /// while there is room, whatever the queue says. All in one step of the store.
+    ///
+    /// Returns the renewal's answer, and how many of the first `others` have a place, also if they had
+    /// it before. Override this if the store has shared locks.
+    #[cfg_attr(not(test), allow(dead_code))]
+    fn bring_along(
+        &self,
+        holder: &Renewal,
+        _others: &[Renewal],
+    ) -> BoxFuture<StoreResult<(Renewed, usize)>> {
+        let renewing = self.renew(std::slice::from_ref(holder));
+        Box::pin(async { Ok((renewing.await?.pop().unwrap_or(Renewed::Unanswered), 0)) })
+    }
 
     /// Ends this owner's hold if there is one, and its place in the queue. The lock goes to the next
     /// contender, who has it for `claim` unless it renews it in that time, or becomes free. The next

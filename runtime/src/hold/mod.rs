@@ -97,6 +97,9 @@ impl Hold {
         if !settings.min_hold().is_zero() {
             hold = hold.keep(settings.min_hold(), settings.lease(), now);
         }
+        if !lock.kind.is_exclusive() && core.capabilities.groups_by_renewal {
+            hold = hold.renewing_soon(now);
+        }
         if core.capabilities.holds_end == HoldsEnd::WithProcess {
             hold = hold.by_our_clock_alone();
         }

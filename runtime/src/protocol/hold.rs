@@ -163,6 +163,12 @@ impl HoldState {
         self
     }
 
+    /// Renews after a hundredth of the lease, if the hold lasts that long.
+    #[must_use]
+    pub(crate) fn renewing_soon(self, now: Timestamp) -> Self {
+        Self { renew_at: self.renew_at.min(now + Duration::from_nanos(self.lease / 100)), ..self }
+    }
+
     /// Lets the hold last for the whole of `max_hold`, without a margin for clock drift. For stores
     /// in which locks do not expire.
     #[must_use]

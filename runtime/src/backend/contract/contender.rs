@@ -17,7 +17,6 @@ pub(crate) struct Contender {
 
 impl Contender {
     /// The events so far.
-    #[cfg(feature = "redis")]
     pub(super) fn events(&self) -> Vec<Heard> {
         self.event_log.0.lock().unwrap().clone()
     }

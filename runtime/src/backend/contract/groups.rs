@@ -19,11 +19,11 @@ on_every_store! {
 }
 
 /// A lock whose owner allows at most `limit` holders, or any number if `limit` is zero.
-fn among(number: u32, limit: u32) -> Lock {
+pub(super) fn among(number: u32, limit: u32) -> Lock {
     lock("k", &format!("host:{number}/{number:032x}+{limit}"))
 }
 
-async fn is_in(channel: &dyn Channel, lock: &Lock) -> bool {
+pub(super) async fn is_in(channel: &dyn Channel, lock: &Lock) -> bool {
     channel.acquire(lock, LEASE).await.unwrap() == Acquired::Granted
 }
 

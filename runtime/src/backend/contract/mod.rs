@@ -29,6 +29,8 @@ pub(crate) use self::contender::{Contender, Heard};
 mod stores;
 
 mod admin;
+mod bring_along;
+mod crowds;
 mod fences;
 mod foreign;
 mod groups;

@@ -42,6 +42,12 @@ async fn random_requests_have_the_same_answers_on_every_store() {
     // Events for different keys may come from different nodes, so compare the order per key.
     let heard = |contender: &Contender| {
         let mut heard = contender.events();
+        for event in &mut heard {
+            // When a place ends depends on when each store got its requests.
+            if let Heard::NextInLine { claim, .. } = event {
+                *claim = Duration::ZERO;
+            }
+        }
         heard.sort_by_key(|event| match event {
             Heard::Granted { key, .. } | Heard::NextInLine { key, .. } => Some(key.clone()),
             Heard::Interrupted | Heard::Replaced { .. } => None,

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::group::Member;
 use super::message::{Message, News};
 use super::state::{State, Value, foreign, remaining};
 use crate::backend::{Holder, Lock, Occupancy, Replaced, StoreError, StoreResult, contender_of};
@@ -19,8 +18,7 @@ impl State {
         most: usize,
         now: Timestamp,
     ) -> StoreResult<Occupancy> {
-        let mut holders = self.holders(key, now)?;
-        holders.truncate(most);
+        let holders = self.holders(key, most, now)?;
         let mut waiting = Vec::new();
         for place in self.places_of(key) {
             if place.deadline > now {
@@ -48,7 +46,7 @@ impl State {
         let mut locks = Vec::new();
         for key in keys {
             // Skip values that are not locks of this library.
-            if let Ok(holders) = self.holders(&key, now)
+            if let Ok(holders) = self.holders(&key, usize::MAX, now)
                 && holders.iter().any(|holder| is_owner(contender_of(&holder.owner)))
             {
                 locks.push((key, holders));
@@ -70,7 +68,7 @@ impl State {
             None => return Ok(Replaced::Gone),
             Some((value, expires)) => (value, expires.unwrap_or(Timestamp::NEVER)),
         };
-        let mut group = match value {
+        let group = match value {
             Value::OtherType => return Err(no_text()),
             Value::Text(holder) => {
                 if expires == Timestamp::NEVER && !is_owner(contender_of(&holder)) {
@@ -87,7 +85,9 @@ impl State {
             }
             Value::Group(group) => group,
         };
-        if group.extend(&lock.owner, ends) {
+        if let Some(had) = group.end_of(&lock.owner) {
+            let mut group = self.take_out(&lock.key, group);
+            group.insert(&lock.owner, had.max(ends));
             self.keep_group(&lock.key, group, now);
             return Ok(Replaced::Done { remaining: Duration::MAX });
         }
@@ -95,9 +95,10 @@ impl State {
             self.hold(lock, ends, now);
             return Ok(Replaced::Done { remaining: remaining(expires, now) });
         };
-        let Some(member) = group.find(former) else { return Ok(Replaced::HeldBy(group.holder())) };
-        let left = member.ends;
-        *member = Member { owner: Arc::clone(&lock.owner), ends };
+        let Some(left) = group.end_of(former) else { return Ok(Replaced::HeldBy(group.holder())) };
+        let mut group = self.take_out(&lock.key, group);
+        group.remove(former);
+        group.insert(&lock.owner, ends);
         self.keep_group(&lock.key, group, now);
         Ok(Replaced::Done { remaining: remaining(left, now) })
     }
@@ -112,8 +113,8 @@ impl State {
         }
     }
 
-    /// The holders of `key`, sorted by remaining time, longest first.
-    fn holders(&mut self, key: &str, now: Timestamp) -> StoreResult<Vec<Holder>> {
+    /// The `most` holders of `key` that stay longest, in that order.
+    fn holders(&mut self, key: &str, most: usize, now: Timestamp) -> StoreResult<Vec<Holder>> {
         let (value, expires) = match self.value(key, now) {
             None => return Ok(Vec::new()),
             Some((value, expires)) => (value, expires.unwrap_or(Timestamp::NEVER)),
@@ -124,11 +125,9 @@ impl State {
         };
         match value {
             Value::Group(group) => {
-                let mut holders = Vec::new();
-                for member in &group.members {
-                    holders.push(holder(&member.owner, member.ends));
-                }
-                sort_by(&mut holders, |one, other| {
+                let latest = group.members().rev().take(most);
+                let mut holders: Vec<_> = latest.map(|(owner, ends)| holder(owner, ends)).collect();
+                holders.sort_by(|one, other| {
                     other.remaining.cmp(&one.remaining).then(one.owner.cmp(&other.owner))
                 });
                 Ok(holders)
@@ -138,7 +137,7 @@ impl State {
             {
                 Err(foreign("a string without TTL"))
             }
-            Value::Text(owner) => Ok(vec![holder(&owner, expires)]),
+            Value::Text(owner) => Ok(vec![holder(&owner, expires); most.min(1)]),
             Value::OtherType => Err(no_text()),
         }
     }

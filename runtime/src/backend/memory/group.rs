@@ -1,46 +1,30 @@
 //! Several owners that hold one lock together, each with its own lease.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
+use crate::options::LockKind;
 use crate::util::clock::Timestamp;
-use crate::util::instance::limit_of;
 
-/// The owners that hold a lock together. A stored group is never empty.
+/// The owners that hold a lock together. A stored group is never empty. No change reads all members.
 #[derive(Clone, Default)]
 pub(crate) struct Group {
-    pub(super) members: Vec<Member>,
-}
-
-#[derive(Clone)]
-pub(super) struct Member {
-    pub(super) owner: Arc<str>,
-    pub(super) ends: Timestamp,
-}
-
-/// The outcome of an attempt to join a group.
-pub(super) enum GroupEntry {
-    Granted,
-    /// The group is full, or another contender comes first. `holder` is the member whose lease ends
-    /// last; `remaining` is the time until the first lease ends.
-    Held {
-        holder: Arc<str>,
-        remaining: Duration,
-    },
-    /// The owner already holds the lock.
-    Mine,
+    /// When the lease of each member ends.
+    ends: BTreeMap<Arc<str>, Timestamp>,
+    by_end: BTreeSet<(Timestamp, Arc<str>)>,
+    /// How many members have each limit.
+    limits: BTreeMap<u32, usize>,
 }
 
 impl Group {
+    /// Every member and when its lease ends, the earliest first.
+    pub(crate) fn members(&self) -> impl DoubleEndedIterator<Item = (&Arc<str>, Timestamp)> {
+        self.by_end.iter().map(|(ends, owner)| (owner, *ends))
+    }
+
     /// The member whose lease ends last, and that time.
     pub(super) fn last(&self) -> Option<(&Arc<str>, Timestamp)> {
-        let mut last = self.members.first()?;
-        for member in &self.members {
-            if member.ends >= last.ends {
-                last = member;
-            }
-        }
-        Some((&last.owner, last.ends))
+        self.members().next_back()
     }
 
     /// The owner that replies name as the holder: the member whose lease ends last.
@@ -48,59 +32,60 @@ impl Group {
         self.last().map(|(owner, _)| Arc::clone(owner)).unwrap_or_default()
     }
 
-    /// Every member, and when its lease ends.
-    #[cfg(test)]
-    pub(crate) fn members(&self) -> impl Iterator<Item = (&Arc<str>, Timestamp)> {
-        self.members.iter().map(|member| (&member.owner, member.ends))
+    pub(super) fn first_end(&self) -> Timestamp {
+        self.members().next().map_or(Timestamp::NEVER, |(_, ends)| ends)
     }
 
-    #[cfg(test)]
-    pub(super) fn set_clock_back(&mut self, by: Duration) {
-        self.members.iter_mut().for_each(|member| member.ends = member.ends + by);
+    /// When the lease of `owner` ends, if it is a member.
+    pub(super) fn end_of(&self, owner: &str) -> Option<Timestamp> {
+        self.ends.get(owner).copied()
     }
 
-    /// Extends the lease of `owner` to at least `ends`. Returns false if it is not a member.
-    pub(super) fn extend(&mut self, owner: &str, ends: Timestamp) -> bool {
-        let Some(member) = self.find(owner) else { return false };
-        member.ends = member.ends.max(ends);
-        true
+    pub(super) fn is_empty(&self) -> bool {
+        self.ends.is_empty()
+    }
+
+    /// Whether an owner of this kind can join without exceeding its own limit or that of any member.
+    pub(super) fn has_room_for(&self, kind: LockKind) -> bool {
+        let is_below = |limit: u32| self.ends.len() < limit as usize;
+        let lowest = self.limits.keys().next();
+        kind.limit().is_some_and(|limit| limit == 0 || is_below(limit))
+            && lowest.is_none_or(|lowest| is_below(*lowest))
+    }
+
+    /// Adds a member, or moves the end of its lease.
+    pub(super) fn insert(&mut self, owner: &Arc<str>, ends: Timestamp) {
+        if let Some(former) = self.ends.insert(Arc::clone(owner), ends) {
+            self.by_end.remove(&(former, Arc::clone(owner)));
+        } else if let LockKind::Limited(limit) = LockKind::of(owner) {
+            *self.limits.entry(limit).or_default() += 1;
+        }
+        self.by_end.insert((ends, Arc::clone(owner)));
+    }
+
+    /// Removes a member. Returns when its lease would have ended.
+    pub(super) fn remove(&mut self, owner: &str) -> Option<Timestamp> {
+        let (owner, ends) = self.ends.remove_entry(owner)?;
+        if let LockKind::Limited(limit) = LockKind::of(&owner)
+            && let Some(count @ 2..) = self.limits.remove(&limit)
+        {
+            self.limits.insert(limit, count - 1);
+        }
+        self.by_end.remove(&(ends, owner));
+        Some(ends)
     }
 
     /// Removes the members whose leases have expired.
     pub(super) fn end_places(&mut self, now: Timestamp) {
-        self.members.retain(|member| member.ends > now);
-    }
-
-    pub(super) fn first_end(&self) -> Timestamp {
-        let mut first = Timestamp::NEVER;
-        for member in &self.members {
-            first = first.min(member.ends);
+        while let Some((_, owner)) = self.by_end.first().filter(|(ends, _)| *ends <= now) {
+            self.remove(&Arc::clone(owner));
         }
-        first
     }
 
-    pub(super) fn find(&mut self, owner: &str) -> Option<&mut Member> {
-        self.members.iter_mut().find(|member| *member.owner == *owner)
+    #[cfg(test)]
+    pub(super) fn set_clock_back(&mut self, by: std::time::Duration) {
+        for (owner, ends) in self.ends.clone() {
+            self.insert(&owner, ends + by);
+        }
     }
-
-    pub(super) fn remove(&mut self, owner: &str) -> bool {
-        let place = self.members.iter().position(|member| *member.owner == *owner);
-        place.map(|place| self.members.remove(place)).is_some()
-    }
-
-    /// Whether `owner` can join without exceeding its own limit or that of any member.
-    pub(super) fn has_room_for(&self, owner: &str) -> bool {
-        let has_room = |owner| match limit_of(owner) {
-            None | Some(0) => true,
-            Some(limit) => self.members.len() < limit as usize,
-        };
-        has_room(owner) && self.members.iter().all(|member| has_room(&member.owner))
-    }
-}
-
-/// The outcome of leaving a group.
-pub(super) struct GroupLeft {
-    pub(super) was_in: bool,
-    /// Whether the group is now empty.
-    pub(super) is_last: bool,
 }

@@ -274,6 +274,15 @@ impl Channel for MemoryChannel {
         })
     }
 
+    fn bring_along(
+        &self,
+        holder: &Renewal,
+        others: &[Renewal],
+    ) -> BoxFuture<StoreResult<(Renewed, usize)>> {
+        let (holder, others, claim) = (holder.clone(), others.to_vec(), self.claim);
+        self.request(move |state, now| Ok(state.bring_along(&holder, &others, claim, now)))
+    }
+
     fn release(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
         let lock = lock.clone();
         self.request(move |state, now| Ok(state.release(&lock, claim, now)))

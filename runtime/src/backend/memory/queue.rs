@@ -105,19 +105,6 @@ impl State {
         }
     }
 
-    /// Whether a reachable contender is queued ahead of the owner of `lock`.
-    pub(super) fn is_behind_others(&self, lock: &Lock, now: Timestamp) -> bool {
-        for place in self.places_of(&lock.key) {
-            if place.owner == lock.owner {
-                return false;
-            }
-            if place.deadline > now && self.is_reachable(place) {
-                return true;
-            }
-        }
-        false
-    }
-
     /// Takes or refreshes a place in the queue. Returns the number of contenders ahead of it.
     pub(super) fn take_place(
         &mut self,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use foldhash::fast::RandomState;
 use uuid::Uuid;
 
-use super::group::{Group, GroupEntry, GroupLeft};
+use super::group::Group;
 use super::message::Message;
 use super::place::{Place, forget_ended};
 use crate::backend::{
@@ -44,8 +44,8 @@ pub(super) struct Entry {
 
 #[derive(Clone)]
 pub(crate) enum Value {
-    /// Several owners.
-    Group(Group),
+    /// Several owners. In an `Arc`, so that reading the value copies no members.
+    Group(Arc<Group>),
     OtherType,
     Text(Arc<str>),
 }
@@ -75,7 +75,7 @@ impl State {
         for entry in self.values.values_mut() {
             entry.expires = entry.expires.map(|expires| expires + by);
             if let Value::Group(group) = &mut entry.value {
-                group.set_clock_back(by);
+                Arc::make_mut(group).set_clock_back(by);
             }
         }
     }
@@ -101,8 +101,10 @@ impl State {
             self.values.remove(key);
             return None;
         }
-        if let Value::Group(group) = &mut entry.value {
-            group.end_places(now);
+        if let Value::Group(group) = &mut entry.value
+            && group.first_end() <= now
+        {
+            Arc::make_mut(group).end_places(now);
         }
         Some((entry.value.clone(), entry.expires))
     }
@@ -131,11 +133,7 @@ impl State {
         now: Timestamp,
     ) -> StoreResult<Acquired> {
         if !lock.kind.is_exclusive() {
-            return Ok(match self.enter(lock, (lease, claim), now)? {
-                GroupEntry::Granted => Acquired::Granted,
-                GroupEntry::Held { holder, .. } => Acquired::HeldBy(holder),
-                GroupEntry::Mine => Acquired::HeldBy(Arc::clone(&lock.owner)),
-            });
+            return self.enter(lock, (lease, claim), now);
         }
         match self.value(&lock.key, now) {
             None => {
@@ -157,13 +155,12 @@ impl State {
         now: Timestamp,
     ) -> StoreResult<Contended> {
         if !lock.kind.is_exclusive() {
-            return Ok(match self.enter(lock, (lease, claim), now)? {
-                GroupEntry::Granted => Contended::Granted,
-                GroupEntry::Mine => Contended::Mine,
-                GroupEntry::Held { holder, remaining } => {
+            return Ok(match self.enter_from_queue(lock, (lease, claim), now)? {
+                Contended::Held { holder, remaining } => {
                     let ahead = self.take_place(lock, now + keep, listener, now);
                     Contended::Queued { holder, remaining, ahead }
                 }
+                is_in => is_in,
             });
         }
         let (holder, expires) = match self.value(&lock.key, now) {
@@ -224,7 +221,7 @@ impl State {
     /// If this request also admits queued contenders to a group, they must confirm within `claim`.
     pub(crate) fn renew(&mut self, renewal: &Renewal, claim: Duration, now: Timestamp) -> Renewed {
         if !renewal.lock.kind.is_exclusive() {
-            return self.renew_place(renewal, claim, now);
+            return self.bring_along(renewal, &[], claim, now).0;
         }
         match self.value(&renewal.lock.key, now) {
             None => Renewed::Gone,
@@ -249,30 +246,27 @@ impl State {
                 }
                 Released::Gone
             }
-            Some((Value::Group(group), _)) => {
-                let GroupLeft { was_in, is_last } = self.leave_group(lock, group, claim, now);
-                let released =
-                    if is_last { self.hand_on(&lock.key, claim, now) } else { Released::Freed };
-                if was_in { released } else { Released::Taken }
+            Some((Value::Text(holder), _)) if holder == lock.owner => {
+                self.hand_on(&lock.key, claim, now)
             }
-            Some((value, expires)) => match refused(&value, expires, lock) {
-                Some(refusal) => refusal,
-                None => self.hand_on(&lock.key, claim, now),
-            },
+            Some(stored) => self
+                .leave(lock, stored, claim, now)
+                .unwrap_or_else(|(value, expires)| refusal(&value, expires)),
         }
     }
 
     pub(crate) fn free(&mut self, lock: &Lock, now: Timestamp) -> Freed {
         self.forget_place(lock);
-        let refusal = match self.value(&lock.key, now) {
-            None => Some(Released::Gone),
-            Some((value, expires)) => refused(&value, expires, lock),
+        let released = match self.value(&lock.key, now) {
+            None => Released::Gone,
+            Some((Value::Text(holder), _)) if holder == lock.owner => {
+                self.remove(&lock.key);
+                Released::Freed
+            }
+            Some((value, expires)) => refusal(&value, expires),
         };
-        if let Some(released) = refusal {
-            return Freed { released, is_awaited: false };
-        }
-        self.remove(&lock.key);
-        Freed { released: Released::Freed, is_awaited: self.queues.contains_key(&*lock.key) }
+        let is_awaited = released == Released::Freed && self.queues.contains_key(&*lock.key);
+        Freed { released, is_awaited }
     }
 
     pub(crate) fn inspect(&mut self, key: &str, now: Timestamp) -> StoreResult<Option<Holder>> {
@@ -296,7 +290,7 @@ impl State {
     /// Stores `group` under `key` until the last lease of its members ends.
     pub(super) fn keep_group(&mut self, key: &Arc<str>, group: Group, now: Timestamp) {
         let expires = group.last().map(|(_, ends)| ends);
-        self.insert(key, Value::Group(group), expires, now);
+        self.insert(key, Value::Group(Arc::new(group)), expires, now);
     }
 
     pub(super) fn hold(&mut self, lock: &Lock, expires: Timestamp, now: Timestamp) {
@@ -326,13 +320,12 @@ impl State {
     }
 }
 
-/// The reply to a release of `lock` if `value` does not belong to its owner; otherwise `None`.
-fn refused(value: &Value, expires: Option<Timestamp>, lock: &Lock) -> Option<Released> {
+/// The reply to a release that finds `value`, which does not belong to its owner.
+fn refusal(value: &Value, expires: Option<Timestamp>) -> Released {
     match (value, expires) {
-        (Value::Text(holder), _) if *holder == lock.owner => None,
-        (Value::Text(_), Some(_)) | (Value::Group(_), _) => Some(Released::Taken),
-        (Value::Text(holder), None) if is_owner(contender_of(holder)) => Some(Released::Taken),
-        (Value::Text(_), None) | (Value::OtherType, _) => Some(Released::Foreign),
+        (Value::Text(_), Some(_)) | (Value::Group(_), _) => Released::Taken,
+        (Value::Text(holder), None) if is_owner(contender_of(holder)) => Released::Taken,
+        (Value::Text(_), None) | (Value::OtherType, _) => Released::Foreign,
     }
 }
 

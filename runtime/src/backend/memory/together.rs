@@ -1,118 +1,268 @@
 //! Joining, renewing and leaving a group of owners that hold a lock together.
+//!
+//! As in Redis, a lone holder stands under the key itself. It becomes a group when a second owner
+//! comes, or when it renews.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::group::{Group, GroupEntry, GroupLeft, Member};
+use super::group::Group;
 use super::message::News;
-use super::place::forget_ended;
-use super::state::{State, Value, foreign, remaining};
-use crate::backend::{Lock, Renewal, Renewed, StoreResult, contender_of};
+use super::state::{State, Value, foreign};
+use crate::backend::{
+    Acquired, Contended, Lock, Released, Renewal, Renewed, StoreResult, contender_of,
+};
+use crate::options::LockKind;
 use crate::util::clock::Timestamp;
-use crate::util::instance::{is_owner, limit_of};
+use crate::util::instance::is_owner;
+
+/// A group that a request has taken out of the store, to change it and [put it back](State::keep_group).
+struct OpenGroup<'a> {
+    key: &'a Arc<str>,
+    members: Group,
+    /// The time in which a contender that is admitted must confirm its grant.
+    claim: Duration,
+    now: Timestamp,
+    /// Whether members have come or gone, so that the next contender's wait may end sooner than it
+    /// was told.
+    has_news: bool,
+}
 
 impl State {
-    /// Tries to add the owner of `lock` to the group that holds its key.
+    /// Tries to add the owner of `lock` to the holders of its key.
     pub(super) fn enter(
         &mut self,
         lock: &Lock,
         (lease, claim): (Duration, Duration),
         now: Timestamp,
-    ) -> StoreResult<GroupEntry> {
-        let mut group = match self.value(&lock.key, now) {
-            None => Group::default(),
-            Some((Value::Group(group), _)) => group,
-            Some((Value::Text(holder), _)) if holder == lock.owner => {
-                self.forget_place(lock);
-                return Ok(GroupEntry::Mine);
+    ) -> StoreResult<Acquired> {
+        let entry = match self.value(&lock.key, now) {
+            // A free lock is taken whatever the queue says.
+            None => {
+                self.hold(lock, now + lease, now);
+                Contended::Granted
             }
-            Some((Value::Text(holder), Some(expires))) => {
-                return Ok(GroupEntry::Held { holder, remaining: expires.since(now) });
-            }
-            Some((Value::Text(holder), None)) if is_owner(contender_of(&holder)) => {
-                return Ok(GroupEntry::Held { holder, remaining: Duration::MAX });
-            }
-            Some((Value::Text(_), None)) => return Err(foreign("a string without TTL")),
-            Some((Value::OtherType, _)) => return Err(foreign("a value that is no string")),
+            Some((Value::Text(holder), _)) if holder == lock.owner => Contended::Mine,
+            Some(stored) => match self.open(&lock.key, stored, claim, now) {
+                Ok(mut group) => {
+                    let entry = self.join(&mut group, lock, lease, None);
+                    self.keep_group(&lock.key, group.members, now);
+                    entry
+                }
+                Err(stored) => kept_out_by(stored, now)?,
+            },
         };
-        if group.find(&lock.owner).is_some() {
-            self.forget_place(lock);
-            return Ok(GroupEntry::Mine);
-        }
-        // A free lock is taken whatever the queue says.
-        let is_free = group.members.is_empty();
-        if !is_free && (!group.has_room_for(&lock.owner) || self.is_behind_others(lock, now)) {
-            let holder = group.holder();
-            return Ok(GroupEntry::Held { holder, remaining: remaining(group.first_end(), now) });
-        }
-        group.members.push(Member { owner: Arc::clone(&lock.owner), ends: now + lease });
-        self.forget_place(lock);
-        self.admit(&lock.key, group, claim, now);
-        Ok(GroupEntry::Granted)
+        Ok(entry.into_acquired(lock))
     }
 
-    /// Renews the lease of a member of a group.
-    pub(super) fn renew_place(
-        &mut self,
-        renewal: &Renewal,
-        claim: Duration,
-        now: Timestamp,
-    ) -> Renewed {
-        let lock = &renewal.lock;
-        let mut group = match self.value(&lock.key, now) {
-            None => return Renewed::Gone,
-            Some((Value::Group(group), _)) => group,
-            // A release granted the lock to this owner alone. Turn it into a group, so that queued
-            // contenders can join.
-            Some((Value::Text(holder), expires)) if holder == lock.owner => {
-                let ends = expires.unwrap_or(now);
-                Group { members: vec![Member { owner: holder, ends }] }
-            }
-            Some((Value::Text(_), _)) => return Renewed::Taken,
-            Some((Value::OtherType, _)) => return Renewed::Foreign,
-        };
-        let Some(member) = group.find(&lock.owner) else { return Renewed::Taken };
-        let answer = renewal.apply(&mut member.ends, now);
-        self.admit(&lock.key, group, claim, now);
-        answer
-    }
-
-    /// Removes the owner from the group, if it is a member, and admits queued contenders. If the
-    /// group is now empty, the caller must [hand the lock on](State::hand_on).
-    pub(super) fn leave_group(
+    /// As [`enter`](Self::enter), for an owner that may have a place in the queue. If it comes in, it
+    /// gives that up, and those behind it follow. Otherwise the answer is [`Contended::Held`].
+    pub(super) fn enter_from_queue(
         &mut self,
         lock: &Lock,
-        mut group: Group,
-        claim: Duration,
+        (lease, claim): (Duration, Duration),
         now: Timestamp,
-    ) -> GroupLeft {
-        let was_in = group.remove(&lock.owner);
-        let is_last = group.members.is_empty();
-        if !is_last {
-            self.admit(&lock.key, group, claim, now);
+    ) -> StoreResult<Contended> {
+        let (mut group, entry) = match self.value(&lock.key, now) {
+            None => {
+                self.forget_place(lock);
+                if self.places_of(&lock.key).is_empty() {
+                    self.hold(lock, now + lease, now);
+                    return Ok(Contended::Granted);
+                }
+                let members = around(&lock.owner, now + lease);
+                (OpenGroup::new(&lock.key, members, claim, now), Contended::Granted)
+            }
+            Some((Value::Text(holder), _)) if holder == lock.owner => {
+                self.forget_place(lock);
+                return Ok(Contended::Mine);
+            }
+            Some(stored) => match self.open(&lock.key, stored, claim, now) {
+                Ok(group) if group.members.end_of(&lock.owner).is_some() => {
+                    (group, Contended::Mine)
+                }
+                Ok(mut group) => {
+                    let entry = self.join(&mut group, lock, lease, Some(&lock.owner));
+                    (group, entry)
+                }
+                Err(stored) => return kept_out_by(stored, now),
+            },
+        };
+        if !matches!(entry, Contended::Held { .. }) {
+            self.forget_place(lock);
         }
-        GroupLeft { was_in, is_last }
+        if matches!(entry, Contended::Granted) {
+            group.has_news = true;
+            self.admit(&mut group, None);
+        }
+        self.keep_group(&lock.key, group.members, now);
+        Ok(entry)
     }
 
-    /// Admits contenders from the head of the queue while there is room, then stores the group.
-    /// Unreachable contenders are skipped and keep their places.
-    fn admit(&mut self, key: &Arc<str>, mut group: Group, claim: Duration, now: Timestamp) {
+    /// Renews the lease of a member. See [`Channel::bring_along`](crate::backend::Channel::bring_along)
+    /// for `others`.
+    pub(crate) fn bring_along(
+        &mut self,
+        holder: &Renewal,
+        others: &[Renewal],
+        claim: Duration,
+        now: Timestamp,
+    ) -> (Renewed, usize) {
+        let Lock { key, owner, .. } = &holder.lock;
+        let (members, mut ends) = match self.value(key, now) {
+            None => return (Renewed::Gone, 0),
+            Some((Value::Group(group), _)) => match group.end_of(owner) {
+                Some(ends) => (self.take_out(key, group), ends),
+                None => return (Renewed::Taken, 0),
+            },
+            Some((Value::Text(lone), expires)) if lone == *owner => {
+                (Group::default(), expires.unwrap_or(now))
+            }
+            Some((Value::Text(_), _)) => return (Renewed::Taken, 0),
+            Some((Value::OtherType, _)) => return (Renewed::Foreign, 0),
+        };
+        let renewed = holder.apply(&mut ends, now);
+        let mut group = OpenGroup::new(key, members, claim, now);
+        group.members.insert(owner, ends);
+        self.admit(&mut group, None);
+        let mut brought = 0;
+        for Renewal { lock, lease, .. } in others {
+            let former = group.members.end_of(&lock.owner);
+            if former.is_none() && !group.members.has_room_for(lock.kind) {
+                break;
+            }
+            group.members.insert(&lock.owner, former.unwrap_or(now).max(now + *lease));
+            brought += 1;
+        }
+        self.keep_group(key, group.members, now);
+        (renewed, brought)
+    }
+
+    /// Removes the owner from the holders, if it is among them, and admits queued contenders. Gives
+    /// `stored` back if the lock is neither shared nor limited.
+    pub(super) fn leave(
+        &mut self,
+        lock: &Lock,
+        stored: Stored,
+        claim: Duration,
+        now: Timestamp,
+    ) -> Result<Released, Stored> {
+        let mut group = self.open(&lock.key, stored, claim, now)?;
+        let was_in = group.members.remove(&lock.owner).is_some();
+        if group.members.is_empty() {
+            return Ok(self.hand_on(&lock.key, claim, now));
+        }
+        group.has_news = true;
+        self.admit(&mut group, None);
+        self.keep_group(&lock.key, group.members, now);
+        Ok(if was_in { Released::Freed } else { Released::Taken })
+    }
+
+    /// Takes a stored group out of the store, so that it can be changed without a copy.
+    pub(super) fn take_out(&mut self, key: &str, group: Arc<Group>) -> Group {
+        self.remove(key);
+        Arc::unwrap_or_clone(group)
+    }
+
+    /// Takes out the group of `key`, or makes one of its lone holder. Gives back any other value.
+    fn open<'a>(
+        &mut self,
+        key: &'a Arc<str>,
+        stored: Stored,
+        claim: Duration,
+        now: Timestamp,
+    ) -> Result<OpenGroup<'a>, Stored> {
+        let members = match stored {
+            (Value::Group(group), _) => self.take_out(key, group),
+            (Value::Text(lone), Some(ends)) if !LockKind::of(&lone).is_exclusive() => {
+                around(&lone, ends)
+            }
+            other => return Err(other),
+        };
+        Ok(OpenGroup::new(key, members, claim, now))
+    }
+
+    /// Adds the owner of `lock` if there is room left by the contenders ahead of the place `own`.
+    /// Otherwise names the member whose lease ends last, and the time until the first lease ends.
+    fn join(
+        &mut self,
+        group: &mut OpenGroup<'_>,
+        lock: &Lock,
+        lease: Duration,
+        own: Option<&str>,
+    ) -> Contended {
+        let is_clear = self.admit(group, own);
+        let OpenGroup { members, now, .. } = group;
+        if members.end_of(&lock.owner).is_some() {
+            Contended::Mine
+        } else if is_clear && members.has_room_for(lock.kind) {
+            members.insert(&lock.owner, *now + lease);
+            Contended::Granted
+        } else {
+            let remaining = members.first_end().since(*now);
+            Contended::Held { holder: members.holder(), remaining }
+        }
+    }
+
+    /// Admits contenders from the head of the queue while there is room, but stops at the place `own`.
+    /// Unreachable contenders are skipped and keep their places. Returns whether nobody who can be
+    /// reached is left ahead of `own`.
+    fn admit(&mut self, group: &mut OpenGroup<'_>, own: Option<&str>) -> bool {
+        let OpenGroup { key, members, claim, now, has_news } = group;
         let mut places = self.take_queue(key);
-        forget_ended(&mut places, now);
-        let mut waiting = Vec::new();
-        let mut is_open = true;
-        for place in places {
-            if !is_open || !self.is_reachable(&place) {
-                waiting.push(place);
-            } else if limit_of(&place.owner).is_some() && group.has_room_for(&place.owner) {
-                self.tell(key, &place, News::Granted);
-                group.members.push(Member { owner: place.owner, ends: now + claim });
+        let (mut at, mut is_clear) = (0, true);
+        while let Some(place) = places.get(at).filter(|place| Some(&*place.owner) != own) {
+            let kind = LockKind::of(&place.owner);
+            if place.deadline <= *now {
+                places.remove(at);
+            } else if !self.is_reachable(place) {
+                at += 1;
+            } else if members.has_room_for(kind) {
+                self.tell(key, place, News::Granted);
+                let ends = members.end_of(&place.owner).unwrap_or(*now + *claim);
+                members.insert(&places.remove(at).owner, ends);
+                *has_news = true;
             } else {
-                is_open = false;
-                waiting.push(place);
+                if *has_news {
+                    // An exclusive contender waits for all members, any other for one.
+                    let last = members.last().filter(|_| kind.is_exclusive());
+                    let ends = last.map_or_else(|| members.first_end(), |(_, ends)| ends);
+                    self.tell(key, place, News::NextInLine { claim: ends.since(*now) });
+                }
+                is_clear = false;
+                break;
             }
         }
-        self.put_queue(key, waiting);
-        self.keep_group(key, group, now);
+        self.put_queue(key, places);
+        is_clear
+    }
+}
+
+/// A value, and when it expires.
+type Stored = (Value, Option<Timestamp>);
+
+impl<'a> OpenGroup<'a> {
+    fn new(key: &'a Arc<str>, members: Group, claim: Duration, now: Timestamp) -> Self {
+        Self { key, members, claim, now, has_news: false }
+    }
+}
+
+fn around(lone: &Arc<str>, ends: Timestamp) -> Group {
+    let mut group = Group::default();
+    group.insert(lone, ends);
+    group
+}
+
+/// The outcome for an owner that finds a value which it cannot join.
+fn kept_out_by(stored: Stored, now: Timestamp) -> StoreResult<Contended> {
+    match stored {
+        (Value::Text(holder), Some(expires)) => {
+            Ok(Contended::Held { holder, remaining: expires.since(now) })
+        }
+        (Value::Text(holder), None) if is_owner(contender_of(&holder)) => {
+            Ok(Contended::Held { holder, remaining: Duration::MAX })
+        }
+        (Value::Text(_), None) => Err(foreign("a string without TTL")),
+        _ => Err(foreign("a value that is no string")),
     }
 }

@@ -81,16 +81,8 @@ impl Channel for PostgresChannel {
 
     fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
         if !lock.kind.is_exclusive() {
-            let (entering, owner) = (self.enter(lock, lease, None), Arc::clone(&lock.owner));
-            return Box::pin(async move {
-                Ok(match entering.await? {
-                    Contended::Granted => Acquired::Granted,
-                    Contended::Mine => Acquired::HeldBy(owner),
-                    Contended::Held { holder, .. } | Contended::Queued { holder, .. } => {
-                        Acquired::HeldBy(holder)
-                    }
-                })
-            });
+            let (entering, lock) = (self.enter(lock, lease, None), lock.clone());
+            return Box::pin(async move { Ok(entering.await?.into_acquired(&lock)) });
         }
         self.connection.request(Call::of("acquire", lock).number(millis(lease)), |answer| {
             Some(match answer.first()?.get(0) {
@@ -144,6 +136,19 @@ impl Channel for PostgresChannel {
                 answers[at] = answer?;
             }
             Ok(answers)
+        })
+    }
+
+    fn bring_along(
+        &self,
+        holder: &Renewal,
+        others: &[Renewal],
+    ) -> BoxFuture<StoreResult<(Renewed, usize)>> {
+        let call = Call::of("bring_along", &holder.lock).number(renewal_millis(holder));
+        let call = call.number(self.claim()).owners(others.iter().map(|it| &*it.lock.owner));
+        let call = call.numbers(others.iter().map(|it| millis(it.lease)));
+        self.connection.request(call, |answer| {
+            Some((renewed(number(answer, 0)?), number(answer, 1)?.try_into().ok()?))
         })
     }
 

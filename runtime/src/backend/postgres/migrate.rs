@@ -52,17 +52,18 @@ pub(super) fn statements() -> String {
     format!("{turn}\n{guard}\n{}\nCOMMIT;", FILES.concat())
 }
 
-const FILES: [&str; 6] = [
+const FILES: [&str; 7] = [
     include_str!("sql/1_tables.sql"),
     include_str!("sql/2_helpers.sql"),
     include_str!("sql/3_lock.sql"),
+    include_str!("sql/4_group_helpers.sql"),
     include_str!("sql/4_groups.sql"),
     include_str!("sql/5_admin.sql"),
     include_str!("sql/6_rights.sql"),
 ];
 
 /// The result of `distlock.version()` once all `FILES` have run.
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 
 /// The SQLSTATE with which the migration stops at a schema of a later version.
 const IS_NEWER: &str = "LK001";
@@ -76,6 +77,6 @@ mod tests {
 
     #[test]
     fn the_last_file_tells_the_version() {
-        assert!(FILES[5].contains(&format!("AS $$ SELECT {VERSION}; $$")));
+        assert!(FILES[6].contains(&format!("AS $$ SELECT {VERSION}; $$")));
     }
 }

@@ -8,10 +8,12 @@ use redis::Value;
 use tokio::time::{Instant, timeout_at};
 
 use super::batch::acquire::{Acquire, Taken};
+use super::batch::group::{self, GroupBatches};
 use super::batch::release::{self, Release};
 use super::batch::{Batcher, SENT_WITHIN, renew};
 use super::command::admin_reply;
 use super::command::fence::{CounterReply, FenceKey};
+use super::command::group::Claim;
 use super::command::messages;
 use super::command::reply;
 use super::command::request::{AcquireMode, Request};
@@ -35,6 +37,7 @@ pub(crate) struct RedisChannel {
     subscription: Subscription,
     acquires: Arc<Batcher<Acquire>>,
     releases: Arc<Batcher<Release>>,
+    groups: Arc<GroupBatches>,
 }
 
 /// Whether a channel receives grant notifications.
@@ -68,6 +71,7 @@ impl RedisChannel {
             },
             acquires: Arc::default(),
             releases: Arc::default(),
+            groups: Arc::default(),
         };
         #[cfg(feature = "sentinel")]
         if let Some(master) = &server.master {
@@ -79,6 +83,36 @@ impl RedisChannel {
 
     pub(crate) fn connection(&self) -> &Arc<Connection> {
         &self.connection
+    }
+
+    /// Tries to acquire a shared or limited lock.
+    fn enter(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
+        let (groups, connection) = (Arc::clone(&self.groups), Arc::clone(&self.connection));
+        let lock = lock.clone();
+        Box::pin(async move {
+            let began = Instant::now();
+            if let Some(acquired) = groups.enter(&connection, &lock, lease).await? {
+                return Ok(acquired);
+            }
+            let request = Request::enter(&lock, lease, connection.server.claim());
+            let reply = Box::pin(group::send_again(&connection, request, began)).await?;
+            reply::entered(reply, &lock, connection.address())
+        })
+    }
+
+    /// Releases a shared or limited lock.
+    fn leave(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
+        let (groups, connection) = (Arc::clone(&self.groups), Arc::clone(&self.connection));
+        let lock = lock.clone();
+        Box::pin(async move {
+            let began = Instant::now();
+            if let Some(released) = groups.leave(&connection, &lock, claim).await? {
+                return Ok(released);
+            }
+            let request = Request::leave(&lock, Claim { claim, ..connection.server.claim() });
+            let reply = Box::pin(group::send_again(&connection, request, began)).await?;
+            reply::left(&reply, connection.address())
+        })
     }
 
     /// With sentinels, records the release so that it can be repeated after a failover. `released`
@@ -120,12 +154,7 @@ impl Channel for RedisChannel {
 
     fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
         if !lock.kind.is_exclusive() {
-            let request = Request::enter(lock, lease, None, self.connection.server.claim());
-            let (connection, lock) = (Arc::clone(&self.connection), lock.clone());
-            return Box::pin(async move {
-                let reply = connection.send(&request, SendMode::Plain).await?;
-                reply::entered(reply, &lock, connection.address())
-            });
+            return self.enter(lock, lease);
         }
         let mode = self.connection.server.acquire_mode();
         let acquire = Acquire { lock: lock.clone(), lease, mode, fenced: false };
@@ -148,11 +177,10 @@ impl Channel for RedisChannel {
             Subscription::NotListening => return Box::pin(async { Err(not_listening()) }),
             Subscription::Subscribed(name) => name,
         };
-        let request = if !lock.kind.is_exclusive() {
-            let claim = self.connection.server.claim();
-            Request::enter(lock, lease, Some((keep, name)), claim)
-        } else {
+        let request = if lock.kind.is_exclusive() {
             Request::contend(lock, lease, keep, name)
+        } else {
+            Request::contend_in_group(lock, lease, (keep, name), self.connection.server.claim())
         };
         self.connection.request(request, reply::contended)
     }
@@ -193,7 +221,19 @@ impl Channel for RedisChannel {
         renew::send(&self.connection, batch)
     }
 
+    fn bring_along(
+        &self,
+        holder: &Renewal,
+        others: &[Renewal],
+    ) -> BoxFuture<StoreResult<(Renewed, usize)>> {
+        let request = Request::bring_along(holder, others, self.connection.server.claim());
+        self.connection.request(request, |reply, address| reply::brought(&reply, address))
+    }
+
     fn release(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
+        if !lock.kind.is_exclusive() {
+            return self.remembered(lock, claim, self.leave(lock, claim), |released| released);
+        }
         let release = Release { lock: lock.clone(), claim };
         let releasing =
             self.releases.send(&self.connection, release, |freed, _| Ok(freed.released));

@@ -18,7 +18,7 @@ pub enum LockFormat {
 impl LockFormat {
     pub(super) fn capabilities(self) -> Capabilities {
         match self {
-            Self::Distlock => Capabilities::FULL,
+            Self::Distlock => Capabilities { groups_by_renewal: true, ..Capabilities::FULL },
             Self::Redisson => Capabilities {
                 shared: Err(
                     "a lock that is shared with Redisson has one holder at a time: for others use a client without \

@@ -176,6 +176,14 @@ impl Channel for LeaveFreeChannel {
         self.store.renew(batch)
     }
 
+    fn bring_along(
+        &self,
+        holder: &Renewal,
+        others: &[Renewal],
+    ) -> BoxFuture<StoreResult<(Renewed, usize)>> {
+        self.store.bring_along(holder, others)
+    }
+
     fn release(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
         self.free(lock, claim, &|claim| self.store.release(lock, claim))
     }

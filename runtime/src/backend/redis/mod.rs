@@ -23,6 +23,7 @@ mod channel;
 #[cfg(feature = "cluster")]
 mod cluster;
 mod command;
+mod company;
 mod config;
 mod connection;
 mod credentials;

@@ -4,7 +4,9 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use super::command::request::{AcquireMode, Claim};
+use super::command::group::Claim;
+use super::command::request::AcquireMode;
+use super::company::Company;
 use super::config::RedisConfig;
 use super::connection::dial::Dialer;
 use super::connection::greeting::Greeting;
@@ -22,6 +24,7 @@ pub(crate) struct Server {
     /// Whether a router follows this server's redirects. It may then be a replica, which redirects
     /// every request to its primary.
     pub(crate) is_routed: bool,
+    pub(super) company: Company,
     /// The name and version from the latest `HELLO` reply. A failover may change them.
     version: Mutex<String>,
     /// Whether the server is known to be older than Redis 7. Relaxed: after a stale read, the
@@ -76,6 +79,7 @@ impl Server {
             dialer,
             config,
             is_routed: false,
+            company: Company::default(),
             version: Mutex::default(),
             old: AtomicBool::new(false),
             says_new: AtomicBool::new(false),

@@ -12,7 +12,7 @@ CREATE TABLE IF NOT EXISTS distlock.locks (
   expires timestamptz NOT NULL
 ) WITH (fillfactor = 70);
 
--- The holders of shared and limited locks.
+-- The holders of a shared or limited lock. A holder that is alone needs no row here.
 CREATE TABLE IF NOT EXISTS distlock.holders (
   key bytea NOT NULL,
   owner text COLLATE "C" NOT NULL,
@@ -20,6 +20,21 @@ CREATE TABLE IF NOT EXISTS distlock.holders (
   most integer NOT NULL,
   expires timestamptz NOT NULL,
   PRIMARY KEY (key, owner)
+) WITH (fillfactor = 70);
+
+-- While an index waits for a transaction that has written to the table, calls wait behind it.
+SET LOCAL lock_timeout = '3s';
+-- The condition always holds. Only queries that name it can use the index, so none looks for an owner in it.
+CREATE INDEX IF NOT EXISTS holders_by_end ON distlock.holders (key, expires) WHERE isfinite(expires);
+CREATE INDEX IF NOT EXISTS holders_by_limit ON distlock.holders (key, most) WHERE most > 0;
+SET LOCAL lock_timeout TO DEFAULT;
+
+-- How many rows a key has in distlock.holders, so that they need not be counted for each call. They are when the
+-- number has expired, which is before distlock.clean may have deleted one, and also makes up for a DELETE by hand.
+CREATE TABLE IF NOT EXISTS distlock.groups (
+  key bytea PRIMARY KEY,
+  size integer NOT NULL,
+  expires timestamptz NOT NULL
 ) WITH (fillfactor = 70);
 
 -- The waiters. The lowest ticket is next.

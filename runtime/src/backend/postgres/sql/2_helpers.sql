@@ -63,7 +63,7 @@ DECLARE
   name text;
   page bigint;
 BEGIN
-  FOREACH name IN ARRAY ARRAY['distlock.locks', 'distlock.holders', 'distlock.places'] LOOP
+  FOREACH name IN ARRAY ARRAY['distlock.locks', 'distlock.holders', 'distlock.groups', 'distlock.places'] LOOP
     page := floor(random() * pg_relation_size(name::regclass) / current_setting('block_size')::integer);
     EXECUTE format(
       'DELETE FROM %s WHERE ctid = ANY (ARRAY(

@@ -8,8 +8,7 @@ BEGIN
   SELECT held.owner, distlock.until(held.expires) INTO owner, remaining_ms
   FROM distlock.locks held WHERE held.key = k AND held.expires > clock_timestamp();
   IF owner = '' THEN
-    SELECT one.owner INTO owner
-    FROM distlock.holders one WHERE one.key = k ORDER BY one.expires DESC, one.owner DESC LIMIT 1;
+    SELECT one.owner INTO owner FROM distlock.members(k, 1) one;
   END IF;
 END
 $$;
@@ -72,7 +71,6 @@ CREATE OR REPLACE FUNCTION distlock.release(k bytea, o text, claim_ms bigint, OU
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   held distlock.locks;
-  was_in boolean;
 BEGIN
   -- Does not wait for the disk. If the server crashes at this moment, the lock is the former owner's again until its
   -- lease ends. A new owner is not harmed: it renews the lock before it relies on it, which waits for both.
@@ -88,13 +86,8 @@ BEGIN
   ELSIF held.owner = o THEN
     code := 1;
     next := distlock.hand_on(k, o, claim_ms);
-  ELSIF held.owner = '' THEN
-    DELETE FROM distlock.holders WHERE key = k AND owner = o AND expires > clock_timestamp();
-    was_in := FOUND;
-    code := CASE WHEN was_in THEN 1 ELSE 3 END;
-    IF NOT distlock.admit(k, claim_ms) THEN
-      next := distlock.hand_on(k, '', claim_ms);
-    END IF;
+  ELSIF held.owner = '' OR distlock.limit_of(held.owner) IS NOT NULL THEN
+    SELECT * INTO code, next FROM distlock.leave(k, o, claim_ms);
   ELSE
     code := 3;
   END IF;
@@ -129,34 +122,17 @@ $$;
 CREATE OR REPLACE FUNCTION distlock.renew(k bytea, o text, lease_ms bigint, claim_ms bigint, OUT code integer)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-  most integer := distlock.limit_of(o);
-  held distlock.locks;
   ends timestamptz;
 BEGIN
-  IF most IS NOT NULL THEN
-    PERFORM distlock.take_turn(k);
+  IF distlock.limit_of(o) IS NULL THEN
+    UPDATE distlock.locks SET expires = distlock.moved(expires, lease_ms)
+    WHERE key = k AND owner = o AND expires > clock_timestamp() RETURNING expires INTO ends;
+  ELSE
+    ends := distlock.stay(k, o, lease_ms, claim_ms);
   END IF;
-  UPDATE distlock.locks SET expires = distlock.moved(expires, lease_ms)
-  WHERE key = k AND owner = o AND expires > clock_timestamp() RETURNING expires INTO ends;
-  IF FOUND AND most IS NOT NULL THEN
-    -- A release granted the lock to this owner alone. Make it a group, and admit more waiters.
-    DELETE FROM distlock.holders WHERE key = k;
-    INSERT INTO distlock.holders VALUES (k, o, most, ends);
-    UPDATE distlock.locks SET owner = '' WHERE key = k;
-    PERFORM distlock.admit(k, claim_ms);
-  ELSIF NOT FOUND THEN
-    SELECT * INTO held FROM distlock.locks WHERE key = k AND expires > clock_timestamp();
-    IF held.key IS NULL THEN
-      code := 2;
-      RETURN;
-    END IF;
-    UPDATE distlock.holders SET expires = distlock.moved(expires, lease_ms)
-    WHERE key = k AND owner = o AND held.owner = '' AND expires > clock_timestamp() RETURNING expires INTO ends;
-    IF NOT FOUND THEN
-      code := 3;
-      RETURN;
-    END IF;
-    PERFORM distlock.admit(k, claim_ms);
+  IF ends IS NULL THEN
+    code := CASE WHEN EXISTS (SELECT FROM distlock.locks WHERE key = k AND expires > clock_timestamp()) THEN 3 ELSE 2 END;
+    RETURN;
   END IF;
   code := CASE WHEN ends > distlock.after(abs(lease_ms) + 1000) THEN 6 ELSE 1 END;
 END

@@ -1,91 +1,123 @@
--- Shared and limited locks. Each has one row in distlock.locks, with an empty owner, which expires
--- with its last holder.
-
--- The most holders that this owner allows, itself included; 0 for any number, NULL for an exclusive
--- lock.
-CREATE OR REPLACE FUNCTION distlock.limit_of(o text) RETURNS integer LANGUAGE sql AS $$
-  SELECT (regexp_match(o, '/[0-9a-f]{32}[+]([0-9]+)$'))[1]::integer;
-$$;
-
--- Whether the lock has room for one more holder, whose own limit is `limit_of_one`.
-CREATE OR REPLACE FUNCTION distlock.has_room(k bytea, limit_of_one integer) RETURNS boolean LANGUAGE plpgsql AS $$
-BEGIN
-  RETURN (
-    SELECT count(*) < coalesce(least(min(nullif(most, 0)), nullif(limit_of_one, 0)), 2147483647)
-    FROM distlock.holders WHERE key = k
-  );
-END
-$$;
-
--- Admits waiters from the head of the queue while there is room. False if nobody holds the lock.
-CREATE OR REPLACE FUNCTION distlock.admit(k bytea, claim_ms bigint) RETURNS boolean LANGUAGE plpgsql AS $$
-DECLARE
-  place distlock.places;
-  most integer;
-BEGIN
-  DELETE FROM distlock.holders WHERE key = k AND expires <= clock_timestamp();
-  IF NOT EXISTS (SELECT FROM distlock.holders WHERE key = k) THEN
-    RETURN false;
-  END IF;
-  FOR place IN
-    SELECT * FROM distlock.places WHERE key = k AND expires > clock_timestamp() ORDER BY ticket LIMIT 64
-  LOOP
-    CONTINUE WHEN NOT distlock.is_there(place);
-    most := distlock.limit_of(place.owner);
-    EXIT WHEN place.channel = '' OR most IS NULL OR NOT distlock.has_room(k, most);
-    INSERT INTO distlock.holders VALUES (k, place.owner, most, distlock.after(claim_ms));
-    DELETE FROM distlock.places WHERE key = k AND owner = place.owner;
-    PERFORM distlock.tell(place, 'grant');
-  END LOOP;
-  UPDATE distlock.locks SET expires = (SELECT max(one.expires) FROM distlock.holders one WHERE one.key = k) WHERE key = k;
-  RETURN true;
-END
-$$;
+-- The functions for shared and limited locks. distlock.release and distlock.renew serve them too.
 
 -- Adds an owner to the holders, or else queues it if `keep_ms` is not 0. Returns the codes of
 -- distlock.contend.
 CREATE OR REPLACE FUNCTION distlock.enter(
   k bytea, o text, lease_ms bigint, keep_ms bigint, listens_to text, claim_ms bigint,
   OUT code integer, OUT holder text, OUT remaining_ms bigint, OUT ahead bigint
-) LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+) LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
-  most integer := distlock.limit_of(o);
-  held distlock.locks;
-  is_behind boolean;
+  size integer;
+  is_clear boolean;
 BEGIN
   PERFORM distlock.take_turn(k);
+  code := 0;
   LOOP
-    IF distlock.take(k, '', lease_ms) THEN
-      DELETE FROM distlock.holders WHERE key = k;
+    IF distlock.take(k, o, lease_ms) THEN
       code := 1;
+      IF keep_ms <> 0 AND EXISTS (SELECT FROM distlock.places WHERE key = k AND owner <> o) THEN
+        size := distlock.open_group(k);
+      END IF;
       EXIT;
     END IF;
-    SELECT * INTO held FROM distlock.locks WHERE key = k AND expires > clock_timestamp() FOR UPDATE;
-    CONTINUE WHEN held.key IS NULL;
-    DELETE FROM distlock.holders WHERE key = k AND expires <= clock_timestamp();
-    IF held.owner = o OR EXISTS (SELECT FROM distlock.holders WHERE key = k AND owner = o) THEN
+    size := distlock.open_group(k);
+    IF size IS NULL THEN
+      SELECT found.owner, found.remaining_ms INTO holder, remaining_ms FROM distlock.inspect(k) found;
+      -- The lock may have expired between the statements.
+      CONTINUE WHEN holder IS NULL;
+    ELSIF EXISTS (SELECT FROM distlock.holders WHERE key = k AND owner = o) THEN
       code := 2;
     ELSE
-      is_behind := EXISTS (
-        SELECT FROM distlock.places place
-        WHERE key = k AND expires > clock_timestamp() AND distlock.is_there(place)
-          AND ticket < coalesce((SELECT ticket FROM distlock.places WHERE key = k AND owner = o), 9223372036854775807)
-      );
-      code := CASE WHEN held.owner = '' AND distlock.has_room(k, most) AND NOT is_behind THEN 1 ELSE 0 END;
+      SELECT * INTO size, is_clear FROM distlock.let_in(k, claim_ms, size, false, o);
+      IF is_clear AND distlock.has_room(k, size, distlock.limit_of(o)) THEN
+        INSERT INTO distlock.holders VALUES (k, o, distlock.limit_of(o), distlock.after(lease_ms));
+        size := size + 1;
+        code := 1;
+      ELSE
+        holder := coalesce((SELECT owner FROM distlock.members(k, 1)), '');
+        remaining_ms := distlock.until(distlock.first_end(k));
+      END IF;
     END IF;
     EXIT;
   END LOOP;
   IF code = 0 THEN
-    SELECT found.owner, found.remaining_ms INTO holder, remaining_ms FROM distlock.inspect(k) found;
-    remaining_ms := coalesce((SELECT distlock.until(min(expires)) FROM distlock.holders WHERE key = k), remaining_ms, 0);
-    holder := coalesce(holder, '');
     ahead := CASE WHEN keep_ms = 0 THEN 0 ELSE distlock.wait(k, o, keep_ms, listens_to) END;
+  ELSE
+    DELETE FROM distlock.places WHERE key = k AND owner = o;
+  END IF;
+  IF size IS NULL THEN
+    RETURN;
+  ELSIF code = 1 THEN
+    PERFORM distlock.admit(k, claim_ms, size, true);
+  ELSE
+    PERFORM distlock.save_group(k, size);
+  END IF;
+END
+$$;
+
+-- Renews a holder as distlock.renew does. Then adds `others` in their order while there is room, whatever the queue
+-- says. `brought` is how many of them are holders now.
+CREATE OR REPLACE FUNCTION distlock.bring_along(
+  k bytea, o text, lease_ms bigint, claim_ms bigint, others text[], leases_ms bigint[],
+  OUT code integer, OUT brought integer
+) LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+DECLARE
+  size integer;
+  other text;
+BEGIN
+  code := distlock.renew(k, o, lease_ms, claim_ms);
+  brought := 0;
+  size := CASE WHEN code IN (1, 6) THEN distlock.open_group(k) END;
+  IF size IS NULL THEN
     RETURN;
   END IF;
-  DELETE FROM distlock.places WHERE key = k AND owner = o;
-  IF code = 1 THEN
-    INSERT INTO distlock.holders VALUES (k, o, most, distlock.after(lease_ms));
-    PERFORM distlock.admit(k, claim_ms);
-  END IF;
+  FOREACH other IN ARRAY others LOOP
+    -- An owner is a holder already if this request was sent before.
+    UPDATE distlock.holders SET expires = distlock.moved(expires, leases_ms[brought + 1]) WHERE key = k AND owner = other;
+    IF NOT FOUND THEN
+      EXIT WHEN NOT distlock.has_room(k, size, distlock.limit_of(other));
+      INSERT INTO distlock.holders VALUES (k, other, distlock.limit_of(other), distlock.after(leases_ms[brought + 1]));
+      size := size + 1;
+    END IF;
+    brought := brought + 1;
+  END LOOP;
+  PERFORM distlock.save_group(k, size);
+END
+$$;
+
+-- The three functions below do the work of several calls in one transaction. Each returns a row for each call, which
+-- ends with the call's position in the arguments, from 1.
+
+-- distlock.enter, without queueing.
+CREATE OR REPLACE FUNCTION distlock.enter_all(keys bytea[], owners text[], leases_ms bigint[], claim_ms bigint)
+RETURNS TABLE (code integer, holder text, remaining_ms bigint, ahead bigint, place bigint)
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  FOR place IN SELECT * FROM distlock.take_turns(keys) LOOP
+    RETURN QUERY SELECT *, place FROM distlock.enter(keys[place], owners[place], leases_ms[place], 0, '', claim_ms);
+  END LOOP;
+END
+$$;
+
+-- distlock.renew.
+CREATE OR REPLACE FUNCTION distlock.stay_all(keys bytea[], owners text[], leases_ms bigint[], claim_ms bigint)
+RETURNS TABLE (code integer, place bigint)
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  FOR place IN SELECT * FROM distlock.take_turns(keys) LOOP
+    code := distlock.renew(keys[place], owners[place], leases_ms[place], claim_ms);
+    RETURN NEXT;
+  END LOOP;
+END
+$$;
+
+-- distlock.release.
+CREATE OR REPLACE FUNCTION distlock.leave_all(keys bytea[], owners text[], claim_ms bigint)
+RETURNS TABLE (code integer, heir text, place bigint)
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  FOR place IN SELECT * FROM distlock.take_turns(keys) LOOP
+    RETURN QUERY SELECT *, place FROM distlock.release(keys[place], owners[place], claim_ms);
+  END LOOP;
 END
 $$;

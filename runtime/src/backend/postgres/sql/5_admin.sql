@@ -9,7 +9,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   RETURN QUERY
     SELECT 'holder', one.owner, distlock.until(one.expires)
-    FROM distlock.held_by(k) one ORDER BY one.expires DESC, one.owner DESC LIMIT most;
+    FROM distlock.held_by(k, most) one ORDER BY one.expires DESC, one.owner DESC;
   RETURN QUERY
     SELECT 'waiting', place.owner, place.ticket
     FROM distlock.places place WHERE place.key = k AND place.expires > clock_timestamp() ORDER BY place.ticket LIMIT most;
@@ -18,13 +18,19 @@ BEGIN
 END
 $$;
 
--- The current holders of a lock.
-CREATE OR REPLACE FUNCTION distlock.held_by(k bytea) RETURNS TABLE (owner text, expires timestamptz) LANGUAGE sql AS $$
-  SELECT held.owner, held.expires FROM distlock.locks held
-  WHERE held.key = k AND held.owner <> '' AND held.expires > clock_timestamp()
-  UNION ALL
-  SELECT one.owner, one.expires FROM distlock.holders one JOIN distlock.locks held USING (key)
-  WHERE key = k AND held.owner = '' AND one.expires > clock_timestamp();
+-- The `most` current holders of a lock whose leases end last.
+DROP FUNCTION IF EXISTS distlock.held_by(bytea);
+CREATE OR REPLACE FUNCTION distlock.held_by(k bytea, most integer DEFAULT 2147483647)
+RETURNS TABLE (owner text, expires timestamptz) LANGUAGE plpgsql AS $$
+BEGIN
+  SELECT held.owner, held.expires INTO owner, expires
+  FROM distlock.locks held WHERE held.key = k AND held.expires > clock_timestamp() AND most > 0;
+  IF owner = '' THEN
+    RETURN QUERY SELECT * FROM distlock.members(k, most) one WHERE one.expires > clock_timestamp();
+  ELSIF FOUND THEN
+    RETURN NEXT;
+  END IF;
+END
 $$;
 
 -- A page of the locks with `first` <= key < `last`, in key order. An empty `last` is no bound. An
@@ -40,9 +46,7 @@ BEGIN
       SELECT row.key FROM distlock.locks row
       WHERE row.key >= first AND (last = '' OR row.key < last) ORDER BY row.key LIMIT page
     ) held
-    LEFT JOIN LATERAL (
-      SELECT * FROM distlock.held_by(held.key) ORDER BY expires DESC, owner DESC LIMIT most
-    ) one ON true
+    LEFT JOIN LATERAL distlock.held_by(held.key, most) one ON true
     ORDER BY held.key, one.expires DESC, one.owner DESC;
 END
 $$;
@@ -54,26 +58,25 @@ $$;
 --      3  `holder` has it, and not `former`
 CREATE OR REPLACE FUNCTION distlock.replace(
   k bytea, former text, o text, lease_ms bigint, OUT code integer, OUT holder text, OUT remaining_ms bigint
-) LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+) LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
   held distlock.locks;
   ends timestamptz;
 BEGIN
   PERFORM distlock.take_turn(k);
   SELECT * INTO held FROM distlock.locks WHERE key = k AND expires > clock_timestamp() FOR UPDATE;
-  SELECT one.owner INTO holder FROM distlock.held_by(k) one ORDER BY one.expires DESC, one.owner DESC LIMIT 1;
+  SELECT one.owner INTO holder FROM distlock.held_by(k, 1) one;
   IF holder IS NULL THEN
     code := 2;
     RETURN;
   END IF;
-  SELECT one.expires INTO ends FROM distlock.held_by(k) one WHERE one.owner = o;
-  IF FOUND THEN
+  ends := distlock.end_of_hold(held, o);
+  IF ends IS NOT NULL THEN
     -- An earlier send of this request did it. The lease only gets longer.
     ends := greatest(ends, distlock.after(lease_ms));
   ELSE
-    SELECT one.expires INTO ends
-    FROM distlock.held_by(k) one WHERE former IN ('', one.owner) ORDER BY one.expires DESC LIMIT 1;
-    IF NOT FOUND THEN
+    ends := CASE WHEN former = '' THEN held.expires ELSE distlock.end_of_hold(held, former) END;
+    IF ends IS NULL THEN
       code := 3;
       RETURN;
     END IF;
@@ -87,8 +90,18 @@ BEGIN
   ELSE
     UPDATE distlock.holders SET owner = o, expires = ends
     WHERE key = k AND owner = CASE WHEN remaining_ms IS NULL THEN o ELSE former END;
-    UPDATE distlock.locks SET expires = (SELECT max(one.expires) FROM distlock.holders one WHERE one.key = k) WHERE key = k;
+    UPDATE distlock.locks SET expires = (SELECT one.expires FROM distlock.members(k, 1) one) WHERE key = k;
   END IF;
+END
+$$;
+
+-- When the hold of an owner ends. NULL if it is none of the holders of this lock.
+CREATE OR REPLACE FUNCTION distlock.end_of_hold(held distlock.locks, o text) RETURNS timestamptz LANGUAGE plpgsql AS $$
+BEGIN
+  IF held.owner <> '' THEN
+    RETURN CASE WHEN held.owner = o THEN held.expires END;
+  END IF;
+  RETURN (SELECT expires FROM distlock.holders WHERE key = held.key AND owner = o AND expires > clock_timestamp());
 END
 $$;
 

@@ -90,7 +90,7 @@ async fn migrate_that_waits_behind_a_later_version_leaves_it_alone() {
     let (newer, connection) = tokio_postgres::connect(&database.url, NoTls).await.unwrap();
     tokio::spawn(connection);
     let uncommitted =
-        migrate::statements().replace("SELECT 1;", "SELECT 1000;").replace("\nCOMMIT;", "");
+        migrate::statements().replace("SELECT 2;", "SELECT 1000;").replace("\nCOMMIT;", "");
     newer.batch_execute(&uncommitted).await.unwrap();
 
     let older = tokio::spawn(database.backend().migrate());

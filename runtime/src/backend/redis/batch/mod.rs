@@ -24,6 +24,7 @@ use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
 use crate::util::task;
 
 pub(crate) mod acquire;
+pub(crate) mod group;
 pub(crate) mod release;
 pub(crate) mod renew;
 #[cfg(test)]

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Batched, fail_all};
+use crate::backend::redis::command::group::Claim;
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::connection::{Connection, SendMode};
 use crate::backend::{BoxFuture, Freed, Lock, Released, StoreErrorKind, StoreResult};
 use crate::util::join::all;
 
-/// Ends one owner's hold, even if the caller is cancelled before the batch is sent.
+/// Ends one owner's exclusive hold, even if the caller is cancelled before the batch is sent.
 pub(crate) struct Release {
     pub(crate) lock: Lock,
     pub(crate) claim: Duration,
@@ -23,7 +24,7 @@ impl Batched for Release {
     const OUTLIVES_ITS_CALLER: bool = true;
 
     fn may_join(&self, connection: &Connection) -> bool {
-        !connection.server.is_clustered() && self.lock.kind.is_exclusive()
+        !connection.server.is_clustered()
     }
 
     fn fits(&self, other: &Self) -> bool {
@@ -32,11 +33,6 @@ impl Batched for Release {
 
     async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Freed> {
         let Self { lock, claim } = &self;
-        if !lock.kind.is_exclusive()
-            && let Some(released) = leave(connection, lock).await?
-        {
-            return Ok(Freed { released, is_awaited: false });
-        }
         let request = Request::release(slice::from_ref(lock), *claim);
         let freed = reply::released_one(
             &connection.send(&request, SendMode::Plain).await?,
@@ -89,21 +85,24 @@ pub(crate) fn one(
     lock: &Lock,
     claim: Duration,
 ) -> BoxFuture<StoreResult<Freed>> {
+    if !lock.kind.is_exclusive() {
+        return leave(connection, lock, Claim { claim, ..connection.server.claim() });
+    }
     let (connection, lock) = (Arc::clone(connection), lock.clone());
     Box::pin(async move { Release { lock, claim }.alone(&connection).await })
 }
 
-/// Releases a shared hold. `None` means that the owner must send an ordinary release instead.
-fn leave(connection: &Arc<Connection>, lock: &Lock) -> BoxFuture<StoreResult<Option<Released>>> {
-    let request = Request::leave(lock, connection.server.claim());
-    connection.request(request, |reply, address| reply::left(&reply, address))
+fn leave(connection: &Arc<Connection>, lock: &Lock, claim: Claim) -> BoxFuture<StoreResult<Freed>> {
+    connection.request(Request::leave(lock, claim), |reply, address| {
+        Ok(Freed { released: reply::left(&reply, address)?, is_awaited: false })
+    })
 }
 
 /// After an exclusive waiter has left the queue, admits the shared waiters behind it. If this
 /// request fails, they find out at their next poll.
 async fn let_others_in(connection: &Arc<Connection>, lock: &Lock, freed: &Freed) {
     if freed.released == Released::Taken && freed.is_awaited {
-        drop(leave(connection, lock).await);
+        drop(leave(connection, lock, connection.server.claim()).await);
     }
 }
 

@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use tokio::time::Instant;
+
+use super::group;
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::slot::slot;
@@ -13,14 +16,14 @@ use crate::util::join::all;
 /// Resolves to one result for each renewal of a batch, in order.
 pub(crate) type Renewing = BoxFuture<StoreResult<Vec<Renewed>>>;
 
-/// Renews a batch at the first poll: shared holds one by one, exclusive holds together.
+/// Renews a batch at the first poll: shared holds together, and exclusive holds together.
 pub(crate) fn send(connection: &Arc<Connection>, batch: &[Renewal]) -> Renewing {
     if !batch.iter().any(is_shared) {
         return exclusive(connection, batch.to_vec());
     }
     let kinds = groups(batch, &|renewal| is_shared(renewal).into());
     in_groups(connection, batch, kinds, |connection, part| {
-        if is_shared(&part[0]) { shared(connection, &part) } else { exclusive(connection, part) }
+        if is_shared(&part[0]) { shared(connection, part) } else { exclusive(connection, part) }
     })
 }
 
@@ -36,19 +39,22 @@ fn is_shared(renewal: &Renewal) -> bool {
     !renewal.lock.kind.is_exclusive()
 }
 
-/// Renews shared holds, with one script call each.
-fn shared(connection: &Arc<Connection>, batch: &[Renewal]) -> Renewing {
-    let mut requests = Vec::new();
-    for renewal in batch {
-        let request = Request::stay(renewal, connection.server.claim());
-        requests.push(connection.request(request, reply::stayed));
-    }
+fn shared(connection: &Arc<Connection>, batch: Vec<Renewal>) -> Renewing {
+    let connection = Arc::clone(connection);
     Box::pin(async move {
-        let mut renewed = Vec::new();
-        for answer in all(requests).await {
-            renewed.push(answer?);
-        }
-        Ok(renewed)
+        let (connection, began) = (&*connection, Instant::now());
+        let together = group::stay(connection, &batch).await?;
+        let answers = batch.iter().zip(together).map(|(renewal, answer)| {
+            Box::pin(async move {
+                if let Some(answer) = answer {
+                    return Ok(answer);
+                }
+                let request = Request::stay(renewal, connection.server.claim());
+                let reply = Box::pin(group::send_again(connection, request, began)).await?;
+                reply::stayed(reply, connection.address())
+            })
+        });
+        all(answers.collect()).await.into_iter().collect()
     })
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use redis::{Pipeline, Value};
 
+use crate::backend::redis::batch::group::GroupBatches;
 use crate::backend::redis::batch::{Batched, Batcher};
 use crate::backend::redis::command::request::{AcquireMode, Request};
 use crate::backend::redis::command::role::Role;
@@ -22,6 +23,7 @@ use crate::backend::{Acquired, Freed, Lock, Released, StoreResult};
 pub(super) struct NodeBatches {
     pub(super) acquires: Arc<Batcher<NodeAcquire>>,
     pub(super) releases: Arc<Batcher<NodeRelease>>,
+    pub(super) groups: GroupBatches,
 }
 
 /// An attempt to acquire a lock exclusively.

@@ -74,6 +74,9 @@ impl Channel for ClusterChannel {
 
     fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
         let (router, lock) = (self.0.clone(), lock.clone());
+        if !lock.kind.is_exclusive() {
+            return Box::pin(async move { Ok(router.enter(&lock, lease).await?) });
+        }
         Box::pin(async move { Ok(router.acquire_in_batch(&lock, lease).await?) })
     }
 
@@ -100,8 +103,21 @@ impl Channel for ClusterChannel {
         Box::pin(async move { renew::renew(&router, &batch).await })
     }
 
+    fn bring_along(
+        &self,
+        holder: &Renewal,
+        others: &[Renewal],
+    ) -> BoxFuture<StoreResult<(Renewed, usize)>> {
+        let request = Request::bring_along(holder, others, self.0.claim());
+        let (router, holder) = (self.0.clone(), holder.lock.clone());
+        Box::pin(async move { Ok(router.bring_along(&holder, &request).await?) })
+    }
+
     fn release(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
         let (router, lock) = (self.0.clone(), lock.clone());
+        if !lock.kind.is_exclusive() {
+            return Box::pin(async move { Ok(router.leave_in_batch(&lock, claim).await?) });
+        }
         Box::pin(async move { Ok(router.release_in_batch(&lock, claim).await?.released) })
     }
 

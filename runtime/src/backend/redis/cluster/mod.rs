@@ -32,6 +32,7 @@ pub(crate) mod config;
 mod connection_set;
 mod discovery;
 mod first_success;
+mod groups;
 mod node_connections;
 mod nodes;
 mod per_runtime;

@@ -111,17 +111,16 @@ pub(super) async fn renew_on_node(
     Ok((renewed, nodes))
 }
 
-/// Renews group holds with one request each, and all exclusive holds together.
+/// Renews all group holds together, and all exclusive holds together.
 async fn renew_each_kind(
     router: &ClusterRouter,
     batch: &[Renewal],
 ) -> StoreResult<(Vec<Renewed>, Vec<Arc<str>>)> {
     let (places, others): (Vec<_>, Vec<_>) =
         (0..batch.len()).partition(|at| is_group_hold(&batch[*at]));
-    let requests =
-        places.iter().map(|at| Box::pin(renew_group_hold(router, &batch[*at]))).collect();
-    let alone = pick(batch, &others);
-    let (of_places, of_others) = tokio::join!(all(requests), renew_on_node(router, &alone));
+    let (in_groups, alone) = (pick(batch, &places), pick(batch, &others));
+    let (of_places, of_others) =
+        tokio::join!(router.stay(&in_groups), renew_on_node(router, &alone));
     let (mut renewed, mut nodes) = (vec![Renewed::Unanswered; batch.len()], Vec::new());
     let mut failure = None;
     for (at, answer) in places.into_iter().zip(of_places) {
@@ -151,17 +150,6 @@ async fn renew_each_kind(
 /// Whether the renewal is for a member of a group of holders.
 fn is_group_hold(renewal: &Renewal) -> bool {
     !renewal.lock.kind.is_exclusive()
-}
-
-async fn renew_group_hold(
-    router: &ClusterRouter,
-    renewal: &Renewal,
-) -> Result<(Renewed, Arc<str>), RouteError> {
-    let request = Request::stay(renewal, router.claim());
-    let turn = router.nodes.order.turn("", request.role);
-    let slot = slot(renewal.lock.key.as_bytes());
-    let (reply, address) = router.request(slot, &request, turn).await?;
-    Ok((reply::stayed(reply, &address)?, address))
 }
 
 /// Renews with one script that declares no keys. `Unanswered` for the keys that the node could not

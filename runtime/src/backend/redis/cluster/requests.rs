@@ -17,7 +17,7 @@ use crate::backend::{Acquired, Contended, Drawn, Freed, Holder, Lock, Released};
 use crate::util::timeout::within;
 
 impl ClusterRouter {
-    /// Tries to acquire a lock, batched with concurrent acquires for the same node.
+    /// Tries to acquire an exclusive lock, batched with concurrent acquires for the same node.
     pub(super) async fn acquire_in_batch(
         &self,
         lock: &Lock,
@@ -36,7 +36,7 @@ impl ClusterRouter {
         Box::pin(self.acquire(lock, lease, turn)).await
     }
 
-    /// Releases a lock, batched with concurrent releases for the same node.
+    /// Releases an exclusive lock, batched with concurrent releases for the same node.
     pub(super) async fn release_in_batch(
         &self,
         lock: &Lock,
@@ -54,9 +54,9 @@ impl ClusterRouter {
         Box::pin(self.release(lock, claim)).await
     }
 
-    /// `None` before there is a connection to the node, and for a lock that several may hold.
+    /// `None` before there is a connection to the node.
     fn batches_for(&self, lock: &Lock) -> Option<(&Arc<Connection>, &NodeBatches)> {
-        self.connections.of_slot(slot(lock.key.as_bytes())).filter(|_| lock.kind.is_exclusive())
+        self.connections.of_slot(slot(lock.key.as_bytes()))
     }
 
     /// Tries to acquire a lock without batching. An exclusive acquire touches only the lock's key.
@@ -67,11 +67,6 @@ impl ClusterRouter {
         turn: SendPosition<'_>,
     ) -> Result<Acquired, RouteError> {
         let slot = slot(lock.key.as_bytes());
-        if !lock.kind.is_exclusive() {
-            let request = Request::enter(lock, lease, None, self.claim());
-            let (reply, address) = self.request(slot, &request, turn).await?;
-            return Ok(reply::entered(reply, lock, &address)?);
-        }
         let request = Request::acquire(lock, lease, self.server(slot)?.acquire_mode());
         let (reply, address) = self.request(slot, &request, turn).await?;
         Ok(reply::acquired(reply, &address)?)
@@ -91,7 +86,7 @@ impl ClusterRouter {
         let request = if is_alone {
             Request::contend(lock, lease, keep, channel)
         } else {
-            Request::enter(lock, lease, Some((keep, channel)), self.claim())
+            Request::contend_in_group(lock, lease, (keep, channel), self.claim())
         };
         match self.request(slot, &request, turn).await {
             Ok((reply, node)) => {
@@ -177,14 +172,11 @@ impl ClusterRouter {
 
     pub(super) async fn release(&self, lock: &Lock, claim: Duration) -> Result<Freed, RouteError> {
         let slot = slot(lock.key.as_bytes());
-        let request = Request::release(std::slice::from_ref(lock), claim);
-        let mut turn = self.nodes.order.turn(&lock.owner, request.role);
+        let turn = self.nodes.order.turn(&lock.owner, Role::Ends);
         if !lock.kind.is_exclusive() {
-            if let Some(released) = self.leave(lock, turn).await? {
-                return Ok(Freed { released, is_awaited: false });
-            }
-            turn = turn.late();
+            return Ok(Freed { released: self.leave(lock, claim, turn).await?, is_awaited: false });
         }
+        let request = Request::release(std::slice::from_ref(lock), claim);
         match self.request(slot, &request, turn).await {
             Ok((reply, address)) => {
                 let freed = reply::released_one(&reply, &address)?;
@@ -209,19 +201,8 @@ impl ClusterRouter {
     /// this request fails, they find out at their next poll.
     async fn let_others_in(&self, lock: &Lock, freed: &Freed, turn: SendPosition<'_>) {
         if freed.released == Released::Taken && freed.is_awaited {
-            drop(Box::pin(self.leave(lock, turn.late())).await);
+            drop(Box::pin(self.leave(lock, self.claim().claim, turn.late())).await);
         }
-    }
-
-    /// Removes an owner from a group of holders. `None` if an ordinary release must follow.
-    async fn leave(
-        &self,
-        lock: &Lock,
-        turn: SendPosition<'_>,
-    ) -> Result<Option<Released>, RouteError> {
-        let request = Request::leave(lock, self.claim());
-        let (reply, address) = self.request(slot(lock.key.as_bytes()), &request, turn).await?;
-        Ok(reply::left(&reply, &address)?)
     }
 
     /// Tells the next contender that the lock is free, if the whole queue is at one node. Otherwise

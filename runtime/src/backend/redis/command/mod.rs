@@ -3,6 +3,7 @@
 pub(crate) mod admin_reply;
 pub(crate) mod error;
 pub(crate) mod fence;
+pub(crate) mod group;
 pub(crate) mod messages;
 pub(crate) mod reply;
 pub(crate) mod request;

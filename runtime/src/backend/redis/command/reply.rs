@@ -42,24 +42,41 @@ pub(crate) fn contended(reply: Value, address: &str) -> StoreResult<Contended> {
     }
 }
 
-/// Parses the reply to a `Request::enter` that does not join the queue.
+/// Parses the reply to `Request::enter`.
 pub(crate) fn entered(reply: Value, lock: &Lock, address: &str) -> StoreResult<Acquired> {
-    Ok(match contended(reply, address)? {
-        Contended::Granted => Acquired::Granted,
-        Contended::Mine => Acquired::HeldBy(Arc::clone(&lock.owner)),
-        Contended::Held { holder, .. } | Contended::Queued { holder, .. } => {
-            Acquired::HeldBy(holder)
-        }
-    })
+    Ok(contended(reply, address)?.into_acquired(lock))
 }
 
-/// Parses the reply to `Request::leave`. `None` means that contenders are queued and no other
-/// holder is left, so the owner must send an ordinary release.
-pub(crate) fn left(reply: &Value, address: &str) -> StoreResult<Option<Released>> {
-    if matches!(reply, Value::Int(7)) {
-        return Ok(None);
+/// Parses the reply to `Request::leave`.
+pub(crate) fn left(reply: &Value, address: &str) -> StoreResult<Released> {
+    Ok(released_one(reply, address)?.released)
+}
+
+/// Parses the reply to `Request::bring_along`.
+pub(crate) fn brought(reply: &Value, address: &str) -> StoreResult<(Renewed, usize)> {
+    if let Value::Array(parts) = reply
+        && let [code, Value::Int(brought)] = parts.as_slice()
+        && let Ok(brought) = usize::try_from(*brought)
+    {
+        return Ok((stayed(code.clone(), address)?, brought));
     }
-    released_one(reply, address).map(|freed| Some(freed.released))
+    Err(unexpected(reply, address))
+}
+
+/// Splits the reply to `Request::in_groups` for several holds. `None` for a request that has failed.
+pub(crate) fn of_batch(
+    reply: Value,
+    count: usize,
+    address: &str,
+) -> StoreResult<Vec<Option<Value>>> {
+    match reply {
+        Value::Int(1) => Ok(vec![Some(reply); count]),
+        Value::Array(answers) if answers.len() == count => {
+            let is_done = |answer: &Value| !matches!(answer, Value::Int(0));
+            Ok(answers.into_iter().map(|answer| Some(answer).filter(is_done)).collect())
+        }
+        other => Err(unexpected(&other, address)),
+    }
 }
 
 pub(crate) fn drawn(reply: Value, address: &str) -> StoreResult<Drawn> {

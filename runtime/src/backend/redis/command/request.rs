@@ -52,6 +52,10 @@ enum Form {
 }
 
 impl Request {
+    pub(super) fn script(script: &'static Script, command: Cmd, role: Role) -> Self {
+        Self { command, role, form: Form::Script(script) }
+    }
+
     /// Acquires a free lock, or returns its holder.
     pub(crate) fn acquire(lock: &Lock, lease: Duration, mode: AcquireMode) -> Self {
         if mode != AcquireMode::Script {
@@ -76,33 +80,6 @@ impl Request {
         add_keys(&mut command, &lock.key);
         command.arg(&*lock.owner).arg(millis(lease)).arg(millis(keep)).arg(channel);
         Self { command, role: Role::Takes, form: Form::Script(&script::CONTEND) }
-    }
-
-    /// Acquires a shared hold. With `place`, a refused owner joins the queue for the given time,
-    /// and is notified on the given channel.
-    pub(crate) fn enter(
-        lock: &Lock,
-        lease: Duration,
-        place: Option<(Duration, &str)>,
-        claim: Claim,
-    ) -> Self {
-        let mut command = for_group(&script::ENTER, lock, claim);
-        let (keep, channel) = place.unwrap_or_default();
-        command.arg(millis(lease)).arg(if place.is_some() { millis(keep) } else { 0 }).arg(channel);
-        Self { command, role: Role::Takes, form: Form::Script(&script::ENTER) }
-    }
-
-    /// Renews a shared hold.
-    pub(crate) fn stay(renewal: &Renewal, claim: Claim) -> Self {
-        let mut command = for_group(&script::STAY, &renewal.lock, claim);
-        command.arg(renewal_millis(renewal));
-        Self { command, role: Role::Harmless, form: Form::Script(&script::STAY) }
-    }
-
-    /// Releases a shared hold, and admits waiters.
-    pub(crate) fn leave(lock: &Lock, claim: Claim) -> Self {
-        let command = for_group(&script::LEAVE, lock, claim);
-        Self { command, role: Role::Ends, form: Form::Script(&script::LEAVE) }
     }
 
     pub(crate) fn draw(lock: &Lock, fence: FenceKey, take: Option<Duration>) -> Self {
@@ -350,22 +327,6 @@ impl Request {
     }
 }
 
-/// Settings for granting shared holds. A waiter has the time `claim` to confirm its grant.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Claim {
-    pub(crate) claim: Duration,
-    /// Whether `PUBLISH` counts all receivers. A cluster node counts only its own clients.
-    pub(crate) counts: bool,
-}
-
-/// Starts a script call for a shared lock.
-fn for_group(script: &Script, lock: &Lock, Claim { claim, counts }: Claim) -> Cmd {
-    let mut command = script.call(4);
-    add_keys(&mut command, &lock.key);
-    command.arg(&*lock.owner).arg(millis(claim)).arg(u8::from(counts));
-    command
-}
-
 /// Escapes the characters that are special in a `SCAN` pattern.
 fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
@@ -378,19 +339,19 @@ fn escape(text: &str) -> String {
     escaped
 }
 
-fn add_keys(command: &mut Cmd, key: &str) {
+pub(super) fn add_keys(command: &mut Cmd, key: &str) {
     let [queue, waiters] = SideKey::both(key);
     command.arg(key).arg(queue).arg(waiters).arg(SideKey::holders(key));
 }
 
 /// Whole milliseconds, rounded down: a lock may end earlier at the server than here, within the drift that the
 /// local deadline allows for, but never later. The server refuses zero, and more than its clock can hold.
-fn millis(duration: Duration) -> u64 {
+pub(super) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).clamp(1, MAX_MILLIS)
 }
 
 /// The lease as the scripts take it: negative if it may shorten a TTL.
-fn renewal_millis(renewal: &Renewal) -> i64 {
+pub(super) fn renewal_millis(renewal: &Renewal) -> i64 {
     let lease_ms = millis(renewal.lease).cast_signed();
     if renewal.shortens { -lease_ms } else { lease_ms }
 }

@@ -35,14 +35,26 @@ scripts! { OF_DISTLOCK:
     ACQUIRE = "../lua/acquire.lua";
     CONTEND = "../lua/now.lua" "../lua/contend.lua" "../lua/queue.lua";
     DRAW = "../lua/draw.lua";
-    ENTER = "../lua/now.lua" "../lua/group.lua" "../lua/enter.lua" "../lua/queue.lua";
     INSPECT = "../lua/inspect.lua";
-    LEAVE = "../lua/now.lua" "../lua/group.lua" "../lua/leave.lua";
     RAISE = "../lua/raise.lua";
     RELEASE = "../lua/now.lua" "../lua/release.lua" "../lua/release_one.lua" "../lua/release_each.lua";
     RENEW = "../lua/renew.lua";
-    STAY = "../lua/now.lua" "../lua/group.lua" "../lua/stay.lua";
     WAKE = "../lua/now.lua" "../lua/wake.lua";
+
+    // For shared and limited locks.
+    BRING_ALONG = "../lua/now.lua" "../lua/group/members.lua" "../lua/group/admit.lua"
+        "../lua/group/renewed.lua" "../lua/group/bring_along.lua";
+    CONTEND_IN_GROUP = "../lua/now.lua" "../lua/group/members.lua" "../lua/group/admit.lua"
+        "../lua/group/refusal.lua" "../lua/group/contend.lua" "../lua/queue.lua";
+    ENTER = "../lua/group/batch.lua" "../lua/group/enter_free.lua" "../lua/now.lua"
+        "../lua/group/members.lua" "../lua/group/admit.lua" "../lua/group/refusal.lua"
+        "../lua/group/each.lua" "../lua/group/enter.lua";
+    LEAVE = "../lua/group/batch.lua" "../lua/group/leave_alone.lua" "../lua/now.lua"
+        "../lua/release_one.lua" "../lua/group/members.lua" "../lua/group/admit.lua"
+        "../lua/group/each.lua" "../lua/group/leave.lua";
+    STAY = "../lua/group/batch.lua" "../lua/now.lua" "../lua/group/members.lua"
+        "../lua/group/admit.lua" "../lua/group/renewed.lua" "../lua/group/each.lua"
+        "../lua/group/stay.lua";
 }
 
 scripts! { OF_REDISSON:

@@ -1,5 +1,5 @@
 
--- Appended to contend.lua and enter.lua, and reached if the contender has to wait: joins the queue,
+-- Appended to contend.lua and group/contend.lua, and reached if the contender has to wait: joins the queue,
 -- or refreshes the place in it.
 
 local now = now_ms(lock)

@@ -17,7 +17,7 @@
 --         3  another owner holds it
 --         4  the key holds no lock, but a string without TTL or another type
 --         5  as 1, but contenders are queued and were not notified
---         7  a group holds it and contenders are queued: run leave.lua to admit any that now fit
+--         7  it is shared or limited, and contenders are queued: run group/leave.lua to admit any that now fit
 --         a string: the contender that was granted the lock
 --
 -- Publishes "grant\n<contender>\n<lock>" to the channel of the new owner, and

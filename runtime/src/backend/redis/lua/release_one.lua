@@ -1,5 +1,5 @@
 
--- The general path for releasing one lock, shared by release.lua and release_together.lua.
+-- The general path for releasing one lock, shared by release.lua, release_together.lua and group/leave.lua.
 
 -- The maximum number of queue entries read per lock, so that a long queue cannot block the server.
 local PLACES = 64
@@ -107,7 +107,7 @@ local function release(lock, queue, waiters, owner)
     return answer
   end
   if type(holder) == 'string' then
-    if contended and string.sub(holder, 1, 7) == 'shared+' then
+    if contended and (string.sub(holder, 1, 7) == 'shared+' or string.find(holder, '/%x+%+%d+$')) then
       return TAKEN_BY_GROUP
     end
     if redis.call('PTTL', lock) ~= -1 then

@@ -31,8 +31,16 @@ end
 local ttl_ms = redis.call('PTTL', lock)
 
 local function take_whole(remaining_ms)
-  redis.call('SET', lock, owner, 'PX', lease_ms)
+  local id, limit = string.match(owner, '/(%x+)%+(%d+)$')
+  local is_member = id and #id == 32
+  -- No renewal may follow, so a shared or limited lock gets its group now: see group/renewed.lua.
+  local ends_ms = is_member and string.format('%.0f', now_ms(lock) + lease_ms)
+  redis.call('SET', lock, is_member and 'shared+' .. limit .. '/' .. id or owner, 'PX', lease_ms)
   redis.call('DEL', holders)
+  if is_member then
+    redis.call('ZADD', holders, ends_ms, owner)
+    redis.call('PEXPIRE', holders, lease_ms)
+  end
   return {'', remaining_ms}
 end
 

@@ -136,6 +136,17 @@ impl<C: Channel + ?Sized + 'static> Channel for ReplicatedChannel<C> {
         self.connection.acknowledge(batch.to_vec())
     }
 
+    fn bring_along(
+        &self,
+        holder: &Renewal,
+        others: &[Renewal],
+    ) -> BoxFuture<StoreResult<(Renewed, usize)>> {
+        let bringing = self.main.bring_along(holder, others);
+        // Replicas that have a later renewal of the holder have the others too.
+        let took = |(renewed, _): &(Renewed, usize)| renewed.is_renewed();
+        self.connection.and_replicas(bringing, &holder.lock, holder.lease, took)
+    }
+
     // Replicas that miss a release have the lock for the rest of its lease, which harms nobody.
     fn release(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
         self.main.release(lock, claim)

@@ -5,7 +5,7 @@ use super::*;
 use crate::util::join::all;
 
 /// A cluster of one node, so that no request is redirected.
-async fn cluster() -> RedisServer {
+pub(super) async fn cluster() -> RedisServer {
     let server = RedisServer::start_with(&["--cluster-enabled", "yes"]);
     let slots: Vec<String> = (0..16_384).map(|slot: u16| slot.to_string()).collect();
     let words = ["CLUSTER", "ADDSLOTS"].into_iter().chain(slots.iter().map(String::as_str));

@@ -15,6 +15,7 @@ mod cluster;
 mod faults;
 mod fences;
 mod fuzz;
+mod groups;
 mod old;
 mod releases;
 mod rights;

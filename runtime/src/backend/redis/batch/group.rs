@@ -1,0 +1,242 @@
+//! Requests for shared and limited locks, several of which go in one script: for one key or for many.
+//!
+//! The answer `None` says that a request has not taken effect, and that its caller must send the script
+//! for it alone. That joins other holders, or gets the request's own error or redirect.
+
+use std::slice;
+use std::sync::Arc;
+use std::time::Duration;
+
+use redis::{Pipeline, Value};
+use tokio::time::{Instant, timeout_at};
+
+use super::{Batched, Batcher, fail_all};
+use crate::backend::redis::command::group::{Claim, GroupStep};
+use crate::backend::redis::command::reply;
+use crate::backend::redis::command::request::{AcquireMode, Declared, Request};
+use crate::backend::redis::connection::{Connection, Failure, SendMode};
+use crate::backend::{Acquired, Lock, Released, Renewal, Renewed, StoreErrorKind, StoreResult};
+use crate::options::LockKind;
+use crate::util::instance::is_owner;
+use crate::util::timeout::READING_TIME;
+
+/// The pending batches of one connection.
+#[derive(Default)]
+pub(crate) struct GroupBatches {
+    enters: Arc<Batcher<Enter>>,
+    leaves: Arc<Batcher<Leave>>,
+}
+
+/// An attempt to acquire a lock for a lease.
+struct Enter(Renewal);
+
+/// Ends one owner's hold, even if the caller is cancelled before the batch is sent.
+struct Leave {
+    lock: Lock,
+    claim: Duration,
+}
+
+impl GroupBatches {
+    /// Tries to acquire a lock, batched with concurrent acquires.
+    pub(crate) async fn enter(
+        &self,
+        connection: &Arc<Connection>,
+        lock: &Lock,
+        lease: Duration,
+    ) -> StoreResult<Option<Acquired>> {
+        self.enters.request(connection, Enter(Renewal::new(lock.clone(), lease))).await
+    }
+
+    /// Releases a lock, batched with concurrent releases.
+    pub(crate) async fn leave(
+        &self,
+        connection: &Arc<Connection>,
+        lock: &Lock,
+        claim: Duration,
+    ) -> StoreResult<Option<Released>> {
+        self.leaves.request(connection, Leave { lock: lock.clone(), claim }).await
+    }
+}
+
+impl Batched for Enter {
+    type Answer = Option<Acquired>;
+
+    const OUTLIVES_ITS_CALLER: bool = false;
+
+    fn may_join(&self, _connection: &Connection) -> bool {
+        true
+    }
+
+    fn fits(&self, _other: &Self) -> bool {
+        true
+    }
+
+    /// Takes a free lock as an exclusive acquire does, and leaves joining others to the second request.
+    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Answer> {
+        let (Renewal { lock, lease, .. }, server) = (&self.0, &connection.server);
+        let mode = server.acquire_mode();
+        if mode == AcquireMode::Script || server.company.is_expected() {
+            let request = Request::enter(lock, *lease, server.claim());
+            let reply = send_one(connection, &request).await?;
+            return reply.map(|it| reply::entered(it, lock, connection.address())).transpose();
+        }
+        let request = Request::acquire(lock, *lease, mode);
+        let Some(reply) = send_one(connection, &request).await? else { return Ok(None) };
+        match reply::acquired(reply, connection.address())? {
+            Acquired::HeldBy(holder) if holder != lock.owner && !is_exclusive_owner(&holder) => {
+                server.company.met();
+                Ok(None)
+            }
+            acquired => Ok(Some(acquired)),
+        }
+    }
+
+    async fn together(
+        enters: Vec<Self>,
+        connection: Arc<Connection>,
+    ) -> Vec<StoreResult<Self::Answer>> {
+        let holds: Vec<_> = enters.into_iter().map(|Self(hold)| hold).collect();
+        let claim = connection.server.claim();
+        let read = |(reply, hold): (Option<Value>, &Renewal)| {
+            reply.map(|it| reply::entered(it, &hold.lock, connection.address())).transpose()
+        };
+        match send(&connection, GroupStep::Enter, &holds, claim).await {
+            Ok(replies) => replies.into_iter().zip(&holds).map(read).collect(),
+            Err(error) => fail_all(&error, holds.len()),
+        }
+    }
+}
+
+impl Batched for Leave {
+    type Answer = Option<Released>;
+
+    const OUTLIVES_ITS_CALLER: bool = true;
+
+    fn may_join(&self, _connection: &Connection) -> bool {
+        true
+    }
+
+    fn fits(&self, other: &Self) -> bool {
+        self.claim == other.claim
+    }
+
+    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Answer> {
+        let claim = Claim { claim: self.claim, ..connection.server.claim() };
+        let reply = send_one(connection, &Request::leave(&self.lock, claim)).await?;
+        reply.map(|it| reply::left(&it, connection.address())).transpose()
+    }
+
+    async fn together(
+        leaves: Vec<Self>,
+        connection: Arc<Connection>,
+    ) -> Vec<StoreResult<Self::Answer>> {
+        // `fits` ensures that all have the same claim.
+        let claim = leaves.first().map_or(Duration::ZERO, |leave| leave.claim);
+        let claim = Claim { claim, ..connection.server.claim() };
+        let holds: Vec<_> =
+            leaves.into_iter().map(|leave| Renewal::new(leave.lock, Duration::ZERO)).collect();
+        let read = |reply: Option<Value>| {
+            reply.map(|it| reply::left(&it, connection.address())).transpose()
+        };
+        match send(&connection, GroupStep::Leave, &holds, claim).await {
+            Ok(replies) => replies.into_iter().map(read).collect(),
+            Err(error) => fail_all(&error, holds.len()),
+        }
+    }
+}
+
+/// Renews holds at the first poll.
+pub(crate) async fn stay(
+    connection: &Connection,
+    batch: &[Renewal],
+) -> StoreResult<Vec<Option<Renewed>>> {
+    let replies = send(connection, GroupStep::Stay, batch, connection.server.claim()).await?;
+    let read = |reply| reply::stayed(reply, connection.address());
+    replies.into_iter().map(|reply| reply.map(read).transpose()).collect()
+}
+
+/// Sends the request that follows an answer `None` on a single server. Both together take no longer
+/// than one may, counted from `began`.
+pub(crate) async fn send_again(
+    connection: &Connection,
+    request: Request,
+    began: Instant,
+) -> StoreResult<Value> {
+    let deadline = began + connection.server.config.response_timeout + READING_TIME;
+    match timeout_at(deadline, connection.send(&request, SendMode::Plain)).await {
+        Ok(reply) => Ok(reply?),
+        Err(_) => Err(connection.state().silent()),
+    }
+}
+
+/// Whether this value of a key keeps everybody out. Of any other only the script can tell.
+fn is_exclusive_owner(holder: &str) -> bool {
+    is_owner(holder) && LockKind::of(holder).is_exclusive()
+}
+
+/// Sends a batch at the first poll: in one script if the server takes that, or else in a pipeline.
+async fn send(
+    connection: &Connection,
+    step: GroupStep,
+    holds: &[Renewal],
+    claim: Claim,
+) -> StoreResult<Vec<Option<Value>>> {
+    let request = |holds, declared| Request::in_groups(step, holds, claim, declared);
+    if holds.len() == 1 {
+        return Ok(vec![send_one(connection, &request(holds, Declared::All)).await?]);
+    }
+    let is_one_key = holds.windows(2).all(|pair| pair[0].lock.key == pair[1].lock.key);
+    if is_one_key || !connection.server.is_clustered() {
+        return match connection.send(&request(holds, Declared::All), SendMode::Plain).await {
+            Ok(reply) => reply::of_batch(reply, holds.len(), connection.address()),
+            // A refusal may be about one of the keys, and comes before the script runs.
+            Err(failure)
+                if failure.error.kind == StoreErrorKind::Refused
+                    || is_for_router(&failure, connection) =>
+            {
+                Ok(vec![None; holds.len()])
+            }
+            Err(failure) => Err(failure.error),
+        };
+    }
+    #[cfg(feature = "cluster")]
+    if connection.server.is_routed && !connection.server.declares_keys() {
+        return match connection.send(&request(holds, Declared::None), SendMode::Plain).await {
+            Ok(reply) => reply::of_batch(reply, holds.len(), connection.address()),
+            Err(failure) if failure.is_refusal => {
+                // Some providers refuse scripts that do not declare their keys.
+                if connection.state().is_open() {
+                    connection.server.mark_declares_keys();
+                }
+                Ok(vec![None; holds.len()])
+            }
+            Err(failure) => Err(failure.error),
+        };
+    }
+    let mut pipeline = Pipeline::with_capacity(holds.len());
+    for hold in holds {
+        pipeline.add_command(request(slice::from_ref(hold), Declared::All).command);
+    }
+    let replies = connection.send_all(&pipeline, step.role()).await?;
+    let is_executed = |reply: &Value| !matches!(reply, Value::ServerError(_));
+    Ok(replies.into_iter().map(|reply| Some(reply).filter(is_executed)).collect())
+}
+
+/// `None` if a node of a cluster has not executed the request, since it does not serve all of the slot.
+async fn send_one(connection: &Connection, request: &Request) -> StoreResult<Option<Value>> {
+    match connection.send(request, SendMode::Plain).await {
+        Ok(reply) => Ok(Some(reply)),
+        Err(failure) if is_for_router(&failure, connection) => Ok(None),
+        Err(failure) => Err(failure.error),
+    }
+}
+
+#[cfg(feature = "cluster")]
+fn is_for_router(failure: &Failure, connection: &Connection) -> bool {
+    connection.server.is_routed && (failure.redirect.is_some() || failure.is_split)
+}
+
+#[cfg(not(feature = "cluster"))]
+fn is_for_router(_failure: &Failure, _connection: &Connection) -> bool {
+    false
+}

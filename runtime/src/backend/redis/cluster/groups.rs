@@ -1,0 +1,110 @@
+//! The steps of requests for shared and limited locks in a cluster. They need all keys of a lock on one
+//! node, so they fail while its slot is moving.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::router::{ClusterRouter, RouteError};
+use super::send_order::SendPosition;
+use crate::backend::redis::batch::group;
+use crate::backend::redis::command::group::Claim;
+use crate::backend::redis::command::reply;
+use crate::backend::redis::command::request::Request;
+use crate::backend::redis::command::role::Role;
+use crate::backend::redis::command::slot::slot;
+use crate::backend::{Acquired, Lock, Released, Renewal, Renewed};
+use crate::util::join::all;
+
+impl ClusterRouter {
+    /// Tries to acquire a lock, batched with concurrent acquires for the same node.
+    pub(super) async fn enter(&self, lock: &Lock, lease: Duration) -> Result<Acquired, RouteError> {
+        let slot = slot(lock.key.as_bytes());
+        if let Some((connection, batches)) = self.connections.of_slot(slot) {
+            let answer = batches.groups.enter(connection, lock, lease).await;
+            if let Some(acquired) = answer.inspect_err(|error| self.note_failure(error))? {
+                return Ok(acquired);
+            }
+        }
+        let request = Request::enter(lock, lease, self.claim());
+        let turn = self.nodes.order.turn(&lock.owner, request.role);
+        // Boxed, so that this rare path does not enlarge every request's future.
+        let (reply, address) = Box::pin(self.request(slot, &request, turn)).await?;
+        Ok(reply::entered(reply, lock, &address)?)
+    }
+
+    /// Releases a lock, batched with concurrent releases for the same node.
+    pub(super) async fn leave_in_batch(
+        &self,
+        lock: &Lock,
+        claim: Duration,
+    ) -> Result<Released, RouteError> {
+        let mut turn = self.nodes.order.turn(&lock.owner, Role::Ends);
+        if let Some((connection, batches)) = self.connections.of_slot(slot(lock.key.as_bytes())) {
+            let answer = batches.groups.leave(connection, lock, claim).await;
+            if let Some(released) = answer.inspect_err(|error| self.note_failure(error))? {
+                return Ok(released);
+            }
+            turn = turn.late();
+        }
+        Box::pin(self.leave(lock, claim, turn)).await
+    }
+
+    /// Removes an owner from the holders and from the queue, and admits waiters.
+    pub(super) async fn leave(
+        &self,
+        lock: &Lock,
+        claim: Duration,
+        turn: SendPosition<'_>,
+    ) -> Result<Released, RouteError> {
+        let request = Request::leave(lock, Claim { claim, ..self.claim() });
+        let (reply, address) = self.request(slot(lock.key.as_bytes()), &request, turn).await?;
+        Ok(reply::left(&reply, &address)?)
+    }
+
+    /// Renews holds that the topology assigns to one node. Each answer names the node that gave it.
+    pub(super) async fn stay(&self, batch: &[Renewal]) -> Vec<Stayed> {
+        let Some(first) = batch.first() else { return Vec::new() };
+        let mut together = vec![None; batch.len()];
+        if let Some((connection, _)) = self.connections.of_slot(slot(first.lock.key.as_bytes())) {
+            match group::stay(connection, batch).await {
+                Ok(answers) => {
+                    let named = |renewed| (renewed, Arc::clone(&connection.server.name));
+                    together = answers.into_iter().map(|answer| answer.map(named)).collect();
+                }
+                Err(error) => {
+                    self.note_failure(&error);
+                    return batch.iter().map(|_| Err(error.clone().into())).collect();
+                }
+            }
+        }
+        let answers = batch.iter().zip(together).map(|(renewal, answer)| {
+            Box::pin(async move {
+                match answer {
+                    Some(answer) => Ok(answer),
+                    None => Box::pin(self.stay_alone(renewal)).await,
+                }
+            })
+        });
+        all(answers.collect()).await
+    }
+
+    async fn stay_alone(&self, renewal: &Renewal) -> Stayed {
+        let request = Request::stay(renewal, self.claim());
+        let turn = self.nodes.order.turn("", request.role);
+        let slot = slot(renewal.lock.key.as_bytes());
+        let (reply, address) = self.request(slot, &request, turn).await?;
+        Ok((reply::stayed(reply, &address)?, address))
+    }
+
+    pub(super) async fn bring_along(
+        &self,
+        holder: &Lock,
+        request: &Request,
+    ) -> Result<(Renewed, usize), RouteError> {
+        let turn = self.nodes.order.turn(&holder.owner, request.role);
+        let (reply, address) = self.request(slot(holder.key.as_bytes()), request, turn).await?;
+        Ok(reply::brought(&reply, &address)?)
+    }
+}
+
+type Stayed = Result<(Renewed, Arc<str>), RouteError>;

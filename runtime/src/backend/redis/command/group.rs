@@ -1,0 +1,131 @@
+//! Encodes the requests for shared and limited locks.
+
+use std::slice;
+use std::time::Duration;
+
+use redis::Cmd;
+
+use super::request::{Declared, Request, add_keys, millis, renewal_millis};
+use super::role::Role;
+use super::script::{self, Script};
+use super::side_keys::SideKey;
+use crate::backend::{Lock, Renewal};
+
+/// Settings for granting shared holds. A waiter has the time `claim` to confirm its grant.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Claim {
+    pub(crate) claim: Duration,
+    /// Whether `PUBLISH` counts all receivers. A cluster node counts only its own clients.
+    pub(crate) counts: bool,
+}
+
+/// What a batch asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GroupStep {
+    /// Acquires each lock, without joining its queue.
+    Enter,
+    /// Releases each lock, and admits waiters.
+    Leave,
+    /// Renews each hold, and admits waiters.
+    Stay,
+}
+
+impl GroupStep {
+    pub(crate) const fn role(self) -> Role {
+        match self {
+            Self::Enter => Role::Takes,
+            Self::Leave => Role::Ends,
+            Self::Stay => Role::Harmless,
+        }
+    }
+
+    fn script(self) -> &'static Script {
+        match self {
+            Self::Enter => &script::ENTER,
+            Self::Leave => &script::LEAVE,
+            Self::Stay => &script::STAY,
+        }
+    }
+}
+
+impl Request {
+    /// Takes the same step for each of `holds`. [`GroupStep::Leave`] ignores their leases.
+    pub(crate) fn in_groups(
+        step: GroupStep,
+        holds: &[Renewal],
+        claim: Claim,
+        declared: Declared,
+    ) -> Self {
+        let count = if declared == Declared::All { 4 * holds.len() } else { 0 };
+        // Twice the room of an exclusive lock, for the lease and one more key.
+        let mut command = step.script().call_for(2 * holds.len(), count);
+        if declared == Declared::All {
+            add_keys_by_kind(&mut command, holds);
+        }
+        command.arg(millis(claim.claim)).arg(u8::from(claim.counts)).arg(holds.len());
+        for hold in holds {
+            command.arg(&*hold.lock.owner);
+        }
+        for hold in holds.iter().filter(|_| step != GroupStep::Leave) {
+            command.arg(renewal_millis(hold));
+        }
+        if declared == Declared::None {
+            add_keys_by_kind(&mut command, holds);
+        }
+        Self::script(step.script(), command, step.role())
+    }
+
+    pub(crate) fn enter(lock: &Lock, lease: Duration, claim: Claim) -> Self {
+        let hold = [Renewal::new(lock.clone(), lease)];
+        Self::in_groups(GroupStep::Enter, &hold, claim, Declared::All)
+    }
+
+    pub(crate) fn stay(renewal: &Renewal, claim: Claim) -> Self {
+        Self::in_groups(GroupStep::Stay, slice::from_ref(renewal), claim, Declared::All)
+    }
+
+    pub(crate) fn leave(lock: &Lock, claim: Claim) -> Self {
+        let hold = [Renewal::new(lock.clone(), Duration::ZERO)];
+        Self::in_groups(GroupStep::Leave, &hold, claim, Declared::All)
+    }
+
+    /// As [`contend`](Self::contend), for a shared or limited lock.
+    pub(crate) fn contend_in_group(
+        lock: &Lock,
+        lease: Duration,
+        (keep, channel): (Duration, &str),
+        claim: Claim,
+    ) -> Self {
+        let mut command = for_one_lock(&script::CONTEND_IN_GROUP, &lock.key, claim);
+        command.arg(&*lock.owner).arg(millis(lease)).arg(millis(keep)).arg(channel);
+        Self::script(&script::CONTEND_IN_GROUP, command, Role::Takes)
+    }
+
+    /// See [`Channel::bring_along`](crate::backend::Channel::bring_along).
+    pub(crate) fn bring_along(holder: &Renewal, others: &[Renewal], claim: Claim) -> Self {
+        let mut command = for_one_lock(&script::BRING_ALONG, &holder.lock.key, claim);
+        command.arg(&*holder.lock.owner).arg(renewal_millis(holder));
+        for other in others {
+            command.arg(&*other.lock.owner).arg(millis(other.lease));
+        }
+        Self::script(&script::BRING_ALONG, command, Role::Takes)
+    }
+}
+
+fn for_one_lock(script: &Script, key: &str, Claim { claim, counts }: Claim) -> Cmd {
+    let mut command = script.call(4);
+    add_keys(&mut command, key);
+    command.arg(millis(claim)).arg(u8::from(counts));
+    command
+}
+
+fn add_keys_by_kind(command: &mut Cmd, holds: &[Renewal]) {
+    let keys = || holds.iter().map(|hold| &*hold.lock.key);
+    for key in keys() {
+        command.arg(key);
+    }
+    let waiters = keys().map(|key| SideKey::both(key)[1]);
+    for key in keys().map(SideKey::queue).chain(waiters).chain(keys().map(SideKey::holders)) {
+        command.arg(key);
+    }
+}

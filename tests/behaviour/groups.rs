@@ -1,0 +1,58 @@
+//! Shared and limited locks in the store: how a group begins and ends, and how large it may be.
+
+use distlock::LockOptions;
+use futures_util::future::join_all;
+use testkit::{RedisServer, Store, eventually, on_every_store, patient, unique_key};
+use tokio::time::{Instant, timeout};
+
+use crate::common::{LONG, LockText, WOKEN, bound, literal, ms, queued, unpolled};
+
+const SHARED: LockOptions = LockOptions::new().shared();
+
+on_every_store! {
+    writer_comes_in_when_the_place_that_rests_ends: groups,
+    thousands_hold_a_lock_and_end_together: groups,
+}
+
+async fn writer_comes_in_when_the_place_that_rests_ends(store: Store) {
+    let (key, rests) = (unique_key("rests"), ms(2_000));
+    let [readers, writers] = [(); 2].map(|()| unpolled(store.builder()));
+    let working = readers.on(&key).options(SHARED).wait(LONG).acquire().await.unwrap();
+    let began = Instant::now();
+    let resting = readers.on(&key).options(SHARED).min_hold(rests).wait(LONG);
+    resting.acquire().await.unwrap().release().await.unwrap();
+    let writer = tokio::spawn(writers.on(&key).wait(LONG).acquire());
+    queued(&store, &key, 1).await;
+
+    working.release().await.unwrap();
+    let soon_after = rests + bound(&store, ms(10), WOKEN);
+    let _guard = timeout(soon_after, writer).await.expect("the writer is told").unwrap().unwrap();
+    assert!(began.elapsed() >= rests - ms(2), "{:?}", began.elapsed());
+}
+
+async fn thousands_hold_a_lock_and_end_together(store: Store) {
+    // A database takes longer for each.
+    let count = if matches!(store, Store::Other(_)) { 500 } else { 5_000 };
+    let (key, client) = (unique_key("thousands"), store.client());
+    let request = client.on(&key).max_holders(10_000).lease(LONG * 10).wait(LONG);
+    let guards = join_all((0..count).map(|_| tokio::spawn(request.clone().acquire()))).await;
+    let guards: Vec<_> = guards.into_iter().map(|guard| guard.unwrap().unwrap()).collect();
+    assert!(client.on(&key).try_acquire().await.unwrap().is_none());
+
+    for released in join_all(guards.into_iter().map(|guard| tokio::spawn(guard.release()))).await {
+        released.unwrap().unwrap();
+    }
+    assert_eq!(client.holder(literal(&key)).await.unwrap(), None);
+}
+
+/// Clients of the second release can only join a group.
+#[tokio::test]
+async fn lone_holder_on_redis_makes_its_group_long_before_a_renewal_is_due() {
+    let (server, key) = (RedisServer::shared(), unique_key("lone"));
+    let client = patient(server.url()).build().unwrap();
+    // A hundredth of the lease is a second, and a third of it is half a minute.
+    let guard = client.on(&key).options(SHARED).lease(ms(100_000)).wait(LONG).acquire().await;
+    let is_group = async || server.run::<String>(&["GET", &key]).starts_with("shared+0/");
+    eventually("the holder has renewed", WOKEN, is_group).await;
+    guard.unwrap().release().await.unwrap();
+}
