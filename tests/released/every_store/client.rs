@@ -45,6 +45,10 @@ impl Client {
         Self { name, process, answers: BufReader::new(answers), last_command: String::new() }
     }
 
+    pub(super) fn process_id(&self) -> u32 {
+        self.process.id()
+    }
+
     /// Gives a command, without waiting for its answer.
     pub(super) fn begin(&mut self, command: &str) {
         self.process.tell(command);

@@ -53,6 +53,9 @@ tests! {
     lease_of_a_dead_holder_ends: redis cluster sentinel quorum redisson redisson_cluster postgres mysql etcd;
     they_share_a_lock: redis cluster sentinel postgres;
     they_keep_to_a_limit: redis cluster sentinel postgres;
+    a_lone_holder_is_joined: redis cluster sentinel postgres;
+    they_take_turns_within_a_limit: redis cluster postgres;
+    a_writer_and_a_flood_of_readers_take_turns: redis cluster postgres;
     min_hold_keeps_the_other_out: redis cluster sentinel quorum postgres;
     one_detaches_and_the_other_attaches: redis cluster sentinel postgres mysql etcd;
     detached_place_stays_limited: redis cluster sentinel postgres;
@@ -170,6 +173,8 @@ fn they_share_a_lock(store: &Store, first: Version, second: Version) {
     let [mut reader, mut other_reader, mut writer, mut late_reader] =
         store.clients(&key, [first, second, second, first]);
     reader.run("take shared");
+    // Until a lone holder has renewed, a single try of the release fails.
+    reader.run("extend");
     writer.assert_answers("try", "busy");
     other_reader.run("try shared");
     writer.assert_answers("holders", &names([&reader, &other_reader]));
@@ -198,6 +203,8 @@ fn they_keep_to_a_limit(store: &Store, first: Version, second: Version) {
     let [mut one, mut two, mut third, mut fourth] =
         store.clients(&key, [first, second, second, first]);
     one.run("take max_holders=2");
+    // Until a lone holder has renewed, a single try of the release fails.
+    one.run("extend");
     two.run("try max_holders=3");
     // The lowest limit among the holders counts, whoever has set it.
     for take in ["try max_holders=2", "try max_holders=3", "try shared", "try"] {
@@ -213,6 +220,53 @@ fn they_keep_to_a_limit(store: &Store, first: Version, second: Version) {
     fourth.assert_answers("holders", &names([&two, &third]));
     third.run("release");
     fourth.run("try max_holders=3");
+}
+
+/// With this lease a lone holder renews after a second, and otherwise only after half a minute.
+fn a_lone_holder_is_joined(store: &Store, first: Version, second: Version) {
+    let [mut lone, mut other, mut third] =
+        store.clients(&unique_key("lone"), [first, second, second]);
+    lone.run("take max_holders=2 lease=100");
+    let start = Instant::now();
+    third.assert_answers("try", "busy");
+    third.assert_answers("holders", &lone.name);
+
+    other.run("take max_holders=3");
+    assert!(start.elapsed() < Duration::from_secs(15), "joined after {:?}", start.elapsed());
+    third.assert_answers("try max_holders=3", "busy");
+    third.assert_answers("holders", &names([&lone, &other]));
+    lone.run("release");
+    other.run("release");
+    third.run("try");
+}
+
+/// One side keeps every place busy before the other comes.
+fn they_take_turns_within_a_limit(store: &Store, first: Version, second: Version) {
+    let witness = Witness::start();
+    let [mut one, mut other] = store.clients(&unique_key("turns"), [first, second]);
+    one.run(&format!("flood {} max_holders=3", witness.address()));
+    witness.wait_for_body(one.process_id(), 10);
+    other.run(&format!("flood {} max_holders=3", witness.address()));
+    for client in [&other, &one, &other] {
+        witness.wait_for_more_bodies(client.process_id(), 30);
+    }
+    one.run("ebb");
+    other.run("ebb");
+    let most_at_once = witness.testimony().most_at_once;
+    assert!(most_at_once <= 3, "{most_at_once} at once");
+}
+
+fn a_writer_and_a_flood_of_readers_take_turns(store: &Store, first: Version, second: Version) {
+    let witness = Witness::start();
+    let [mut readers, mut writer] = store.clients(&unique_key("flood"), [first, second]);
+    readers.run(&format!("flood {} shared", witness.address()));
+    for _ in 0..5 {
+        witness.wait_for_more_bodies(readers.process_id(), 10);
+        writer.run("take");
+        readers.assert_answers("holders", &writer.name);
+        writer.run("release");
+    }
+    readers.run("ebb");
 }
 
 fn min_hold_keeps_the_other_out(store: &Store, first: Version, second: Version) {

@@ -3,6 +3,8 @@
 
 use std::io::Write;
 use std::net::TcpStream;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use distlock::{
@@ -15,6 +17,8 @@ struct Player {
     client: LockClient,
     key: LockKey,
     guard: Option<LockGuard>,
+    /// The tasks of the command `flood`, and the switch that ends them.
+    flood: (JoinSet<Result<(), LockError>>, Arc<AtomicBool>),
 }
 
 /// Answers until the test ends the process.
@@ -26,7 +30,8 @@ pub(crate) fn play(orders: &Orders) {
     let builder = LockClient::builder().url(orders.text("url")).instance(orders.text("instance"));
     let builder = builder.connect_timeout(PATIENCE).response_timeout(PATIENCE);
     let client = builder.lease(LONG).wait(LONG).build().expect("a valid URL");
-    let mut player = Player { client, key: LockKey::verbatim(orders.text("key")), guard: None };
+    let key = LockKey::verbatim(orders.text("key"));
+    let mut player = Player { client, key, guard: None, flood: Default::default() };
     loop {
         let command = orders.next_word();
         let words: Vec<_> = command.split(' ').collect();
@@ -81,6 +86,26 @@ impl Player {
                 tasks.join_all().await.into_iter().collect::<Result<(), _>>()?;
                 reporter.say("finished");
             }
+            // More tasks than any limit want the lock all the time, until `ebb`.
+            "flood" => {
+                let reporter = Reporter::connect(arguments[0].parse().expect("an address"));
+                for _ in 0..FLOOD {
+                    let (request, reporter) = (self.request(&arguments[1..]), reporter.clone());
+                    let has_ended = Arc::clone(&self.flood.1);
+                    self.flood.0.spawn(async move {
+                        // Relaxed: nothing else is published with it.
+                        while !has_ended.load(Ordering::Relaxed) {
+                            compete(request.clone(), reporter.clone()).await?;
+                        }
+                        Ok(())
+                    });
+                }
+            }
+            "ebb" => {
+                let (tasks, has_ended) = std::mem::take(&mut self.flood);
+                has_ended.store(true, Ordering::Relaxed);
+                tasks.join_all().await.into_iter().collect::<Result<(), _>>()?;
+            }
             _ => panic!("no command for a player: {command}"),
         }
         Ok("done".to_owned())
@@ -133,6 +158,7 @@ fn instances<'a>(owners: impl IntoIterator<Item = &'a distlock::LockOwner>) -> S
 /// How many tasks of a player compete, and how often each takes the lock.
 pub(crate) const TASKS: usize = 2;
 pub(crate) const ROUNDS: usize = 10;
+const FLOOD: usize = 6;
 
 /// A lease or a wait that outlasts every test, so that a lock passes on only because it was released.
 const LONG: Duration = Duration::from_secs(300);
