@@ -58,6 +58,8 @@ use crate::util::clock::Clock;
 use crate::util::pool::Pooled;
 
 mod answers;
+#[cfg(any(feature = "postgres", feature = "redis"))]
+mod batch;
 mod capabilities;
 #[cfg(test)]
 pub(crate) mod contract;

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use super::batch::acquire::{Acquire, Taken};
 use super::batch::group::{self, GroupBatches};
 use super::batch::release::{self, Release};
-use super::batch::{Batcher, SENT_WITHIN, renew};
+use super::batch::renew;
 use super::command::admin_reply;
 use super::command::fence::{CounterReply, FenceKey};
 use super::command::group::Claim;
@@ -24,6 +24,7 @@ use super::list;
 #[cfg(feature = "sentinel")]
 use super::re_release;
 use super::server::Server;
+use crate::backend::batch::{Batcher, SENT_WITHIN};
 use crate::backend::roll_call::{Line, RollCall, RollCallChannel, Traffic};
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Freed, Holder, ListPage, Lock,

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::batch::{LARGEST_BATCH, release};
+use super::batch::release;
 use super::command::request::Request;
 use super::connection::Connection;
 use super::format::LockFormat;
 use super::redisson::names::channel_of;
+use crate::backend::batch::LARGEST_BATCH;
 use crate::backend::{Lock, Released, StoreError, StoreErrorKind, StoreResult};
 use crate::util::task;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use redis::{Pipeline, RedisError, Value};
 
-use super::{Batched, fail_all};
+use crate::backend::batch::{Batched, fail_all};
 use crate::backend::redis::command::fence::{self, CounterReply, FenceKey};
 use crate::backend::redis::command::request::{AcquireMode, Request};
 use crate::backend::redis::command::role::Role;
@@ -34,6 +34,7 @@ pub(crate) struct Taken {
 }
 
 impl Batched for Acquire {
+    type Link = Connection;
     /// `None` if the transaction did nothing because of another acquire in it.
     type Answer = Option<Taken>;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use redis::{Pipeline, Value};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Batched, Batcher, fail_all};
+use crate::backend::batch::{Batched, Batcher, fail_all};
 use crate::backend::redis::command::group::{Claim, GroupStep};
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::{AcquireMode, Declared, Request};
@@ -59,6 +59,7 @@ impl GroupBatches {
 }
 
 impl Batched for Enter {
+    type Link = Connection;
     type Answer = Option<Acquired>;
 
     const OUTLIVES_ITS_CALLER: bool = false;
@@ -108,6 +109,7 @@ impl Batched for Enter {
 }
 
 impl Batched for Leave {
+    type Link = Connection;
     type Answer = Option<Released>;
 
     const OUTLIVES_ITS_CALLER: bool = true;

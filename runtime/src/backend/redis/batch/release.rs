@@ -4,7 +4,7 @@ use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Batched, fail_all};
+use crate::backend::batch::{Batched, fail_all};
 use crate::backend::redis::command::group::Claim;
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
@@ -19,6 +19,7 @@ pub(crate) struct Release {
 }
 
 impl Batched for Release {
+    type Link = Connection;
     type Answer = Freed;
 
     const OUTLIVES_ITS_CALLER: bool = true;

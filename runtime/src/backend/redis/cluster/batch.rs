@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use redis::{Pipeline, Value};
 
+use crate::backend::batch::{Batched, Batcher};
 use crate::backend::redis::batch::group::GroupBatches;
-use crate::backend::redis::batch::{Batched, Batcher};
 use crate::backend::redis::command::request::{AcquireMode, Request};
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::{error, reply};
@@ -39,6 +39,7 @@ pub(super) struct NodeRelease {
 }
 
 impl Batched for NodeAcquire {
+    type Link = Connection;
     /// `None` if the caller must resend the request individually.
     type Answer = Option<Acquired>;
 
@@ -83,6 +84,7 @@ impl Batched for NodeAcquire {
 }
 
 impl Batched for NodeRelease {
+    type Link = Connection;
     /// `None` if the caller must resend the request individually.
     type Answer = Option<Freed>;
 

@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::task::Poll;
 
 use super::*;
-use crate::backend::redis::batch::MANY;
+use crate::backend::batch::MANY;
 use crate::util::join::all;
 
 #[tokio::test]

@@ -1,0 +1,389 @@
+//! Batches concurrent requests.
+//!
+//! A lone request is sent at once. A request that arrives while others of its kind are in flight,
+//! or soon after, waits until all ready tasks have run, and is sent with their requests. Under load
+//! all requests are batched, which halves the work of client and server. If a task blocks its
+//! worker, another worker sends the batch.
+//!
+//! How many requests come together depends on the runtime. On a single thread batching costs next to
+//! nothing. On several threads the ready tasks are spread over them, and bringing their requests together
+//! wakes threads: that pays only for many requests.
+
+use std::future::{Future, poll_fn};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::oneshot;
+use tokio::task::yield_now;
+use tokio::time::sleep;
+
+use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
+use crate::util::task;
+
+#[cfg(test)]
+mod tests;
+
+/// A connection on which requests keep their order.
+pub(crate) trait Link: Send + Sync + 'static {
+    /// Whether the server has answered all requests.
+    fn is_idle(&self) -> bool;
+}
+
+/// A request that can be sent with others like it.
+pub(crate) trait Batched: Sized + Send + 'static {
+    type Link: Link;
+    type Answer: Send + 'static;
+
+    /// Whether the request is sent even if its caller was cancelled first.
+    const OUTLIVES_ITS_CALLER: bool;
+
+    /// Whether the server is believed to accept this request in a batch.
+    fn may_join(&self, connection: &Self::Link) -> bool;
+
+    /// Whether both can be sent together.
+    fn fits(&self, other: &Self) -> bool;
+
+    /// Sends the request by itself, at the first poll.
+    fn alone(
+        self,
+        connection: &Arc<Self::Link>,
+    ) -> impl Future<Output = StoreResult<Self::Answer>> + Send;
+
+    /// Sends a batch at the first poll. Returns one answer for each request, in order.
+    fn together(
+        requests: Vec<Self>,
+        connection: Arc<Self::Link>,
+    ) -> impl Future<Output = Vec<StoreResult<Self::Answer>>> + Send + 'static;
+}
+
+/// The requests of one kind on one connection.
+pub(crate) struct Batcher<R: Batched>(Mutex<State<R>>);
+
+/// Invariant: while `waiting` is not empty, a [`BatchSender`] is about to send it or to give it up, and a
+/// [`BackupSender`] runs, or ended with its runtime.
+struct State<R: Batched> {
+    /// How many requests must be under way for the next one to wait for others.
+    many: usize,
+    /// How many requests were sent and not answered.
+    under_way: usize,
+    /// The number of further batches for which requests wait, however few are in flight. Tasks that
+    /// run in lockstep briefly leave none in flight, and each lone request would cost a write.
+    crowded_for: usize,
+    batches_sent: u64,
+    /// Whether there is a [`BackupSender`].
+    has_backup: bool,
+    /// The next batch.
+    waiting: Vec<(R, Caller<R>)>,
+}
+
+type Caller<R> = oneshot::Sender<StoreResult<<R as Batched>::Answer>>;
+type Answer<R> = oneshot::Receiver<StoreResult<<R as Batched>::Answer>>;
+
+/// How a request is sent.
+enum Joined<R: Batched> {
+    Alone(R),
+    /// In a batch that already has a sender.
+    Batch(Answer<R>),
+    /// In a new batch, whose sender this caller must start.
+    First(Answer<R>),
+}
+
+/// Counts this number of requests as in flight until dropped.
+struct UnderWay<R: Batched>(Arc<Batcher<R>>, usize);
+
+/// On drop, waits for a batch that is being sent at that moment. It is dropped after the answer's
+/// receiver, so a cancelled request has then either been sent or never will be (unless it
+/// `OUTLIVES_ITS_CALLER`).
+struct Leaving<'a, R: Batched>(&'a Batcher<R>);
+
+/// A batch that was sent.
+struct SentBatch<R: Batched> {
+    callers: Vec<Caller<R>>,
+    first_poll: Poll<Vec<StoreResult<R::Answer>>>,
+    answers: BoxFuture<Vec<StoreResult<R::Answer>>>,
+    _under_way: UnderWay<R>,
+}
+
+/// The task that sends the next batch. If it is dropped before that, with its runtime, the batch is given up:
+/// its callers get an error, and no request joins it any more.
+struct BatchSender<R: Batched> {
+    batcher: Arc<Batcher<R>>,
+    /// Whether the batch was sent.
+    taken: bool,
+}
+
+/// Sends a batch whose [`BatchSender`] is stuck: that task may be queued on a blocked worker, where
+/// no other worker can steal it. One backup serves many batches, since it costs a timer.
+struct BackupSender<R: Batched> {
+    batcher: Arc<Batcher<R>>,
+    done: bool,
+}
+
+impl<R: Batched> Default for Batcher<R> {
+    fn default() -> Self {
+        Self(Mutex::new(State {
+            many: many_here(),
+            under_way: 0,
+            crowded_for: 0,
+            batches_sent: 0,
+            has_backup: false,
+            waiting: Vec::new(),
+        }))
+    }
+}
+
+impl<R: Batched> Batcher<R> {
+    /// Sends `request`, alone or with others, and reads its answer.
+    ///
+    /// Dropping the future before its first poll sends nothing. After that the request may still
+    /// take effect. Unless it `OUTLIVES_ITS_CALLER`, it does so before any request sent after the
+    /// drop.
+    #[cfg(feature = "redis")]
+    pub(crate) fn send<T: Send>(
+        self: &Arc<Self>,
+        connection: &Arc<R::Link>,
+        request: R,
+        read: impl FnOnce(R::Answer, &R::Link) -> StoreResult<T> + Send + 'static,
+    ) -> BoxFuture<StoreResult<T>> {
+        let (batcher, connection) = (Arc::clone(self), Arc::clone(connection));
+        Box::pin(async move { read(batcher.request(&connection, request).await?, &connection) })
+    }
+
+    /// As `send`, inside of the caller's future.
+    pub(crate) async fn request(
+        self: &Arc<Self>,
+        connection: &Arc<R::Link>,
+        request: R,
+    ) -> StoreResult<R::Answer> {
+        let may_join = request.may_join(connection);
+        let answer = match self.join(request, may_join) {
+            Joined::Alone(request) => {
+                let _under_way = UnderWay(Arc::clone(self), 1);
+                // Boxed so that this large future does not enlarge every batched request.
+                return Box::pin(request.alone(connection)).await;
+            }
+            Joined::Batch(answer) => answer,
+            Joined::First(answer) => {
+                // Spawn the backup first: other workers can steal all but the last spawned task.
+                if let Some(backup) = self.backup() {
+                    task::spawn(Box::pin(backup.run(Arc::clone(connection))));
+                }
+                BatchSender::spawn(self, Arc::clone(connection), TURNS);
+                answer
+            }
+        };
+        // In this order, since the answer must be dropped first.
+        let (_leaving, answer) = (Leaving(self), answer);
+        answer.await.unwrap_or_else(|_| Err(runtime_ended()))
+    }
+
+    fn join(&self, request: R, may_join: bool) -> Joined<R> {
+        let mut state = self.state();
+        let joins = match state.waiting.first() {
+            None => may_join && (state.under_way >= state.many || state.crowded_for > 0),
+            Some((first, _)) => may_join && first.fits(&request),
+        };
+        if !joins {
+            state.under_way += 1;
+            return Joined::Alone(request);
+        }
+        let (caller, answer) = oneshot::channel();
+        if state.waiting.is_empty() {
+            state.waiting.reserve(2 * MANY);
+        }
+        state.waiting.push((request, caller));
+        if state.waiting.len() == 1 { Joined::First(answer) } else { Joined::Batch(answer) }
+    }
+
+    /// Whether the next batch is small, while tasks on other workers may be about to join it.
+    fn expects_more(&self) -> bool {
+        let state = self.state();
+        state.many > 1 && state.waiting.len() < state.many
+    }
+
+    /// Returns a backup to spawn, unless one is running.
+    fn backup(self: &Arc<Self>) -> Option<BackupSender<R>> {
+        let has_backup = std::mem::replace(&mut self.state().has_backup, true);
+        (!has_backup).then(|| BackupSender { batcher: Arc::clone(self), done: false })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State<R>> {
+        // Poisoning is harmless: no update leaves the data inconsistent.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<R: Batched> BatchSender<R> {
+    /// Starts a sender, which first yields to other tasks up to `turns` times.
+    fn spawn(batcher: &Arc<Batcher<R>>, connection: Arc<R::Link>, turns: usize) {
+        let sender = Self { batcher: Arc::clone(batcher), taken: false };
+        // The task ends when its batch is answered, or with its runtime.
+        task::spawn(Box::pin(sender.run(connection, turns)));
+    }
+
+    async fn run(mut self, connection: Arc<R::Link>, turns: usize) {
+        for _ in 0..turns {
+            yield_now().await;
+            if !self.batcher.expects_more() {
+                break;
+            }
+        }
+        let (sent, is_rest) =
+            poll_fn(|context| Poll::Ready(self.send_waiting(&connection, context))).await;
+        if is_rest {
+            // Outside the mutex: a runtime that shuts down drops the task at once, which locks it.
+            Self::spawn(&self.batcher, connection, TURNS);
+        }
+        let Some(SentBatch { callers, first_poll, answers, _under_way }) = sent else { return };
+        let answers = match first_poll {
+            Poll::Ready(answers) => answers,
+            Poll::Pending => answers.await,
+        };
+        for (caller, answer) in callers.into_iter().zip(answers) {
+            // The caller may have been cancelled.
+            let _ = caller.send(answer);
+        }
+    }
+
+    /// Sends the waiting requests while holding the mutex. So a cancelled caller knows that its
+    /// request cannot be sent later, and can undo it with another request.
+    ///
+    /// An idle server gets only half of the requests. Otherwise client and server would take turns
+    /// waiting for each other as long as the callers stay in lockstep. The second return value says
+    /// whether requests remain, which need a new sender.
+    fn send_waiting(
+        &mut self,
+        connection: &Arc<R::Link>,
+        context: &mut Context<'_>,
+    ) -> (Option<SentBatch<R>>, bool) {
+        self.taken = true;
+        let mut state = self.batcher.state();
+        let count = state.waiting.len();
+        let is_idle = connection.is_idle();
+        let share = if count >= 2 * SMALLEST_SHARE && is_idle { count / 2 } else { count };
+        let rest = state.waiting.split_off(share.min(LARGEST_BATCH));
+        let waiting = std::mem::replace(&mut state.waiting, rest);
+        let is_rest = !state.waiting.is_empty();
+        let mut requests = Vec::with_capacity(waiting.len());
+        let mut callers = Vec::with_capacity(waiting.len());
+        for (request, caller) in waiting {
+            if R::OUTLIVES_ITS_CALLER || !caller.is_closed() {
+                requests.push(request);
+                callers.push(caller);
+            }
+        }
+        if requests.is_empty() {
+            return (None, is_rest);
+        }
+        let count = requests.len();
+        state.under_way += count;
+        state.crowded_for = match state.many {
+            1 => usize::from(count > 1),
+            many if state.under_way > many => CROWDED_FOR,
+            _ => state.crowded_for.saturating_sub(1),
+        };
+        state.batches_sent += 1;
+        let mut answers: BoxFuture<_> = Box::pin(R::together(requests, Arc::clone(connection)));
+        let first_poll = answers.as_mut().poll(context);
+        drop(state);
+        let _under_way = UnderWay(Arc::clone(&self.batcher), count);
+        (Some(SentBatch { callers, first_poll, answers, _under_way }), is_rest)
+    }
+}
+
+impl<R: Batched> BackupSender<R> {
+    async fn run(mut self, connection: Arc<R::Link>) {
+        let mut batches_sent = self.batcher.state().batches_sent;
+        while !self.done {
+            sleep(BLOCKED_AFTER).await;
+            let mut state = self.batcher.state();
+            if std::mem::replace(&mut batches_sent, state.batches_sent) != batches_sent {
+                continue;
+            }
+            if state.waiting.is_empty() {
+                state.has_backup = false;
+                self.done = true;
+            } else {
+                drop(state);
+                BatchSender::spawn(&self.batcher, Arc::clone(&connection), 0);
+            }
+        }
+    }
+}
+
+impl<R: Batched> Drop for BatchSender<R> {
+    fn drop(&mut self) {
+        // Once this batch was sent, any waiting requests belong to another sender.
+        if !self.taken {
+            let given_up = std::mem::take(&mut self.batcher.state().waiting);
+            // Not under the mutex: it wakes the callers.
+            drop(given_up);
+        }
+    }
+}
+
+impl<R: Batched> Drop for BackupSender<R> {
+    fn drop(&mut self) {
+        // A finished backup may already have a successor.
+        if !self.done {
+            self.batcher.state().has_backup = false;
+        }
+    }
+}
+
+impl<R: Batched> Drop for UnderWay<R> {
+    fn drop(&mut self) {
+        self.0.state().under_way -= self.1;
+    }
+}
+
+impl<R: Batched> Drop for Leaving<'_, R> {
+    fn drop(&mut self) {
+        // Waits for the mutex, under which batches are sent.
+        drop(self.0.state());
+    }
+}
+
+/// The value of `State::many` for the current runtime, which is the connection's.
+fn many_here() -> usize {
+    match Handle::try_current().map(|here| here.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => MANY,
+        _ => 1,
+    }
+}
+
+/// Answers each of `count` requests with `error`.
+pub(crate) fn fail_all<T>(error: &StoreError, count: usize) -> Vec<StoreResult<T>> {
+    (0..count).map(|_| Err(error.clone())).collect()
+}
+
+fn runtime_ended() -> StoreError {
+    StoreError::new(StoreErrorKind::Unavailable, "the runtime shut down before the reply arrived")
+}
+
+/// The number of requests in flight from which a multi-thread runtime batches. Measured on two
+/// threads: without batching, throughput is a third higher with 4 tasks, a tenth lower with 8, and
+/// a sixth lower with 16.
+pub(crate) const MANY: usize = 5;
+
+/// On a multi-thread runtime, batching continues for this many batches after more than [`MANY`]
+/// requests were last in flight.
+const CROWDED_FOR: usize = 32;
+
+/// How often a small batch yields at most. A turn takes microseconds; more turns gain nothing.
+const TURNS: usize = 4;
+
+/// A batch is halved only if each half has at least this many requests.
+const SMALLEST_SHARE: usize = 16;
+
+/// How long a request waits at most until it is sent, whatever blocks its worker: twice the interval of the
+/// backup.
+pub(crate) const SENT_WITHIN: Duration = BLOCKED_AFTER.saturating_mul(2);
+
+/// The backup's interval: longer than a busy runtime takes to run all ready tasks once.
+const BLOCKED_AFTER: Duration = Duration::from_millis(20);
+
+/// The maximum batch size. It keeps a script under 0.2 ms.
+pub(crate) const LARGEST_BATCH: usize = 64;
