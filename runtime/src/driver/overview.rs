@@ -114,6 +114,23 @@ impl Core {
         waits
     }
 
+    /// Whether `shutdown` was called.
+    pub(crate) fn is_shut_down(&self) -> bool {
+        self.lock().is_shut_down()
+    }
+
+    /// Waits until `shutdown` is called.
+    pub(crate) async fn shutdown_begun(&self) {
+        loop {
+            // Notified at each change of a client that is closing, the first one included.
+            let changed = self.quiet.notified();
+            if self.is_shut_down() {
+                return;
+            }
+            changed.await;
+        }
+    }
+
     /// Whether a call of this client holds a lock as `owner`.
     pub(crate) fn holds_as(&self, owner: &str) -> bool {
         self.instance.made(owner)

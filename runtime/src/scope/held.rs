@@ -87,6 +87,40 @@ impl HeldLock {
         .await;
     }
 
+    /// Whether the work under this lock should end: the client is being [shut
+    /// down](crate::LockClient::shutdown), or the lock [is lost](Self::is_lost).
+    #[must_use]
+    pub fn is_stopping(&self) -> bool {
+        self.is_lost() || self.frame.core().is_none_or(|core| core.is_shut_down())
+    }
+
+    /// Waits until the work under this lock should end: the client is being [shut
+    /// down](crate::LockClient::shutdown), or the lock [is lost](Self::lost). In a shut-down the lock
+    /// stays valid until the work has ended, or the deadline has passed.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: nothing depends on this future.
+    ///
+    /// ```
+    /// # async fn next_message() {}
+    /// # async fn demo(held: distlock::HeldLock) {
+    /// loop {
+    ///     tokio::select! {
+    ///         () = held.stopping() => break,
+    ///         () = next_message() => println!("a shut-down does not interrupt this"),
+    ///     }
+    /// }
+    /// # }
+    /// ```
+    pub async fn stopping(&self) {
+        let Some(core) = self.frame.core() else { return };
+        tokio::select! {
+            () = core.shutdown_begun() => {}
+            () = self.lost() => {}
+        }
+    }
+
     /// How long the lock is ours without another renewal, by our clock's conservative view. Zero
     /// once it is lost. The watchdog renews it, so this goes up again while the body runs.
     #[must_use]
