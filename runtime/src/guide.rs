@@ -77,11 +77,10 @@ pub mod fencing {}
 #[doc = include_str!("../docs/guarantees.md")]
 pub mod guarantees {}
 
-/// Running a job once across all instances, with [`min_hold`](crate::LockOptions::min_hold) and
-/// [`retry_errors`](crate::LockOptions::retry_errors).
+/// Running a job once at each tick, across all instances: [`Job`](crate::Job).
 ///
 #[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/jobs.md")]
+#[cfg_attr(any(not(doctest), feature = "cron"), doc = include_str!("../docs/jobs.md"))]
 pub mod jobs {}
 
 /// Naming locks: [`LockKey`](crate::LockKey), [`lock_key!`](crate::lock_key) and
@@ -97,6 +96,12 @@ pub mod keys {}
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/kinds.md")]
 pub mod kinds {}
+
+/// One instance works, and the others stand by: [`Leader`](crate::Leader).
+///
+#[doc = include_str!("links.md")]
+#[doc = include_str!("../docs/leader.md")]
+pub mod leader {}
 
 /// Watching locks in production.
 ///

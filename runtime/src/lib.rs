@@ -17,6 +17,7 @@ mod backend;
 mod call;
 mod client;
 mod driver;
+mod duty;
 mod error;
 mod fencing;
 pub mod guide;
@@ -75,6 +76,7 @@ pub use client::{
     ClientStats, ForcedUnlock, LocalLocks, LocalWait, LockClient, LockClientBuilder, LockHolder,
     LockOwner, LockPages, LockRequest, LockStats, LockStatus, QuorumNode, UnlockTarget,
 };
+pub use duty::{Job, Leader, LeaderState, LeaderWatch, Term, Tick, TickOutcome, WorkOutput};
 pub use error::{LockError, LockErrorKind};
 pub use fencing::FencingToken;
 // A released path and page address.

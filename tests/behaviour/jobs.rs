@@ -1,5 +1,4 @@
-//! `min_hold`: the key stays for a minimum time, so that even a fast job runs once across all
-//! instances.
+//! `min_hold`: the key stays for a minimum time, however soon its body ends.
 
 use std::time::Duration;
 

@@ -16,6 +16,7 @@ const ROOMS: &[&[&str]] = &[
     &["layer"],
     &["page"],
     &["survey"],
+    &["duty"],
     &["client"],
     &["call"],
     &["scope"],

@@ -6,6 +6,7 @@
 mod alerts;
 mod bursts;
 mod dropped_bodies;
+mod duties;
 mod gauges;
 mod log;
 mod metrics;

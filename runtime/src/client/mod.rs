@@ -24,6 +24,7 @@ mod builder;
 mod connect;
 mod default;
 mod force_unlock;
+mod long_running;
 mod look;
 mod occupancy;
 mod pace;
@@ -267,9 +268,10 @@ impl LockClient {
     }
 
     /// Shuts the client down gracefully. No more locks are granted, waiters get `ShutDown`, and
-    /// holders have `deadline` to finish. Locks still held after that are marked lost: their bodies
-    /// are dropped, their calls return `ShutDown`, and the locks are released. Locks held through
-    /// guards only stop being renewed, because their code cannot be cancelled.
+    /// holders have `deadline` to finish, as [`stopping`](crate::HeldLock::stopping) tells them.
+    /// [Leaders](Self::leader) and [jobs](Self::job) end. Locks still held after that are marked
+    /// lost: their bodies are dropped, their calls return `ShutDown`, and the locks are released.
+    /// Locks held through guards only stop being renewed, because their code cannot be cancelled.
     ///
     /// Returns when the store has confirmed all releases, or at most one second after the deadline.
     /// Calling it again is harmless. If an abandoned acquire may still reach the store, the client

@@ -296,6 +296,22 @@ impl LockRequest {
         Run::new(self.start(), body)
     }
 
+    /// Lifts the `max_hold` of the client or the key.
+    pub(crate) fn without_max_hold(self) -> Self {
+        Self { settings: self.settings.without_max_hold(), ..self }
+    }
+
+    /// Fails as a call for one key would before it asks the store.
+    pub(crate) fn validate(&self) -> Result<(), LockError> {
+        if let Keys::Unusable(unusable, _) = &self.keys {
+            let (key, client) = &**unusable;
+            named(client, key.clone()).map_err(|unusable| unusable.error)?;
+        }
+        let mut settings = self.settings;
+        self.keys.resolve(&mut settings)?;
+        self.core.adapt(settings).map(drop)
+    }
+
     /// Turns the request into its future, which fails at once for invalid keys or settings.
     #[inline]
     pub(crate) fn start(mut self) -> Acquire {

@@ -13,6 +13,11 @@ mod burst;
 pub(crate) mod by_name;
 pub(crate) mod caller_span;
 #[cfg(feature = "metrics")]
+pub(crate) mod duty;
+#[cfg(not(feature = "metrics"))]
+#[path = "no_duty.rs"]
+pub(crate) mod duty;
+#[cfg(feature = "metrics")]
 pub(crate) mod metrics;
 #[cfg(not(feature = "metrics"))]
 #[path = "no_metrics.rs"]

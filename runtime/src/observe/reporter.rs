@@ -12,6 +12,7 @@ use std::time::Duration;
 use std::{mem, process, thread};
 
 use super::by_name::Snapshot;
+use super::duty;
 use super::metrics::{self, Gauges};
 use super::name::Name;
 
@@ -51,6 +52,7 @@ pub(crate) fn add(client: Weak<dyn Reported>) {
 fn run() {
     let mut clients = Vec::new();
     let mut names = HashMap::new();
+    let mut states = duty::States::new();
     loop {
         thread::sleep(INTERVAL);
         let mut registry = registry();
@@ -63,6 +65,7 @@ fn run() {
         }
         drop(registry);
         report(&mut clients, &mut names);
+        duty::report(&mut states);
         if is_last {
             return;
         }

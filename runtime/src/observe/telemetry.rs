@@ -13,6 +13,8 @@ use super::name::Name;
 use super::spans;
 use crate::backend::{Lock, StoreError, StoreWarning};
 use crate::error::LockError;
+use crate::fencing::FencingToken;
+use crate::key::LockKey;
 use crate::lease::Ended;
 use crate::protocol::hold::End;
 
@@ -168,6 +170,129 @@ pub(crate) fn runs_unlocked(error: &LockError) {
             "distlock.error" = error
         );
     }
+}
+
+/// This instance has become the leader.
+pub(crate) fn leading(key: &LockKey, term: FencingToken) {
+    event!(INFO, "leading", "distlock.key" = key, "distlock.term" = term);
+}
+
+/// Another instance has become the leader.
+pub(crate) fn following(key: &LockKey, leader: &str) {
+    event!(INFO, "following", "distlock.key" = key, "distlock.leader" = leader);
+}
+
+/// A candidate's store has stopped granting locks.
+pub(crate) fn leader_unreachable(key: &LockKey, error: &LockError) {
+    event!(
+        WARN,
+        "a candidate for leader cannot reach the store, and keeps trying",
+        "distlock.key" = key,
+        "distlock.error" = error
+    );
+}
+
+/// A leader's work has returned, or its client was shut down.
+pub(crate) fn stepped_down(key: &LockKey) {
+    event!(INFO, "no longer leading", "distlock.key" = key);
+}
+
+/// A leader has lost its lock.
+pub(crate) fn term_lost(key: &LockKey, error: &LockError) {
+    event!(
+        WARN,
+        "the leader has lost its lock, and stands again",
+        "distlock.key" = key,
+        "distlock.error" = error
+    );
+}
+
+/// A leader's work has returned an error, or panicked.
+pub(crate) fn term_failed(key: &LockKey, failure: &str) {
+    event!(
+        ERROR,
+        "the leader's work failed: it steps down, and stands again",
+        "distlock.key" = key,
+        "distlock.error" = failure
+    );
+}
+
+/// A leader or a job ends with an error. Its caller gets that too, but is often a task that nobody
+/// joins.
+pub(crate) fn duty_abandoned(key: &LockKey, error: &LockError) {
+    event!(
+        ERROR,
+        "a leader or job cannot work, and ends in this process",
+        "distlock.key" = key,
+        "distlock.error" = error
+    );
+}
+
+/// A job has run here, or another instance has claimed its tick.
+pub(crate) fn tick_served(key: &LockKey, tick: Duration, outcome: &str) {
+    event!(
+        DEBUG,
+        "tick of a job",
+        "distlock.key" = key,
+        "distlock.tick" = tick.as_millis(),
+        "distlock.outcome" = outcome
+    );
+}
+
+/// A job's work has returned an error, panicked, or was dropped.
+pub(crate) fn tick_failed(key: &LockKey, tick: Duration, failure: &str) {
+    event!(
+        ERROR,
+        "a job failed",
+        "distlock.key" = key,
+        "distlock.tick" = tick.as_millis(),
+        "distlock.error" = failure
+    );
+}
+
+/// This instance has tried a tick, and could not begin its work.
+pub(crate) fn tick_skipped(key: &LockKey, tick: Duration, outcome: &str, reason: &str) {
+    event!(
+        WARN,
+        "a job skipped a tick",
+        "distlock.key" = key,
+        "distlock.tick" = tick.as_millis(),
+        "distlock.outcome" = outcome,
+        "distlock.reason" = reason
+    );
+}
+
+/// The time for `count` ticks has passed while this instance was held up.
+pub(crate) fn ticks_missed(key: &LockKey, first: Duration, count: usize, outcome: &str) {
+    event!(
+        WARN,
+        "a job skipped ticks in this process, which came to them after max_lateness",
+        "distlock.key" = key,
+        "distlock.tick" = first.as_millis(),
+        "distlock.ticks" = count,
+        "distlock.outcome" = outcome
+    );
+}
+
+/// Another scheduler has started a job between its ticks.
+pub(crate) fn no_tick_due(key: &LockKey) {
+    event!(
+        WARN,
+        "a job was started while no tick was due: give it the schedule of its caller, or a longer \
+         max_lateness",
+        "distlock.key" = key
+    );
+}
+
+/// The wall clock has gone back by more than the clocks of a job may differ.
+pub(crate) fn clock_set_back(key: &LockKey, by: Duration) {
+    event!(
+        WARN,
+        "the clock was set back: in this process a job pauses until the clock has passed the last tick \
+         that it tried",
+        "distlock.key" = key,
+        "distlock.seconds" = by.as_secs()
+    );
 }
 
 /// A request was rejected because of contention or a store failure: nothing is wrong with the

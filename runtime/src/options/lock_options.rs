@@ -173,9 +173,8 @@ impl LockOptions {
     }
 
     /// Keeps the key locked for at least `min_hold` after the acquire, no matter when or how the
-    /// body ends. This makes a scheduled job run once per tick across all instances. A call then
-    /// tries once, unless it sets a [`wait`](Self::wait) of its own. See [the
-    /// guide](crate::guide::jobs).
+    /// body ends. A call then tries once, unless it sets a [`wait`](Self::wait) of its own. To run
+    /// work once per tick of a schedule, use [a job](crate::guide::jobs).
     ///
     /// Defaults to none: the lock is free when the body has ended.
     pub const fn min_hold(mut self, min_hold: Duration) -> Self {

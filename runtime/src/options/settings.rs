@@ -160,6 +160,10 @@ impl Settings {
         Self { lease: self.max_hold.min(nanos(lease)), ..self }
     }
 
+    pub(crate) fn without_max_hold(self) -> Self {
+        Self { max_hold: NO_CAP, ..self }
+    }
+
     pub(crate) fn set_wait(&mut self, wait: Duration) {
         self.wait = nanos(wait);
     }

@@ -5,7 +5,8 @@
 //! so that a test under paused time can move it.
 
 use std::ops::{Add, Sub};
-use std::time::Duration;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant, SystemTime};
 
 /// The clock of a client, which depends on its store.
 #[derive(Clone, Copy, Debug)]
@@ -82,8 +83,21 @@ impl Sub<Duration> for Timestamp {
 /// The wall clock, in microseconds since 1970: for values that must keep growing across a restart,
 /// never for durations.
 pub(crate) fn unix_micros() -> u64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    let since = SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     since.map_or(0, |since| u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
+}
+
+/// The wall clock, for schedules. Where a test has paused tokio's clock, it moves with that one.
+pub(crate) fn wall() -> SystemTime {
+    static ORIGIN: LazyLock<(Instant, SystemTime)> =
+        LazyLock::new(|| (Instant::now(), SystemTime::now()));
+    let before = Instant::now();
+    let of_tokio = tokio::time::Instant::now().into_std();
+    if (before..=Instant::now()).contains(&of_tokio) {
+        return SystemTime::now();
+    }
+    let (origin, wall) = *ORIGIN;
+    wall + of_tokio.saturating_duration_since(origin) - origin.saturating_duration_since(of_tokio)
 }
 
 /// A duration in nanoseconds, saturating at `u64::MAX`.
@@ -113,9 +127,6 @@ fn posix_nanos(clock: rustix::time::ClockId) -> u64 {
 // Other systems use `Instant`; whether it counts suspend is up to the system.
 #[cfg(not(unix))]
 fn boot_nanos() -> u64 {
-    use std::sync::LazyLock;
-    use std::time::Instant;
-
     static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
     nanos(ORIGIN.elapsed())
 }

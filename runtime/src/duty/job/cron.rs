@@ -1,0 +1,117 @@
+//! Cron expressions in a time zone. Only this file uses `croner` and `jiff`.
+
+use std::time::Duration;
+
+use croner::parser::{CronParser, FixedTimeRule};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+
+/// A valid expression, and the zone in which it is read.
+#[derive(Clone, Debug)]
+pub(super) struct Cron {
+    pattern: croner::Cron,
+    zone: TimeZone,
+}
+
+impl Cron {
+    pub(super) fn parse(expression: &str, zone: &str) -> Result<Self, String> {
+        // As in Vixie cron, `30 2,14 * * *` names times of day, and so runs twice on the days on which
+        // clocks change. By croner's default it would run once or three times.
+        let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).build();
+        let pattern = parser.parse(expression).map_err(|error| {
+            format!(
+                "{expression:?} is not a cron expression: write minute, hour, day, month and weekday, as in \
+                 \"30 2 * * *\" ({error})"
+            )
+        })?;
+        let zone = TimeZone::get(zone).ok().filter(|zone| !zone.is_unknown()).ok_or_else(|| {
+            format!(
+                "{zone:?} is not a time zone: write a name such as \"Europe/Berlin\" or \"UTC\""
+            )
+        })?;
+        let cron = Self { pattern, zone };
+        if cron.after(Duration::ZERO).is_none() {
+            return Err(format!("no date matches the cron expression {expression:?}"));
+        }
+        Ok(cron)
+    }
+
+    /// The first match that is later than `time`. Both are counted from the Unix epoch.
+    pub(super) fn after(&self, time: Duration) -> Option<Duration> {
+        let second = Timestamp::from_second(i64::try_from(time.as_secs()).ok()?).ok()?;
+        // The search fails when it reaches the year 5000.
+        let next =
+            self.pattern.find_next_occurrence(&second.to_zoned_datetime(self.zone.clone()), false);
+        u64::try_from(next.ok()?.timestamp().as_second()).ok().map(Duration::from_secs)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::iter;
+
+    use super::*;
+
+    /// The first three matches after `start`, in UTC.
+    fn matches(expression: &str, zone: &str, start: &str) -> Vec<String> {
+        let cron = Cron::parse(expression, zone).unwrap();
+        let start = start.parse::<Timestamp>().unwrap().as_duration().unsigned_abs();
+        let ticks = iter::successors(cron.after(start), |tick| cron.after(*tick)).take(3);
+        ticks
+            .map(|tick| (Timestamp::UNIX_EPOCH + tick).strftime("%d %H:%M:%S").to_string())
+            .collect()
+    }
+
+    #[test]
+    fn time_that_clocks_skip_comes_right_after_the_gap() {
+        let ticks = matches("30 2 * * *", "Europe/Berlin", "2025-03-29T00:00:00Z");
+
+        assert_eq!(ticks, ["29 01:30:00", "30 01:00:00", "31 00:30:00"]);
+    }
+
+    #[test]
+    fn time_that_clocks_repeat_comes_once() {
+        let ticks = matches("30 2 * * *", "Europe/Berlin", "2025-10-25T00:00:00Z");
+
+        assert_eq!(ticks, ["25 00:30:00", "26 00:30:00", "27 01:30:00"]);
+    }
+
+    #[test]
+    fn instance_that_starts_in_the_repeated_hour_finds_no_second_tick() {
+        for start in ["2025-10-26T00:45:00Z", "2025-10-26T01:00:00Z", "2025-10-26T01:29:59Z"] {
+            assert_eq!(matches("30 2 * * *", "Europe/Berlin", start)[0], "27 01:30:00");
+        }
+    }
+
+    #[test]
+    fn several_times_of_day_come_once_each_on_both_nights() {
+        let spring = matches("30 2,14 * * *", "Europe/Berlin", "2025-03-30T00:00:00Z");
+        let autumn = matches("30 2,14 * * *", "Europe/Berlin", "2025-10-26T00:00:00Z");
+
+        assert_eq!(spring, ["30 01:00:00", "30 12:30:00", "31 00:30:00"]);
+        assert_eq!(autumn, ["26 00:30:00", "26 13:30:00", "27 01:30:00"]);
+    }
+
+    #[test]
+    fn hourly_job_stays_hourly_on_both_nights() {
+        let spring = matches("30 * * * *", "Europe/Berlin", "2025-03-30T00:00:00Z");
+        let autumn = matches("30 * * * *", "Europe/Berlin", "2025-10-26T00:00:00Z");
+
+        assert_eq!(spring, ["30 00:30:00", "30 01:30:00", "30 02:30:00"]);
+        assert_eq!(autumn, ["26 00:30:00", "26 01:30:00", "26 02:30:00"]);
+    }
+
+    #[test]
+    fn matches_are_whole_seconds_whenever_the_search_began() {
+        let ticks = matches("*/2 * * * * *", "UTC", "2025-01-01T00:00:01.999Z");
+
+        assert_eq!(ticks, ["01 00:00:02", "01 00:00:04", "01 00:00:06"]);
+    }
+
+    #[test]
+    fn weekdays_count_from_sunday_as_zero() {
+        for expression in ["0 0 * * 0", "0 0 * * 7", "0 0 * * SUN", "@weekly"] {
+            assert_eq!(matches(expression, "UTC", "2025-01-01T00:00:00Z")[0], "05 00:00:00");
+        }
+    }
+}

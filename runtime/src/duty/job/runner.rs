@@ -1,0 +1,205 @@
+//! One tick on one instance: claim it, take the job's lock, check the time, work.
+//!
+//! Invariant: a run begins only under its tick's claim and before its slot is over, and the claim
+//! outlasts the slot by [`CLOCK_MARGIN`]. So whoever gets the claim after it has expired finds the
+//! slot over, unless its clock is that far behind the first claimer's.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use tokio::time::sleep;
+
+use super::schedule::{Slot, Timetable};
+use super::tick::{Tick, TickOutcome};
+use crate::call::guard::LockGuard;
+use crate::client::{LockClient, LockRequest};
+use crate::duty::work::{Ending, WorkOutput, exclusive, perform};
+use crate::error::{LockError, LockErrorKind};
+use crate::key::LockKey;
+use crate::observe::duty::DutyMeter;
+use crate::observe::telemetry;
+use crate::options::LockOptions;
+use crate::scope::held::HeldLock;
+use crate::util::backoff::{self, Chance};
+
+/// By how much the clocks of two instances may differ.
+pub(super) const CLOCK_MARGIN: Duration = Duration::from_secs(5 * 60);
+
+/// A job that is running.
+pub(super) struct Runner {
+    pub(super) locks: LockClient,
+    pub(super) key: LockKey,
+    /// The name of all claims in metrics.
+    pub(super) claim_name: String,
+    /// The request for the job's own lock.
+    pub(super) request: LockRequest,
+    pub(super) timetable: Timetable,
+    pub(super) clock: Arc<dyn Fn() -> SystemTime + Send + Sync>,
+    pub(super) meter: DutyMeter,
+}
+
+/// Why the work of a tick does not begin.
+enum Skip {
+    Elsewhere,
+    Error(LockError),
+    Late,
+}
+
+impl Runner {
+    /// Finds the mistakes that would otherwise show at the first tick, which may be a month away.
+    pub(super) fn validate(&self) -> Result<(), LockError> {
+        self.request.validate()?;
+        let claim = self.claim_request(self.claim_key(self.now()));
+        claim.validate()?;
+        claim.min_hold(CLOCK_MARGIN).validate().map_err(|error| {
+            LockError::config(format!(
+                "this store cannot keep the ticks of a job: run a timer under locks.leader(key) instead, \
+                 which works on every store ({error})"
+            ))
+        })
+    }
+
+    /// The wall clock, counted from the Unix epoch.
+    pub(super) fn now(&self) -> Duration {
+        (self.clock)().duration_since(UNIX_EPOCH).unwrap_or_default()
+    }
+
+    /// Runs `work` if the tick is this instance's, and reports what became of it.
+    pub(super) async fn try_tick<F, W>(&self, slot: Slot, work: F) -> Result<TickOutcome, LockError>
+    where
+        F: FnOnce(Tick) -> W,
+        W: Future<Output: WorkOutput>,
+    {
+        let taken = self.locks.until_shutdown(self.take(slot)).await;
+        let guard = match taken.unwrap_or_else(|error| Err(error.into())) {
+            Ok(guard) => guard,
+            Err(skip) => return self.report_skip(slot, skip),
+        };
+        let tick = Tick { held: HeldLock::clone(&guard), instant: UNIX_EPOCH + slot.tick };
+        let mut has_begun = false;
+        let in_time = async {
+            // The process may have been frozen at any point up to here.
+            has_begun = !slot.is_over(self.now());
+            if has_begun { work(tick).await.failure() } else { None }
+        };
+        let ending = perform(&guard, in_time).await;
+        let outcome = match ending {
+            Ending::Stopped(error) if !has_begun => self.report_skip(slot, error.into()),
+            _ if !has_begun => self.report_skip(slot, Skip::Late),
+            Ending::Failed(failure) => Ok(self.report(slot, TickOutcome::Failed, &failure)),
+            Ending::Returned => Ok(self.report(slot, TickOutcome::Done, "")),
+            Ending::Stopped(error) => {
+                Ok(self.report(slot, TickOutcome::Failed, &error.to_string()))
+            }
+        };
+        // Only `strict` makes this fail, with a loss that is logged and counted as any other.
+        let _ = guard.release().await;
+        outcome
+    }
+
+    /// Reports `count` ticks from `first` on, whose slots passed while this instance was held up.
+    pub(super) fn report_missed(&self, first: Slot, count: usize, outcome: TickOutcome) {
+        self.meter.count(outcome.label(), count);
+        telemetry::ticks_missed(&self.key, first.tick, count, outcome.label());
+    }
+
+    /// Claims the tick, and then waits for the job's own lock.
+    async fn take(&self, slot: Slot) -> Result<LockGuard, Skip> {
+        self.retry(slot, |left| self.claim(slot, left)).await?;
+        self.retry(slot, |left| async move {
+            Ok(self.request.clone().wait(left.max(SHORTEST_WAIT)).acquire().await?)
+        })
+        .await
+    }
+
+    async fn claim(&self, slot: Slot, left: Duration) -> Result<(), Skip> {
+        let key = self.claim_key(slot.tick);
+        let request = self.claim_request(key.clone()).min_hold(slot.max_lateness + CLOCK_MARGIN);
+        // The guard is dropped at once: the key stays for its `min_hold`, whatever this process does.
+        if request.retry_errors(left).try_acquire().await?.is_some() {
+            return Ok(());
+        }
+        // All instances ask at the same moment. On a quorum they can split the nodes among them, and
+        // each is then told that another has the key.
+        if self.locks.holder(key).await?.is_some() {
+            return Err(Skip::Elsewhere);
+        }
+        let text = "the store has granted the tick to none of the instances that asked for it";
+        Err(LockError::new(LockErrorKind::Backend, text).into())
+    }
+
+    /// Repeats `attempt` while it may yet succeed within `slot`. It is given the time that is left.
+    async fn retry<T, A>(&self, slot: Slot, attempt: impl Fn(Duration) -> A) -> Result<T, Skip>
+    where
+        A: Future<Output = Result<T, Skip>>,
+    {
+        let mut failures = 0_u32;
+        let mut last_error = None;
+        loop {
+            // A clock that is set back must not make this wait for longer.
+            let left = slot.left(self.now()).min(slot.max_lateness);
+            if left.is_zero() {
+                return Err(last_error.map_or(Skip::Late, Skip::Error));
+            }
+            last_error = match attempt(left).await {
+                Err(Skip::Error(error)) if error.is_retryable() => Some(error),
+                outcome => return outcome,
+            };
+            let pause = backoff::pause(failures, FIRST_PAUSE, LONGEST_PAUSE, Chance::roll());
+            failures = failures.saturating_add(1);
+            sleep(pause.min(slot.left(self.now()))).await;
+        }
+    }
+
+    /// Instances of all releases must agree on this spelling.
+    fn claim_key(&self, tick: Duration) -> LockKey {
+        LockKey::verbatim(format!("{}:{}", self.key, tick.as_millis()))
+    }
+
+    fn claim_request(&self, key: LockKey) -> LockRequest {
+        let options = LockOptions::new().set_fencing(false).name(self.claim_name.clone());
+        exclusive(self.locks.lock(key)).options(options).without_max_hold()
+    }
+
+    /// Fails with an error that the next tick would meet again.
+    fn report_skip(&self, slot: Slot, skip: Skip) -> Result<TickOutcome, LockError> {
+        let error = match skip {
+            Skip::Elsewhere => return Ok(self.report(slot, TickOutcome::Elsewhere, "")),
+            Skip::Error(error) => error,
+            Skip::Late => return Ok(self.report(slot, TickOutcome::Late, "max_lateness is over")),
+        };
+        let outcome = match error.kind() {
+            LockErrorKind::Backend if error.is_retryable() => TickOutcome::Unreachable,
+            // The process stood still between the grant and the work.
+            LockErrorKind::HoldLimit | LockErrorKind::Lost { .. } => TickOutcome::Late,
+            LockErrorKind::ShutDown => TickOutcome::ShutDown,
+            LockErrorKind::Timeout => TickOutcome::Overlap,
+            _ => return Err(error),
+        };
+        Ok(self.report(slot, outcome, &error.to_string()))
+    }
+
+    fn report(&self, slot: Slot, outcome: TickOutcome, reason: &str) -> TickOutcome {
+        let (key, tick, label) = (&self.key, slot.tick, outcome.label());
+        self.meter.count(label, 1);
+        match outcome {
+            TickOutcome::Done | TickOutcome::Elsewhere => telemetry::tick_served(key, tick, label),
+            TickOutcome::Failed => telemetry::tick_failed(key, tick, reason),
+            _ => telemetry::tick_skipped(key, tick, label, reason),
+        }
+        outcome
+    }
+}
+
+impl From<LockError> for Skip {
+    fn from(error: LockError) -> Self {
+        Self::Error(error)
+    }
+}
+
+/// A wait that ends before the store can answer would be reported as an outage.
+const SHORTEST_WAIT: Duration = Duration::from_millis(100);
+
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_PAUSE: Duration = Duration::from_millis(250);

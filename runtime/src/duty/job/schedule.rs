@@ -1,0 +1,148 @@
+//! When the ticks of a job are, and until when each may begin.
+//!
+//! A point in time is a `Duration` since the Unix epoch here. Ticks are whole milliseconds.
+
+use std::iter;
+use std::ops::RangeInclusive;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+#[cfg(feature = "cron")]
+use super::cron::Cron;
+use crate::error::LockError;
+
+/// The instants of a job's ticks.
+#[derive(Clone, Debug)]
+pub(super) enum Schedule {
+    At(Duration),
+    #[cfg(feature = "cron")]
+    Cron(Box<Cron>),
+    Every(Duration),
+}
+
+/// A schedule, and the lateness that it allows.
+pub(super) struct Timetable {
+    schedule: Schedule,
+    max_lateness: Option<Duration>,
+}
+
+/// The time in which the run of one tick may begin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Slot {
+    pub(super) tick: Duration,
+    pub(super) max_lateness: Duration,
+}
+
+impl Schedule {
+    pub(super) fn every(period: Duration) -> Result<Self, String> {
+        if !PERIODS.contains(&period) {
+            return Err(format!("the job's period is {period:?}: use 100ms to 365 days"));
+        }
+        if whole_milliseconds(period) != period {
+            return Err(format!("the job's period is {period:?}: use whole milliseconds"));
+        }
+        Ok(Self::Every(period))
+    }
+
+    pub(super) fn at(instant: SystemTime) -> Result<Self, String> {
+        let tick = instant.duration_since(UNIX_EPOCH);
+        let tick = tick.map_err(|_| "the job's instant is before 1970: name a later one")?;
+        Ok(Self::At(whole_milliseconds(tick)))
+    }
+
+    /// The first tick that is later than `time`.
+    fn after(&self, time: Duration) -> Option<Duration> {
+        match self {
+            Self::At(tick) => Some(*tick).filter(|tick| *tick > time),
+            #[cfg(feature = "cron")]
+            Self::Cron(cron) => cron.after(time),
+            Self::Every(period) => {
+                let next = (time.as_millis() / period.as_millis() + 1) * period.as_millis();
+                u64::try_from(next).ok().map(Duration::from_millis)
+            }
+        }
+    }
+}
+
+impl Timetable {
+    pub(super) fn new(
+        schedule: Schedule,
+        max_lateness: Option<Duration>,
+    ) -> Result<Self, LockError> {
+        if let Some(given) = max_lateness.filter(|given| !LATENESSES.contains(given)) {
+            let text = format!("max_lateness is {given:?}: use 10ms to 30 days");
+            return Err(LockError::config(text));
+        }
+        Ok(Self { schedule, max_lateness })
+    }
+
+    /// The slots of the ticks that are later than `time`.
+    pub(super) fn after(&self, time: Duration) -> impl Iterator<Item = Slot> {
+        let ticks = iter::successors(self.schedule.after(time), |tick| self.schedule.after(*tick));
+        let mut ticks = ticks.peekable();
+        iter::from_fn(move || {
+            let tick = ticks.next()?;
+            let half_way = ticks.peek().map_or(Duration::MAX, |next| (*next - tick) / 2);
+            let default = half_way.min(LONGEST_DEFAULT_LATENESS);
+            Some(Slot { tick, max_lateness: self.max_lateness.unwrap_or(default) })
+        })
+    }
+
+    /// The slots that are not over at `now`.
+    pub(super) fn left_at(&self, now: Duration) -> impl Iterator<Item = Slot> {
+        let longest = self.max_lateness.unwrap_or(LONGEST_DEFAULT_LATENESS);
+        self.after(now.saturating_sub(longest)).skip_while(move |slot| slot.is_over(now))
+    }
+}
+
+impl Slot {
+    /// For how long after `now` the run may still begin.
+    pub(super) fn left(self, now: Duration) -> Duration {
+        self.tick.saturating_add(self.max_lateness).saturating_sub(now)
+    }
+
+    pub(super) fn is_over(self, now: Duration) -> bool {
+        self.left(now).is_zero()
+    }
+}
+
+fn whole_milliseconds(time: Duration) -> Duration {
+    Duration::new(time.as_secs(), time.subsec_millis() * 1_000_000)
+}
+
+const DAY: u64 = 24 * 60 * 60;
+
+/// Each tick leaves a key in the store for five minutes, so ticks cannot be arbitrarily close.
+const PERIODS: RangeInclusive<Duration> =
+    Duration::from_millis(100)..=Duration::from_secs(365 * DAY);
+
+const LATENESSES: RangeInclusive<Duration> =
+    Duration::from_millis(10)..=Duration::from_secs(30 * DAY);
+
+const LONGEST_DEFAULT_LATENESS: Duration = Duration::from_secs(60);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn first_left(period: u64, max_lateness: Option<u64>, now: u64) -> (u64, u64) {
+        let schedule = Schedule::every(Duration::from_secs(period)).unwrap();
+        let timetable = Timetable::new(schedule, max_lateness.map(Duration::from_secs)).unwrap();
+        let slot = timetable.left_at(Duration::from_secs(now)).next().unwrap();
+        (slot.tick.as_secs(), slot.max_lateness.as_secs())
+    }
+
+    #[test]
+    fn tick_is_left_for_half_a_period_and_at_most_a_minute() {
+        assert_eq!(first_left(10, None, 1_000), (1_000, 5));
+        assert_eq!(first_left(10, None, 1_004), (1_000, 5));
+        assert_eq!(first_left(10, None, 1_005), (1_010, 5));
+        assert_eq!(first_left(DAY, None, DAY + 59), (DAY, 60));
+        assert_eq!(first_left(DAY, None, DAY + 60), (2 * DAY, 60));
+    }
+
+    #[test]
+    fn lateness_that_is_set_may_span_several_ticks() {
+        assert_eq!(first_left(10, Some(25), 1_004), (980, 25));
+        assert_eq!(first_left(10, Some(25), 1_005), (990, 25));
+    }
+}

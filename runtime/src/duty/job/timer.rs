@@ -1,0 +1,85 @@
+//! Waits for the ticks of a job by the wall clock, which may jump.
+
+use std::future::Future;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::runner::{CLOCK_MARGIN, Runner};
+use super::tick::{Tick, TickOutcome};
+use crate::duty::work::WorkOutput;
+use crate::error::LockError;
+use crate::observe::telemetry;
+
+/// Tries each tick in turn, until there is none left. A shut-down ends it with the error `ShutDown`.
+pub(super) async fn run<F, W>(runner: &Runner, mut work: F) -> Result<(), LockError>
+where
+    F: FnMut(Tick) -> W,
+    W: Future<Output: WorkOutput>,
+{
+    let timetable = &runner.timetable;
+    let mut looked_at = runner.now();
+    let mut next = timetable.left_at(looked_at).next();
+    if next.is_none() {
+        return Err(LockError::config("all ticks of the job are in the past: check its schedule"));
+    }
+    let mut last_tried = Duration::ZERO;
+    // Why this instance was not looking at the clock, if it turns out to have missed ticks.
+    let mut absence = TickOutcome::Late;
+    while let Some(slot) = next {
+        let now = runner.now();
+        let set_back = looked_at.saturating_sub(now);
+        looked_at = now;
+        if set_back > CLOCK_MARGIN {
+            telemetry::clock_set_back(&runner.key, set_back);
+            // The claims of the ticks that were tried may have expired, so none is tried again.
+            next = timetable.left_at(now).next().filter(|slot| slot.tick > last_tried);
+            next = next.or_else(|| timetable.after(last_tried).next());
+        } else if now < slot.tick {
+            runner.locks.until_shutdown(sleep((slot.tick - now).min(LONGEST_SLEEP))).await?;
+            absence = TickOutcome::Late;
+        } else if slot.is_over(now) {
+            let later = timetable.after(slot.tick).take_while(|slot| slot.is_over(now));
+            runner.report_missed(slot, 1 + later.take(MAX_COUNTED).count(), absence);
+            next = timetable.left_at(now).next();
+        } else {
+            absence = match runner.try_tick(slot, &mut work).await? {
+                TickOutcome::Done | TickOutcome::Failed | TickOutcome::Overlap => {
+                    TickOutcome::Overlap
+                }
+                TickOutcome::Elsewhere | TickOutcome::Late => TickOutcome::Late,
+                TickOutcome::ShutDown => return Ok(()),
+                TickOutcome::Unreachable => TickOutcome::Unreachable,
+            };
+            last_tried = slot.tick;
+            next = timetable.after(slot.tick).next();
+        }
+    }
+    Ok(())
+}
+
+/// Tries the tick that is due now.
+pub(super) async fn run_once<F, W>(runner: &Runner, work: F) -> Result<TickOutcome, LockError>
+where
+    F: FnOnce(Tick) -> W,
+    W: Future<Output: WorkOutput>,
+{
+    let now = runner.now();
+    let due = runner.timetable.left_at(now).take_while(|slot| slot.tick <= now + EARLY_AT_MOST);
+    let Some(slot) = due.min_by_key(|slot| slot.tick.abs_diff(now)) else {
+        runner.meter.count(TickOutcome::Late.label(), 1);
+        telemetry::no_tick_due(&runner.key);
+        return Ok(TickOutcome::Late);
+    };
+    sleep(slot.tick.saturating_sub(now)).await;
+    runner.try_tick(slot, work).await
+}
+
+/// Timers notice neither that the wall clock is set, nor that the machine was suspended.
+const LONGEST_SLEEP: Duration = Duration::from_secs(1);
+
+/// How early another scheduler's timer may fire.
+const EARLY_AT_MOST: Duration = Duration::from_secs(1);
+
+/// Missed ticks are counted one by one, and a clock that is set may jump over decades of them.
+const MAX_COUNTED: usize = 10_000;

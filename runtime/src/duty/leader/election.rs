@@ -1,0 +1,179 @@
+//! The loop of a candidate: wait for the lock, work, step down, pause.
+
+use std::future::Future;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::state::{Announcer, LeaderState};
+use super::term::Term;
+use crate::call::guard::LockGuard;
+use crate::client::{LockClient, LockRequest};
+use crate::duty::work::{Ending, WorkOutput, perform};
+use crate::error::{LockError, LockErrorKind};
+use crate::key::LockKey;
+use crate::observe::duty::DutyMeter;
+use crate::observe::telemetry;
+use crate::scope::held::HeldLock;
+use crate::util::backoff::{self, Chance};
+use crate::util::instance::instance_of;
+
+/// A candidacy that is running.
+pub(super) struct Election {
+    pub(super) locks: LockClient,
+    pub(super) key: LockKey,
+    pub(super) request: LockRequest,
+    pub(super) announcer: Announcer,
+    pub(super) meter: DutyMeter,
+}
+
+impl Election {
+    /// Leads as often as this instance is elected, until `work` returns. A shut-down may end it with
+    /// the error `ShutDown`.
+    pub(super) async fn run<F, W>(&self, mut work: F) -> Result<(), LockError>
+    where
+        F: FnMut(Term) -> W,
+        W: Future<Output: WorkOutput>,
+    {
+        let mut short_terms = 0_u32;
+        loop {
+            let guard = self.locks.until_shutdown(self.win()).await??;
+            let began_at = Instant::now();
+            let ending = self.lead(&guard, &mut work).await;
+            self.enter(LeaderState::Candidate, None);
+            let is_done = self.report(ending);
+            // Only `strict` makes this fail, with a loss that is logged and counted as any other.
+            let _ = guard.release().await;
+            if is_done {
+                return Ok(());
+            }
+            if began_at.elapsed() >= STEADY_AFTER {
+                short_terms = 0;
+            }
+            let pause = backoff::pause(short_terms, FIRST_PAUSE, LONGEST_PAUSE, Chance::roll());
+            short_terms = short_terms.saturating_add(1);
+            self.locks.until_shutdown(sleep(pause)).await?;
+        }
+    }
+
+    /// Waits for the lock.
+    ///
+    /// One long wait keeps this instance's place in the queue, but tells nothing until it ends. So
+    /// reads go on beside it. When they raise doubts, short waits take over: their errors say whether
+    /// the store grants locks, and if not, why.
+    async fn win(&self) -> Result<LockGuard, LockError> {
+        let acquire = |wait| self.request.clone().wait(wait).acquire();
+        let mut is_in_doubt = false;
+        loop {
+            let outcome = if is_in_doubt {
+                acquire(SHORT_WAIT).await
+            } else {
+                tokio::select! {
+                    biased;
+                    outcome = acquire(LONG_WAIT) => outcome,
+                    () = self.follow() => acquire(SHORT_WAIT).await,
+                }
+            };
+            let error = match outcome {
+                Err(error) if error.is_retryable() => error,
+                outcome => return outcome,
+            };
+            is_in_doubt = error.kind() == LockErrorKind::Backend;
+            if is_in_doubt {
+                if self.enter(LeaderState::Unreachable, None) {
+                    telemetry::leader_unreachable(&self.key, &error);
+                }
+                sleep(Chance::roll().part_of(FIRST_PAUSE)).await;
+            }
+        }
+    }
+
+    /// Keeps the state up to date with who leads. Returns when the store does not answer, or when
+    /// the lock stays free although this instance is waiting for it.
+    async fn follow(&self) {
+        let mut was_free = false;
+        loop {
+            let asked = timeout(ANSWERED_WITHIN, self.locks.holder(self.key.clone())).await;
+            let Ok(Ok(holder)) = asked else { return };
+            if was_free && holder.is_none() {
+                return;
+            }
+            was_free = holder.is_none();
+            // Our own name stands there while a grant is on its way, or after a loss.
+            match holder.filter(|(owner, _)| !self.locks.is_own(owner)) {
+                Some((owner, _)) => {
+                    let leader = instance_of(&owner).unwrap_or(&owner);
+                    if self.enter(LeaderState::Following { leader: leader.to_owned() }, None) {
+                        telemetry::following(&self.key, leader);
+                    }
+                }
+                None => {
+                    self.enter(LeaderState::Candidate, None);
+                }
+            }
+            sleep(ASKS_EVERY).await;
+        }
+    }
+
+    /// Serves one term.
+    async fn lead<F, W>(&self, guard: &LockGuard, work: &mut F) -> Ending
+    where
+        F: FnMut(Term) -> W,
+        W: Future<Output: WorkOutput>,
+    {
+        // The token came with the grant, so this fails only if the lock has ended since.
+        let token = match guard.fencing_token().await {
+            Ok(token) => token,
+            Err(error) => return Ending::Stopped(error),
+        };
+        let held = HeldLock::clone(guard);
+        self.enter(LeaderState::Leading { term: token }, Some(held.clone()));
+        telemetry::leading(&self.key, token);
+        match perform(guard, async { work(Term { held, token }).await.failure() }).await {
+            // Work that notices a loss and returns has not finished.
+            Ending::Returned => guard.check().map_or_else(Ending::Stopped, |()| Ending::Returned),
+            ending => ending,
+        }
+    }
+
+    /// Counts and logs the end of a term. Returns whether the candidacy is over.
+    fn report(&self, ending: Ending) -> bool {
+        let (end, is_done) = match ending {
+            Ending::Failed(failure) => {
+                telemetry::term_failed(&self.key, &failure);
+                ("failed", false)
+            }
+            Ending::Stopped(error) if error.kind() != LockErrorKind::ShutDown => {
+                telemetry::term_lost(&self.key, &error);
+                ("lost", false)
+            }
+            Ending::Returned | Ending::Stopped(_) => {
+                telemetry::stepped_down(&self.key);
+                ("resigned", true)
+            }
+        };
+        self.meter.count(end, 1);
+        is_done
+    }
+
+    /// Returns whether `state` is news.
+    fn enter(&self, state: LeaderState, held: Option<HeldLock>) -> bool {
+        self.meter.set_state(state.label());
+        self.announcer.announce(state, held)
+    }
+}
+
+/// The longest `wait` that a lock allows.
+const LONG_WAIT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
+/// Long enough to connect again, so that a dropped connection alone is not reported as an outage.
+const SHORT_WAIT: Duration = Duration::from_secs(3);
+
+const ASKS_EVERY: Duration = Duration::from_secs(1);
+const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
+
+const FIRST_PAUSE: Duration = Duration::from_millis(250);
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+
+/// After a term of this length, the pauses begin anew with the shortest.
+const STEADY_AFTER: Duration = Duration::from_secs(60);

@@ -1,0 +1,133 @@
+//! One instance works, and the others stand by.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::future::Future;
+use std::time::Duration;
+
+use self::election::Election;
+use self::state::Announcer;
+pub use self::state::{LeaderState, LeaderWatch};
+pub use self::term::Term;
+use super::work::{WorkOutput, exclusive};
+use crate::client::{LockClient, LockRequest};
+use crate::error::{LockError, LockErrorKind};
+use crate::key::{IntoLockKey, LockKey};
+use crate::observe::duty::DutyMeter;
+use crate::observe::name::Name;
+use crate::observe::telemetry;
+
+mod election;
+mod state;
+mod term;
+
+/// This instance's candidacy for the leader of a key, from [`LockClient::leader`]. See [the
+/// guide](crate::guide::leader).
+#[must_use = "a leader does nothing until it is run"]
+pub struct Leader {
+    locks: LockClient,
+    key: LockKey,
+    name: Name,
+    request: LockRequest,
+    announcer: Announcer,
+}
+
+impl LockClient {
+    /// Prepares work that one instance does while the others stand by. See [the
+    /// guide](crate::guide::leader).
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
+    /// use distlock::{LockClient, LockKey};
+    ///
+    /// let locks = LockClient::in_memory();
+    /// let leader = locks.leader(LockKey::literal("leader:relay"));
+    /// leader.run(|term| async move { println!("leading in term {}", term.token()) }).await
+    /// # }
+    /// ```
+    pub fn leader(&self, key: impl IntoLockKey) -> Leader {
+        let key = key.into_lock_key();
+        let request = exclusive(self.lock(&key)).fencing().without_max_hold();
+        let name = Name::of(&key);
+        Leader { locks: self.clone(), key, name, request, announcer: Announcer::new() }
+    }
+}
+
+impl Leader {
+    /// Sets for how long a leader that has died or is frozen keeps the others waiting. See
+    /// [`LockOptions::lease`](crate::LockOptions::lease).
+    ///
+    /// Defaults to the lease of the key or the client.
+    pub fn lease(self, lease: Duration) -> Self {
+        Self { request: self.request.lease(lease), ..self }
+    }
+
+    /// See [`LockOptions::name`](crate::LockOptions::name). Defaults to the key's template.
+    pub fn name(self, name: impl Into<Cow<'static, str>>) -> Self {
+        let name = name.into();
+        Self { name: name.clone().into(), request: self.request.name(name), ..self }
+    }
+
+    /// Returns a view of this instance's state, for a status page or another task.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() {
+    /// use distlock::{LeaderState, LockClient, LockKey};
+    ///
+    /// let leader = LockClient::in_memory().leader(LockKey::literal("leader:relay"));
+    /// let mut watch = leader.watch();
+    /// tokio::spawn(leader.run(|term| async move { term.stopping().await }));
+    ///
+    /// assert!(matches!(watch.changed().await, Some(LeaderState::Leading { .. })));
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn watch(&self) -> LeaderWatch {
+        self.announcer.watch()
+    }
+
+    /// Waits without limit until this instance leads, and then runs `work`, anew in each term.
+    ///
+    /// | when | then |
+    /// |---|---|
+    /// | the lock is lost | the work is dropped, and this instance stands again after a pause |
+    /// | the work returns an error, or panics | that is logged, the lock is released, and this instance stands again after a pause |
+    /// | the work returns otherwise | the lock is released, and the call returns `Ok` |
+    /// | the client is [shut down](LockClient::shutdown) | [`stopping`](crate::HeldLock::stopping) tells the work, which has until the deadline to end. Then the lock is released, and the call returns `Ok` |
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the call drops the work without notice; then the lock is released in the background.
+    ///
+    /// # Errors
+    ///
+    /// Only those that waiting cannot mend. An outage is not among them.
+    ///
+    /// - `Backend`: the store refuses this client, as for a wrong password.
+    /// - `Config`, `ForeignValue`, `InvalidKey`, `Reentrant`: the key or a setting cannot work.
+    ///
+    /// # Examples
+    ///
+    /// See [`LockClient::leader`].
+    pub async fn run<F, W>(self, work: F) -> Result<(), LockError>
+    where
+        F: FnMut(Term) -> W,
+        W: Future<Output: WorkOutput>,
+    {
+        let Self { locks, key, name, request, announcer } = self;
+        let election = Election { locks, key, request, announcer, meter: DutyMeter::leader(name) };
+        match election.run(work).await {
+            Err(error) if error.kind() != LockErrorKind::ShutDown => {
+                telemetry::duty_abandoned(&election.key, &error);
+                Err(error)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl fmt::Debug for Leader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Leader").field("request", &self.request).finish_non_exhaustive()
+    }
+}

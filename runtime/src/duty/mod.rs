@@ -1,0 +1,11 @@
+//! Duties that the instances of a service share: to lead, and to run a job once a tick.
+//!
+//! Both are loops around ordinary locks, and keep nothing else in the store.
+
+pub use self::job::{Job, Tick, TickOutcome};
+pub use self::leader::{Leader, LeaderState, LeaderWatch, Term};
+pub use self::work::WorkOutput;
+
+mod job;
+mod leader;
+mod work;

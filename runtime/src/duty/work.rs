@@ -1,0 +1,108 @@
+//! The user's work in a term or at a tick: the lock that it needs, and how it ends.
+
+use std::any::Any;
+use std::fmt::Display;
+use std::future::{Future, poll_fn};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use crate::call::guard::LockGuard;
+use crate::client::LockRequest;
+use crate::error::LockError;
+use crate::options::{OnLost, Release};
+
+/// What the work of a [`Leader`](crate::Leader) or a [`Job`](crate::Job) may return: nothing, or a
+/// `Result` whose error is logged.
+#[diagnostic::on_unimplemented(
+    message = "the work of a leader or a job cannot return `{Self}`",
+    note = "return `()`, or a `Result` whose error implements `Display`"
+)]
+pub trait WorkOutput {
+    /// The text for the log, if the work has failed.
+    fn failure(self) -> Option<String>;
+}
+
+impl WorkOutput for () {
+    fn failure(self) -> Option<String> {
+        None
+    }
+}
+
+impl<T, E: Display> WorkOutput for Result<T, E> {
+    fn failure(self) -> Option<String> {
+        // With `#`, the errors of anyhow and eyre show their causes.
+        self.err().map(|error| format!("{error:#}"))
+    }
+}
+
+/// For work that is an endless `loop`.
+impl WorkOutput for <fn() -> ! as never::Returns>::Output {
+    fn failure(self) -> Option<String> {
+        self
+    }
+}
+
+/// Stable Rust can name the type `!` only as the result of a function.
+mod never {
+    #[expect(unnameable_types, reason = "only its `Output` is meant to be seen")]
+    pub trait Returns {
+        type Output;
+    }
+
+    impl<T> Returns for fn() -> T {
+        type Output = T;
+    }
+}
+
+/// How a piece of work ended.
+pub(super) enum Ending {
+    /// It returned an error, or panicked.
+    Failed(String),
+    Returned,
+    /// It was dropped, because its lock ended.
+    Stopped(LockError),
+}
+
+/// Overrides those settings of the client and the key that would let two work at once, or keep the
+/// next one out.
+pub(super) fn exclusive(request: LockRequest) -> LockRequest {
+    request
+        .max_holders(1)
+        .on_lost(OnLost::Cancel)
+        .not_reentrant()
+        .release(Release::Await)
+        .min_hold(Duration::ZERO)
+        .retry_errors(Duration::ZERO)
+        .max_waiters(usize::MAX)
+}
+
+/// Runs `work` under the lock of `guard`.
+///
+/// A panic is caught. These loops usually run in tasks that nobody joins, where the same panic
+/// would end them on one instance after the other.
+pub(super) async fn perform(
+    guard: &LockGuard,
+    work: impl Future<Output = Option<String>>,
+) -> Ending {
+    let caught = async {
+        let mut work = pin!(work);
+        poll_fn(|cx| {
+            catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(cx)))
+                .unwrap_or_else(|panic| Poll::Ready(Some(describe(&*panic))))
+        })
+        .await
+    };
+    match guard.scope(caught).await {
+        Ok(None) => Ending::Returned,
+        Ok(Some(failure)) => Ending::Failed(failure),
+        Err(error) => Ending::Stopped(error),
+    }
+}
+
+fn describe(panic: &(dyn Any + Send)) -> String {
+    let formatted = panic.downcast_ref::<String>().map(String::as_str);
+    let text = formatted.or_else(|| panic.downcast_ref::<&str>().copied());
+    text.map_or_else(|| "it panicked".to_owned(), |text| format!("it panicked: {text}"))
+}
