@@ -79,13 +79,14 @@ groups:
             Most often they wait for too long. See how long the lock is held, and how many wait for it.
 
       # The usual hold time is taken across all instances, so it also covers one that has just
-      # started.
+      # started. A leader holds its lock for as long as it can.
       - alert: DistlockHoldTooLong
         expr: |
           max by (lock, instance) (distlock_oldest_hold_seconds) > 30
           and
             max by (lock, instance) (distlock_oldest_hold_seconds)
             > on (lock) group_left () 10 * max by (lock) (distlock_usual_hold_seconds)
+          unless on (lock) distlock_leader_state
         labels:
           severity: warning
         annotations:
@@ -106,3 +107,21 @@ groups:
         annotations:
           summary: 'The lock {{ $labels.lock }} is renewed three times as often as on the day before'
           description: The work under it takes longer, or more of it is done at a time.
+
+      - alert: DistlockNoLeader
+        expr: sum by (lock) (distlock_leader_state{state="leading"}) == 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'No instance leads {{ $labels.lock }}'
+          description: The candidates cannot reach the store, or their work keeps failing. Their logs say which.
+
+      # Not for `late`: another instance may have run such a tick.
+      - alert: DistlockTicksMissed
+        expr: sum by (lock, outcome) (increase(distlock_job_ticks_total{outcome=~"failed|overlap|unreachable"}[10m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Ticks of the job {{ $labels.lock }} have the outcome {{ $labels.outcome }}'
+          description: The log names the ticks and the reason. No instance catches up on them.

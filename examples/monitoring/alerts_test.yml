@@ -146,3 +146,41 @@ tests:
         exp_samples:
           - labels: 'ALERTS{alertname="DistlockRenewalsRising", alertstate="firing", lock="stock", severity="warning"}'
             value: 1
+
+  - name: a long term is no alarm, and no leader is one
+    interval: 1m
+    input_series:
+      - series: 'distlock_leader_state{lock="relay", state="leading", instance="a"}'
+        values: '1x19 0x20'
+      - series: 'distlock_leader_state{lock="relay", state="leading", instance="b"}'
+        values: '0x40'
+      - series: 'distlock_usual_hold_seconds{lock="relay", instance="a"}'
+        values: '2x40'
+      - series: 'distlock_oldest_hold_seconds{lock="relay", instance="a"}'
+        values: '0+60x19 0x20'
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 16m
+        exp_samples: []
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 31m
+        exp_samples:
+          - labels: 'ALERTS{alertname="DistlockNoLeader", alertstate="firing", lock="relay", severity="warning"}'
+            value: 1
+
+  - name: a tick that fails, and ticks that run elsewhere
+    interval: 1m
+    input_series:
+      - series: 'distlock_job_ticks_total{lock="tidy", outcome="failed", instance="a"}'
+        values: '0x29 1x30'
+      - series: 'distlock_job_ticks_total{lock="tidy", outcome="elsewhere", instance="a"}'
+        values: '0+1x60'
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 29m
+        exp_samples: []
+      - expr: count by (alertname, outcome) (ALERTS{alertstate="firing"})
+        eval_time: 31m
+        exp_samples:
+          - labels: '{alertname="DistlockTicksMissed", outcome="failed"}'
+            value: 1

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::future::pending;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -79,10 +80,14 @@ fn scrape() -> String {
             locks.lock(LockKey::literal("stock")).run(|_| async {}).await.unwrap();
         }
     });
+    runtime.spawn(locks.leader(LockKey::literal("relay")).run(|_| pending::<()>()));
+    let job = locks.job(LockKey::literal("tidy")).every(Duration::from_secs(60));
+    runtime.spawn(job.run(|_| async {}));
     let begun_at = Instant::now();
     loop {
         let scrape = exporter.render();
-        if scrape.contains("distlock_usual_hold_seconds{") {
+        let last_to_come = ["usual_hold_seconds{", "state=\"unreachable", "outcome=\"unreachable"];
+        if last_to_come.iter().all(|series| scrape.contains(series)) {
             return scrape;
         }
         assert!(begun_at.elapsed() < Duration::from_secs(30), "{scrape}");
