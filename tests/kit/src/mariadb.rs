@@ -38,6 +38,11 @@ impl MariadbServer {
 
     /// Starts a server that logs every statement, and also listens on `port` if given.
     pub fn start_on(port: Option<u16>) -> Self {
+        Self::start_with(port, &[])
+    }
+
+    /// Like `start_on`, with further options for the server.
+    pub fn start_with(port: Option<u16>, options: &[&str]) -> Self {
         crate::needs("mysql");
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let (process, count) = (process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
@@ -48,7 +53,8 @@ impl MariadbServer {
             .arg(&folder)
             // Whether commits must survive a crash of the machine.
             .arg(if storage::is_durable() { "1" } else { "0" })
-            .args(port.map(|port| port.to_string()))
+            .arg(port.map(|port| port.to_string()).unwrap_or_default())
+            .args(options)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(fs::File::create(folder.join("log")).unwrap())
@@ -65,8 +71,17 @@ impl MariadbServer {
 
     /// The URL of `database`, as the user root.
     pub fn url(&self, database: &str) -> String {
-        let socket = self.folder.join("socket").display().to_string().replace('/', "%2F");
+        let socket = self.socket().display().to_string().replace('/', "%2F");
         format!("mysql://root@localhost/{database}?socket={socket}")
+    }
+
+    pub fn socket(&self) -> PathBuf {
+        self.folder.join("socket")
+    }
+
+    /// False for MySQL.
+    pub fn is_mariadb(&self) -> bool {
+        !run(&self.url("mysql"), "SELECT 1 FROM DUAL WHERE VERSION() LIKE '%MariaDB%'").is_empty()
     }
 
     /// The log of all statements that the server has received.

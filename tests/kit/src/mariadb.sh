@@ -3,10 +3,11 @@
 # stdin closes, so the server stops however the test that started it ends. The server listens on
 # $1/socket, logs every statement to $1/statements, and is started again after a SHUTDOWN.
 #
-# `root` signs in without a password. If $2 is 0, commits are not flushed to disk. If $3 is given,
-# the server also listens on that port, on 127.0.0.1 only.
+# `root` signs in without a password. If $2 is 0, commits are not flushed to disk. Unless $3 is empty,
+# the server also listens on that port, on 127.0.0.1 only. Further arguments are its options.
 set -euo pipefail
 folder=$1
+options=("${@:4}")
 
 server=${DISTLOCK_MYSQLD:-$(command -v mariadbd || command -v /usr/sbin/mariadbd)} || {
     echo "mariadbd is missing: these tests need it; install it with apt-get install mariadb-server-core" >&2
@@ -19,7 +20,16 @@ settings=(--no-defaults --datadir="$folder/data" --tmpdir="$folder/temporary" --
 [ "$(id -u)" -ne 0 ] || settings+=(--user=root)
 
 if [ -n "${DISTLOCK_MYSQLD:-}" ]; then
-    "$server" "${settings[@]}" --initialize-insecure >&2
+    if [ -n "${DISTLOCK_MYSQL_DATA:-}" ]; then
+        # Setting up a data folder takes MySQL ten times as long as a start.
+        cp -R "$DISTLOCK_MYSQL_DATA" "$folder/data"
+    else
+        "$server" "${settings[@]}" --initialize-insecure >&2
+    fi
+    # Each server needs an id of its own, and its own certificates would switch TLS on.
+    rm -f "$folder"/data/{auto.cnf,ca*.pem,server*.pem}
+    # The X protocol would listen on a fixed port and socket.
+    settings+=(--mysqlx=OFF --auto-generate-certs=OFF --performance-schema=OFF)
 else
     settings+=(--innodb-log-file-size=4M)
     mkdir "$folder/data"
@@ -41,7 +51,7 @@ serve() {
     trap 'kill -KILL "$process"; exit' TERM
     while true; do
         "$server" "${settings[@]}" --socket="$folder/socket" "${network[@]}" --max-connections=1000 \
-            --general-log --general-log-file="$folder/statements" >&2 &
+            --general-log --general-log-file="$folder/statements" ${options[@]+"${options[@]}"} >&2 &
         process=$!
         wait "$process" || exit
     done
