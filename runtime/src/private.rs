@@ -22,6 +22,8 @@ pub use core::time::Duration;
 #[cfg(feature = "macros")]
 pub use distlock_macros::{distributed_lock, lock_key, lock_template};
 
+#[cfg(feature = "mysql")]
+pub use crate::backend::mysql::MysqlSession;
 pub use crate::call::acquire::Acquire;
 pub use crate::call::entries::Entries;
 pub use crate::call::future::{Failure, Locked, Running, RunningUnsent, Stage};

@@ -128,7 +128,7 @@ impl fmt::Debug for Tls {
     deprecated,
     reason = "deprecated from rustls 0.23.48 on, without another way to this provider"
 )]
-fn own_provider() -> CryptoProvider {
+pub(crate) fn own_provider() -> CryptoProvider {
     ring::default_provider()
 }
 

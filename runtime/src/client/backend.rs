@@ -230,9 +230,12 @@ impl StoreSettings {
         }
         #[cfg(feature = "redis")]
         self.refuse_credentials("mysql")?;
-        #[cfg(feature = "tls")]
-        self.refuse_certificates("mysql")?;
-        let config = MysqlConfig::from_url(&url.expose()).map_err(LockError::config)?;
+        let config = MysqlConfig::from_url(
+            url,
+            #[cfg(feature = "tls")]
+            &self.pem,
+        );
+        let config = config.map_err(LockError::config)?;
         let config = config.with_timeouts(self.connect_timeout, self.response_timeout);
         Ok(Arc::new(MysqlBackend::new(config)))
     }
@@ -265,7 +268,7 @@ impl StoreSettings {
         )))
     }
 
-    #[cfg(all(feature = "tls", any(feature = "mysql", feature = "zookeeper")))]
+    #[cfg(all(feature = "tls", feature = "zookeeper"))]
     fn refuse_certificates(&self, scheme: &str) -> Result<(), LockError> {
         if self.pem.is_empty() {
             return Ok(());

@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::answer::TextRow;
 use super::config::MysqlConfig;
 use super::connection::Connection;
-use super::step::{PAGE, Tables};
+use super::step::{PAGE, Step, Tables};
 use crate::backend::answers::SURPLUS;
 use crate::backend::reporter::Reporter;
 use crate::backend::{
@@ -22,7 +22,6 @@ use crate::util::timeout::READING_TIME;
 #[derive(Debug)]
 pub(super) struct MysqlChannel {
     connection: Arc<Connection>,
-    tables: Tables,
     /// Whether the channel came from `open_listening`, which `contend` requires.
     is_listening: bool,
     reporter: Reporter,
@@ -35,15 +34,18 @@ impl MysqlChannel {
         is_listening: bool,
         reporter: Reporter,
     ) -> StoreResult<Self> {
-        let connection = Arc::new(Connection::open(config, reporter.clone()).await?);
-        let tables = config.tables.clone();
-        Ok(Self { connection, tables, is_listening, reporter })
+        let connection = Connection::open(config, reporter.clone()).await?;
+        Ok(Self { connection, is_listening, reporter })
+    }
+
+    fn tables(&self) -> &Tables {
+        self.connection.tables()
     }
 
     /// Takes the lock if it is free, or returns its holder.
     fn take(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Contended>> {
         let (step, owner) =
-            (self.tables.acquire(lock, lease, new_request_id()), lock.owner.clone());
+            (self.tables().acquire(lock, lease, new_request_id()), lock.owner.clone());
         self.connection.request(step, move |answer| {
             let row = answer.row().ok_or_else(malformed)?;
             // The lock was released between the write and the read: retry.
@@ -57,13 +59,64 @@ impl MysqlChannel {
         })
     }
 
-    fn renew_together(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
-        if batch.is_empty() {
-            return Box::pin(async { Ok(Vec::new()) });
-        }
-        let (step, batch) = (self.tables.renew(batch), batch.to_vec());
+    /// Renews `batch` in one step, which locked rows may hold up for `patience`.
+    fn renew_together(
+        &self,
+        batch: &[Renewal],
+        patience: Option<Duration>,
+    ) -> BoxFuture<StoreResult<Vec<Renewed>>> {
+        let (step, batch) = (Step { patience, ..self.tables().renew(batch) }, batch.to_vec());
         self.connection.request(step, move |answer| {
             Ok(Some(batch.iter().map(|renewal| renewed(renewal, answer.rows())).collect()))
+        })
+    }
+
+    /// Renews `batch`, in which a row that stays locked costs only its own renewal.
+    fn renew_each(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
+        // Briefly: the replies for the other locks wait for this one, and the driver tries again.
+        let alone = |renewal: &Renewal| {
+            let patience = (renewal.lease / 20).min(RENEWAL_HELD_UP);
+            self.renew_together(slice::from_ref(renewal), Some(patience))
+        };
+        match batch {
+            [] => return Box::pin(async { Ok(Vec::new()) }),
+            [renewal] if self.is_listening => return alone(renewal),
+            [_] => return self.renew_together(batch, None),
+            _ => {}
+        }
+        let together = self.renew_together(batch, Some(BATCH_HELD_UP));
+        let alone = batch.iter().map(alone).collect();
+        let connection = Arc::clone(&self.connection);
+        Box::pin(async move {
+            match together.await {
+                Err(error) if error.kind == StoreErrorKind::Unavailable && connection.is_open() => {
+                    let answers = all(alone).await;
+                    if answers.iter().all(Result::is_err) {
+                        return Err(error);
+                    }
+                    let unanswered = |_| vec![Renewed::Unanswered];
+                    Ok(answers.into_iter().flat_map(|it| it.unwrap_or_else(unanswered)).collect())
+                }
+                answers => answers,
+            }
+        })
+    }
+
+    /// After the request that ends a hold, occasionally deletes old rows. So no cleanup job is needed.
+    fn cleaning_after<T: Send + 'static>(
+        &self,
+        ending: BoxFuture<StoreResult<T>>,
+    ) -> BoxFuture<StoreResult<T>> {
+        if !new_request_id().is_multiple_of(CLEANS_EVERY) {
+            return ending;
+        }
+        let connection = Arc::clone(&self.connection);
+        Box::pin(async move {
+            let ended = ending.await?;
+            // A cleanup that fails leaves its rows to the next.
+            let cleaning = delete_old_rows(Arc::clone(&connection));
+            connection.spawn(Box::pin(async { drop(cleaning.await) }));
+            Ok(ended)
         })
     }
 }
@@ -113,7 +166,7 @@ impl Channel for MysqlChannel {
     }
 
     fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>> {
-        let step = self.tables.draw(lock, take.map(|lease| (lease, new_request_id())));
+        let step = self.tables().draw(lock, take.map(|lease| (lease, new_request_id())));
         let (owner, takes) = (Arc::clone(&lock.owner), take.is_some());
         self.connection.request(step, move |answer| {
             let row = answer.row().ok_or_else(malformed)?;
@@ -131,31 +184,13 @@ impl Channel for MysqlChannel {
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
-        if batch.len() < 2 {
-            return self.renew_together(batch);
-        }
-        let together = self.renew_together(batch);
-        let alone = batch.iter().map(|it| self.renew_together(slice::from_ref(it))).collect();
-        let connection = Arc::clone(&self.connection);
-        Box::pin(async move {
-            match together.await {
-                // Another transaction may have locked one row. Renew each lock separately, so that
-                // this row does not block the others.
-                Err(error) if error.kind == StoreErrorKind::Unavailable && connection.is_open() => {
-                    let answers = all(alone).await;
-                    if answers.iter().all(Result::is_err) {
-                        return Err(error);
-                    }
-                    let unanswered = |_| vec![Renewed::Unanswered];
-                    Ok(answers.into_iter().flat_map(|it| it.unwrap_or_else(unanswered)).collect())
-                }
-                answers => answers,
-            }
-        })
+        let renewing = self.renew_each(batch);
+        // A hold with `min_hold` ends by such a renewal.
+        if batch.iter().any(|it| it.shortens) { self.cleaning_after(renewing) } else { renewing }
     }
 
     fn release(&self, lock: &Lock, _claim: Duration) -> BoxFuture<StoreResult<Released>> {
-        let releasing = self.connection.request(self.tables.release(lock), |answer| {
+        let releasing = self.connection.request(self.tables().release(lock), |answer| {
             let row = answer.row().ok_or_else(malformed)?;
             Ok(Some(match (row.is_true(0), row.text(1)) {
                 (true, _) => Released::Freed,
@@ -163,20 +198,11 @@ impl Channel for MysqlChannel {
                 (false, Some(_)) => Released::Taken,
             }))
         });
-        // A release occasionally deletes old rows, so no cleanup job is needed.
-        let is_time = new_request_id().is_multiple_of(CLEANS_EVERY);
-        let cleaning = is_time.then(|| (Arc::clone(&self.connection), self.tables.clean()));
-        Box::pin(async move {
-            let released = releasing.await?;
-            if let Some((connection, step)) = cleaning {
-                connection.send_and_forget(step);
-            }
-            Ok(released)
-        })
+        self.cleaning_after(releasing)
     }
 
     fn inspect(&self, key: &Arc<str>) -> BoxFuture<StoreResult<Option<Holder>>> {
-        self.connection.request(self.tables.inspect(key), |answer| {
+        self.connection.request(self.tables().inspect(key), |answer| {
             Ok(Some(answer.row().and_then(|row| holder(row, 0))))
         })
     }
@@ -197,7 +223,7 @@ impl AdminChannel for MysqlChannel {
 
     fn list(&self, prefix: &Arc<str>, from: Arc<str>) -> BoxFuture<StoreResult<ListPage>> {
         // The next page starts after the last key of this page.
-        self.connection.request(self.tables.list(prefix, &from), |answer| {
+        self.connection.request(self.tables().list(prefix, &from), |answer| {
             let rows = answer.rows();
             let held = |row: &TextRow| Some((row.text(0)?, vec![holder(row, 1)?]));
             let last = rows.last().filter(|_| rows.len() == PAGE);
@@ -212,7 +238,8 @@ impl AdminChannel for MysqlChannel {
         lock: &Lock,
         lease: Duration,
     ) -> BoxFuture<StoreResult<Replaced>> {
-        let step = self.tables.replace(former.map(|owner| &**owner), lock, lease, new_request_id());
+        let step =
+            self.tables().replace(former.map(|owner| &**owner), lock, lease, new_request_id());
         let (former, owner) = (former.cloned(), Arc::clone(&lock.owner));
         self.connection.request(step, move |answer| {
             let (before, after) = match answer.rows() {
@@ -245,6 +272,17 @@ impl AdminChannel for MysqlChannel {
     }
 }
 
+async fn delete_old_rows(connection: Arc<Connection>) -> StoreResult<()> {
+    let keys = connection.request(connection.tables().old_keys(), |answer| {
+        Ok(Some(answer.rows().iter().filter_map(|row| row.text(0)).collect::<Vec<_>>()))
+    });
+    let keys = keys.await?;
+    if keys.is_empty() {
+        return Ok(());
+    }
+    connection.request(connection.tables().delete_old(&keys), |_| Ok(Some(()))).await
+}
+
 /// Derives the result of a renewal from the rows of the locks that are now held.
 fn renewed(renewal: &Renewal, held: &[TextRow]) -> Renewed {
     let row = held.iter().find(|row| row.text(0).as_deref() == Some(&*renewal.lock.key));
@@ -271,6 +309,10 @@ fn malformed() -> StoreError {
     StoreError::new(StoreErrorKind::Unavailable, "the database sent an unexpected reply")
 }
 
-/// On average, one in this many releases runs a cleanup, which can delete far more rows than were
+/// For how long a locked row may hold up a batch of renewals, before they are sent one by one.
+const BATCH_HELD_UP: Duration = Duration::from_millis(10);
+const RENEWAL_HELD_UP: Duration = Duration::from_millis(100);
+
+/// On average, one in this many holds ends with a cleanup, which can delete more rows than were
 /// added since the last.
 const CLEANS_EVERY: u64 = 100;

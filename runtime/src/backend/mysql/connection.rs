@@ -4,23 +4,28 @@
 //! connection, a step is written before its caller continues, since the program may exit next.
 
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::fmt;
 use std::io;
+use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, DriverError, Error};
+use mysql_async::{Conn, Error, ServerError};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::answer::Answer;
-use super::asked::{Asked, Reply};
-use super::config::MysqlConfig;
-use super::error::{explain, is_conflict, is_no_table, is_read_only};
-use super::step::Step;
+use super::config::{MysqlConfig, ROW_WAIT};
+use super::error::{explain, is_conflict, is_demoted, row_stays_locked};
+use super::greeting::Greeted;
+use super::message::exchange;
+use super::queue::{Asked, Queue, Turn};
+use super::reply::Reply;
+use super::step::{Step, Tables};
 use crate::backend::reporter::Reporter;
 use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
 use crate::util::task;
@@ -30,20 +35,29 @@ pub(super) struct Connection {
     config: Arc<MysqlConfig>,
     /// The runtime that the connection belongs to.
     home: Handle,
+    /// The server's id of the session.
+    id: Option<u64>,
+    tables: Tables,
     state: Mutex<State>,
+    /// Ends the pause of a sender whose steps all wait for locked rows.
+    queued: Notify,
     closed: Notify,
     reporter: Reporter,
+    /// Dropping it ends the task that has the [`RuntimeGuard`].
+    _life: oneshot::Sender<Infallible>,
 }
 
 struct State {
     session: Session,
-    waiting: VecDeque<Asked>,
+    waiting: Queue,
     /// The replies that are outstanding. Delivered replies are removed lazily.
     unanswered: Vec<Arc<Reply>>,
     /// Whether the task that [enforces timeouts](Connection::limit) is running.
     is_timed: bool,
     /// When the database last completed a step.
     heard_at: Instant,
+    /// Until when draws do not wait for the counter of tokens, because one has waited in vain.
+    counter_is_stuck_until: Option<Instant>,
 }
 
 enum Session {
@@ -54,38 +68,53 @@ enum Session {
 
 impl Connection {
     /// Opens a connection, which tells `reporter` when it is lost.
-    pub(super) async fn open(config: &Arc<MysqlConfig>, reporter: Reporter) -> StoreResult<Self> {
+    pub(super) async fn open(
+        config: &Arc<MysqlConfig>,
+        reporter: Reporter,
+    ) -> StoreResult<Arc<Self>> {
         let opening = async {
-            let mut conn = connect(config).await?;
-            match conn.query_drop(config.tables.check()).await {
-                // Stay connected if the tables are missing: the first request reports that.
-                Err(Error::Server(error)) if is_no_table(&error) => Ok(conn),
-                checked => checked.map(|()| conn),
-            }
+            let mut session = Greeted::open(config).await?;
+            session.check_for_writing(config).await?;
+            session.check_rights(config).await?;
+            Ok(session)
         };
-        let limit = config.connect_timeout;
-        let opened = each_trip_within(limit, Box::pin(opening).as_mut())
-            .await
-            .unwrap_or_else(|| Err(Error::Io(io::Error::from(io::ErrorKind::TimedOut).into())));
-        let conn = opened.map_err(|error| explain(&error, &config.name))?;
+        let opened = each_trip_within(config.connect_timeout, Box::pin(opening).as_mut()).await;
+        let late = || Err(explain(&io::Error::from(io::ErrorKind::TimedOut).into(), config));
+        let Greeted { conn, id, tables, .. } = opened.unwrap_or_else(late)?;
         let state = State {
             session: Session::Idle(Box::new(conn)),
-            waiting: VecDeque::new(),
+            waiting: Queue::default(),
             unanswered: Vec::new(),
             is_timed: false,
             heard_at: Instant::now(),
+            counter_is_stuck_until: None,
         };
-        Ok(Self {
+        let (life, ended) = oneshot::channel();
+        let connection = Arc::new(Self {
             config: Arc::clone(config),
             home: Handle::current(),
+            id,
+            tables,
             state: Mutex::new(state),
+            queued: Notify::new(),
             closed: Notify::new(),
             reporter,
-        })
+            _life: life,
+        });
+        let guard = RuntimeGuard(Arc::downgrade(&connection));
+        connection.spawn(Box::pin(async move {
+            let _guard = guard;
+            let Err(_) = ended.await;
+        }));
+        Ok(connection)
     }
 
     pub(super) fn config(&self) -> &MysqlConfig {
         &self.config
+    }
+
+    pub(super) fn tables(&self) -> &Tables {
+        &self.tables
     }
 
     /// A connection that has long been idle counts as closed: a firewall may have dropped it.
@@ -100,10 +129,20 @@ impl Connection {
 
     /// Closes the connection, which fails all pending and future steps.
     pub(super) fn close(&self) {
+        let session = self.end_session();
+        // Dropping a `Conn` disconnects gracefully, which needs its runtime.
+        let _context = self.home.enter();
+        drop(session);
+    }
+
+    fn end_session(&self) -> Session {
         let mut state = self.state();
-        let session = std::mem::replace(&mut state.session, Session::Closed);
-        let unanswered = std::mem::take(&mut state.unanswered);
-        state.waiting.clear();
+        let session = mem::replace(&mut state.session, Session::Closed);
+        let unanswered = mem::take(&mut state.unanswered);
+        state.waiting = Queue::default();
+        if matches!(session, Session::Busy) {
+            self.config.abandoned.add(self.id);
+        }
         drop(state);
         let text = format!("the connection to the database at {} is lost", self.config.name);
         let lost = StoreError::new(StoreErrorKind::Unavailable, text);
@@ -112,9 +151,7 @@ impl Connection {
             self.closed.notify_one();
             self.reporter.closed();
         }
-        // Dropping a `Conn` disconnects gracefully, which needs its runtime.
-        let _context = self.home.enter();
-        drop(session);
+        session
     }
 
     /// Sends `step` at the first poll, and resends it while `read` returns `Ok(None)`.
@@ -138,9 +175,9 @@ impl Connection {
         })
     }
 
-    /// Sends a step and ignores its reply.
-    pub(super) fn send_and_forget(self: &Arc<Self>, step: Step) {
-        drop(self.send(&Arc::new(step), Instant::now()));
+    /// Runs `work` on the connection's runtime.
+    pub(super) fn spawn(&self, work: task::Work) {
+        task::spawn_on(&self.home, work);
     }
 
     /// Writes a step, or queues it behind the steps in flight.
@@ -155,15 +192,17 @@ impl Connection {
             return answer;
         }
         state.unanswered.push(Arc::clone(&reply));
-        state.waiting.push_back(Asked { step: Arc::clone(step), reply });
-        let is_timed = std::mem::replace(&mut state.is_timed, true);
-        let session = std::mem::replace(&mut state.session, Session::Busy);
+        let patience = step.patience.unwrap_or(self.config.response_timeout);
+        state.waiting.push(Asked::new(Arc::clone(step), reply, patience));
+        let is_timed = mem::replace(&mut state.is_timed, true);
+        let session = mem::replace(&mut state.session, Session::Busy);
         drop(state);
         if !is_timed {
             task::spawn_on(&self.home, Box::pin(Self::limit(Arc::downgrade(self))));
         }
-        if let Session::Idle(conn) = session {
-            self.start(conn);
+        match session {
+            Session::Idle(conn) => self.start(conn),
+            _ => self.queued.notify_one(),
         }
         answer
     }
@@ -205,7 +244,7 @@ impl Connection {
         let is_silent = late.iter().any(|reply| state.heard_at < reply.asked_at);
         let late: Vec<_> = late.into_iter().cloned().collect();
         let is_idle = state.unanswered.is_empty();
-        if std::mem::replace(was_idle, is_idle) && is_idle {
+        if mem::replace(was_idle, is_idle) && is_idle {
             state.is_timed = false;
             return None;
         }
@@ -222,94 +261,87 @@ impl Connection {
 
     /// Sends batches of queued steps until the queue is empty.
     async fn work(&self, mut conn: Box<Conn>) {
-        let mut is_clean = true;
         loop {
-            let mut batch = {
+            let Turn { mut batch, given_up, pause_until } = {
                 let mut state = self.state();
-                let mut bytes = 0;
-                let fits = |asked: &&Asked| {
-                    let fits = bytes < LARGE_MESSAGE;
-                    bytes += asked.step.sql.len();
-                    fits
-                };
-                let count = state.waiting.iter().take_while(fits).count();
-                if count == 0 {
+                let turn = state.waiting.next_turn(Instant::now());
+                if turn.batch.is_empty() && turn.given_up.is_empty() && turn.pause_until.is_none() {
                     if matches!(state.session, Session::Busy) {
                         state.session = Session::Idle(conn);
                     }
                     return;
                 }
-                state.waiting.drain(..count).collect::<VecDeque<_>>()
+                turn
             };
-            match self.send_batch(&mut conn, &mut batch, is_clean).await {
-                Ok(()) => is_clean = true,
-                Err(Error::Server(error)) => {
-                    is_clean = false;
-                    let failed = batch.pop_front();
-                    let again = failed.filter(|failed| {
-                        let is_final = !is_conflict(&error) || failed.step.splits;
-                        if is_final {
-                            let error = Error::Server(error.clone());
-                            failed.reply.answer(Err(explain(&error, &self.config.name)));
-                        }
-                        failed.reply.is_awaited()
-                    });
-                    let mut state = self.state();
-                    state.heard_at = Instant::now();
-                    while let Some(asked) = batch.pop_back() {
-                        state.waiting.push_front(asked);
-                    }
-                    // Retry at once, but after the other steps: the row may stay locked a while.
-                    state.waiting.extend(again);
-                    drop(state);
-                    if is_read_only(&error) {
-                        // After a failover, a new connection may reach the new primary.
-                        return self.close();
-                    }
+            given_up
+                .iter()
+                .for_each(|asked| asked.reply.answer(Err(row_stays_locked(&self.config))));
+            if batch.is_empty() {
+                if let Some(end) = pause_until {
+                    // Either outcome means: look at the queue again.
+                    let _ = timeout_at(end, self.queued.notified()).await;
                 }
-                Err(error) => {
-                    let error = explain(&error, &self.config.name);
-                    batch.iter().for_each(|asked| asked.reply.answer(Err(error.clone())));
-                    return self.close();
+                continue;
+            }
+            let (message, sent_at) = (self.message(&batch), Instant::now());
+            let outcome = exchange(&mut conn, message, &mut batch, |asked, answer| {
+                self.deliver(&asked, answer);
+            });
+            let outcome = match outcome.await {
+                // After a failover, a new connection may reach the new primary.
+                Err(Error::Server(error)) if !is_demoted(&error) => {
+                    let is_open = batch.front().is_some_and(|failed| failed.step.has_transaction);
+                    self.step_failed(mem::take(&mut batch), error, sent_at);
+                    if is_open { conn.query_drop(ROLLBACK).await } else { Ok(()) }
                 }
+                outcome => outcome,
+            };
+            if let Err(error) = outcome {
+                let error = explain(&error, &self.config);
+                batch.iter().for_each(|asked| asked.reply.answer(Err(error.clone())));
+                return self.close();
             }
         }
     }
 
-    /// Sends `batch` as one message, and delivers each step's reply. After an error, `batch`
-    /// contains the failed step, followed by the steps that the database did not reach.
-    async fn send_batch(
-        &self,
-        conn: &mut Conn,
-        batch: &mut VecDeque<Asked>,
-        is_clean: bool,
-    ) -> Result<(), Error> {
-        let steps = batch.iter().map(|asked| asked.step.sql.as_str());
-        // A step that failed may have left a transaction open.
-        let first = (!is_clean).then_some("ROLLBACK");
-        let message = first.into_iter().chain(steps).collect::<Vec<_>>().join("; ");
-        let mut results = conn.query_iter(message).await?;
-        while let Some(asked) = batch.front() {
-            let mut answer = Answer::default();
-            let mut left = asked.step.results;
-            while left > 0 {
-                let has_rows = !results.columns_ref().is_empty();
-                let is_last = results.is_empty();
-                while let Some(row) = results.next().await? {
-                    answer.add(row);
-                }
-                if has_rows {
-                    left -= 1;
-                } else if is_last {
-                    return Err(Error::Driver(DriverError::PacketOutOfOrder));
-                }
-            }
-            self.state().heard_at = Instant::now();
-            if let Some(asked) = batch.pop_front() {
-                asked.reply.answer(Ok(answer));
-            }
+    fn message(&self, batch: &VecDeque<Asked>) -> String {
+        let is_stuck = self.state().counter_is_stuck_until.is_some_and(|end| Instant::now() < end);
+        let statements = batch.iter().flat_map(|Asked { step, .. }| {
+            step.counter_probe.as_deref().filter(|_| is_stuck).into_iter().chain([&*step.sql])
+        });
+        statements.collect::<Vec<_>>().join("; ")
+    }
+
+    fn deliver(&self, asked: &Asked, answer: Answer) {
+        let mut state = self.state();
+        state.heard_at = Instant::now();
+        if asked.step.counter_probe.is_some() {
+            state.counter_is_stuck_until = None;
         }
-        Ok(())
+        drop(state);
+        asked.reply.answer(Ok(answer));
+    }
+
+    /// Handles the `error` of the first step of `batch`, and queues the steps behind it again.
+    fn step_failed(&self, mut batch: VecDeque<Asked>, error: ServerError, sent_at: Instant) {
+        let (now, is_conflict) = (Instant::now(), is_conflict(&error));
+        let draws = batch.front().is_some_and(|failed| failed.step.counter_probe.is_some());
+        let is_tried_again =
+            is_conflict && batch.front_mut().is_some_and(|failed| failed.pause(now));
+        let failed = if is_tried_again { None } else { batch.pop_front() };
+        let mut state = self.state();
+        state.heard_at = now;
+        if is_conflict && draws && now - sent_at >= ROW_WAIT {
+            state.counter_is_stuck_until = Some(now + COUNTER_STAYS_STUCK);
+        }
+        state.waiting.put_back(batch);
+        drop(state);
+        if let Some(failed) = failed {
+            let config = &self.config;
+            let error =
+                if is_conflict { row_stays_locked(config) } else { explain(&error.into(), config) };
+            failed.reply.answer(Err(error));
+        }
     }
 
     fn gone(&self) -> StoreError {
@@ -344,11 +376,13 @@ impl Drop for BusyGuard {
     }
 }
 
-/// Opens a connection and applies `SESSION`, so that the server's defaults do not matter.
-pub(super) async fn connect(config: &MysqlConfig) -> Result<Conn, Error> {
-    let mut conn = Conn::new(config.server.clone()).await?;
-    conn.query_drop(SESSION).await?;
-    Ok(conn)
+/// A guard that closes the connection when its runtime ends, also if it is idle then.
+struct RuntimeGuard(Weak<Connection>);
+
+impl Drop for RuntimeGuard {
+    fn drop(&mut self) {
+        drop(self.0.upgrade().map(|connection| connection.end_session()));
+    }
 }
 
 impl fmt::Debug for Connection {
@@ -357,14 +391,11 @@ impl fmt::Debug for Connection {
     }
 }
 
-/// The session settings that the steps rely on. Times are in UTC. A statement fails after waiting a
-/// second for a row lock, so it cannot take effect long after its client has gone.
-const SESSION: &str = "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ WRITE; \
-    SET SESSION autocommit = 1, sql_mode = 'STRICT_ALL_TABLES', time_zone = '+00:00', \
-    innodb_lock_wait_timeout = 1, lock_wait_timeout = 1, wait_timeout = 28800";
+/// A bare `ROLLBACK` would obey `completion_type`.
+const ROLLBACK: &str = "ROLLBACK AND NO CHAIN NO RELEASE";
+
+/// Not for long: a draw that does not wait may never get its turn at a busy counter.
+const COUNTER_STAYS_STUCK: Duration = Duration::from_secs(10);
 
 /// How long a connection may be idle. Firewalls drop idle connections after a few minutes.
 const IDLE_AT_MOST: Duration = Duration::from_secs(60);
-
-/// The size in bytes at which a message takes no more steps. Far below the servers' limit.
-const LARGE_MESSAGE: usize = 64 * 1024;

@@ -2,26 +2,45 @@
 
 use mysql_async::{DriverError, Error, IoError, ServerError};
 
+use super::config::MysqlConfig;
 use crate::backend::{StoreError, StoreErrorKind};
 
-/// Converts an error from the database `name`, and adds a remedy if one is known.
-pub(super) fn explain(error: &Error, name: &str) -> StoreError {
-    let refused = |text| StoreError::new(StoreErrorKind::Refused, text);
-    let unavailable = |text| StoreError::new(StoreErrorKind::Unavailable, text);
-    let ServerError { code, message, .. } = match error {
-        Error::Server(error) => error,
+/// Converts an error of the driver, and adds a remedy if one is known.
+pub(super) fn explain(error: &Error, config: &MysqlConfig) -> StoreError {
+    let name = &config.name;
+    match error {
+        Error::Server(error) => explain_reply(error, config),
         Error::Io(IoError::Io(error)) => {
-            return unavailable(format!("no connection to the database at {name}: {error}"));
+            #[cfg(feature = "tls")]
+            if let Some(error) =
+                crate::backend::tls::explain(error, &format!("the database at {name}"))
+            {
+                return error;
+            }
+            unavailable(format!("no connection to the database at {name}: {error}"))
         }
-        Error::Driver(DriverError::UnknownAuthPlugin { name: plugin }) => {
-            return refused(format!(
-                "the database at {name} wants this user to sign in with {plugin}, which distlock does not support: give the user a \
-                 password (IDENTIFIED BY)"
-            ));
+        #[cfg(feature = "tls")]
+        Error::Io(IoError::Tls(error)) => {
+            refused(format!("no TLS with the database at {name}: {error}"))
         }
+        Error::Driver(DriverError::NoClientSslFlagFromServer) => refused(format!(
+            "the database at {name} offers no TLS, but the URL asks for it: give the server a certificate"
+        )),
+        Error::Driver(DriverError::CleartextPluginDisabled) => refused(format!(
+            "the database at {name} wants this user's password in clear, which distlock sends only inside TLS: \
+             {ADD_TLS}"
+        )),
+        Error::Driver(DriverError::UnknownAuthPlugin { name: plugin }) => refused(format!(
+            "the database at {name} wants this user to sign in with {plugin}, which distlock does not support: give the user a \
+             password (IDENTIFIED BY)"
+        )),
         // Other errors may quote part of a reply, but never the URL.
-        error => return unavailable(format!("no answer from the database at {name}: {error}")),
-    };
+        error => unavailable(format!("no answer from the database at {name}: {error}")),
+    }
+}
+
+fn explain_reply(error: &ServerError, config: &MysqlConfig) -> StoreError {
+    let (ServerError { code, message, .. }, name) = (error, &config.name);
     match code {
         // No such table, or no such column in it.
         1146 | 1054 => refused(format!(
@@ -33,35 +52,76 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
             "the database at {name} denies this user a right: GRANT SELECT, INSERT, UPDATE, DELETE on distlock_locks \
              and distlock_tokens, and CREATE for migrate() ({message})"
         )),
-        // Wrong user, password, host or database; an account that is locked or expired.
-        1045 | 1049 | 1130 | 1698 | 1820 | 1862 | 3118 | 4151 => {
+        // The servers give this reply for a wrong password, and also if they miss TLS.
+        1045 => refused(format!(
+            "the database at {name} refuses this client: {message}: check user and password, and whether the \
+             server or the user requires TLS (ssl-mode=REQUIRED) or a client certificate"
+        )),
+        // Wrong host or database; an account that is locked or expired; its plugin is not usable.
+        1049 | 1130 | 1251 | 1524 | 1698 | 1820 | 1862 | 3118 | 3955 | 4150 | 4151 => {
             refused(format!("the database at {name} refuses this client: {message}"))
         }
         // The server's setting require_secure_transport.
-        3159 => refused(format!(
-            "the database at {name} wants TLS, which distlock does not support for MariaDB and MySQL: connect through \
-             a Unix socket, or a tunnel to one ({message})"
+        3159 => refused(format!("the database at {name} wants TLS: {ADD_TLS} ({message})")),
+        // A syntax error.
+        1064 => refused(format!(
+            "the database at {name} does not understand distlock: it must be MariaDB or MySQL, and a proxy must \
+             pass on several statements in one message ({message})"
         )),
         // Data too long for a column.
         1406 => refused(format!(
             "a key may have 512 bytes in the table distlock_locks, and the name of an instance 980 ({message}): use \
              shorter ones"
         )),
+        &ROLE_CHECK_FAILED => not_primary(config, "it has become read-only, or gone offline"),
+        _ if is_demoted(error) => not_primary(config, message),
         _ => unavailable(format!("the database at {name} answered {code}: {message}")),
     }
 }
 
-/// Whether a conflict with another transaction undid the statement, so it can be retried at once.
+pub(super) fn not_primary(config: &MysqlConfig, reason: &str) -> StoreError {
+    let name = &config.name;
+    unavailable(format!(
+        "the database at {name} is not the primary ({reason}): unless a failover is under way, name the \
+         primary in the URL"
+    ))
+}
+
+pub(super) fn row_stays_locked(config: &MysqlConfig) -> StoreError {
+    let name = &config.name;
+    unavailable(format!(
+        "another transaction keeps a row or a table of distlock locked in the database at {name}: find it in \
+         information_schema.innodb_trx, and end it"
+    ))
+}
+
+/// Whether a conflict with another transaction undid the statement, so it can be retried.
 pub(super) fn is_conflict(error: &ServerError) -> bool {
-    // Lock wait timeout, deadlock, record has changed.
-    matches!(error.code, 1205 | 1213 | 1020) || error.state == "40001"
+    // Lock wait timeout, deadlock, record has changed, conflict in a group, `NOWAIT`.
+    matches!(error.code, 1205 | 1213 | 1020 | 3101 | 3572) || error.state == "40001"
 }
 
 pub(super) fn is_no_table(error: &ServerError) -> bool {
     error.code == 1146
 }
 
-/// Whether the server is read-only: it is no longer the primary, or not yet.
-pub(super) fn is_read_only(error: &ServerError) -> bool {
-    matches!(error.code, 1290 | 1792 | 1836)
+/// Whether the server is no longer the primary, or not yet.
+pub(super) fn is_demoted(error: &ServerError) -> bool {
+    let is_read_only = matches!(error.code, 1036 | 1290 | 1792 | 1836 | 1874);
+    // A node that is cut off from its Galera cluster, or has left its replication group.
+    let is_cut_off = matches!(error.code, 1047 | 3100);
+    error.code == ROLE_CHECK_FAILED || is_read_only || is_cut_off
 }
+
+fn refused(text: String) -> StoreError {
+    StoreError::new(StoreErrorKind::Refused, text)
+}
+
+fn unavailable(text: String) -> StoreError {
+    StoreError::new(StoreErrorKind::Unavailable, text)
+}
+
+/// "Subquery returns more than 1 row", which only the role check of a step can cause.
+const ROLE_CHECK_FAILED: u16 = 1242;
+
+const ADD_TLS: &str = "add ?ssl-mode=REQUIRED to the URL, which needs the feature \"tls\"";

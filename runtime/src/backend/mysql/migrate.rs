@@ -7,34 +7,41 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
 
 use super::config::MysqlConfig;
-use super::connection::connect;
 use super::error::{explain, is_conflict};
+use super::greeting::Greeted;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::timeout::within;
 
 /// Creates the tables unless they exist.
 pub(super) async fn migrate(config: &MysqlConfig) -> StoreResult<()> {
     let limit = config.connect_timeout + MIGRATES_WITHIN;
+    let mut id = None;
     let migrating = async {
-        let mut conn = connect(config).await?;
-        make_tables(&mut conn).await
+        let mut session = Greeted::open(config).await?;
+        id = session.id;
+        // Look first, so that existing tables need neither the `CREATE` right nor a primary.
+        if has_tables(&mut session.conn).await {
+            return Ok(());
+        }
+        session.check_for_writing(config).await?;
+        make_tables(&mut session.conn).await.map_err(|error| explain(&error, config))
     };
-    let Some(outcome) = within(limit, pin!(migrating)).await else {
+    let outcome = within(limit, pin!(migrating)).await;
+    outcome.unwrap_or_else(|| {
+        config.abandoned.add(id);
         let text =
             format!("the database at {} did not create the tables within {limit:?}", config.name);
-        return Err(StoreError::new(StoreErrorKind::Unavailable, text));
-    };
-    outcome.map_err(|error| explain(&error, &config.name))
+        Err(StoreError::new(StoreErrorKind::Unavailable, text))
+    })
+}
+
+async fn has_tables(conn: &mut Conn) -> bool {
+    let counter = conn.query_first::<u64, _>("SELECT last FROM distlock_tokens WHERE id = 1");
+    matches!(counter.await, Ok(Some(_)))
+        && conn.query_drop("SELECT request FROM distlock_locks LIMIT 1").await.is_ok()
 }
 
 async fn make_tables(conn: &mut Conn) -> Result<(), Error> {
-    // Check first, so that existing tables need no `CREATE` right.
-    let counter = conn.query_first::<u64, _>("SELECT last FROM distlock_tokens WHERE id = 1");
-    if let Ok(Some(_)) = counter.await
-        && conn.query_drop("SELECT request FROM distlock_locks LIMIT 1").await.is_ok()
-    {
-        return Ok(());
-    }
     loop {
         match conn.query_drop(TABLES).await {
             // Another instance is migrating at the same time: retry.

@@ -11,20 +11,29 @@ use std::sync::{Arc, Weak};
 
 use self::channel::MysqlChannel;
 pub(crate) use self::config::MysqlConfig;
+pub use self::examine::MysqlSession;
 use super::per_runtime::{PerRuntime, current_runtime};
 use super::reporter::Reporter;
 use super::{Backend, BoxFuture, Capabilities, Channel, Events, StoreResult};
 
+mod abandoned;
 mod answer;
-mod asked;
 mod channel;
 mod config;
 mod connection;
 mod error;
+mod examine;
+mod greeting;
+mod message;
 mod migrate;
+mod queue;
+mod reply;
 mod step;
 #[cfg(test)]
 pub(crate) mod tests;
+#[cfg(feature = "tls")]
+mod tls;
+mod url;
 
 /// A database as one client sees it.
 #[derive(Debug)]

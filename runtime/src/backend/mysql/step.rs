@@ -3,76 +3,113 @@
 //! Each statement is its own transaction, unless the step starts and commits one explicitly. A step
 //! is sent in one message, so the database completes it without waiting for the client.
 //!
-//! `SYSDATE` is the time at which a statement reaches the row. `NOW` would be the time before it
-//! waited for the row lock.
+//! A step that writes first makes sure that the server is the primary, and that nobody keeps its rows
+//! locked: waiting for a row would hold up all steps of the connection. Each step ends by asking for
+//! the role again, so that no reply counts that a demoted server has given.
 
 use std::fmt::Write;
+use std::slice;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend::{Lock, Renewal};
 
 /// Statements that are sent together.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Step {
     pub(super) sql: String,
     /// How many statements return a result set. The last statement always does.
     pub(super) results: usize,
-    /// Whether the caller splits the step up after a row conflict, so it must not be resent whole.
-    pub(super) splits: bool,
+    /// The keys on which it keeps its order with other steps.
+    pub(super) keys: Vec<Arc<str>>,
+    /// Whether it may leave a transaction open if it fails.
+    pub(super) has_transaction: bool,
+    /// For how long locked rows may hold it up, if not for the response timeout.
+    pub(super) patience: Option<Duration>,
+    /// If it draws a token, a statement that fails at once if the counter is locked. All clients
+    /// take turns at that row, so the step usually waits for it instead.
+    pub(super) counter_probe: Option<String>,
 }
 
-impl Step {
-    fn new(sql: String) -> Self {
-        Self { sql, results: 1, splits: false }
-    }
+/// Which time of the server a statement uses.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Now {
+    /// When it reaches the row, perhaps after waiting for it.
+    AtRow,
+    /// When it began. A replica that repeats the statement gets this time from the log.
+    AtStart,
 }
 
-/// Writes steps for the tables of one database.
+/// Writes steps for the tables of one database, in one session.
 #[derive(Clone, Debug)]
 pub(super) struct Tables {
     locks: String,
     tokens: String,
+    now: &'static str,
+    /// The condition for a row of a lock that is held.
+    held: String,
+    /// The time that a lock has left, in microseconds.
+    left: String,
+    /// An expression that is 1 on the primary. Elsewhere it fails, which ends the message.
+    role_check: String,
 }
 
 impl Tables {
-    /// Qualifies the table names, so that the session's default database does not matter.
-    pub(super) fn of(database: &str) -> Self {
+    /// `demotions` are the server's global variables that are off on a primary.
+    pub(super) fn new<'a>(
+        database: &str,
+        now: Now,
+        demotions: impl Iterator<Item = &'a str>,
+    ) -> Self {
+        // Table names are qualified, so that the session's default database does not matter.
         let database = database.replace('`', "``");
+        let now = match now {
+            Now::AtRow => "SYSDATE(6)",
+            Now::AtStart => "NOW(6)",
+        };
+        // As text, because `read_only` is a word from MariaDB 12 on.
+        let is_primary = demotions.map(|name| format!("CONCAT(@@global.{name}) IN ('0', 'OFF')"));
+        let is_primary = is_primary.collect::<Vec<_>>().join(" AND ");
         Self {
             locks: format!("`{database}`.distlock_locks"),
             tokens: format!("`{database}`.distlock_tokens"),
+            now,
+            held: format!("owner <> '' AND expires > {now}"),
+            left: format!("TIMESTAMPDIFF(MICROSECOND, {now}, expires)"),
+            role_check: format!("IF({is_primary}, 1, (SELECT 1 UNION ALL SELECT 2))"),
         }
     }
 
-    /// Statements that change nothing, but fail if the user lacks a right that the steps need.
+    /// Statements that fail if the user lacks a right that the steps need. If they were run, a
+    /// binary log of statements would record them, though they change nothing.
     pub(super) fn check(&self) -> String {
-        let Self { locks, tokens } = self;
+        let Self { locks, tokens, .. } = self;
         format!(
-            "INSERT INTO {locks} SELECT * FROM {locks} WHERE FALSE; \
-             UPDATE {locks} SET request = request WHERE FALSE; \
-             DELETE FROM {locks} WHERE FALSE; \
-             UPDATE {tokens} SET last = last WHERE FALSE"
+            "EXPLAIN INSERT INTO {locks} SELECT * FROM {locks} WHERE FALSE; \
+             EXPLAIN UPDATE {locks} SET request = request WHERE FALSE; \
+             EXPLAIN DELETE FROM {locks} WHERE FALSE; \
+             EXPLAIN UPDATE {tokens} SET last = last WHERE FALSE"
         )
     }
 
     /// Takes a free lock. The reply has the owner, whether `request` took it, and the time left.
     pub(super) fn acquire(&self, lock: &Lock, lease: Duration, request: u64) -> Step {
-        let Self { locks, .. } = self;
+        let Self { locks, left, .. } = self;
         let key = literal(&lock.key);
         let take = self.take(lock, lease, request);
         let found =
-            format!("SELECT owner, request = {request}, {LEFT} FROM {locks} WHERE name = {key}");
-        Step::new(format!("{take}; {found}"))
+            format!("SELECT owner, request = {request}, {left} FROM {locks} WHERE name = {key}");
+        self.writing(slice::from_ref(&lock.key), &format!("{take}; {found}"))
     }
 
     /// The statements that take a free lock. A released lock keeps its row, because repeatedly
     /// inserting and deleting a row causes deadlocks.
     fn take(&self, lock: &Lock, lease: Duration, request: u64) -> String {
-        let Self { locks, .. } = self;
-        let (key, owner, ends) = (literal(&lock.key), literal(&lock.owner), from_now(lease));
+        let Self { locks, now, .. } = self;
+        let (key, owner, ends) = (literal(&lock.key), literal(&lock.owner), self.after(lease));
         format!(
             "UPDATE {locks} SET owner = {owner}, request = {request}, expires = {ends} \
-             WHERE name = {key} AND (owner = '' OR expires <= SYSDATE(6)); \
+             WHERE name = {key} AND (owner = '' OR expires <= {now}); \
              INSERT INTO {locks} (name, owner, request, expires) VALUES ({key}, {owner}, {request}, {ends}) \
              ON DUPLICATE KEY UPDATE request = {locks}.request"
         )
@@ -83,25 +120,31 @@ impl Tables {
     ///
     /// Under `REPEATABLE READ`, the `UPDATE` that draws the token also locks the lock's row until
     /// it commits. So no other owner can take the lock and draw before this token exists.
+    ///
+    /// A token is at least the clock on the scale of Redis, so it grows though a failover has lost
+    /// the last ones, and when a service moves here.
     pub(super) fn draw(&self, lock: &Lock, take: Option<(Duration, u64)>) -> Step {
-        let Self { tokens, .. } = self;
+        let Self { tokens, now, .. } = self;
         let (key, owner) = (literal(&lock.key), literal(&lock.owner));
         let take = take.map_or_else(String::new, |(lease, request)| {
             format!("{}; ", self.take(lock, lease, request))
         });
         let holder = self.holder(&key);
+        let by_clock = format!("TIMESTAMPDIFF(MICROSECOND, '1970-01-01', {now}) * 2048 DIV 1000");
         let sql = format!(
             "{take}DO LAST_INSERT_ID(0); \
-             UPDATE {tokens} SET last = LAST_INSERT_ID(last + 1) \
+             UPDATE {tokens} SET last = LAST_INSERT_ID(GREATEST(last + 1, CAST({by_clock} AS UNSIGNED))) \
              WHERE id = 1 AND {owner} = ({holder}); \
              SELECT LAST_INSERT_ID(), ({holder})"
         );
-        Step::new(sql)
+        let probe =
+            format!("SET @distlock = (SELECT 1 FROM {tokens} WHERE id = 1 {WITHOUT_WAITING})");
+        Step { counter_probe: Some(probe), ..self.writing(slice::from_ref(&lock.key), &sql) }
     }
 
     /// Renews leases. The reply has the key, owner and time left of each lock that is held.
     pub(super) fn renew(&self, batch: &[Renewal]) -> Step {
-        let Self { locks, .. } = self;
+        let Self { locks, now, held, left, .. } = self;
         let mut sql = String::new();
         let mut rest: Vec<_> = batch.iter().collect();
         // Renewals with the same lease share a statement. Usually that covers the whole batch.
@@ -109,63 +152,74 @@ impl Tables {
             let is_alike = |it: &&Renewal| (it.lease, it.shortens) == (first.lease, first.shortens);
             let (alike, others): (Vec<_>, Vec<_>) = rest.into_iter().partition(is_alike);
             rest = others;
-            let ends = from_now(first.lease);
+            let ends = self.after(first.lease);
             let ends = if first.shortens { ends } else { format!("GREATEST(expires, {ends})") };
-            let held = alike.iter().map(|Renewal { lock, .. }| {
+            let ours = alike.iter().map(|Renewal { lock, .. }| {
                 format!("name = {} AND owner = {}", literal(&lock.key), literal(&lock.owner))
             });
-            let held = held.collect::<Vec<_>>().join(" OR ");
+            let ours = ours.collect::<Vec<_>>().join(" OR ");
             // Writing to a string cannot fail.
             let _ = write!(
                 sql,
-                "UPDATE {locks} SET expires = {ends} WHERE ({held}) AND expires > SYSDATE(6); "
+                "UPDATE {locks} FORCE INDEX (PRIMARY) SET expires = {ends} WHERE ({ours}) AND expires > {now}; "
             );
         }
-        let keys = batch.iter().map(|renewal| literal(&renewal.lock.key));
-        let keys = keys.collect::<Vec<_>>().join(", ");
+        let keys = batch.iter().map(|renewal| Arc::clone(&renewal.lock.key)).collect::<Vec<_>>();
+        let names = literals(&keys);
         let _ = write!(
             sql,
-            "SELECT name, owner, {LEFT} FROM {locks} WHERE name IN ({keys}) AND {HELD}"
+            "SELECT name, owner, {left} FROM {locks} WHERE name IN ({names}) AND {held}"
         );
-        Step { splits: batch.len() > 1, ..Step::new(sql) }
+        self.writing(&keys, &sql)
     }
 
     /// Ends a hold. The reply says whether the owner held the lock, and names the current holder.
     ///
     /// A matching row always changes, so `ROW_COUNT()` does not depend on `CLIENT_FOUND_ROWS`.
     pub(super) fn release(&self, lock: &Lock) -> Step {
-        let Self { locks, .. } = self;
+        let Self { locks, now, .. } = self;
         let (key, owner) = (literal(&lock.key), literal(&lock.owner));
         let holder = self.holder(&key);
         let sql = format!(
-            "UPDATE {locks} SET owner = '', expires = SYSDATE(6) \
-             WHERE name = {key} AND owner = {owner} AND expires > SYSDATE(6); \
+            "UPDATE {locks} SET owner = '', expires = {now} \
+             WHERE name = {key} AND owner = {owner} AND expires > {now}; \
              SELECT ROW_COUNT(), ({holder})"
         );
-        Step::new(sql)
+        self.writing(slice::from_ref(&lock.key), &sql)
     }
 
-    /// Deletes the rows of locks that have been free for an hour. The reply is their count.
-    pub(super) fn clean(&self) -> Step {
-        let Self { locks, .. } = self;
+    /// Reads the keys of some locks that have been free for an hour.
+    pub(super) fn old_keys(&self) -> Step {
+        let locks = &self.locks;
+        self.reading(&format!(
+            "SELECT name FROM {locks} WHERE {OLD} ORDER BY expires LIMIT {ROWS_PER_CLEANUP}"
+        ))
+    }
+
+    /// Deletes the rows of `keys` if they are still old. The reply is their count.
+    ///
+    /// By key, since a scan would also lock rows that are in use.
+    pub(super) fn delete_old(&self, keys: &[Arc<str>]) -> Step {
+        let (locks, names) = (&self.locks, literals(keys));
         let sql = format!(
-            "DELETE FROM {locks} WHERE expires < NOW(6) - INTERVAL 1 HOUR ORDER BY expires LIMIT {ROWS_PER_CLEANUP}; \
+            "DELETE old FROM {locks} AS old FORCE INDEX (PRIMARY) WHERE name IN ({names}) AND {OLD}; \
              SELECT ROW_COUNT()"
         );
-        Step::new(sql)
+        Step { keys: Vec::new(), patience: Some(Duration::ZERO), ..self.writing(keys, &sql) }
     }
 
     /// Reads the owner and the time left, if the lock is held.
     pub(super) fn inspect(&self, key: &str) -> Step {
-        let (locks, key) = (&self.locks, literal(key));
-        let sql = format!("SELECT owner, {LEFT} FROM {locks} WHERE name = {key} AND {HELD}");
-        Step::new(sql)
+        let (Self { locks, held, left, .. }, key) = (self, literal(key));
+        let sql = format!("SELECT owner, {left} FROM {locks} WHERE name = {key} AND {held}");
+        self.reading(&sql)
     }
 
     /// Reads the key, owner and time left of the next [`PAGE`] rows, held or not, whose keys start
     /// with `prefix` and are greater than `after`.
     pub(super) fn list(&self, prefix: &str, after: &str) -> Step {
-        let (locks, from, after) = (&self.locks, literal(prefix), literal(after));
+        let Self { locks, left, .. } = self;
+        let (from, after) = (literal(prefix), literal(after));
         // The exclusive upper bound of the prefix. Cannot overflow: UTF-8 has no byte 255.
         let mut end = prefix.as_bytes().to_vec();
         let end = end.pop().map_or_else(String::new, |last| {
@@ -173,10 +227,10 @@ impl Tables {
             format!("AND name < {} ", bytes(&end))
         });
         let sql = format!(
-            "SELECT name, owner, {LEFT} FROM {locks} \
+            "SELECT name, owner, {left} FROM {locks} \
              WHERE name >= {from} AND name > {after} {end}ORDER BY name LIMIT {PAGE}"
         );
-        Step::new(sql)
+        self.reading(&sql)
     }
 
     /// Gives the lock of `former`, or of any holder, to `lock.owner`. The reply has a row with the
@@ -189,33 +243,65 @@ impl Tables {
         lease: Duration,
         request: u64,
     ) -> Step {
-        let Self { locks, .. } = self;
-        let (key, owner, ends) = (literal(&lock.key), literal(&lock.owner), from_now(lease));
+        let Self { locks, held, left, .. } = self;
+        let (key, owner, ends) = (literal(&lock.key), literal(&lock.owner), self.after(lease));
         let former = former.map_or_else(
             || format!("owner <> {owner}"),
             |former| format!("owner = {}", literal(former)),
         );
         let holder = self.holder(&key);
+        // A bare `COMMIT` would obey `completion_type`. The comment shows whose it is if it hangs.
         let sql = format!(
             "START TRANSACTION; \
-             SELECT owner, {LEFT} FROM {locks} WHERE name = {key} AND {HELD} FOR UPDATE; \
-             UPDATE {locks} SET expires = GREATEST(expires, {ends}) WHERE name = {key} AND owner = {owner} AND {HELD}; \
+             SELECT owner, {left} FROM {locks} WHERE name = {key} AND {held} FOR UPDATE; \
+             UPDATE {locks} SET expires = GREATEST(expires, {ends}) WHERE name = {key} AND owner = {owner} AND {held}; \
              UPDATE {locks} SET owner = {owner}, request = {request}, expires = {ends} \
-             WHERE name = {key} AND {former} AND {HELD}; \
-             COMMIT; \
+             WHERE name = {key} AND {former} AND {held}; \
+             COMMIT /* distlock */ AND NO CHAIN NO RELEASE; \
              SELECT ({holder})"
         );
-        Step { results: 2, ..Step::new(sql) }
+        let step = self.writing(slice::from_ref(&lock.key), &sql);
+        Step { results: step.results + 1, has_transaction: true, ..step }
     }
 
     fn holder(&self, key: &str) -> String {
-        format!("SELECT owner FROM {} WHERE name = {key} AND {HELD}", self.locks)
+        format!("SELECT owner FROM {} WHERE name = {key} AND {}", self.locks, self.held)
+    }
+
+    fn after(&self, lease: Duration) -> String {
+        format!("{} + INTERVAL {} MICROSECOND", self.now, lease.as_micros())
+    }
+
+    /// A step of statements that change the rows of `keys`, and return one result set.
+    fn writing(&self, keys: &[Arc<str>], sql: &str) -> Step {
+        let Self { locks, role_check, .. } = self;
+        // Key by key: for a list of keys the server may scan the table, and lock other rows.
+        let probes = keys.iter().map(|key| {
+            format!(
+                ", @distlock = (SELECT 1 FROM {locks} WHERE name = {} {WITHOUT_WAITING})",
+                literal(key)
+            )
+        });
+        // Not a `SELECT`: a proxy may send a message that begins with one to a replica.
+        let sql =
+            format!("SET @distlock = {role_check}{}; {sql}", probes.collect::<Vec<_>>().concat());
+        Step { keys: keys.to_vec(), ..self.reading(&sql) }
+    }
+
+    /// A step of statements that return one result set.
+    fn reading(&self, sql: &str) -> Step {
+        let sql = format!("{sql}; SELECT 1 FROM DUAL WHERE {} = 0", self.role_check);
+        Step { sql, results: 2, ..Step::default() }
     }
 }
 
 /// Encodes `text` as a hexadecimal literal, so that none of it can be parsed as SQL.
 fn literal(text: &str) -> String {
     bytes(text.as_bytes())
+}
+
+fn literals(texts: &[Arc<str>]) -> String {
+    texts.iter().map(|text| literal(text)).collect::<Vec<_>>().join(", ")
 }
 
 fn bytes(bytes: &[u8]) -> String {
@@ -229,18 +315,16 @@ fn bytes(bytes: &[u8]) -> String {
     sql
 }
 
-fn from_now(lease: Duration) -> String {
-    format!("SYSDATE(6) + INTERVAL {} MICROSECOND", lease.as_micros())
-}
+/// Fails at once if the row is locked. Servers before MySQL 8 and MariaDB 10.3 wait instead.
+const WITHOUT_WAITING: &str = "FOR UPDATE /*!80001 NOWAIT */ /*M!100300 NOWAIT */";
 
-const HELD: &str = "owner <> '' AND expires > SYSDATE(6)";
-const LEFT: &str = "TIMESTAMPDIFF(MICROSECOND, SYSDATE(6), expires)";
+const OLD: &str = "expires < NOW(6) - INTERVAL 1 HOUR";
 
 /// The number of rows that `list` reads per page.
 pub(super) const PAGE: usize = 1_000;
 
 /// The most rows that one cleanup deletes: more than are added between two cleanups.
-const ROWS_PER_CLEANUP: usize = 1_000;
+const ROWS_PER_CLEANUP: usize = 250;
 
 #[cfg(test)]
 mod tests {
@@ -249,12 +333,13 @@ mod tests {
     #[test]
     fn text_never_becomes_sql() {
         let lock = Lock::new("'; DROP TABLE".into(), "\\'`".into());
-        let tables = Tables::of("shop`s");
+        let tables = Tables::new("shop`s", Now::AtRow, ["read_only"].into_iter());
         let steps = [
             tables.acquire(&lock, Duration::from_secs(1), 7),
             tables.draw(&lock, Some((Duration::from_secs(1), 7))),
             tables.renew(&[Renewal::new(lock.clone(), Duration::from_secs(1))]),
             tables.release(&lock),
+            tables.delete_old(slice::from_ref(&lock.key)),
             tables.inspect(&lock.key),
             tables.list(&lock.key, &lock.key),
             tables.replace(Some(&lock.owner), &lock, Duration::from_secs(1), 7),

@@ -15,6 +15,6 @@ CREATE TABLE IF NOT EXISTS distlock_tokens (
   PRIMARY KEY (id)
 ) ENGINE = InnoDB;
 
--- Counts from the time in microseconds, so that tokens go on growing if the tables are made anew.
-INSERT INTO distlock_tokens (id, last) VALUES (1, UNIX_TIMESTAMP(NOW(6)) * 1000000)
+-- Tokens follow the clock: 2048 for each millisecond since 1970.
+INSERT INTO distlock_tokens (id, last) VALUES (1, UNIX_TIMESTAMP(NOW(3)) * 1000 * 2048)
 ON DUPLICATE KEY UPDATE last = last;

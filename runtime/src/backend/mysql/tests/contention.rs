@@ -35,8 +35,7 @@ async fn fight(database: &Database) {
     });
     let clients: Vec<_> = clients.map(Box::pin).collect();
     let mut cleaner = database.connect().await;
-    let may_write = "SET SESSION TRANSACTION READ WRITE; SET SESSION autocommit = 1";
-    cleaner.query_drop(may_write).await.unwrap();
+    cleaner.query_drop("SET SESSION autocommit = 1").await.unwrap();
     let cleaning = tokio::spawn(async move {
         loop {
             // Ignore conflicts with the clients' transactions.
@@ -59,7 +58,7 @@ async fn clients_that_fight_for_a_lock_get_it_in_turn() {
 async fn the_defaults_of_the_server_do_not_matter() {
     let database = Database::on_own_server();
     database.run(
-        "SET GLOBAL TRANSACTION ISOLATION LEVEL SERIALIZABLE, READ ONLY; \
+        "SET GLOBAL TRANSACTION ISOLATION LEVEL SERIALIZABLE; \
          SET GLOBAL autocommit = 0, time_zone = '+05:30', sql_mode = 'ANSI'; \
          /*M! SET GLOBAL sql_mode = 'ORACLE,EMPTY_STRING_IS_NULL,SIMULTANEOUS_ASSIGNMENT' */",
     );

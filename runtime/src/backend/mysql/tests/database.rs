@@ -87,7 +87,7 @@ impl Database {
 
     pub(super) fn config(&self) -> MysqlConfig {
         let timeout = Duration::from_secs(10);
-        MysqlConfig::from_url(&self.url).unwrap().with_timeouts(timeout, timeout)
+        MysqlConfig::from_text(&self.url).unwrap().with_timeouts(timeout, timeout)
     }
 }
 

@@ -133,7 +133,7 @@ async fn locks_and_tokens_outlast_a_restart_of_the_server() {
 
 /// Simulates an administrator who selects a row `FOR UPDATE` and leaves the transaction open.
 #[tokio::test]
-async fn a_row_that_somebody_keeps_locked_is_waited_for_and_holds_up_no_other() {
+async fn a_row_that_somebody_keeps_locked_holds_up_no_other_renewal() {
     let database = Database::new();
     let channel = open(&database).await;
     let [blocked, other] = ["blocked", "other"].map(|key| lock(key, "ours"));
@@ -146,17 +146,14 @@ async fn a_row_that_somebody_keeps_locked_is_waited_for_and_holds_up_no_other() 
     somebody.query_drop(row).await.unwrap();
 
     let renewals = [&blocked, &other].map(|lock| Renewal::new(lock.clone(), 3 * LEASE));
-    let renewing = tokio::spawn(channel.renew(&renewals));
-    let ends_late = async || {
-        let other = channel.inspect(&other.key).await.unwrap().unwrap();
-        other.remaining > 2 * LEASE
-    };
-    let is_renewed = async { while !ends_late().await {} };
-    timeout(LEASE, is_renewed).await.expect("the other lock is renewed meanwhile");
-    assert!(!renewing.is_finished());
+    // A caller's own renewal waits for its row. A batch does not.
+    let extending = tokio::spawn(channel.renew(&renewals[..1]));
+    assert_eq!(channel.renew(&renewals).await.unwrap(), [Renewed::Unanswered, Renewed::Renewed]);
+    assert!(channel.inspect(&other.key).await.unwrap().unwrap().remaining > 2 * LEASE);
+    assert!(!extending.is_finished());
 
     somebody.query_drop("COMMIT").await.unwrap();
-    assert_eq!(renewing.await.unwrap().unwrap(), [Renewed::Renewed, Renewed::Renewed]);
+    assert_eq!(extending.await.unwrap().unwrap(), [Renewed::Renewed]);
 }
 
 /// Each lock wait ends with an error reply, which shows that the connection works.
@@ -190,8 +187,10 @@ async fn a_lease_begins_when_the_row_is_reached() {
     somebody.query_drop("SELECT * FROM distlock_locks FOR UPDATE").await.unwrap();
 
     let taking = tokio::spawn(channel.acquire(&ours, LEASE));
-    let waiting = "SELECT 1 FROM information_schema.processlist WHERE db = DATABASE() AND info LIKE 'UPDATE%'";
-    eventually("the request waits", || !database.run(waiting).is_empty()).await;
+    // This is answered after the acquire has found its row locked.
+    tokio::task::yield_now().await;
+    channel.inspect(&ours.key).await.unwrap();
+    assert!(!taking.is_finished());
     let freed_at: Option<String> =
         somebody.query_first("SELECT CAST(UTC_TIMESTAMP(6) AS CHAR)").await.unwrap();
     somebody.query_drop("COMMIT").await.unwrap();

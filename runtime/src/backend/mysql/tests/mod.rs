@@ -4,5 +4,6 @@ mod contention;
 mod database;
 mod faults;
 mod tables;
+mod upkeep;
 
 pub(crate) use self::database::Database;

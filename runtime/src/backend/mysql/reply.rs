@@ -1,4 +1,4 @@
-//! Steps that are waiting for a reply.
+//! Where the reply to a step goes.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -6,14 +6,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::answer::Answer;
-use super::step::Step;
 use crate::backend::StoreResult;
-
-/// A step, and where to send its reply.
-pub(super) struct Asked {
-    pub(super) step: Arc<Step>,
-    pub(super) reply: Arc<Reply>,
-}
 
 /// Delivers the reply of one step to its caller.
 ///
@@ -43,11 +36,6 @@ impl Reply {
 
     pub(super) fn is_answered(&self) -> bool {
         self.sender().is_none()
-    }
-
-    /// Whether the caller is still waiting for the reply.
-    pub(super) fn is_awaited(&self) -> bool {
-        self.sender().as_ref().is_some_and(|sender| !sender.is_closed())
     }
 
     fn sender(&self) -> MutexGuard<'_, Option<Sender>> {

@@ -1,0 +1,54 @@
+//! Sessions that the client has left while a statement was under way.
+//!
+//! A commit that waits for a replica or for the disk has no time limit, and does not end with its
+//! connection. If each timeout led to a new session, a few clients would fill `max_connections`.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use mysql_async::{Conn, Error};
+
+use super::answer::Answer;
+
+/// The server's ids of these sessions.
+#[derive(Debug, Default)]
+pub(super) struct Abandoned(Mutex<Vec<u64>>);
+
+impl Abandoned {
+    pub(super) fn add(&self, session: Option<u64>) {
+        self.sessions().extend(session);
+    }
+
+    /// Asks which of the sessions still work, and forgets the others. If they are too many for
+    /// another session, returns what one of them is doing.
+    ///
+    /// They are not killed: that would publish a commit that no replica has.
+    pub(super) async fn in_the_way(&self, conn: &mut Conn) -> Result<Option<String>, Error> {
+        let asked = self.sessions().clone();
+        if asked.len() <= TOLERATED {
+            return Ok(None);
+        }
+        let ids = asked.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
+        // After a restart or a failover, the same ids belong to sessions of other programs.
+        let working = format!(
+            "SELECT id, state FROM information_schema.processlist \
+             WHERE id IN ({ids}) AND id <> CONNECTION_ID() AND info LIKE '%distlock%'"
+        );
+        let working = match Answer::to(&working, conn).await {
+            // A proxy may not have this table. That is no reason to stay away for good.
+            Err(Error::Server(_)) => Answer::default(),
+            answer => answer?,
+        };
+        let works = |id: &u64| working.rows().iter().any(|row| row.number(0) == Some(*id));
+        self.sessions().retain(|id| works(id) || !asked.contains(id));
+        let one_too_many = working.rows().get(TOLERATED);
+        Ok(one_too_many.map(|row| row.text(1).as_deref().unwrap_or("state unknown").to_owned()))
+    }
+
+    fn sessions(&self) -> MutexGuard<'_, Vec<u64>> {
+        // Poisoning is harmless: the list is valid after each change.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// One slow statement must not keep the client's other holds from being renewed.
+const TOLERATED: usize = 1;

@@ -1,0 +1,134 @@
+//! Opens a session: signs in, pins its settings, and asks for the server's role.
+
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::task::Poll;
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, DriverError, Error, Opts};
+
+use super::answer::Answer;
+use super::config::MysqlConfig;
+use super::error::{explain, is_no_table, not_primary};
+use super::step::{Now, Tables};
+use crate::backend::{StoreError, StoreErrorKind, StoreResult};
+
+/// A new session.
+pub(super) struct Greeted {
+    pub(super) conn: Conn,
+    /// The server's id of the session. Behind a proxy it is not that of the handshake.
+    pub(super) id: Option<u64>,
+    pub(super) tables: Tables,
+    /// The setting that says that this server is not the primary.
+    demoted_by: Option<&'static str>,
+}
+
+impl Greeted {
+    /// Opens a session in which the server's defaults do not matter.
+    pub(super) async fn open(config: &MysqlConfig) -> StoreResult<Self> {
+        let mut conn = sign_in(config).await?;
+        let names = DEMOTIONS.join("', '");
+        let questions = format!(
+            "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('{names}'); \
+             SHOW SESSION VARIABLES LIKE 'binlog_format'; \
+             SELECT 'id', CONNECTION_ID()"
+        );
+        let said = match Answer::to(&format!("{PINNED}, {RARE}; {questions}"), &mut conn).await {
+            // A proxy may take only the settings that it knows.
+            Err(Error::Server(_)) => Answer::to(&format!("{PINNED}; {questions}"), &mut conn).await,
+            said => said,
+        };
+        let said = said.map_err(|error| explain(&error, config))?;
+        let row = |name: &str| said.rows().iter().find(|row| row.text(0).as_deref() == Some(name));
+        let value = |name: &str| row(name)?.text(1);
+
+        let is_set = |name: &&str| value(name).is_some_and(|value| !matches!(&*value, "OFF" | "0"));
+        let known =
+            DEMOTIONS.into_iter().filter(|name| *name == DEMOTIONS[0] || row(name).is_some());
+        // Under `MIXED`, `SYSDATE` makes the server log rows.
+        let logs_statements = value("binlog_format").as_deref() == Some("STATEMENT");
+        let now = if logs_statements { Now::AtStart } else { Now::AtRow };
+        Ok(Self {
+            id: row("id").and_then(|row| row.number(1)),
+            tables: Tables::new(&config.database, now, known),
+            demoted_by: DEMOTIONS.into_iter().find(is_set),
+            conn,
+        })
+    }
+
+    /// Fails unless this session may write.
+    pub(super) async fn check_for_writing(&mut self, config: &MysqlConfig) -> StoreResult<()> {
+        if let Some(setting) = self.demoted_by {
+            return Err(not_primary(config, &format!("{setting} is set")));
+        }
+        let in_the_way = config.abandoned.in_the_way(&mut self.conn).await;
+        let Some(state) = in_the_way.map_err(|error| explain(&error, config))? else {
+            return Ok(());
+        };
+        let text = format!(
+            "the database at {} still works on earlier statements of this client ({state}), and gets no more \
+             until they end: look at its replicas and its disk",
+            config.name
+        );
+        Err(StoreError::new(StoreErrorKind::Unavailable, text))
+    }
+
+    /// Fails if the user lacks a right that the steps need.
+    pub(super) async fn check_rights(&mut self, config: &MysqlConfig) -> StoreResult<()> {
+        match self.conn.query_drop(self.tables.check()).await {
+            // Stay connected if the tables are missing: the first request reports that.
+            Err(Error::Server(error)) if is_no_table(&error) => Ok(()),
+            checked => checked.map_err(|error| explain(&error, config)),
+        }
+    }
+}
+
+async fn sign_in(config: &MysqlConfig) -> StoreResult<Conn> {
+    #[cfg(feature = "tls")]
+    if let Some(encryption) = &config.encryption {
+        match connect(encryption.applied_to(&config.server)?).await {
+            Err(Error::Driver(DriverError::NoClientSslFlagFromServer))
+                if encryption.is_optional => {}
+            outcome => return outcome.map_err(|error| explain(&error, config)),
+        }
+    }
+    connect(config.server.clone()).await.map_err(|error| explain(&error, config))
+}
+
+/// `Conn::new`, which panics if the user signs in by a plugin that the driver is built without.
+async fn connect(server: Opts) -> Result<Conn, Error> {
+    let mut connecting = Conn::new(server);
+    poll_fn(|context| {
+        catch_unwind(AssertUnwindSafe(|| connecting.as_mut().poll(context))).unwrap_or_else(
+            |panic| {
+                let text = panic.downcast_ref::<&str>().copied().unwrap_or_default();
+                let Some(plugin) =
+                    ["ed25519", "parsec"].into_iter().find(|name| text.contains(name))
+                else {
+                    resume_unwind(panic)
+                };
+                Poll::Ready(Err(DriverError::UnknownAuthPlugin { name: plugin.to_owned() }.into()))
+            },
+        )
+    })
+    .await
+}
+
+/// The global settings by which operators and providers take a server out of service. A user with
+/// all rights could write in spite of most. No server has all of them, but each has the first.
+const DEMOTIONS: [&str; 5] =
+    ["read_only", "innodb_read_only", "transaction_read_only", "tx_read_only", "offline_mode"];
+
+/// The settings that the steps rely on. Times are in UTC. A statement fails after waiting a second
+/// for a lock, so it cannot take effect long after its client has gone. The server ends a session
+/// whose client has vanished after ten minutes.
+const PINNED: &str = "SET NAMES utf8mb4; \
+    SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ WRITE; \
+    SET SESSION autocommit = 1, sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', \
+    time_zone = '+00:00', innodb_lock_wait_timeout = 1, lock_wait_timeout = 1, wait_timeout = 600";
+
+/// Settings that few servers change. With a limit on a statement's time, MariaDB would stop waiting
+/// for a semi-synchronous replica, and report the commit as done.
+const RARE: &str = "sql_select_limit = 18446744073709551615, sql_big_selects = 1, \
+    sql_safe_updates = 0, unique_checks = 1 \
+    /*!50708 , max_execution_time = 0 */ /*M!100101 , max_statement_time = 0 */";

@@ -1,0 +1,95 @@
+//! Hands the client's certificates to the driver, which does the encrypting itself.
+
+use std::fmt;
+use std::fs;
+use std::sync::Arc;
+
+use mysql_async::{ClientIdentity, Opts, OptsBuilder, SslOpts};
+use tokio_rustls::rustls::RootCertStore;
+use tokio_rustls::rustls::crypto::CryptoProvider;
+
+use super::url::TlsRequest;
+use crate::backend::tls::{AskClientCert, ClientPem, Pem, Tls, own_provider};
+use crate::backend::{StoreError, StoreErrorKind, StoreResult};
+
+/// The settings of all encrypted connections of a client.
+pub(super) struct Encryption {
+    /// Whether a server that offers no TLS is used without it.
+    pub(super) is_optional: bool,
+    settings: SslOpts,
+    ask_client: Option<AskClientCert>,
+}
+
+impl Encryption {
+    /// Joins what the URL asks for and what the builder was `given`.
+    pub(super) fn new(request: Option<TlsRequest>, given: &Pem) -> Result<Option<Self>, String> {
+        let Some(TlsRequest { is_optional, root_file, client_files }) = request else {
+            let text = "certificates are set, but the URL asks for no TLS: add ?ssl-mode=REQUIRED";
+            return if given.is_empty() { Ok(None) } else { Err(text.to_owned()) };
+        };
+        let mut pem = given.clone();
+        if let Some(file) = root_file
+            && pem.root.replace(read(&file, "ssl-ca")?).is_some()
+        {
+            return Err("both ssl-ca in the URL and tls_root_cert are set: keep one".to_owned());
+        }
+        if let Some((chain, key)) = client_files {
+            let client =
+                ClientPem { chain: read(&chain, "ssl-cert")?, key: read(&key, "ssl-key")? };
+            if pem.client.replace(client).is_some() || pem.ask_client.is_some() {
+                return Err(
+                    "both ssl-cert in the URL and tls_client_cert are set: keep one".to_owned()
+                );
+            }
+        }
+        // The driver would report a bad certificate only when it connects.
+        Tls::new(&pem).map_err(|error| error.to_string())?;
+        let roots = pem.root.map_or_else(machine_roots, |root| vec![root.to_vec()]);
+        let settings = SslOpts::default()
+            .with_disable_built_in_roots(true)
+            .with_root_certs(roots.into_iter().map(Into::into).collect())
+            .with_client_identity(pem.client.as_ref().map(identity));
+        Ok(Some(Self { is_optional, settings, ask_client: pem.ask_client }))
+    }
+
+    /// The options for one encrypted connection to `server`.
+    pub(super) fn applied_to(&self, server: &Opts) -> StoreResult<Opts> {
+        // The driver takes the process's provider, and panics if rustls cannot choose one.
+        if CryptoProvider::get_default().is_none() {
+            // This fails only if another thread has installed one meanwhile.
+            let _ = own_provider().install_default();
+        }
+        let mut settings = self.settings.clone();
+        if let Some(ask) = &self.ask_client {
+            let client = ask().map_err(no_certificate)?;
+            settings = settings.with_client_identity(Some(identity(&client)));
+        }
+        // Sign-in by PAM, LDAP or a cloud's token sends the password as it is, so only inside TLS.
+        let server = OptsBuilder::from_opts(server.clone()).enable_cleartext_plugin(true);
+        Ok(server.ssl_opts(settings).into())
+    }
+}
+
+fn identity(client: &ClientPem) -> ClientIdentity {
+    ClientIdentity::new(client.chain.to_vec().into(), client.key.to_vec().into())
+}
+
+/// The authorities that this machine trusts, in DER. The driver fails on one that it cannot use.
+fn machine_roots() -> Vec<Vec<u8>> {
+    let found = rustls_native_certs::load_native_certs().certs.into_iter();
+    let usable = found.filter(|root| RootCertStore::empty().add(root.clone()).is_ok());
+    usable.map(|root| root.to_vec()).collect()
+}
+
+/// The error does not show the path, since somebody may have put the key itself there.
+fn read(file: &str, parameter: &str) -> Result<Arc<[u8]>, String> {
+    let pem = fs::read(file).map_err(|error| {
+        format!("cannot read the file that {parameter} in the URL names: {error}")
+    })?;
+    Ok(pem.into())
+}
+
+fn no_certificate(error: impl fmt::Display) -> StoreError {
+    let text = format!("cannot get the client certificate: {error}");
+    StoreError::new(StoreErrorKind::Unavailable, text)
+}
