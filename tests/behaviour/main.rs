@@ -121,6 +121,7 @@ mod several_keys;
 mod shutdown;
 mod surveying;
 mod tls;
+mod token_scale;
 mod waiting;
 mod wire;
 mod write_pause;

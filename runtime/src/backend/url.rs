@@ -376,6 +376,7 @@ mod tests {
             "file://app:PASSWORD@h/locks",
             "mysql://app:PASSWORD@h/shop",
             "mysql://h/shop?password=PASSWORD",
+            "mysql://app:PASSWORD@/shop?socket=/run/mysqld.sock",
             "postgres://app:PASSWORD@h,i/shop",
             "postgres://h/shop?password=PASSWORD",
             "redis://app:PASSWORD@h/2",

@@ -162,11 +162,11 @@ impl StoreSettings {
     }
 
     #[cfg(all(feature = "file", target_os = "linux"))]
-    fn files(&self, url: &mut StoreUrl) -> Result<Arc<dyn Backend>, LockError> {
+    fn files(&self, url: &StoreUrl) -> Result<Arc<dyn Backend>, LockError> {
         if self.min_replicas > 0 {
             return Err(LockError::config("min_replicas: locks in files have no replicas"));
         }
-        Ok(Arc::new(FileBackend::new(folder_of(&url.expose()).map_err(LockError::config)?)))
+        Ok(Arc::new(FileBackend::new(folder_of(url).map_err(LockError::config)?)))
     }
 
     #[cfg(feature = "etcd")]

@@ -4,8 +4,9 @@
 //! always finds a longer file, so tokens grow without a lock that a frozen process could keep. The
 //! bytes mean nothing, and their disk space is freed periodically.
 //!
-//! The file starts with the base that is added to the length: its creation time in microseconds. So
-//! tokens keep growing even if the file is deleted.
+//! The file starts with the base that is added to the length: the clock when it was made, on the
+//! scale of Redis. A client that finds the counter behind the clock before its first draw puts a new
+//! file in its place. So tokens also grow after a deletion or a restore, and when a service moves here.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -13,9 +14,10 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{FallocateFlags, FlockOperation, fallocate, flock};
 use uuid::Uuid;
 
+use super::rights::share_like;
 use crate::util::clock::{Clock, unix_micros};
 
 /// The counter of one folder.
@@ -28,7 +30,14 @@ pub(super) struct Counter {
 #[derive(Debug)]
 struct Opened {
     file: File,
+    inode: (u64, u64),
     counts_from: u64,
+}
+
+/// A file for a counter under a temporary name, which goes away with this value.
+struct Draft {
+    file: File,
+    path: PathBuf,
 }
 
 impl Counter {
@@ -38,33 +47,39 @@ impl Counter {
 
     /// Returns a token greater than all tokens drawn before this call.
     pub(super) fn draw(&self) -> io::Result<u64> {
+        let mut counter = self.open(None)?;
         loop {
-            let counter = self.open()?;
             (&counter.file).write_all(b"\n")?;
-            let metadata = counter.file.metadata()?;
-            if metadata.nlink() > 0 {
-                let length = metadata.len();
-                if length.is_multiple_of(FREED_EVERY) {
-                    // A file system that cannot punch holes keeps one byte per token.
-                    let freed = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-                    let _ = fallocate(&counter.file, freed, FIRST_PAGE, length - FIRST_PAGE);
-                }
-                return Ok(counter.counts_from + length);
+            let Some(length) = counter.length_at(&self.path)? else {
+                counter = self.open(Some(&counter))?;
+                continue;
+            };
+            if length.is_multiple_of(FREED_EVERY) {
+                // A file system that cannot punch holes keeps one byte per token.
+                let freed = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+                let _ = fallocate(&counter.file, freed, FIRST_PAGE, length - FIRST_PAGE);
             }
-            // The file was deleted, and other processes use a new file: reopen it.
-            *self.opened.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            return Ok(counter.counts_from + length);
         }
     }
 
-    fn open(&self) -> io::Result<Arc<Opened>> {
+    /// The open file, unless that is the one which other processes have `left`.
+    fn open(&self, left: Option<&Arc<Opened>>) -> io::Result<Arc<Opened>> {
         // Poisoning is harmless: each change is a single assignment.
         let mut opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(opened) = &*opened {
-            return Ok(Arc::clone(opened));
+        let floor = match &*opened {
+            Some(current) if left.is_none_or(|left| !Arc::ptr_eq(left, current)) => {
+                return Ok(Arc::clone(current));
+            }
+            Some(left) => left.last()?,
+            None => by_clock().saturating_sub(MARGIN),
+        };
+        let mut counter = Opened::open(&self.path)?;
+        if counter.last()? < floor {
+            counter.replace(&self.path, by_clock().max(floor + MARGIN))?;
+            counter = Opened::open(&self.path)?;
         }
-        let counter = Arc::new(Opened::open(&self.path)?);
-        *opened = Some(Arc::clone(&counter));
-        Ok(counter)
+        Ok(Arc::clone(opened.insert(Arc::new(counter))))
     }
 }
 
@@ -78,9 +93,9 @@ impl Opened {
             }
         };
         let mut first = [0; DIGITS];
-        file.read_exact_at(&mut first, 0)?;
-        let counts_from = str::from_utf8(&first).ok().and_then(|digits| digits.parse().ok());
-        let counts_from = counts_from.ok_or_else(|| {
+        let length = file.read_at(&mut first, 0)?;
+        let digits = str::from_utf8(&first).ok().filter(|_| length == DIGITS);
+        let counts_from = digits.and_then(|digits| digits.parse().ok()).ok_or_else(|| {
             let text = "it does not begin with a number, so it is not a counter: remove it";
             io::Error::new(ErrorKind::InvalidData, text)
         })?;
@@ -91,24 +106,86 @@ impl Opened {
             let extended = OpenOptions::new().write(true).open(path)?;
             extended.write_all_at(b"\n", metadata.len() + MAX_LOST_DRAWS)?;
         }
-        Ok(Self { file, counts_from })
+        Ok(Self { file, inode: (metadata.dev(), metadata.ino()), counts_from })
+    }
+
+    /// The last token that was drawn from this file.
+    fn last(&self) -> io::Result<u64> {
+        Ok(self.counts_from + self.file.metadata()?.len())
+    }
+
+    /// The file's length, or `None` if `path` no longer leads to it.
+    fn length_at(&self, path: &Path) -> io::Result<Option<u64>> {
+        match fs::metadata(path) {
+            Ok(found) => Ok(((found.dev(), found.ino()) == self.inode).then_some(found.len())),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Puts a file that counts from `base` in the place of this one. Clients of all releases notice
+    /// that at their next draw.
+    ///
+    /// Does nothing if another process is about to do it, or if another user would lose the right to
+    /// draw. Tokens then grow from the present counter.
+    fn replace(&self, path: &Path, base: u64) -> io::Result<()> {
+        // The lock ends when the file is closed. Draws do not wait for it.
+        let is_ours = flock(&self.file, FlockOperation::NonBlockingLockExclusive).is_ok();
+        if !is_ours || self.length_at(path)?.is_none() {
+            return Ok(());
+        }
+        let draft = Draft::beside(path, base)?;
+        if !share_like(&draft.file, &self.file.metadata()?)? {
+            return Ok(());
+        }
+        // A power failure must not bring the lower counter back: the clock may then be wrong too.
+        draft.file.sync_all()?;
+        match fs::rename(&draft.path, path) {
+            // The folder has the sticky bit, and the counter is another user's.
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
+            renamed => renamed.and_then(|()| File::open(folder_of(path))?.sync_all()),
+        }
+    }
+}
+
+impl Draft {
+    fn beside(counter: &Path, base: u64) -> io::Result<Self> {
+        let path = counter.with_extension(Uuid::new_v4().simple().to_string());
+        let file = OpenOptions::new().write(true).create_new(true).mode(0o666).open(&path)?;
+        let draft = Self { file, path };
+        writeln!(&draft.file, "{base:0DIGITS$}")?;
+        Ok(draft)
+    }
+}
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        // After a rename it is gone already.
+        let _ = fs::remove_file(&self.path);
     }
 }
 
 /// Creates the file atomically, unless another process creates it first.
 fn create(path: &Path) -> io::Result<()> {
-    let new = path.with_extension(Uuid::new_v4().simple().to_string());
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o666).open(&new)?;
-    let made =
-        writeln!(file, "{:0DIGITS$}", unix_micros()).and_then(|()| fs::hard_link(&new, path));
-    fs::remove_file(&new)?;
-    match made {
+    let draft = Draft::beside(path, by_clock())?;
+    // A user with whom it cannot be shared gets an error that names the remedy.
+    share_like(&draft.file, &fs::metadata(folder_of(path))?)?;
+    match fs::hard_link(&draft.path, path) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
         _ => Ok(()),
     }
 }
 
-/// Enough for the microseconds of the next 200 years.
+fn folder_of(counter: &Path) -> &Path {
+    counter.parent().unwrap_or(counter)
+}
+
+/// The clock as a token: 2048 for each millisecond since 1970.
+fn by_clock() -> u64 {
+    unix_micros().saturating_mul(2048) / 1000
+}
+
+/// Enough for the tokens of the next 90 years.
 const DIGITS: usize = 16;
 
 const FIRST_PAGE: u64 = 4096;
@@ -116,6 +193,10 @@ const FREED_EVERY: u64 = 1 << 20;
 
 /// More tokens than can be drawn in the 30 seconds that a write may take to reach the disk.
 const MAX_LOST_DRAWS: u64 = 1 << 24;
+
+/// How far a new file begins above the one that it replaces, from which others may still draw
+/// meanwhile. So this is also how far a counter may stay behind the clock: eight seconds.
+const MARGIN: u64 = 1 << 24;
 
 #[cfg(test)]
 mod tests {
@@ -173,6 +254,38 @@ mod tests {
         let next = Counter::new(path).draw().unwrap();
 
         assert!(next > last + MAX_LOST_DRAWS, "{next} after {last}");
+    }
+
+    /// Earlier releases count from the microseconds at which the file was made.
+    #[test]
+    fn a_counter_that_is_behind_the_clock_catches_up_for_all_who_draw() {
+        let folder = TestFolder::new();
+        let path = folder.path().join("counter");
+        fs::write(&path, format!("{}\n", unix_micros())).unwrap();
+        let running = Counter::new(path.clone());
+        *running.opened.lock().unwrap() = Some(Arc::new(Opened::open(&path).unwrap()));
+        // A backup made of hard links keeps the file alive.
+        fs::hard_link(&path, folder.path().join("backup")).unwrap();
+        let (start, before) = (by_clock(), running.draw().unwrap());
+
+        let caught_up = Counter::new(path.clone()).draw().unwrap();
+        let after = running.draw().unwrap();
+        fs::rename(folder.path().join("backup"), &path).unwrap();
+        let restored = running.draw().unwrap();
+
+        let tokens = [before, start, caught_up, after, restored];
+        assert!(tokens.is_sorted_by(|one, next| one < next), "{tokens:?}");
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_process_that_froze_while_it_replaced_the_counter_holds_nobody_up() {
+        let folder = TestFolder::new();
+        let path = folder.path().join("counter");
+        fs::write(&path, "0000000000000100\n").unwrap();
+        let frozen = File::open(&path).unwrap();
+        flock(&frozen, FlockOperation::NonBlockingLockExclusive).unwrap();
+        assert_eq!(Counter::new(path).draw().unwrap(), 118);
     }
 
     #[test]

@@ -21,7 +21,7 @@ use uuid::Uuid;
 
 use super::counter::Counter;
 use super::lock_file::{self, Attempt, Holder, LockFile};
-use super::mount;
+use super::{mount, rights};
 use crate::backend::{
     Acquired, Contended, Drawn, Lock, Released, Renewed, StoreError, StoreErrorKind, StoreResult,
 };
@@ -334,9 +334,7 @@ fn refused(doing: &str, path: &Path, error: &io::Error) -> StoreError {
     let help = match error.kind() {
         ErrorKind::NotADirectory => ": name a folder of its own for the locks",
         ErrorKind::NotFound => ": make the folder that it is to be in first",
-        ErrorKind::PermissionDenied => {
-            ": all processes that share locks need the right to write in the folder, and to its files"
-        }
+        ErrorKind::PermissionDenied => &rights::advice(path),
         _ if error.raw_os_error() == Some(rustix::io::Errno::MFILE.raw_os_error()) => {
             ": each lock that is held is an open file, so raise their limit (ulimit -n)"
         }

@@ -25,6 +25,7 @@ mod counter;
 mod folder;
 mod lock_file;
 mod mount;
+mod rights;
 #[cfg(test)]
 pub(crate) mod tests;
 mod url;

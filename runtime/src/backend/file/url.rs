@@ -4,37 +4,36 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
+use crate::backend::url::StoreUrl;
+
 /// The folder that a URL names.
 ///
 /// # Errors
 ///
 /// Returns a message that says how to fix the URL.
-pub(crate) fn folder_of(url: &str) -> Result<PathBuf, String> {
-    let rest = url.strip_prefix("file:").unwrap_or(url);
-    let path = match rest.strip_prefix("//") {
-        None => rest,
-        Some(rest) => {
-            let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-            if !matches!(host, "" | "localhost") {
-                return Err(format!(
-                    "{url:?} names the host {host:?}, but locks in files are for one machine: {EXAMPLE}"
-                ));
-            }
-            path
-        }
-    };
-    if !path.starts_with('/') || path.bytes().all(|byte| byte == b'/') {
-        return Err(format!("{url:?} names no folder for the locks: {EXAMPLE}"));
+pub(crate) fn folder_of(url: &StoreUrl) -> Result<PathBuf, String> {
+    read(url).map_err(|reason| format!("the file: URL {reason}: {EXAMPLE}"))
+}
+
+fn read(url: &StoreUrl) -> Result<PathBuf, String> {
+    let (host, path) = (url.encoded_hosts(), url.encoded_path());
+    if url.encoded_login().is_some() {
+        return Err("names a user, but files are used with the rights of the process".to_owned());
     }
-    if path.contains(['?', '#']) {
-        return Err(format!(
-            "{url:?} has something after the folder, where nothing can be set: {EXAMPLE} (a ? in its name is \
-             %3F, a # is %23)"
-        ));
+    if url.has_slashes() && !matches!(host, "" | "localhost") {
+        // Without a password's `@`, its `:` makes it look like a port.
+        let host = url.quote(host.split(':').next().unwrap_or_default());
+        return Err(format!("names the host {host}, but locks in files are for one machine"));
+    }
+    if !url.has_slashes() && !host.is_empty() || path.bytes().all(|byte| byte == b'/') {
+        return Err("names no folder for the locks".to_owned());
+    }
+    // This may be meant as a part of the folder's name, so it is not passed over.
+    if url.untaken().next().is_some() || url.fragment().is_some() {
+        return Err("has something after the folder, where nothing can be set (a ? in its name is %3F, a # is %23)".to_owned());
     }
     let bytes = decode(path).filter(|bytes| !bytes.contains(&0));
-    let bytes = bytes
-        .ok_or_else(|| format!("{url:?} has an invalid % escape: write %25 for a literal %"))?;
+    let bytes = bytes.ok_or("has an invalid % escape (a literal % is %25)")?;
     Ok(OsString::from_vec(bytes).into())
 }
 
@@ -64,12 +63,17 @@ mod tests {
         for (url, folder) in [
             ("file:///var/lib/app/locks", "/var/lib/app/locks"),
             ("file:///var/lib/app/locks/", "/var/lib/app/locks/"),
+            (" FILE:///run/a@b\n", "/run/a@b"),
             ("file:/run/locks", "/run/locks"),
             ("file://localhost/run/locks", "/run/locks"),
             ("file:///run/my%20locks%25", "/run/my locks%"),
             ("file:///run/schlösser", "/run/schlösser"),
         ] {
-            assert_eq!(folder_of(url).unwrap(), PathBuf::from(folder), "{url}");
+            assert_eq!(
+                folder_of(&StoreUrl::parse(url).unwrap()).unwrap(),
+                PathBuf::from(folder),
+                "{url}"
+            );
         }
     }
 
@@ -81,12 +85,14 @@ mod tests {
             ("file:///", "no folder"),
             ("file:locks", "no folder"),
             ("file://var/lib/app/locks", "the host \"var\""),
+            ("file://app:secret@localhost/locks", "names a user"),
+            ("file:///run/locks#1", "nothing can be set"),
             ("file:///run/locks?mode=0600", "nothing can be set"),
             ("file:///run/locks%2", "%25"),
             ("file:///run/locks%+1", "%25"),
             ("file:///run/%00", "%25"),
         ] {
-            let error = folder_of(url).unwrap_err();
+            let error = folder_of(&StoreUrl::parse(url).unwrap()).unwrap_err();
             assert!(error.contains(reason), "{url}: {error}");
         }
     }
