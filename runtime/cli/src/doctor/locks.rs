@@ -27,7 +27,10 @@ pub(super) async fn check(
     };
     let mut findings = match usual_hand_over(&locks, &other, &key).await {
         Ok(took) => {
-            vec![Finding::right("locks", "one was taken, waited for and released"), messages(took)]
+            vec![
+                Finding::right("locks", "one was taken, waited for and released"),
+                messages(&locks, took),
+            ]
         }
         Err(error) => vec![Finding::wrong("locks", error.to_string())],
     };
@@ -94,8 +97,11 @@ async fn until_queued(locks: &LockClient, key: &LockKey) -> Result<(), LockError
     Ok(())
 }
 
-fn messages(took: Duration) -> Finding {
+fn messages(locks: &LockClient, took: Duration) -> Finding {
     let text = format!("a released lock reaches the next one after {}", time(took));
+    if matches!(locks.address().split(':').next(), Some("mysql" | "mariadb")) {
+        return Finding::note("messages", format!("{text}: this store has none, so waiters poll"));
+    }
     if took < LATE {
         return Finding::right("messages", format!("{text} at most"));
     }

@@ -7,6 +7,8 @@ use crate::{exit, store};
 
 mod finding;
 mod locks;
+#[cfg(feature = "mysql")]
+mod mysql;
 mod postgres;
 mod redis;
 mod rights;
@@ -20,6 +22,8 @@ pub(crate) async fn examine(
     // A URL that cannot work is refused before anything is sent.
     let locks = store::builder(store)?.build().map_err(|error| error.to_string())?;
     let mut findings = match locks.address().split(':').next() {
+        #[cfg(feature = "mysql")]
+        Some("mysql" | "mariadb") => mysql::check(&url).await,
         Some("postgres" | "postgresql") => postgres::check(&url).await,
         _ => redis::check(&url).await,
     };

@@ -3,6 +3,8 @@
 // Each promise has a test that was seen to fail without it.
 
 mod doctor;
+#[cfg(feature = "mysql")]
+mod doctor_mysql;
 mod generate;
 mod kit;
 mod look;
@@ -10,4 +12,6 @@ mod released;
 mod run;
 mod stores;
 mod terminal;
+#[cfg(target_os = "linux")]
+mod two_users;
 mod watch;

@@ -1,0 +1,230 @@
+//! A MariaDB or MySQL server: what matters to locks, and what a client cannot set for its session.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use distlock::__private::MysqlSession;
+use tokio::time::timeout;
+
+use super::finding::Finding;
+use super::redis::compare_clocks;
+use crate::text::time;
+
+pub(super) async fn check(url: &str) -> Vec<Finding> {
+    let reason = match timeout(PATIENCE, check_server(url)).await {
+        Ok(Ok(findings)) => return findings,
+        Ok(Err(error)) => error,
+        Err(_) => format!("no answer within {}", time(PATIENCE)),
+    };
+    vec![Finding::note("server", format!("not checked: {reason}"))]
+}
+
+async fn check_server(url: &str) -> Result<Vec<Finding>, String> {
+    let mut session = MysqlSession::open(url).await?;
+    let server = Settings::of(session.ask(SETTINGS).await?);
+    // These two need rights that an application seldom has, and are left out without them.
+    let is_replica = session.ask("SHOW REPLICA STATUS").await.is_ok_and(|rows| !rows.is_empty());
+    let transactions = session.ask(OLD_TRANSACTIONS).await.unwrap_or_default();
+
+    let mut findings = vec![server.version(), server.role(), tables(&session.ask(TABLES).await?)];
+    if is_replica && server.demotion().is_none() {
+        let text = "this server has a source of replication, yet grants locks: if clients use its source too, a lock has two holders";
+        findings
+            .push(Finding::note("role", text).mend("SET GLOBAL read_only = 1 on every replica"));
+    }
+    findings.extend([server.durability(), server.replicas()]);
+    findings.extend([server.binlog(), server.packets(), server.primaries()].into_iter().flatten());
+    findings.extend(transactions.iter().filter_map(|row| row.first()).map(|session| {
+        let text = format!("session {session} has kept rows locked for over a minute: a lock among them cannot be used");
+        Finding::note("transactions", text).mend(format!("KILL {session}"))
+    }));
+    let micros = session.ask(CLOCK).await?.concat().concat().parse();
+    findings.extend(micros.ok().map(|micros| compare_clocks(Duration::from_micros(micros))));
+    Ok(findings)
+}
+
+/// The server's variables and status, by their names in lower case.
+struct Settings(HashMap<String, String>);
+
+impl Settings {
+    fn of(rows: Vec<Vec<String>>) -> Self {
+        let pairs = rows.into_iter().filter_map(|row| <[String; 2]>::try_from(row).ok());
+        Self(pairs.map(|[name, value]| (name.to_lowercase(), value)).collect())
+    }
+
+    fn get(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", String::as_str)
+    }
+
+    fn is_on(&self, name: &str) -> bool {
+        !matches!(self.get(name), "" | "OFF" | "0")
+    }
+
+    fn version(&self) -> Finding {
+        let version = self.get("version");
+        let (product, oldest) =
+            if version.contains("MariaDB") { ("MariaDB", [10, 3]) } else { ("MySQL", [8, 0]) };
+        let number = version.split('-').next().unwrap_or_default();
+        let parts: Vec<u32> = number.split('.').map_while(|part| part.parse().ok()).collect();
+        if parts[..] >= oldest[..] {
+            return Finding::right("version", format!("{product} {number}"));
+        }
+        let [major, minor] = oldest;
+        let text = format!(
+            "{product} {number}: before {major}.{minor}, one locked row delays a client's other locks"
+        );
+        Finding::note("version", text).mend("update the server")
+    }
+
+    fn demotion(&self) -> Option<&'static str> {
+        ["read_only", "innodb_read_only", "transaction_read_only", "tx_read_only", "offline_mode"]
+            .into_iter()
+            .find(|name| self.is_on(name))
+    }
+
+    fn role(&self) -> Finding {
+        let Some(setting) = self.demotion() else { return Finding::right("role", "primary") };
+        let text = format!(
+            "{setting} is set, so this server grants no locks. Name the primary in the URL. If this is the primary:"
+        );
+        let remedy = match setting {
+            "innodb_read_only" => "start it without innodb_read_only".to_owned(),
+            _ => format!("SET GLOBAL {setting} = 0"),
+        };
+        Finding::wrong("role", text).mend(remedy)
+    }
+
+    fn durability(&self) -> Finding {
+        let is_lax = |name: &&str| match *name {
+            "sync_binlog" => self.is_on("log_bin") && self.get(name) != "1",
+            _ => matches!(self.get(name), "0" | "2"),
+        };
+        let lax = ["innodb_flush_log_at_trx_commit", "sync_binlog"].into_iter().filter(is_lax);
+        let remedies: Vec<_> = lax.map(|name| format!("{name} = 1")).collect();
+        if remedies.is_empty() {
+            return Finding::right("durability", "a lock is on disk before it is granted");
+        }
+        Finding::note(
+            "durability",
+            "a crash can lose the latest locks, which may then have two holders",
+        )
+        .mend(format!("SET GLOBAL {}", remedies.join(", ")))
+    }
+
+    fn replicas(&self) -> Finding {
+        let names = ["rpl_semi_sync_master", "rpl_semi_sync_source"];
+        let semi_sync = names.into_iter().find(|name| self.is_on(&format!("{name}_enabled")));
+        if self.is_on("wsrep_on") || self.is_on("group_replication_group_name") {
+            Finding::right("replicas", "a commit waits for the cluster")
+        } else if !self.is_on("log_bin") {
+            Finding::note("replicas", "none by a binary log, which is off")
+        } else if !self.is_on("sql_log_bin") {
+            Finding::wrong(
+                "replicas",
+                "sql_log_bin is off in this user's sessions, so no replica gets the locks",
+            )
+            .mend("remove sql_log_bin from init_connect")
+        } else if let Some(name) = semi_sync {
+            if !self.is_on(&format!("{name}_status")) {
+                let text = "semi-synchronous replication has stopped waiting: a failover can lose the latest locks";
+                return Finding::wrong("replicas", text)
+                    .mend("bring a replica back, and let it catch up");
+            }
+            let limit = self.get(&format!("{name}_timeout"));
+            Finding::right("replicas", format!("a commit waits up to {limit} ms for a replica"))
+        } else {
+            Finding::note(
+                "replicas",
+                "a commit waits for no replica: a failover can lose the latest locks",
+            )
+            .mend("switch semi-synchronous replication on")
+        }
+    }
+
+    fn binlog(&self) -> Option<Finding> {
+        let text =
+            "it has statements: a late replica gets wrong leases from clients of earlier releases";
+        (self.is_on("log_bin") && self.get("binlog_format") == "STATEMENT")
+            .then(|| Finding::note("binlog", text).mend("SET GLOBAL binlog_format = 'ROW'"))
+    }
+
+    fn packets(&self) -> Option<Finding> {
+        let limit: u64 = self.get("max_allowed_packet").parse().ok()?;
+        let text = format!("max_allowed_packet is {limit}: a busy client loses its connection");
+        (limit < 1 << 20).then(|| {
+            Finding::wrong("packets", text).mend("SET GLOBAL max_allowed_packet = 16777216")
+        })
+    }
+
+    fn primaries(&self) -> Option<Finding> {
+        let is_group = self.is_on("group_replication_group_name")
+            && !self.is_on("group_replication_single_primary_mode");
+        let text = "each node of this cluster grants locks, and ends leases by its own clock";
+        (is_group || self.is_on("wsrep_on"))
+            .then(|| Finding::note("primaries", text).mend("point all clients at the same node"))
+    }
+}
+
+/// `found` has the name and the engine of each table.
+fn tables(found: &[Vec<String>]) -> Finding {
+    if found.len() < 2 {
+        return Finding::wrong("tables", "they are not there, or this user has no right on them")
+            .mend("distlock migrate, as a user who may create tables");
+    }
+    match found
+        .iter()
+        .map(Vec::as_slice)
+        .find(|row| row.last().is_none_or(|engine| engine != "InnoDB"))
+    {
+        Some([table, engine]) => Finding::wrong(
+            "tables",
+            format!("{table} is in {engine}, not in InnoDB: a crash can lose locks"),
+        )
+        .mend(format!("ALTER TABLE {table} ENGINE = InnoDB")),
+        _ => Finding::right("tables", "there, in InnoDB"),
+    }
+}
+
+/// The session's own variables come last, and so count.
+const SETTINGS: &str = "SHOW GLOBAL VARIABLES; SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync%'; \
+    SHOW SESSION VARIABLES WHERE Variable_name IN ('binlog_format', 'sql_log_bin')";
+const TABLES: &str = "SELECT table_name, engine FROM information_schema.tables \
+    WHERE table_schema = DATABASE() AND table_name IN ('distlock_locks', 'distlock_tokens')";
+/// The start of a transaction is in the time zone of the server's machine.
+const OLD_TRANSACTIONS: &str = "SELECT trx_mysql_thread_id FROM information_schema.innodb_trx \
+    WHERE trx_rows_locked > 0 AND trx_started < CONVERT_TZ(NOW(), '+00:00', 'SYSTEM') - INTERVAL 1 MINUTE \
+    ORDER BY trx_started LIMIT 3";
+const CLOCK: &str = "SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
+const PATIENCE: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings(text: &str) -> Settings {
+        let row = |pair: &str| pair.split('=').map(str::to_owned).collect();
+        Settings::of(text.split(' ').map(row).collect())
+    }
+
+    #[test]
+    fn replication_that_leaves_locks_behind_is_wrong() {
+        let semi_sync = "log_bin=ON sql_log_bin=ON rpl_semi_sync_source_enabled=ON";
+        for (text, is_wrong) in [
+            ("log_bin=OFF sql_log_bin=OFF".to_owned(), false),
+            ("log_bin=ON sql_log_bin=OFF".to_owned(), true),
+            (format!("{semi_sync} Rpl_semi_sync_source_status=ON"), false),
+            (format!("{semi_sync} Rpl_semi_sync_source_status=OFF"), true),
+        ] {
+            assert_eq!(settings(&text).replicas().is_wrong(), is_wrong, "{text}");
+        }
+    }
+
+    #[test]
+    fn several_primaries_and_each_value_of_read_only_are_seen() {
+        let group = "group_replication_group_name=g group_replication_single_primary_mode";
+        assert!(settings("wsrep_on=ON").primaries().is_some());
+        assert!(settings(&format!("{group}=OFF")).primaries().is_some());
+        assert!(settings(&format!("{group}=ON")).primaries().is_none());
+        assert!(settings("read_only=NO_LOCK").role().is_wrong());
+    }
+}
