@@ -42,4 +42,12 @@ fn check(block: usize, run: impl Fn(&str) -> Option<String>) {
     assert_eq!(items(), "1", "the earlier holder writes first, and is refused");
     run_with(write, "30");
     assert_eq!(items(), "0");
+
+    run("UPDATE stock SET items = 1");
+    assert_eq!(read("2"), None, "the tokens have gone back");
+    run(&pages::blocks("runtime/docs/fencing.md", "sql")[2]);
+    run_with(write, "30");
+    assert_eq!(read("2").unwrap(), "1", "after the reset only the new tokens count");
+    run_with(write, "2");
+    assert_eq!(items(), "0");
 }
