@@ -1,59 +1,56 @@
-//! A job that runs once at each tick, though every instance tries to run it and their clocks differ.
+//! A job that runs once at each tick, on one of the instances. A night lasts two seconds here.
+//!
+//! Start it in two terminals, and end one with Ctrl-C, `kill -9` or `kill -STOP`:
 //!
 //! ```sh
-//! cargo run --example nightly                                 # in memory
-//! REDIS_URL=redis://127.0.0.1/ cargo run --example nightly    # on your Redis
+//! REDIS_URL=redis://127.0.0.1/ cargo run --example nightly
 //! ```
 //!
-//! Three tasks play the instances. The output, after ten seconds:
+//! Without `REDIS_URL` it runs alone, in memory. `WORK_MS` sets how long a run takes. Each tick shows
+//! in one of the terminals:
 //!
 //! ```text
-//! tick 1: instance 1 runs the job
-//! tick 2: instance 1 runs the job
-//! tick 3: instance 1 runs the job
+//! web-1:4711: begins tick 1769620000
+//! web-1:4711: ends tick 1769620000
 //! ```
 
 use std::env;
-use std::time::Duration;
+use std::error::Error;
+use std::time::{Duration, SystemTimeError, UNIX_EPOCH};
 
-use distlock::{LockClient, LockError, LockErrorKind, distributed_lock};
-use tokio::time::{Instant, sleep_until};
+use distlock::{LockClient, LockKey, Tick};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::sleep;
 
-/// `min_hold` is half a tick: longer than the clocks differ, and over before the next tick. The
-/// lease also ends before the next tick, because a killed process keeps the key for that long.
-#[distributed_lock(
-    key = "jobs:nightly",
-    min_hold = "2s",
-    retry_errors = "1s",
-    lease = "2s",
-    fallback_with = skip,
-)]
-async fn nightly(instance: u32, tick: u32) -> Result<(), LockError> {
-    println!("tick {tick}: instance {instance} runs the job");
-    Ok(())
-}
-
-/// Another instance runs the job, or has run it: that is not an error.
-fn skip(error: LockError) -> Result<(), LockError> {
-    if error.kind() == LockErrorKind::Timeout { Ok(()) } else { Err(error) }
-}
-
-async fn schedule(instance: u32, first_tick: Instant) -> Result<(), LockError> {
-    for tick in 1..=3 {
-        sleep_until(first_tick + TICK * (tick - 1) + CLOCK_SKEW * instance).await;
-        nightly(instance, tick).await?;
+/// An error is logged and counted, and the next tick runs as usual.
+async fn tidy(instance: &str, work: Duration, tick: Tick) -> Result<(), SystemTimeError> {
+    let second = tick.instant().duration_since(UNIX_EPOCH)?.as_secs();
+    println!("{instance}: begins tick {second}");
+    tokio::select! {
+        () = sleep(work) => println!("{instance}: ends tick {second}"),
+        () = tick.stopping() => println!("{instance}: leaves the rest to the next tick"),
     }
     Ok(())
 }
 
 #[tokio::main]
-async fn main() -> Result<(), LockError> {
+async fn main() -> Result<(), Box<dyn Error>> {
+    let mut terminate = signal(SignalKind::terminate())?;
     let url = env::var("REDIS_URL").unwrap_or_else(|_| "memory:".to_owned());
-    LockClient::connect(&url).await?.install_default()?;
-    let now = Instant::now();
-    tokio::try_join!(schedule(1, now), schedule(2, now), schedule(3, now))?;
+    let work = Duration::from_millis(env::var("WORK_MS").map_or(Ok(500), |text| text.parse())?);
+    let locks = LockClient::builder().url(url).build()?;
+
+    // With the feature `cron`: `.cron("30 2 * * *", "Europe/Berlin")`.
+    let job = locks.job(LockKey::literal("jobs:nightly")).every(Duration::from_secs(2));
+    let job = job.lease(Duration::from_secs(3));
+
+    let shut_down = async {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = tokio::signal::ctrl_c() => {}
+        }
+        locks.shutdown(Duration::from_secs(20)).await
+    };
+    tokio::try_join!(job.run(|tick| tidy(locks.instance(), work, tick)), shut_down)?;
     Ok(())
 }
-
-const TICK: Duration = Duration::from_secs(4);
-const CLOCK_SKEW: Duration = Duration::from_millis(100);

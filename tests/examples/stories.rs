@@ -45,13 +45,6 @@ fn hand_over_lets_no_request_in_between() {
 }
 
 #[test]
-fn nightly_runs_once_at_each_tick() {
-    let said = told(example("nightly").env_remove("REDIS_URL"));
-
-    assert_eq!(said.matches("runs the job").count(), 3, "{said}");
-}
-
-#[test]
 fn example_without_its_server_says_what_to_set() {
     for name in ["fenced_store", "hand_over"] {
         let output = example(name).env_remove("REDIS_URL").output().unwrap();

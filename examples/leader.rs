@@ -1,0 +1,65 @@
+//! One instance relays messages, and the others stand by.
+//!
+//! Start it in two terminals, and end the leader with Ctrl-C, `kill -9` or `kill -STOP`:
+//!
+//! ```sh
+//! REDIS_URL=redis://127.0.0.1/ cargo run --example leader
+//! ```
+//!
+//! Without `REDIS_URL` it leads alone, in memory. The second terminal says:
+//!
+//! ```text
+//! web-1:4712: following web-1:4711
+//! web-1:4712: leading in term 3624183512268800
+//! web-1:4712: relays a message in term 3624183512268800
+//! ```
+
+use std::env;
+use std::error::Error;
+use std::time::Duration;
+
+use distlock::{LockClient, LockKey, Term};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::sleep;
+
+/// If the lock is lost, this is dropped at its next `.await`. At a shut-down it ends by itself.
+async fn relay(instance: &str, term: Term) {
+    loop {
+        tokio::select! {
+            () = term.stopping() => break,
+            () = sleep(Duration::from_millis(500)) => {
+                println!("{instance}: relays a message in term {}", term.token());
+            }
+        }
+    }
+    // The lock is still ours, so the next leader finds this done.
+    sleep(Duration::from_millis(100)).await;
+    println!("{instance}: has saved its position");
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    let url = env::var("REDIS_URL").unwrap_or_else(|_| "memory:".to_owned());
+    // Not `connect`: a standby should start even while the store is away.
+    let locks = LockClient::builder().url(url).build()?;
+    let instance = locks.instance();
+    let leader = locks.leader(LockKey::literal("leader:relay")).lease(Duration::from_secs(3));
+
+    let mut watch = leader.watch();
+    let show_state = async {
+        while let Some(state) = watch.changed().await {
+            println!("{instance}: {state}");
+        }
+        Ok(())
+    };
+    let shut_down = async {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = tokio::signal::ctrl_c() => {}
+        }
+        locks.shutdown(Duration::from_secs(20)).await
+    };
+    tokio::try_join!(leader.run(|term| relay(instance, term)), show_state, shut_down)?;
+    Ok(())
+}
