@@ -6,7 +6,7 @@ use std::process::{self, Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, Once, PoisonError};
 use std::time::{Duration, Instant};
-use std::{fs, thread};
+use std::{env, fs, thread};
 
 use tokio_postgres::{NoTls, SimpleQueryMessage, SimpleQueryRow};
 
@@ -38,6 +38,24 @@ impl PostgresServer {
 
     /// Starts a server with `settings`, after writing the `files` (name, text) that they refer to.
     pub fn start_with(settings: &[&str], files: &[(&str, &str)]) -> Self {
+        let mut init = as_postgres(&server_program("initdb"));
+        init.args(["--auth=trust", "--username=postgres", "--encoding=UTF8", "--locale=C.UTF-8"]);
+        Self::start_from(init, settings, files)
+    }
+
+    /// Starts a standby of this server, which must be from [`start`](Self::start). Its name in
+    /// `synchronous_standby_names` is `standby`.
+    #[must_use]
+    pub fn start_standby(&self) -> Self {
+        let mut copy = as_postgres(&server_program("pg_basebackup"));
+        let primary =
+            format!("host={} user=postgres application_name=standby", self.folder.display());
+        copy.args(["--checkpoint=fast", "--write-recovery-conf", "--dbname", &primary]);
+        Self::start_from(copy, &["listen_addresses="], &[])
+    }
+
+    /// Starts a server on the data that the program `init` makes.
+    fn start_from(mut init: Command, settings: &[&str], files: &[(&str, &str)]) -> Self {
         crate::needs("postgres");
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
@@ -54,8 +72,6 @@ impl PostgresServer {
             assert!(own.success(), "there is no user postgres: install postgresql");
         }
         let data = folder.join("data");
-        let mut init = as_postgres(&server_program("initdb"));
-        init.args(["--auth=trust", "--username=postgres", "--encoding=UTF8", "--locale=C.UTF-8"]);
         let made = init.args(["--no-sync", "-D"]).arg(&data).stdout(Stdio::null()).status();
         assert!(made.expect("postgresql is installed").success());
         let settings: Vec<_> = settings.iter().map(ToString::to_string).collect();
@@ -98,8 +114,17 @@ impl PostgresServer {
 
     /// The URL of `database` through the Unix socket for `port`.
     pub fn url_at(&self, port: u16, database: &str) -> String {
-        let folder = self.folder.display().to_string().replace('/', "%2F");
-        format!("postgres://postgres@{folder}:{port}/{database}")
+        format!("postgres://postgres@{}:{port}/{database}", self.host())
+    }
+
+    /// The folder of the Unix socket, as a host in a URL.
+    pub fn host(&self) -> String {
+        self.folder.display().to_string().replace('/', "%2F")
+    }
+
+    /// The folder of the Unix socket, and of the files from [`start_with`](Self::start_with).
+    pub fn folder(&self) -> &Path {
+        &self.folder
     }
 
     fn wait(&self) {
@@ -154,11 +179,14 @@ fn stop(process: &mut Child) {
     let _ = process.wait();
 }
 
-/// The path of a PostgreSQL server binary. Debian keeps them out of the PATH.
+/// The path of a program beside the `postgres` in the PATH, as `tests/run --server` sets it. Debian
+/// keeps its servers out of the PATH.
 fn server_program(name: &str) -> PathBuf {
+    let path = env::var_os("PATH").unwrap_or_default();
+    let in_path = env::split_paths(&path).find_map(|it| it.join("postgres").canonicalize().ok());
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
-    let newest = versions.map(|version| version.path().join("bin").join(name)).max();
-    newest.unwrap_or_else(|| name.into())
+    let newest = || versions.map(|version| version.path().join("bin/postgres")).max();
+    in_path.or_else(newest).map_or_else(|| name.into(), |server| server.with_file_name(name))
 }
 
 /// The command for a program that refuses to run as root: root runs it as the user postgres.
