@@ -24,6 +24,8 @@ pub use distlock_macros::{distributed_lock, lock_key, lock_template};
 
 #[cfg(feature = "mysql")]
 pub use crate::backend::mysql::MysqlSession;
+#[cfg(feature = "postgres")]
+pub use crate::backend::postgres::PostgresProbe;
 pub use crate::call::acquire::Acquire;
 pub use crate::call::entries::Entries;
 pub use crate::call::future::{Failure, Locked, Running, RunningUnsent, Stage};

@@ -58,6 +58,8 @@ use crate::util::clock::Clock;
 use crate::util::pool::Pooled;
 
 mod answers;
+#[cfg(all(feature = "postgres", feature = "tls"))]
+mod any_host;
 #[cfg(any(feature = "postgres", feature = "redis"))]
 mod batch;
 mod capabilities;
@@ -67,7 +69,7 @@ pub(crate) mod contract;
 pub(crate) mod etcd;
 #[cfg(all(feature = "file", target_os = "linux"))]
 pub(crate) mod file;
-#[cfg(any(feature = "mysql", feature = "postgres", feature = "zookeeper"))]
+#[cfg(any(feature = "mysql", feature = "zookeeper"))]
 mod login;
 pub(crate) mod memory;
 #[cfg(feature = "mysql")]
@@ -138,10 +140,13 @@ pub(crate) trait Backend: fmt::Debug + Send + Sync {
 
 /// A setting of a store that puts locks at risk.
 #[derive(Clone, Debug)]
-#[cfg_attr(not(feature = "redis"), expect(dead_code))]
 pub(crate) enum StoreWarning {
     /// When its memory is full, the store at `address` deletes keys that are held.
+    #[cfg_attr(not(feature = "redis"), expect(dead_code))]
     Evicts { address: Arc<str>, policy: String },
+    /// Anything else. `text` says what it is, and what to do.
+    #[cfg_attr(not(feature = "postgres"), allow(dead_code))]
+    Setting { address: Arc<str>, text: String },
 }
 
 /// Where a client's driver (renewals, contenders, background releases) runs.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::client::danger::ServerCertVerifier;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -50,6 +51,8 @@ pub(crate) struct Tls {
     ask_client: Option<AskClientCert>,
     /// The ALPN protocols, for servers that require them.
     protocols: Vec<Vec<u8>>,
+    /// Replaces the usual check of the server's certificate.
+    verifier: Option<Arc<dyn ServerCertVerifier>>,
 }
 
 impl Pem {
@@ -79,16 +82,33 @@ impl Tls {
         let roots = Arc::new(roots);
         let config = Arc::new(config(&provider, &roots, pem.client.as_ref())?);
         let ask_client = pem.ask_client.clone();
-        Ok(Self { config, provider, roots, ask_client, protocols: Vec::new() })
+        Ok(Self { config, provider, roots, ask_client, protocols: Vec::new(), verifier: None })
     }
 
     /// Adapts the settings for HTTP/2 connections: offers `h2` through ALPN.
     #[cfg(feature = "etcd")]
     pub(crate) fn for_http2(self) -> Self {
-        let protocols = vec![b"h2".to_vec()];
+        self.offering(b"h2")
+    }
+
+    /// Offers `protocol` through ALPN.
+    #[cfg(any(feature = "etcd", feature = "postgres"))]
+    pub(crate) fn offering(self, protocol: &[u8]) -> Self {
+        let protocols = vec![protocol.to_vec()];
         let mut config = ClientConfig::clone(&self.config);
         config.alpn_protocols.clone_from(&protocols);
         Self { config: Arc::new(config), protocols, ..self }
+    }
+
+    /// Accepts each certificate that the roots have issued, whichever host it names.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn for_any_host(self) -> StoreResult<Self> {
+        let verifier = super::any_host::AnyHost::new(&self.roots, &self.provider);
+        let verifier: Arc<dyn ServerCertVerifier> =
+            Arc::new(verifier.map_err(|error| unusable("TLS cannot be used", &error))?);
+        let mut config = ClientConfig::clone(&self.config);
+        config.dangerous().set_certificate_verifier(Arc::clone(&verifier));
+        Ok(Self { config: Arc::new(config), verifier: Some(verifier), ..self })
     }
 
     /// Encrypts a connection to `host`.
@@ -110,6 +130,9 @@ impl Tls {
                 let config = config(&self.provider, &self.roots, Some(&client));
                 let mut config = config.map_err(io::Error::other)?;
                 config.alpn_protocols.clone_from(&self.protocols);
+                if let Some(verifier) = &self.verifier {
+                    config.dangerous().set_certificate_verifier(Arc::clone(verifier));
+                }
                 Arc::new(config)
             }
         };

@@ -209,10 +209,9 @@ impl StoreSettings {
         }
         #[cfg(feature = "redis")]
         self.refuse_credentials("postgres")?;
-        let config = PostgresConfig::from_url(&url.expose()).map_err(LockError::config)?;
+        let config = PostgresConfig::from_url(url).map_err(LockError::config)?;
         #[cfg(feature = "tls")]
-        let config =
-            config.secured(&self.pem).map_err(|error| LockError::config(error.to_string()))?;
+        let config = config.secured(&self.pem).map_err(LockError::config)?;
         let mut config = config;
         config.connect_timeout = self.connect_timeout;
         config.response_timeout = self.response_timeout;

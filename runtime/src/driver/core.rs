@@ -220,7 +220,9 @@ impl Core {
 
     /// Creates whatever the store needs to keep locks, such as tables.
     pub(crate) async fn migrate(&self) -> StoreResult<()> {
-        self.backend.migrate().await
+        let migrated = self.backend.migrate().await;
+        self.log_warnings();
+        migrated
     }
 
     /// Logs the warnings that the backend collected while opening a channel.

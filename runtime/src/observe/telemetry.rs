@@ -341,13 +341,24 @@ pub(crate) fn ignored_parameters(address: &str, names: &str) {
 
 /// A setting of the store puts locks at risk.
 pub(crate) fn store_warning(warning: &StoreWarning) {
-    let StoreWarning::Evicts { address, policy } = warning;
-    event!(
-        WARN,
-        "the server may evict locks: when its memory is full, its maxmemory-policy lets it delete \
-         keys that are held, and another owner gets in before the holder learns of it; use \
-         noeviction, or a server for locks alone",
-        "distlock.address" = address,
-        "distlock.policy" = policy
-    );
+    match warning {
+        StoreWarning::Evicts { address, policy } => {
+            event!(
+                WARN,
+                "the server may evict locks: when its memory is full, its maxmemory-policy lets it delete \
+                 keys that are held, and another owner gets in before the holder learns of it; use \
+                 noeviction, or a server for locks alone",
+                "distlock.address" = address,
+                "distlock.policy" = policy
+            );
+        }
+        StoreWarning::Setting { address, text } => {
+            event!(
+                WARN,
+                "the lock store needs an operator's attention",
+                "distlock.address" = address,
+                "distlock.reason" = text
+            );
+        }
+    }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio_postgres::SimpleQueryRow;
 
-use super::call::{Answer, Call, number, owner, text};
-use super::channel::{PostgresChannel, duration, millis};
+use super::call::{Answer, Call, duration, millis, number, owner, text};
+use super::channel::PostgresChannel;
 use super::messages::decode_key;
 use crate::backend::{
     AdminChannel, BoxFuture, Holder, ListPage, Lock, Occupancy, Replaced, StoreResult,
@@ -46,7 +46,7 @@ impl AdminChannel for PostgresChannel {
         lease: Duration,
     ) -> BoxFuture<StoreResult<Replaced>> {
         let call = Call::new("replace").key(&lock.key).owner(former.map_or("", |owner| owner));
-        let call = call.owner(&lock.owner).number(millis(lease));
+        let call = call.owner(&lock.owner).number(millis(lease)).changing(lock);
         self.connection.request(call, |answer| {
             Some(match number(answer, 0)? {
                 1 => {

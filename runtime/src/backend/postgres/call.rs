@@ -1,11 +1,12 @@
 //! Calls of the functions in `sql/`, each written as one message.
 //!
-//! Each message is one transaction, and sets its own isolation level and write mode. So it works
-//! even if a pooler gives each transaction a different session, whatever that session's settings
-//! are. If the client has the session to itself, the calls for an uncontended lock are prepared.
+//! Each message is one transaction. Behind a pooler, which may give each transaction a different
+//! session, it also has its [settings](super::settings). If the client has the session to itself,
+//! these are made once, and the calls for an uncontended lock are prepared.
 
 use std::borrow::Cow;
 use std::fmt::Write;
+use std::time::Duration;
 
 use percent_encoding::{
     AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode as encode,
@@ -19,16 +20,43 @@ use crate::backend::Lock;
 pub(super) struct Call {
     pub(super) function: &'static str,
     arguments: Vec<String>,
+    /// The locks that the call changes, if they have one key.
+    pub(super) locks: Vec<Lock>,
+    pub(super) patience: Patience,
+}
+
+/// How a call waits for a row or a table that another transaction has locked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Patience {
+    /// It hardly waits.
+    AtOnce,
+    /// It waits for a short time.
+    Once,
+    /// It waits for a short time, and is sent again until most of its time is over.
+    Repeated,
 }
 
 impl Call {
     pub(super) const fn new(function: &'static str) -> Self {
-        Self { function, arguments: Vec::new() }
+        Self { function, arguments: Vec::new(), locks: Vec::new(), patience: Patience::Repeated }
     }
 
     /// Starts a call whose first two arguments are the key and the owner.
     pub(super) fn of(function: &'static str, lock: &Lock) -> Self {
-        Self::new(function).key(&lock.key).owner(&lock.owner)
+        Self::new(function).key(&lock.key).owner(&lock.owner).changing(lock)
+    }
+
+    pub(super) fn changing(mut self, lock: &Lock) -> Self {
+        self.locks.push(lock.clone());
+        self
+    }
+
+    pub(super) fn at_once(self) -> Self {
+        Self { patience: Patience::AtOnce, ..self }
+    }
+
+    pub(super) fn once(self) -> Self {
+        Self { patience: Patience::Once, ..self }
     }
 
     pub(super) fn key(self, key: &str) -> Self {
@@ -69,41 +97,50 @@ impl Call {
         self
     }
 
-    pub(super) fn message(&self) -> String {
-        let (function, arguments) = (self.function, self.arguments.join(","));
-        format!("SET TRANSACTION {MODE}; SELECT * FROM distlock.{function}({arguments})")
+    /// Whether the commit waits for the disk and for a synchronous standby.
+    pub(super) fn waits_at_commit(&self) -> bool {
+        !["inspect", "list", "look", "release"].contains(&self.function)
     }
 
-    /// The message for a session that has run [`prepare`]. `None` if this function is not prepared.
-    pub(super) fn prepared_message(&self) -> Option<String> {
+    /// The message that runs `settings` first.
+    pub(super) fn message(&self, settings: &str) -> String {
         let (function, arguments) = (self.function, self.arguments.join(","));
-        PREPARED.contains(&function).then(|| format!("EXECUTE distlock_{function}({arguments})"))
+        format!("{MARK}{settings}; SELECT * FROM distlock.{function}({arguments})")
+    }
+
+    /// The message for a session that has its settings, and has run [`prepare`].
+    pub(super) fn prepared_message(&self) -> String {
+        let (function, arguments) = (self.function, self.arguments.join(","));
+        if PREPARED.contains(&function) {
+            format!("{MARK}EXECUTE distlock_{function}({arguments})")
+        } else {
+            format!("{MARK}SELECT * FROM distlock.{function}({arguments})")
+        }
     }
 }
 
-/// The SQL that sets up an unshared session. Prepared calls save the server a third of the work for
+/// The SQL that prepares calls in an unshared session. That saves the server a third of the work for
 /// an uncontended lock.
 pub(super) fn prepare() -> String {
-    let mut text = format!("SET SESSION CHARACTERISTICS AS TRANSACTION {MODE}");
-    for function in PREPARED {
-        // Writing to a string cannot fail.
-        let _ = write!(
-            text,
-            "; PREPARE distlock_{function} AS SELECT * FROM distlock.{function}($1, $2, $3)"
-        );
-    }
-    text
+    let prepare =
+        |name| format!("PREPARE distlock_{name} AS SELECT * FROM distlock.{name}($1, $2, $3)");
+    PREPARED.map(prepare).join("; ")
 }
 
 /// The rows of an answer.
 pub(super) type Answer = [SimpleQueryRow];
 
+/// The rows of the last statement of a message.
 pub(super) fn rows(messages: Vec<SimpleQueryMessage>) -> Vec<SimpleQueryRow> {
-    let row = |message| match message {
-        SimpleQueryMessage::Row(row) => Some(row),
-        _ => None,
-    };
-    messages.into_iter().filter_map(row).collect()
+    let (mut last, mut current) = (Vec::new(), Vec::new());
+    for message in messages {
+        match message {
+            SimpleQueryMessage::Row(row) => current.push(row),
+            SimpleQueryMessage::CommandComplete(_) => last = std::mem::take(&mut current),
+            _ => {}
+        }
+    }
+    last
 }
 
 /// The text in a column of the first row.
@@ -120,6 +157,16 @@ pub(super) fn owner(text: &str) -> Cow<'_, str> {
     percent_decode_str(text).decode_utf8_lossy()
 }
 
+/// Converts to whole milliseconds, rounding down. A lock may thus expire slightly early in the
+/// database, within the drift that the local deadline allows for, but never late.
+pub(super) fn millis(duration: Duration) -> i64 {
+    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX).clamp(1, MAX_MILLIS)
+}
+
+pub(super) fn duration(millis: i64) -> Duration {
+    Duration::from_millis(u64::try_from(millis).unwrap_or_default())
+}
+
 /// Encodes arbitrary bytes as a `bytea` literal.
 fn hexadecimal(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(6 + 2 * bytes.len());
@@ -133,7 +180,11 @@ fn hexadecimal(bytes: &[u8]) -> String {
     text
 }
 
-const MODE: &str = "ISOLATION LEVEL READ COMMITTED, READ WRITE";
+/// Begins each call, so that a client can find calls in `pg_stat_activity`.
+pub(super) const MARK: &str = "/* distlock */ ";
+
+/// The longest duration sent to the database: over 1,000 years, so longer than any real lease.
+const MAX_MILLIS: i64 = 1 << 45;
 
 /// The functions that an uncontended lock calls. Each takes three arguments.
 const PREPARED: [&str; 3] = ["acquire", "draw", "release"];
@@ -157,8 +208,8 @@ mod tests {
     fn text_never_becomes_sql() {
         let lock = Lock::new("'; DROP".into(), "\\', 店:1/ab+3".into());
         assert_eq!(
-            Call::of("acquire", &lock).number(10).message(),
-            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE; SELECT * FROM \
+            Call::of("acquire", &lock).number(10).message("SET x = 1"),
+            "/* distlock */ SET x = 1; SELECT * FROM \
              distlock.acquire(E'\\\\x273b2044524f50','%5C%27%2C%20%E5%BA%97:1/ab+3',10)"
         );
         assert_eq!(owner("%5C%27%2C%20%E5%BA%97:1/ab+3"), &*lock.owner);

@@ -3,14 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::call::{Answer, Call, number, owner, text};
+use super::call::{Answer, Call, duration, millis, number, owner, text};
 use super::connection::Connection;
+use super::renewals::{self, lease_millis, renewed};
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Holder, Lock, Released, Renewal,
     Renewed, StoreError, StoreErrorKind, StoreResult,
 };
-use crate::util::group::pick;
-use crate::util::join::all;
 use crate::util::timeout::READING_TIME;
 
 #[derive(Debug)]
@@ -39,24 +38,6 @@ impl PostgresChannel {
         let call = Call::of("enter", lock).number(millis(lease)).number(keep.map_or(0, millis));
         let call = call.owner(self.connection.listens_to()).number(self.claim());
         self.connection.request(call, contended)
-    }
-
-    fn renew_place(&self, renewal: &Renewal) -> BoxFuture<StoreResult<Renewed>> {
-        let call = Call::of("renew", &renewal.lock).number(renewal_millis(renewal));
-        let call = call.number(self.claim());
-        self.connection.request(call, |answer| number(answer, 0).map(renewed))
-    }
-
-    fn renew_together(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
-        let call = Call::new("renew_all")
-            .keys(batch.iter().map(|it| &*it.lock.key))
-            .owners(batch.iter().map(|it| &*it.lock.owner))
-            .numbers(batch.iter().map(renewal_millis));
-        let count = batch.len();
-        self.connection.request(call, move |answer| {
-            let codes = text(answer, 0)?.split(',').map(|code| code.parse().ok().map(renewed));
-            codes.collect::<Option<Vec<_>>>().filter(|codes| codes.len() == count)
-        })
     }
 }
 
@@ -122,21 +103,7 @@ impl Channel for PostgresChannel {
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
-        let is_alone = |at: &usize| batch[*at].lock.kind.is_exclusive();
-        let (alone, others): (Vec<_>, Vec<_>) = (0..batch.len()).partition(is_alone);
-        let together = (!alone.is_empty()).then(|| self.renew_together(&pick(batch, &alone)));
-        let places = all(others.iter().map(|at| self.renew_place(&batch[*at])).collect());
-        let mut answers = vec![Renewed::Unanswered; batch.len()];
-        Box::pin(async move {
-            let (together, places) = tokio::join!(all(together.into_iter().collect()), places);
-            for renewed in together {
-                alone.iter().zip(renewed?).for_each(|(at, answer)| answers[*at] = answer);
-            }
-            for (at, answer) in others.into_iter().zip(places) {
-                answers[at] = answer?;
-            }
-            Ok(answers)
-        })
+        renewals::renew(&self.connection, batch)
     }
 
     fn bring_along(
@@ -144,9 +111,10 @@ impl Channel for PostgresChannel {
         holder: &Renewal,
         others: &[Renewal],
     ) -> BoxFuture<StoreResult<(Renewed, usize)>> {
-        let call = Call::of("bring_along", &holder.lock).number(renewal_millis(holder));
+        let call = Call::of("bring_along", &holder.lock).number(lease_millis(holder));
         let call = call.number(self.claim()).owners(others.iter().map(|it| &*it.lock.owner));
         let call = call.numbers(others.iter().map(|it| millis(it.lease)));
+        let call = others.iter().fold(call, |call, other| call.changing(&other.lock));
         self.connection.request(call, |answer| {
             Some((renewed(number(answer, 0)?), number(answer, 1)?.try_into().ok()?))
         })
@@ -192,32 +160,3 @@ fn contended(answer: &Answer) -> Option<Contended> {
         },
     })
 }
-
-fn renewed(code: i64) -> Renewed {
-    match code {
-        1 => Renewed::Renewed,
-        2 => Renewed::Gone,
-        3 => Renewed::Taken,
-        6 => Renewed::RenewedForLonger,
-        _ => Renewed::Unanswered,
-    }
-}
-
-/// Converts to whole milliseconds, rounding down. A lock may thus expire slightly early in the
-/// database, within the drift that the local deadline allows for, but never late.
-pub(super) fn millis(duration: Duration) -> i64 {
-    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX).clamp(1, MAX_MILLIS)
-}
-
-/// The lease argument of the SQL functions: negative if the renewal may shorten the lease.
-fn renewal_millis(renewal: &Renewal) -> i64 {
-    let lease = millis(renewal.lease);
-    if renewal.shortens { -lease } else { lease }
-}
-
-pub(super) fn duration(millis: i64) -> Duration {
-    Duration::from_millis(u64::try_from(millis).unwrap_or_default())
-}
-
-/// The longest duration sent to the database: over 1,000 years, so longer than any real lease.
-const MAX_MILLIS: i64 = 1 << 45;

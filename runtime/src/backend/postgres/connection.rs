@@ -5,28 +5,40 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::Poll;
+use std::time::Duration;
 
 use tokio::task::AbortHandle;
 use tokio_postgres::{AsyncMessage, Client, Error, SimpleQueryRow};
 
-use super::call::{Answer, Call, rows};
+use super::call::{Answer, Call, Patience, rows};
 use super::config::PostgresConfig;
-use super::dial::{self, Link, Reader};
-use super::error::{explain, is_conflict, is_read_only, is_unprepared};
-use super::messages;
+use super::conflicts::{LatestCalls, Ticket};
+use super::error::{blocked, explain, is_conflict, is_read_only, is_unprepared, is_unreplicated};
+use super::greeting::Reader;
+use super::settings::{self, ReadOnlyDefault, timeout_millis};
+use super::shared::Shared;
+use super::{dial, messages};
 use crate::backend::reporter::Reporter;
 use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
+use crate::util::clock::{Clock, Timestamp};
 use crate::util::task;
-use crate::util::timeout::{each_trip_within, within};
+use crate::util::timeout::within;
 
 /// A connection to the server, or to a pooler.
 pub(super) struct Connection {
     client: Client,
-    config: Arc<PostgresConfig>,
+    pub(super) shared: Arc<Shared>,
+    /// The name of the server.
+    name: String,
     /// The `LISTEN` channel on which grants arrive. Empty if this connection does not listen.
     listens_to: Arc<str>,
-    /// Whether the session has the prepared calls. Relaxed: this is only a hint.
+    read_only: ReadOnlyDefault,
+    /// Why no commit is sent, and when to connect again to see whether that has changed.
+    stall: Option<(StoreError, Timestamp)>,
+    /// Whether the session has the settings and the prepared calls. Relaxed: this is only a hint.
     is_prepared: AtomicBool,
+    latest: LatestCalls,
     /// The task that reads from the connection until it ends.
     reader: AbortHandle,
     /// Set by `close`, and never cleared. Relaxed: a stale read only leads to a failed request.
@@ -41,39 +53,41 @@ pub(super) struct Connection {
 impl Connection {
     /// Opens a connection, which listens on `channel` if given.
     pub(super) async fn open(
-        config: &Arc<PostgresConfig>,
+        shared: &Arc<Shared>,
         channel: Option<Arc<str>>,
         reporter: Reporter,
     ) -> StoreResult<Self> {
-        let limit = config.connect_timeout;
-        let opening = Box::pin(async {
-            let Link { client, reader, listens, is_prepared } =
-                dial::connect(config, channel.as_deref()).await?;
-            let reader = task::spawn(Box::pin(read(Lost(reporter), reader)));
-            let listens_to = channel.filter(|_| listens).unwrap_or_default();
-            Ok(Self {
-                client,
-                config: Arc::clone(config),
-                listens_to,
-                is_prepared: AtomicBool::new(is_prepared),
-                reader,
-                closed: AtomicBool::new(false),
-                sent: AtomicU64::new(0),
-                answered: AtomicU64::new(0),
-            })
-        });
-        each_trip_within(limit, pin!(opening)).await.unwrap_or_else(|| {
-            let text = format!("no connection to postgres at {} within {limit:?}", config.name);
-            Err(StoreError::new(StoreErrorKind::Unavailable, text))
+        let link = Box::pin(dial::connect(shared, channel.as_deref())).await?;
+        let read_only = link.read_only_default();
+        // Behind a pooler the setting may be what another client has left in the session.
+        let watches_fence = link.is_prepared && read_only == ReadOnlyDefault::Obeyed;
+        let is_fenced = move |reader: &Reader| {
+            watches_fence && reader.parameter("default_transaction_read_only") == Some("on")
+        };
+        Ok(Self {
+            client: link.client,
+            shared: Arc::clone(shared),
+            name: link.name,
+            listens_to: channel.filter(|_| link.listens).unwrap_or_default(),
+            read_only,
+            stall: link.stall.map(|stall| (stall, Clock::Boot.now() + STALL_LASTS)),
+            is_prepared: AtomicBool::new(link.is_prepared),
+            latest: LatestCalls::default(),
+            reader: task::spawn(Box::pin(read(Lost(reporter), link.reader, is_fenced))),
+            closed: AtomicBool::new(false),
+            sent: AtomicU64::new(0),
+            answered: AtomicU64::new(0),
         })
     }
 
     pub(super) fn is_open(&self) -> bool {
-        !self.closed.load(Ordering::Relaxed) && !self.client.is_closed()
+        !self.closed.load(Ordering::Relaxed)
+            && !self.client.is_closed()
+            && self.stall.as_ref().is_none_or(|(_, until)| Clock::Boot.now() < *until)
     }
 
     pub(super) fn config(&self) -> &PostgresConfig {
-        &self.config
+        &self.shared.config
     }
 
     pub(super) fn listens_to(&self) -> &str {
@@ -98,56 +112,123 @@ impl Connection {
     ) -> BoxFuture<StoreResult<T>> {
         let connection = Arc::clone(self);
         Box::pin(async move {
-            let (name, limit) = (&connection.config.name, connection.config.response_timeout);
-            let unavailable = |text| Err(StoreError::new(StoreErrorKind::Unavailable, text));
-            let asking = pin!(connection.ask(&call));
-            let Some(answer) = within(limit, asking).await else {
-                connection.close();
-                return unavailable(format!("postgres at {name} did not answer within {limit:?}"));
-            };
-            let answer = answer.map_err(|error| {
-                if is_read_only(&error) {
-                    // The next connection looks for the primary.
-                    connection.close();
-                }
-                explain(&error, name)
-            })?;
-            match read(&answer) {
-                Some(answer) => Ok(answer),
-                None => unavailable(format!(
-                    "postgres at {name} gave an answer to distlock.{} that is not understood: {answer:?}",
-                    call.function
-                )),
-            }
+            let answer = connection.send(&call).await?.ok_or_else(|| blocked(&connection.name))?;
+            read(&answer).ok_or_else(|| connection.not_understood(&call, &answer))
         })
     }
 
-    /// Sends a call. Retries at once after a row conflict, or if the prepared call is missing.
-    async fn ask(&self, call: &Call) -> Result<Vec<SimpleQueryRow>, Error> {
+    /// Sends a call for several keys, once. `None` if another transaction kept one of their rows
+    /// locked: nothing was done then, and the caller asks for each key by itself.
+    pub(super) async fn request_together<T>(
+        &self,
+        call: Call,
+        read: impl Fn(&Answer) -> Option<T>,
+    ) -> StoreResult<Option<T>> {
+        let call = call.once();
+        let Some(answer) = self.send(&call).await? else { return Ok(None) };
+        read(&answer).map(Some).ok_or_else(|| self.not_understood(&call, &answer))
+    }
+
+    /// Sends a call, and again while it meets other transactions and may be repeated. `None` if it
+    /// never got past them.
+    async fn send(&self, call: &Call) -> StoreResult<Option<Vec<SimpleQueryRow>>> {
+        if let Some((stall, _)) = self.stall.as_ref().filter(|_| call.waits_at_commit()) {
+            return Err(stall.clone());
+        }
+        let (limit, blocked) = (self.config().response_timeout, &self.shared.blocked);
+        let key = call.locks.first().map(|lock| &lock.key);
+        let must_hurry = key.is_some_and(|key| blocked.must_hurry(key));
+        let patience = if must_hurry { Patience::AtOnce } else { call.patience };
+        let tickets: Vec<_> = call.locks.iter().map(|lock| self.latest.enter(lock)).collect();
+        let (began, mut waited) = (Clock::Boot.now(), None);
+        loop {
+            let left = limit.saturating_sub(waited.unwrap_or_default());
+            let Some(answer) = within(left, pin!(self.ask(call, patience))).await else {
+                key.into_iter().for_each(|key| blocked.insert(key));
+                if waited.is_some() {
+                    // The server has answered the first try, so the connection is not dead.
+                    return Ok(None);
+                }
+                self.close();
+                let text = format!("postgres at {} did not answer within {limit:?}", self.name);
+                return Err(StoreError::new(StoreErrorKind::Unavailable, text));
+            };
+            match answer {
+                Ok(answer) => {
+                    key.into_iter().for_each(|key| blocked.remove(key));
+                    return Ok(Some(answer));
+                }
+                Err(error) if is_conflict(&error) => {}
+                Err(error) => {
+                    if is_read_only(&error) {
+                        // The next connection looks for the primary.
+                        self.close();
+                    }
+                    return Err(explain(&error, &self.name));
+                }
+            }
+            let so_far = *waited.insert(Clock::Boot.now().since(began));
+            if patience != Patience::Repeated || so_far > limit / 4 * 3 {
+                key.into_iter().for_each(|key| blocked.insert(key));
+                return Ok(None);
+            }
+            if !tickets.iter().all(Ticket::is_latest) {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Sends a call. Retries at once if the prepared call is missing.
+    async fn ask(&self, call: &Call, patience: Patience) -> Result<Vec<SimpleQueryRow>, Error> {
+        let usual = self.config().lock_wait();
+        let lock_wait = if patience == Patience::AtOnce { usual / 20 } else { usual };
         loop {
             let is_prepared = self.is_prepared.load(Ordering::Relaxed);
-            let prepared = is_prepared.then(|| call.prepared_message()).flatten();
-            let message = prepared.unwrap_or_else(|| call.message());
+            let message = if !is_prepared {
+                call.message(&settings::for_transaction(self.config(), self.read_only, lock_wait))
+            } else if lock_wait == usual {
+                call.prepared_message()
+            } else {
+                call.message(&format!("SET LOCAL lock_timeout = {}", timeout_millis(lock_wait)))
+            };
             let number = self.sent.fetch_add(1, Ordering::Relaxed) + 1;
             let answer = self.client.simple_query(&message).await;
             self.answered.fetch_max(number, Ordering::Relaxed);
             match answer {
-                Err(error) if is_conflict(&error) => {}
-                Err(error) if is_unprepared(&error) => {
+                Err(error) if is_prepared && is_unprepared(&error) => {
                     self.is_prepared.store(false, Ordering::Relaxed);
                 }
                 answer => return Ok(rows(answer?)),
             }
         }
     }
+
+    fn not_understood(&self, call: &Call, answer: &Answer) -> StoreError {
+        let text = format!(
+            "postgres at {} gave an answer to distlock.{} that is not understood: {answer:?}",
+            self.name, call.function
+        );
+        StoreError::new(StoreErrorKind::Unavailable, text)
+    }
 }
 
 /// Drives the connection, and passes notifications on. `lost` is the first parameter so that it is
 /// dropped last, after the connection has closed.
-async fn read(lost: Lost, mut reader: Reader) {
-    while let Some(Ok(message)) = poll_fn(|cx| reader.poll_message(cx)).await {
-        if let AsyncMessage::Notification(notification) = message {
-            lost.0.tell(|events| messages::deliver(notification.payload(), events));
+async fn read(lost: Lost, mut reader: Reader, is_fenced: impl Fn(&Reader) -> bool) {
+    loop {
+        let next = poll_fn(|context| match reader.poll_message(context) {
+            // Writes fail by themselves. This keeps a client that only looks from staying behind.
+            Poll::Pending if is_fenced(&reader) => Poll::Ready(None),
+            polled => polled,
+        });
+        match next.await {
+            Some(Ok(AsyncMessage::Notification(notification))) => {
+                lost.0.tell(|events| messages::deliver(notification.payload(), events));
+            }
+            // The server reports success next, which must not reach the caller.
+            Some(Ok(AsyncMessage::Notice(notice))) if is_unreplicated(&notice) => return,
+            Some(Ok(_)) => {}
+            Some(Err(_)) | None => return,
         }
     }
 }
@@ -164,11 +245,15 @@ impl Drop for Lost {
 impl fmt::Debug for Connection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Connection")
-            .field("config", &self.config)
+            .field("name", &self.name)
             .field("is_open", &self.is_open())
             .finish_non_exhaustive()
     }
 }
+
+/// How long a connection that found commits waiting answers for the server. Each new one costs the
+/// server a process.
+const STALL_LASTS: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
 mod tests {
@@ -177,8 +262,8 @@ mod tests {
     use crate::backend::contract::{CLAIM, LEASE, lock};
 
     async fn open(database: &Database) -> Arc<Connection> {
-        let config = Arc::new(database.config());
-        Arc::new(Connection::open(&config, None, Reporter::default()).await.unwrap())
+        let shared = Arc::new(Shared::new(database.config()));
+        Arc::new(Connection::open(&shared, None, Reporter::default()).await.unwrap())
     }
 
     /// Acquires and releases a free lock.

@@ -1,47 +1,153 @@
-//! Opens a connection to the primary among the configured servers.
+//! Finds the primary among the configured servers.
 
-use std::future::poll_fn;
+use std::net::IpAddr;
 use std::pin::pin;
-use std::task::Poll;
+use std::time::Duration;
 
-#[cfg(not(feature = "tls"))]
-use tokio_postgres::NoTls;
-#[cfg(not(feature = "tls"))]
-use tokio_postgres::tls::NoTlsStream as Encrypted;
-use tokio_postgres::{Client, Error, Socket};
+use tokio::net::lookup_host;
+use tokio::time::timeout;
+use tokio_postgres::config::Host;
 
-use super::call::{prepare, rows, text};
 use super::config::{PostgresConfig, Server};
-use super::error::{explain, is_refused_option};
-#[cfg(feature = "tls")]
-use super::tls::{Connector, Encrypted};
+use super::greeting::{Link, Scope, greet};
+use super::shared::Shared;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::join::next;
+use crate::util::timeout::each_trip_within;
 
-/// An open connection that has no reader task yet.
-pub(super) struct Link {
-    pub(super) client: Client,
-    pub(super) reader: Reader,
-    /// Whether the connection listens on the requested channel.
-    pub(super) listens: bool,
-    /// Whether its session knows the prepared calls.
-    pub(super) is_prepared: bool,
+/// What a host turned out to be.
+enum Found {
+    Failure(StoreError),
+    Link(Box<Link>),
+    Standby(String),
 }
 
-pub(super) type Reader = tokio_postgres::Connection<Socket, Encrypted>;
+/// Connects to the primary, and listens on `channel` if given and possible.
+pub(super) async fn connect(shared: &Shared, channel: Option<&str>) -> StoreResult<Link> {
+    let config = &shared.config;
+    let is_direct = channel.is_some() && !config.direct.is_empty();
+    let servers = if is_direct { &config.direct } else { &config.servers };
+    let link = choose(shared, ask_all(config, servers, channel).await)?;
+    shared.note_version(link.version);
+    match link.read_only {
+        None => shared.note_writable(),
+        Some(Scope::Role) => {}
+        Some(Scope::Database | Scope::Server) => shared.warn(format!(
+            "postgres at {} is read-only by default, and takes locks all the same: if it is a former \
+             primary, they exclude nobody on the new one; add target_session_attrs=read-write to the \
+             URL to refuse such a server",
+            link.name
+        )),
+    }
+    Ok(link)
+}
 
-/// Connects to the first primary that replies, and listens on `channel` if given and possible.
-pub(super) async fn connect(config: &PostgresConfig, channel: Option<&str>) -> StoreResult<Link> {
-    let direct = config.direct.as_ref().filter(|_| channel.is_some());
-    let servers = direct.map_or(&*config.servers, std::slice::from_ref);
-    let mut attempts =
-        servers.iter().map(|server| Box::pin(attempt(config, server, channel))).collect();
-    let mut failures = Vec::new();
-    while let Some(attempt) = next(&mut attempts).await {
-        match attempt {
-            Ok(link) => return Ok(link),
-            Err(failure) => failures.push(failure),
+/// Asks all servers at once, so that a silent one costs little time. `None` for those that were not
+/// waited for.
+async fn ask_all(
+    config: &PostgresConfig,
+    servers: &[Server],
+    channel: Option<&str>,
+) -> Vec<Option<Found>> {
+    let ask = |(at, server)| Box::pin(async move { (at, ask(config, server, channel).await) });
+    let mut attempts = servers.iter().enumerate().map(ask).collect();
+    let mut found: Vec<Option<Found>> = servers.iter().map(|_| None).collect();
+    while !found.iter().flatten().any(Found::is_ready)
+        && let Some((at, outcome)) = next(&mut attempts).await
+    {
+        found[at] = Some(outcome);
+    }
+    // If two servers are primaries, all clients should agree on the one that is named first.
+    let earlier_ones = async {
+        while !found.iter().map_while(Option::as_ref).any(Found::is_ready)
+            && let Some((at, outcome)) = next(&mut attempts).await
+        {
+            found[at] = Some(outcome);
         }
+    };
+    let head_start = (config.connect_timeout / 4).min(LONGEST_HEAD_START);
+    // When that time is over, the earlier ones count as silent.
+    let _ = timeout(head_start, earlier_ones).await;
+    found
+}
+
+/// Tries the addresses of a host in turn, since one name may stand for a primary and its standbys.
+async fn ask(config: &PostgresConfig, server: &Server, channel: Option<&str>) -> Found {
+    let addresses = match in_time(config, server, addresses(server)).await {
+        Ok(addresses) => addresses,
+        Err(error) => return Found::Failure(error),
+    };
+    let mut found = Vec::new();
+    for address in addresses {
+        found.push(match in_time(config, server, greet(config, server, address, channel)).await {
+            Ok(Some(link)) => Found::Link(Box::new(link)),
+            Ok(None) => Found::Standby(server.name.clone()),
+            Err(error) => Found::Failure(error),
+        });
+        if found.last().is_some_and(Found::is_ready) {
+            break;
+        }
+    }
+    found.into_iter().min_by_key(Found::rank).unwrap_or_else(|| {
+        Found::Failure(unavailable(format!(
+            "the host of postgres at {} has no address",
+            server.name
+        )))
+    })
+}
+
+/// `None` stands for a Unix socket.
+async fn addresses(server: &Server) -> StoreResult<Vec<Option<IpAddr>>> {
+    if !server.addresses.is_empty() {
+        return Ok(server.addresses.iter().copied().map(Some).collect());
+    }
+    let [Host::Tcp(host)] = server.config.get_hosts() else { return Ok(vec![None]) };
+    let found = lookup_host((host.as_str(), 0)).await.map_err(|error| {
+        unavailable(format!("no connection to postgres at {}: {error}", server.name))
+    })?;
+    Ok(found.map(|address| Some(address.ip())).collect())
+}
+
+async fn in_time<T>(
+    config: &PostgresConfig,
+    server: &Server,
+    step: impl Future<Output = StoreResult<T>>,
+) -> StoreResult<T> {
+    let limit = config.connect_timeout;
+    each_trip_within(limit, pin!(step)).await.unwrap_or_else(|| {
+        Err(unavailable(format!("no connection to postgres at {} within {limit:?}", server.name)))
+    })
+}
+
+/// The best server that may be used, or what is wrong with each.
+fn choose(shared: &Shared, found: Vec<Option<Found>>) -> StoreResult<Link> {
+    let others = found.len() - 1;
+    let standbys = found.iter().filter(|it| matches!(it, Some(Found::Standby(_)))).count();
+    // `default_transaction_read_only` is how operators fence a former primary, but some setups have
+    // it for good. It counts as a fence if it has appeared, or if another host may be the primary.
+    let is_fence = |scope| match scope {
+        _ if shared.config.demands_writable => true,
+        Scope::Role => shared.was_writable() && others > 0,
+        // A physical standby inherits the setting of a database, so it cannot fence that pair.
+        Scope::Database => shared.was_writable() || others > standbys,
+        Scope::Server => shared.was_writable() || others > 0,
+    };
+    let mut found: Vec<_> = found.into_iter().flatten().collect();
+    found.sort_by_key(Found::rank);
+    let mut failures = Vec::new();
+    for found in found {
+        failures.push(match found {
+            Found::Link(link) if !link.read_only.is_some_and(is_fence) => return Ok(*link),
+            Found::Link(link) => unavailable(format!(
+                "postgres at {} is read-only by default_transaction_read_only, as a former primary or \
+                 a full server is: if it should grant locks, switch that off for this user",
+                link.name
+            )),
+            Found::Standby(name) => {
+                unavailable(format!("postgres at {name} is a standby: there is no primary yet"))
+            }
+            Found::Failure(failure) => failure,
+        });
     }
     // The failure is permanent only if it is permanent on every server.
     let is_transient = failures.iter().any(|failure| failure.kind == StoreErrorKind::Unavailable);
@@ -50,95 +156,28 @@ pub(super) async fn connect(config: &PostgresConfig, channel: Option<&str>) -> S
     Err(StoreError::new(kind, texts.join("; ")))
 }
 
-async fn attempt(
-    client: &PostgresConfig,
-    server: &Server,
-    channel: Option<&str>,
-) -> StoreResult<Link> {
-    let explained = |error| explain(&error, &server.name);
-    let name = if channel.is_some() { "distlock listener" } else { "distlock" };
-    let mark = channel.unwrap_or("requests");
-    let mut connected = open(client, server, (name, Some(mark))).await;
-    if connected.as_ref().is_err_and(is_refused_option) {
-        // A pooler rejected the session option: retry without it.
-        connected = open(client, server, (name, None)).await;
+impl Found {
+    /// Whether this is a primary with nothing amiss.
+    fn is_ready(&self) -> bool {
+        self.rank() == 0
     }
-    let (client, mut reader) = connected.map_err(explained)?;
-    let ask = format!(
-        "SELECT pg_catalog.pg_is_in_recovery(), pg_catalog.current_setting('{SESSION}', true)"
-    );
-    let answer = drive(&mut reader, client.simple_query(&ask)).await.map_err(explained)?;
-    let answer = rows(answer);
-    if text(&answer, 0) == Some("t") {
-        let text = format!("postgres at {} is a standby: there is no primary yet", server.name);
-        return Err(StoreError::new(StoreErrorKind::Unavailable, text));
-    }
-    // The mark is missing if a pooler started the session. `LISTEN` is useless then, because the
-    // next transaction may run in a different session.
-    let is_own = text(&answer, 1) == Some(mark);
-    let listens = channel.is_some() && is_own;
-    if let Some(channel) = channel.filter(|_| listens) {
-        let listen = format!("LISTEN {channel}; LISTEN distlock");
-        drive(&mut reader, client.batch_execute(&listen)).await.map_err(explained)?;
-    }
-    let is_prepared = is_own
-        && match drive(&mut reader, client.batch_execute(&prepare())).await {
-            Ok(()) => true,
-            // The functions do not exist yet. Calls report that, and run unprepared after
-            // `migrate`.
-            Err(error) if error.as_db_error().is_some() => false,
-            Err(error) => return Err(explained(error)),
-        };
-    Ok(Link { client, reader, listens, is_prepared })
-}
 
-#[cfg_attr(not(feature = "tls"), allow(unused_variables))]
-async fn open(
-    client: &PostgresConfig,
-    server: &Server,
-    (name, mark): (&str, Option<&str>),
-) -> Result<(Client, Reader), Error> {
-    let mut config = server.config.clone();
-    if config.get_application_name().is_none() {
-        config.application_name(name);
-    }
-    if let Some(mark) = mark {
-        let options = config.get_options().unwrap_or_default();
-        config.options(format!("{options} -c {SESSION}={mark}"));
-    }
-    #[cfg(feature = "tls")]
-    let encrypt = Connector(client.tls.clone());
-    #[cfg(not(feature = "tls"))]
-    let encrypt = NoTls;
-    config.connect(encrypt).await
-}
-
-/// Reads the connection until a request has its answer.
-pub(super) async fn drive<T>(
-    reader: &mut Reader,
-    request: impl Future<Output = Result<T, Error>>,
-) -> Result<T, Error> {
-    let mut request = pin!(request);
-    let mut has_ended = false;
-    poll_fn(|context| {
-        loop {
-            if let Poll::Ready(answer) = request.as_mut().poll(context) {
-                return Poll::Ready(answer);
-            }
-            if has_ended {
-                return Poll::Pending;
-            }
-            match reader.poll_message(context) {
-                Poll::Pending => return Poll::Pending,
-                Poll::Ready(Some(Err(error))) => return Poll::Ready(Err(error)),
-                Poll::Ready(None) => has_ended = true,
-                Poll::Ready(Some(Ok(_))) => {}
-            }
+    /// The lower, the better it serves or explains.
+    fn rank(&self) -> u8 {
+        match self {
+            Self::Link(link) if link.read_only.is_some() => 2,
+            Self::Link(link) if link.stall.is_some() => 1,
+            Self::Link(_) => 0,
+            Self::Standby(_) => 3,
+            Self::Failure(failure) if failure.kind == StoreErrorKind::Refused => 4,
+            Self::Failure(_) => 5,
         }
-    })
-    .await
+    }
 }
 
-/// A custom setting that detects poolers: only a session that this connection started has its
-/// value.
-const SESSION: &str = "distlock.session";
+fn unavailable(text: String) -> StoreError {
+    StoreError::new(StoreErrorKind::Unavailable, text)
+}
+
+/// A silent first host delays each connection by its head start, while leases run.
+const LONGEST_HEAD_START: Duration = Duration::from_secs(2);

@@ -1,23 +1,56 @@
 //! Classifies and explains the errors of PostgreSQL.
 
 use tokio_postgres::Error;
-use tokio_postgres::error::SqlState;
+use tokio_postgres::error::{DbError, SqlState};
 
 use crate::backend::{StoreError, StoreErrorKind};
 
-/// Converts an error from the database `name`, and adds a remedy if one is known.
+/// Converts an error of signing in to the database `name`, and adds a remedy if one is known.
+pub(super) fn explain_sign_in(error: &Error, name: &str) -> StoreError {
+    #[cfg(feature = "tls")]
+    if let Some(explained) = super::tls::explain(error, name) {
+        return explained;
+    }
+    let message = error.as_db_error().map_or_else(|| root_of(error), |it| it.message().to_owned());
+    let says = |words: &[&str]| words.iter().any(|it| message.to_lowercase().contains(it));
+    let class = error.code().map(|code| &code.code()[..2]);
+    let is_ours = |kind: &str| class.is_none() && error.to_string().starts_with(kind);
+    let text = if says(&["server does not support tls"]) {
+        "has no TLS: switch it on there, or write sslmode=disable"
+    } else if is_ours("authentication error") && says(&["channel binding"]) {
+        "does not bind the sign-in to its certificate, which needs TLS and a password by \
+         scram-sha-256: set that up there, or remove channel_binding=require"
+    } else if is_ours("invalid configuration") && says(&["password missing"]) {
+        "asks for a password: write it into the URL"
+    } else if says(&["no encryption", "ssl required", "connection is insecure"]) {
+        "refuses this client without TLS: add sslmode=require to the URL"
+    } else if class == Some("28") && says(&["client certificate"]) {
+        "asks for a client certificate: name one as sslcert and sslkey, or pass one to the builder's \
+         tls_client_cert"
+    } else if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) {
+        "denies this user a right: it needs GRANT CONNECT ON DATABASE, and may set only its own \
+         settings in options"
+    } else if class.is_some() && says(&["startup parameter", "command-line"]) {
+        "refuses the URL's options: remove them"
+    } else if matches!(class, Some("0A" | "22" | "28" | "3D" | "42"))
+        || is_ours("authentication error")
+        // Poolers have one code for all their errors.
+        || class.is_some() && says(&["authentication failed", "no such ", "user not found"])
+    {
+        "refuses this client"
+    } else {
+        return explain(error, name);
+    };
+    StoreError::new(StoreErrorKind::Refused, format!("postgres at {name} {text} ({message})"))
+}
+
+/// Converts an error of a call to the database `name`, and adds a remedy if one is known.
 pub(super) fn explain(error: &Error, name: &str) -> StoreError {
     #[cfg(feature = "tls")]
     if let Some(explained) = super::tls::explain(error, name) {
         return explained;
     }
     let Some(db_error) = error.as_db_error() else {
-        if root_of(error) == "server does not support TLS" {
-            let text = format!(
-                "postgres at {name} has no TLS: switch it on there, or write sslmode=disable"
-            );
-            return StoreError::new(StoreErrorKind::Refused, text);
-        }
         let text = format!("no connection to postgres at {name}: {}", root_of(error));
         return StoreError::new(StoreErrorKind::Unavailable, text);
     };
@@ -37,18 +70,13 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
              needs GRANT CREATE ON DATABASE ({message})"
         ));
     }
-    let is_login = code.code().starts_with("28");
-    if is_login && message.ends_with("no encryption") {
+    if *code == SqlState::PROGRAM_LIMIT_EXCEEDED && message.contains("index") {
         return refused(format!(
-            "postgres at {name} refuses this client without TLS: add sslmode=require to the URL ({message})"
+            "the key is too long for postgres at {name}: use 2500 bytes at most ({message})"
         ));
     }
-    if is_login && message.contains("client certificate") {
-        return refused(format!(
-            "postgres at {name} asks for a client certificate: pass one to the builder's tls_client_cert ({message})"
-        ));
-    }
-    if is_login || *code == SqlState::UNDEFINED_DATABASE {
+    // A pooler signs in to the server when it first needs a session.
+    if code.code().starts_with("28") || *code == SqlState::UNDEFINED_DATABASE {
         return refused(format!("postgres at {name} refuses this client: {message}"));
     }
     if is_read_only(error) {
@@ -61,12 +89,29 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
     StoreError::new(StoreErrorKind::Unavailable, text)
 }
 
+/// The error for a call that never got past another transaction.
+pub(super) fn blocked(name: &str) -> StoreError {
+    let text = format!(
+        "another transaction in postgres at {name} keeps the lock's row or table locked: \
+         pg_stat_activity and pg_locks show which"
+    );
+    StoreError::new(StoreErrorKind::Unavailable, text)
+}
+
+/// Whether somebody has cancelled a commit's wait for the standby. The commit then succeeds, but a
+/// failover would undo it. The warning has no code of its own, and its text is translated.
+pub(super) fn is_unreplicated(notice: &DbError) -> bool {
+    notice.routine() == Some("SyncRepWaitForLSN")
+}
+
 /// Whether a conflict with another transaction undid the statement, so it can be retried at once.
 pub(super) fn is_conflict(error: &Error) -> bool {
     let conflicts = [
         SqlState::T_R_SERIALIZATION_FAILURE,
         SqlState::T_R_DEADLOCK_DETECTED,
         SqlState::LOCK_NOT_AVAILABLE,
+        // What the server says if `lock_timeout` ends just as the lock is granted.
+        SqlState::QUERY_CANCELED,
     ];
     error.code().is_some_and(|code| conflicts.contains(code))
 }
@@ -76,17 +121,25 @@ pub(super) fn is_unprepared(error: &Error) -> bool {
     error.code() == Some(&SqlState::INVALID_SQL_STATEMENT_NAME)
 }
 
-/// Whether the server has become a standby, which rejects the `READ WRITE` mode of each call.
+/// Whether the server has been made read-only, or is a standby, which rejects the mode `READ WRITE`.
 pub(super) fn is_read_only(error: &Error) -> bool {
     let refusals = [SqlState::READ_ONLY_SQL_TRANSACTION, SqlState::FEATURE_NOT_SUPPORTED];
     error.code().is_some_and(|code| refusals.contains(code))
 }
 
-/// Whether a pooler rejected the connection because of its startup options.
-pub(super) fn is_refused_option(error: &Error) -> bool {
-    error.code() == Some(&SqlState::PROTOCOL_VIOLATION)
+/// Whether a pooler may have rejected the connection because of its startup options. PgBouncer calls
+/// that a violation of the protocol, RDS Proxy a missing feature, and others an internal error.
+pub(super) fn may_be_refused_option(error: &Error) -> bool {
+    let codes =
+        [SqlState::PROTOCOL_VIOLATION, SqlState::FEATURE_NOT_SUPPORTED, SqlState::INTERNAL_ERROR];
+    error.code().is_some_and(|code| codes.contains(code))
 }
 
-fn root_of(error: &Error) -> String {
+/// Whether the TLS handshake failed. The driver tells the kinds of its errors only in words.
+pub(super) fn is_handshake(error: &Error) -> bool {
+    error.to_string().starts_with("error performing TLS handshake")
+}
+
+pub(super) fn root_of(error: &Error) -> String {
     std::error::Error::source(error).map_or_else(|| error.to_string(), ToString::to_string)
 }

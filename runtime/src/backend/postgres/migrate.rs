@@ -3,43 +3,66 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use super::call::{rows, text};
-use super::config::PostgresConfig;
-use super::dial::{self, Link};
+use tokio_postgres::error::SqlState;
+
+use super::dial;
 use super::error::explain;
+use super::greeting::{Link, drive};
+use super::settings::timeout_millis;
+use super::shared::Shared;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::timeout::within;
 
 /// Creates or updates the tables and functions in one transaction.
-pub(super) async fn migrate(config: &PostgresConfig) -> StoreResult<()> {
-    let limit = config.connect_timeout + MIGRATES_WITHIN;
-    let migrating = async {
-        let Link { client, mut reader, .. } = dial::connect(config, None).await?;
-        let making = async {
-            // Check the version first, so that an up-to-date schema needs no `CREATE` right.
-            let version = client.simple_query("SELECT distlock.version()").await.map(rows);
-            // In a rolling upgrade, a newer client may have migrated already.
-            if version.ok().and_then(|answer| text(&answer, 0)?.parse().ok()) >= Some(VERSION) {
-                return Ok(());
-            }
-            match client.batch_execute(&statements()).await {
-                Err(error) if error.code().is_some_and(|code| code.code() == IS_NEWER) => Ok(()),
-                outcome => outcome,
-            }
-        };
-        dial::drive(&mut reader, making).await.map_err(|error| explain(&error, &config.name))
-    };
-    within(limit, pin!(migrating)).await.unwrap_or_else(|| {
+pub(super) async fn migrate(shared: &Shared) -> StoreResult<()> {
+    migrate_to(shared, VERSION).await
+}
+
+pub(super) async fn migrate_to(shared: &Shared, version: u32) -> StoreResult<()> {
+    let Link { client, mut reader, name, stall, .. } = dial::connect(shared, None).await?;
+    // An up-to-date schema needs no `CREATE` right. In a rolling upgrade, a newer client may have
+    // migrated already.
+    let found = shared.version();
+    if found >= version {
+        return Ok(());
+    }
+    if let Some(stall) = stall {
+        return Err(stall);
+    }
+    let statements = statements();
+    let migrating = drive(&mut reader, client.batch_execute(&statements));
+    let Some(outcome) = within(MIGRATES_WITHIN, pin!(migrating)).await else {
         let text =
-            format!("postgres at {} did not create the tables within {limit:?}", config.name);
-        Err(StoreError::new(StoreErrorKind::Unavailable, text))
-    })
+            format!("postgres at {name} did not create the tables within {MIGRATES_WITHIN:?}");
+        return Err(StoreError::new(StoreErrorKind::Unavailable, text));
+    };
+    match outcome {
+        Ok(()) => {}
+        Err(error) if error.code().is_some_and(|code| code.code() == IS_NEWER) => {}
+        // Where an administrator makes the tables, the application's call must not begin to fail
+        // with an update of distlock. Its locks work with the older schema.
+        Err(error) if found > 0 && error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
+            shared.warn(format!(
+                "the tables of distlock are of version {found}, and this user may not update them to \
+                 version {version}: run migrate as their owner"
+            ));
+            return Ok(());
+        }
+        Err(error) => return Err(explain(&error, &name)),
+    }
+    shared.note_version(version);
+    Ok(())
 }
 
 /// The whole migration as one message. An advisory lock serializes concurrent migrations.
 pub(super) fn statements() -> String {
-    let turn = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; \
-                SELECT pg_catalog.pg_advisory_xact_lock(1684632686, 0);";
+    // It waits for other migrations, but not for longer than the client does.
+    let turn = format!(
+        "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL lock_timeout = 0; \
+         SET LOCAL statement_timeout = {}; SET LOCAL plpgsql.extra_errors = none; \
+         SELECT pg_catalog.pg_advisory_xact_lock(1684632686, 0);",
+        timeout_millis(MIGRATES_WITHIN)
+    );
     // A newer client may have migrated since the version was checked.
     let guard = format!(
         "DO $$ BEGIN
@@ -63,7 +86,7 @@ const FILES: [&str; 7] = [
 ];
 
 /// The result of `distlock.version()` once all `FILES` have run.
-const VERSION: u32 = 2;
+pub(super) const VERSION: u32 = 2;
 
 /// The SQLSTATE with which the migration stops at a schema of a later version.
 const IS_NEWER: &str = "LK001";

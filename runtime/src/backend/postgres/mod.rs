@@ -13,28 +13,40 @@ use uuid::Uuid;
 use self::channel::PostgresChannel;
 pub(crate) use self::config::PostgresConfig;
 use self::connection::Connection;
+pub use self::probe::PostgresProbe;
+use self::shared::Shared;
 use super::per_runtime::{PerRuntime, current_runtime};
 use super::reporter::Reporter;
-use super::{Backend, BoxFuture, Capabilities, Channel, Events, StoreResult};
+use super::{Backend, BoxFuture, Capabilities, Channel, Events, StoreResult, StoreWarning};
 
 mod admin;
+#[cfg(feature = "tls")]
+mod binding;
 mod call;
 mod channel;
 mod config;
+mod conflicts;
 mod connection;
 mod dial;
+mod encryption;
 mod error;
+mod greeting;
 mod messages;
 mod migrate;
+mod probe;
+mod renewals;
+mod settings;
+mod shared;
 #[cfg(test)]
 pub(crate) mod tests;
 #[cfg(feature = "tls")]
 mod tls;
+mod url;
 
 /// A database as one client sees it.
 #[derive(Debug)]
 pub(crate) struct PostgresBackend {
-    config: Arc<PostgresConfig>,
+    shared: Arc<Shared>,
     channels: PerRuntime<PostgresChannel>,
     /// The `LISTEN` channel on which this client receives grants.
     name: Arc<str>,
@@ -44,7 +56,7 @@ impl PostgresBackend {
     /// Creates the backend without connecting.
     pub(crate) fn new(config: PostgresConfig) -> Self {
         Self {
-            config: Arc::new(config),
+            shared: Arc::new(Shared::new(config)),
             channels: PerRuntime::default(),
             name: format!("distlock_{}", Uuid::new_v4().simple()).into(),
         }
@@ -57,8 +69,8 @@ impl Backend for PostgresBackend {
     }
 
     fn migrate(&self) -> BoxFuture<StoreResult<()>> {
-        let config = Arc::clone(&self.config);
-        Box::pin(async move { migrate::migrate(&config).await })
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move { migrate::migrate(&shared).await })
     }
 
     fn channel(&self) -> Option<Arc<dyn Channel>> {
@@ -66,24 +78,28 @@ impl Backend for PostgresBackend {
     }
 
     fn open(&self) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
-        let config = Arc::clone(&self.config);
+        let shared = Arc::clone(&self.shared);
         let opening = self.channels.open(|reporter| async move {
-            let connection = Connection::open(&config, None, reporter).await?;
+            let connection = Connection::open(&shared, None, reporter).await?;
             Ok(Arc::new(PostgresChannel::new(connection, false)))
         });
         Box::pin(async move { Ok(opening.await? as _) })
     }
 
     fn open_listening(&self, events: Weak<dyn Events>) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
-        let (config, name) = (Arc::clone(&self.config), Arc::clone(&self.name));
+        let (shared, name) = (Arc::clone(&self.shared), Arc::clone(&self.name));
         Box::pin(async move {
             current_runtime()?;
-            let connection = Connection::open(&config, Some(name), Reporter::to(events)).await?;
+            let connection = Connection::open(&shared, Some(name), Reporter::to(events)).await?;
             Ok(Arc::new(PostgresChannel::new(connection, true)) as Arc<dyn Channel>)
         })
     }
 
     fn tell_losses_to(&self, events: Weak<dyn Events>) {
         self.channels.tell_losses_to(events);
+    }
+
+    fn take_warnings(&self) -> Vec<StoreWarning> {
+        self.shared.take_warnings()
     }
 }

@@ -3,15 +3,20 @@
 
 use std::convert::Infallible;
 use std::error::Error;
-use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::{fs, io};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_postgres::Socket;
+use tokio_postgres::config::{SslMode, SslNegotiation};
 use tokio_postgres::tls::{ChannelBinding, MakeTlsConnect, TlsConnect, TlsStream};
 
-use crate::backend::tls::{self, Tls};
+use super::binding::end_point;
+use super::config::{PostgresConfig, Server};
+use super::encryption::{Encryption, PemFile};
+use crate::backend::tls::{self, ClientPem, Pem, Tls};
 use crate::backend::{BoxFuture, StoreError};
 
 /// Encrypts connections with the settings of a client, if it has any.
@@ -24,6 +29,31 @@ pub(super) struct Handshake {
 }
 
 pub(super) struct Encrypted(tokio_rustls::client::TlsStream<Socket>);
+
+impl PostgresConfig {
+    /// Builds the TLS settings from the URL's files and the builder's `pem`, once for all connections.
+    pub(crate) fn secured(self, pem: &Pem) -> Result<Self, String> {
+        let is_encrypted = |server: &Server| server.config.get_ssl_mode() != SslMode::Disable;
+        if !self.servers.iter().chain(&self.direct).any(is_encrypted) {
+            let text = "certificates are set, but the store is not asked for TLS: add sslmode=require to the URL";
+            return if pem.is_empty() { Ok(self) } else { Err(text.to_owned()) };
+        }
+        let encryption = &self.encryption;
+        let mut tls = Tls::new(&with_files(pem, encryption)?).map_err(|error| {
+            if encryption.root.is_none() && encryption.client.is_none() {
+                return error.to_string();
+            }
+            format!("{error} (in a URL, that is sslrootcert, or sslcert and sslkey)")
+        })?;
+        if encryption.trusts_any_host {
+            tls = tls.for_any_host().map_err(|error| error.to_string())?;
+        }
+        if encryption.negotiation == SslNegotiation::Direct {
+            tls = tls.offering(b"postgresql");
+        }
+        Ok(Self { tls: Some(tls), ..self })
+    }
+}
 
 impl MakeTlsConnect<Socket> for Connector {
     type Stream = Encrypted;
@@ -49,9 +79,10 @@ impl TlsConnect<Socket> for Handshake {
 }
 
 impl TlsStream for Encrypted {
-    /// No channel binding: the server's certificate is always verified.
     fn channel_binding(&self) -> ChannelBinding {
-        ChannelBinding::none()
+        let certificate = self.0.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let hash = certificate.and_then(|certificate| end_point(certificate));
+        hash.map_or_else(ChannelBinding::none, ChannelBinding::tls_server_end_point)
     }
 }
 
@@ -86,4 +117,35 @@ impl AsyncWrite for Encrypted {
 /// Explains a TLS error from the database `name`. Returns `None` for other errors.
 pub(super) fn explain(error: &tokio_postgres::Error, name: &str) -> Option<StoreError> {
     tls::explain(error.source()?.downcast_ref()?, &format!("postgres at {name}"))
+}
+
+/// The builder's certificates, and those in the files that the URL names.
+fn with_files(builders: &Pem, encryption: &Encryption) -> Result<Pem, String> {
+    let mut pem = builders.clone();
+    if let Some(root) = &encryption.root {
+        if pem.root.is_some() {
+            return Err(
+                "both sslrootcert in the URL and tls_root_cert are set: remove one".to_owned()
+            );
+        }
+        pem.root = Some(read(root)?);
+    }
+    if let Some((chain, key)) = encryption.client.clone() {
+        if pem.client.is_some() || pem.ask_client.is_some() {
+            return Err(
+                "both sslcert in the URL and tls_client_cert are set: remove one".to_owned()
+            );
+        }
+        let client = move || Ok::<_, String>(ClientPem { chain: read(&chain)?, key: read(&key)? });
+        pem.client = Some(client()?);
+        // Again for each connection, as libpq does: such files are renewed while a service runs.
+        pem.ask_client = Some(Arc::new(move || Ok(client()?)));
+    }
+    Ok(pem)
+}
+
+fn read(file: &PemFile) -> Result<Arc<[u8]>, String> {
+    fs::read(&file.path)
+        .map(Into::into)
+        .map_err(|error| format!("cannot read {}: {error}", file.name))
 }

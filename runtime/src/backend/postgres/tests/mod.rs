@@ -11,10 +11,13 @@ use super::call::owner;
 use super::{PostgresBackend, PostgresConfig, migrate};
 use crate::backend::Backend;
 use crate::backend::contract::{CLAIM, Contender, TestStore};
+use crate::backend::url::StoreUrl;
 
+mod locked_rows;
 mod rights;
 mod rows;
 mod sessions;
+mod urls;
 
 /// A database on a server that the tests of this process share.
 pub(crate) struct Database {
@@ -93,9 +96,13 @@ impl TestStore for Database {
     }
 }
 
+fn parsed(url: &str) -> Result<PostgresConfig, String> {
+    PostgresConfig::from_url(&mut StoreUrl::parse(url).unwrap())
+}
+
 /// The settings of `url`, with timeouts and a time to confirm grants that are longer than the
 /// busiest machine needs.
 fn patient(url: &str) -> PostgresConfig {
-    let (config, timeout) = (PostgresConfig::from_url(url).unwrap(), Duration::from_secs(20));
+    let (config, timeout) = (parsed(url).unwrap(), Duration::from_secs(20));
     PostgresConfig { connect_timeout: timeout, response_timeout: timeout, claim: CLAIM, ..config }
 }

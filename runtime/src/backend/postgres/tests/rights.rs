@@ -66,3 +66,17 @@ async fn who_takes_locks_reaches_nothing_else() {
     query(&database.url, "DROP SCHEMA distlock CASCADE");
     assert_eq!(kind_of(as_user("curious", &database).migrate().await), StoreErrorKind::Refused);
 }
+
+/// An application that calls `migrate` at its start, on tables that an administrator has made.
+#[tokio::test]
+async fn a_user_who_may_not_update_older_tables_is_warned_and_goes_on() {
+    let database = Database::new();
+    query(&database.url, "CREATE ROLE modest LOGIN; GRANT USAGE ON SCHEMA distlock TO modest");
+    let backend = PostgresBackend::new(patient(&database.url.replace("postgres@", "modest@")));
+
+    migrate::migrate_to(&backend.shared, migrate::VERSION + 1).await.unwrap();
+
+    let warnings = format!("{:?}", backend.take_warnings());
+    assert!(warnings.contains("run migrate as their owner"), "{warnings}");
+    assert_eq!(backend.shared.version(), migrate::VERSION);
+}

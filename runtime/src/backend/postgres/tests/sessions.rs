@@ -10,7 +10,9 @@ use crate::util::join::all;
 /// Session or role settings that must not affect locks.
 const STRANGE: &str = "search_path = nowhere; SET default_transaction_isolation = serializable; \
                        SET default_transaction_read_only = on; SET standard_conforming_strings = off; \
-                       SET bytea_output = escape";
+                       SET bytea_output = escape; SET plpgsql.extra_errors = 'all'; \
+                       SET IntervalStyle = sql_standard; SET DateStyle = German; SET array_nulls = off; \
+                       SET quote_all_identifiers = on; SET transform_null_equals = on";
 
 /// Runs many clients at once. They would conflict at any stricter isolation level.
 async fn lock_and_release(database: &Database) {
@@ -40,7 +42,7 @@ async fn defaults_of_the_role_do_no_harm() {
     }
     lock_and_release(&database).await;
     // `migrate` also works with these defaults, and finds nothing to do.
-    migrate::migrate(&database.config()).await.unwrap();
+    database.backend().migrate().await.unwrap();
 }
 
 #[tokio::test]
@@ -65,8 +67,7 @@ async fn what_others_set_behind_a_pooler_does_no_harm() {
 async fn many_instances_make_the_tables_at_once() {
     for _ in 0..3 {
         let database = Database::empty(PostgresServer::shared(), "");
-        let config = database.config();
-        let made = (0..10).map(|_| Box::pin(migrate::migrate(&config)));
+        let made = (0..10).map(|_| database.backend().migrate());
         for outcome in all(made.collect()).await {
             outcome.unwrap();
         }
@@ -80,7 +81,7 @@ async fn migrate_leaves_the_functions_of_a_later_version_alone() {
     let database = Database::new();
     let later = "CREATE OR REPLACE FUNCTION distlock.version() RETURNS integer LANGUAGE sql AS 'SELECT 1000'";
     query(&database.url, later);
-    migrate::migrate(&database.config()).await.unwrap();
+    database.backend().migrate().await.unwrap();
     assert_eq!(query(&database.url, "SELECT distlock.version()")[0].get(0), Some("1000"));
 }
 
@@ -179,9 +180,21 @@ async fn a_standby_is_left_for_the_primary() {
 #[tokio::test]
 async fn a_server_that_is_away_is_named_without_the_password() {
     let url = "postgres://app:secret@%2Fno%2Fsuch%2Ffolder/shop";
-    let backend = PostgresBackend::new(PostgresConfig::from_url(url).unwrap());
+    let backend = PostgresBackend::new(parsed(url).unwrap());
     let error = backend.open().await.unwrap_err();
     assert_eq!(error.kind, StoreErrorKind::Unavailable);
     assert!(error.message.contains("/no/such/folder/shop"), "{error}");
     assert!(!format!("{error} {backend:?}").contains("secret"), "{error} {backend:?}");
+}
+
+#[tokio::test]
+async fn a_database_that_is_read_only_by_default_is_warned_of_once() {
+    let database = Database::new();
+    let name = database.name();
+    query(&database.url, &format!("ALTER DATABASE {name} SET default_transaction_read_only = on"));
+    let backend = database.backend();
+    for expected in [1, 0] {
+        backend.migrate().await.unwrap();
+        assert_eq!(backend.take_warnings().len(), expected);
+    }
 }

@@ -16,6 +16,43 @@ use tokio_postgres::NoTls;
 use crate::common::{LONG, LockText, SLACK, SOON, ms};
 use crate::processes::{Play, assert_no_overlap, freeze_and_kill_processes};
 
+mod pooler;
+mod roles;
+mod settings;
+mod sharing;
+mod urls;
+
+/// Makes a database with the tables, and returns its name.
+async fn new_database(server: &PostgresServer) -> String {
+    let name = unique_key("test").replace([':', '-'], "_");
+    postgres_query(&server.url("postgres"), &format!("CREATE DATABASE {name}"));
+    client(&server.url(&name)).await;
+    name
+}
+
+/// The first value of a query.
+fn value(url: &str, query: &str) -> String {
+    postgres_query(url, query)[0].get(0).unwrap().to_owned()
+}
+
+/// Changes a setting of the whole server, and waits until new sessions have it. Running ones take it
+/// up before their next statement.
+async fn reconfigure(server: &PostgresServer, name: &str, setting: &str) {
+    let url = server.url("postgres");
+    postgres_query(&url, &format!("ALTER SYSTEM SET {name} = '{setting}'"));
+    postgres_query(&url, "SELECT pg_reload_conf()");
+    let show = format!("SHOW {name}");
+    eventually("the setting is loaded", LONG, async || value(&url, &show) == setting).await;
+}
+
+/// Runs `statements` in a transaction that stays open while the session lives.
+async fn begin(url: &str, statements: &str) -> tokio_postgres::Client {
+    let (session, connection) = tokio_postgres::connect(url, NoTls).await.unwrap();
+    tokio::spawn(connection);
+    session.batch_execute(&format!("BEGIN; {statements}")).await.unwrap();
+    session
+}
+
 async fn client(url: &str) -> LockClient {
     let client = patient(url).connect_timeout(LONG).build().unwrap();
     client.migrate().await.unwrap();
@@ -227,7 +264,7 @@ async fn connections_are_encrypted_and_the_server_is_checked() {
         (trusting("localhost"), "tls_client_cert"),
         (trusting("127.0.0.1"), "is for another host"),
         (builder("localhost", "disable"), "sslmode=require"),
-        (builder("localhost", "prefer"), "\"require\""),
+        (builder("localhost", "prefer"), "tls_root_cert"),
         (builder("localhost", "disable").tls_root_cert(&trusted), "sslmode=require"),
     ] {
         let error = builder.connect().await.unwrap_err().to_string();

@@ -1,0 +1,105 @@
+//! What decides whether a call that met another transaction waits, or is sent again.
+//!
+//! The calls of a connection run one after the other. While one waits for a row that somebody has
+//! locked, all wait. So the server gives it up early, and the client sends it again behind the others.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use crate::backend::Lock;
+use crate::util::clock::{Clock, Timestamp};
+
+/// The keys whose latest call waited in vain. Further calls for them hardly wait, so that even many
+/// of them do not hold up the calls for other keys.
+#[derive(Debug)]
+pub(super) struct BlockedKeys {
+    /// The keys, and when one of them may wait in full again.
+    state: Mutex<(HashSet<Arc<str>>, Timestamp)>,
+    period: Duration,
+}
+
+/// The latest call for each lock, among those that are under way on a connection.
+#[derive(Debug, Default)]
+pub(super) struct LatestCalls(Mutex<(HashMap<Lock, u64>, u64)>);
+
+/// A call that is under way.
+pub(super) struct Ticket<'a> {
+    calls: &'a LatestCalls,
+    lock: &'a Lock,
+    number: u64,
+}
+
+impl BlockedKeys {
+    pub(super) fn new(period: Duration) -> Self {
+        Self { state: Mutex::new((HashSet::new(), Timestamp::ZERO)), period }
+    }
+
+    pub(super) fn contains(&self, key: &str) -> bool {
+        locked(&self.state).0.contains(key)
+    }
+
+    /// Whether a call for `key` must not wait. One call in each period does wait: a key that is only
+    /// very busy might never get through otherwise.
+    pub(super) fn must_hurry(&self, key: &str) -> bool {
+        let (keys, next_wait) = &mut *locked(&self.state);
+        if !keys.contains(key) {
+            return false;
+        }
+        let now = Clock::Boot.now();
+        let must_hurry = now < *next_wait;
+        if !must_hurry {
+            *next_wait = now + self.period;
+        }
+        must_hurry
+    }
+
+    pub(super) fn insert(&self, key: &Arc<str>) {
+        let (keys, next_wait) = &mut *locked(&self.state);
+        // Keys that are never used again would stay. Forgetting one only costs a wait.
+        if keys.len() >= MOST_KEYS {
+            keys.clear();
+        }
+        if keys.is_empty() {
+            *next_wait = Clock::Boot.now() + self.period;
+        }
+        keys.insert(Arc::clone(key));
+    }
+
+    pub(super) fn remove(&self, key: &str) {
+        locked(&self.state).0.remove(key);
+    }
+}
+
+impl LatestCalls {
+    pub(super) fn enter<'a>(&'a self, lock: &'a Lock) -> Ticket<'a> {
+        let (latest, count) = &mut *locked(&self.0);
+        *count += 1;
+        latest.insert(lock.clone(), *count);
+        Ticket { calls: self, lock, number: *count }
+    }
+}
+
+impl Ticket<'_> {
+    /// Whether no call for this lock has been sent since. Otherwise this one must not be sent again:
+    /// an acquire would take effect after the release that was meant to undo it.
+    pub(super) fn is_latest(&self) -> bool {
+        locked(&self.calls.0).0.get(self.lock) == Some(&self.number)
+    }
+}
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        let latest = &mut locked(&self.calls.0).0;
+        if latest.get(self.lock) == Some(&self.number) {
+            latest.remove(self.lock);
+        }
+    }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // Each change leaves the data consistent, so a poisoned mutex can be used.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+const MOST_KEYS: usize = 10_000;

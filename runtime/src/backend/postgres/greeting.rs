@@ -1,0 +1,238 @@
+//! Signs in to one server, asks for its role, and sets the session up.
+
+use std::future::poll_fn;
+use std::net::IpAddr;
+use std::pin::pin;
+use std::task::Poll;
+
+#[cfg(not(feature = "tls"))]
+use tokio_postgres::NoTls;
+use tokio_postgres::config::SslNegotiation;
+#[cfg(not(feature = "tls"))]
+use tokio_postgres::tls::NoTlsStream as Encrypted;
+use tokio_postgres::{Client, Error, SimpleQueryRow, Socket};
+
+use super::call::{MARK, number, prepare, rows, text};
+use super::config::{PostgresConfig, Server};
+use super::error::{explain, explain_sign_in, is_handshake, may_be_refused_option};
+use super::settings::{self, FORGET_SESSIONS_READ_ONLY, ReadOnlyDefault, timeout_millis};
+#[cfg(feature = "tls")]
+use super::tls::{Connector, Encrypted};
+use crate::backend::{StoreError, StoreErrorKind, StoreResult};
+
+/// An open connection to a server that is no standby. It has no reader task yet.
+pub(super) struct Link {
+    pub(super) client: Client,
+    pub(super) reader: Reader,
+    /// The name of the server.
+    pub(super) name: String,
+    /// Whether the connection listens on the requested channel.
+    pub(super) listens: bool,
+    /// Whether its session has the pinned settings and the prepared calls.
+    pub(super) is_prepared: bool,
+    /// The version of the schema, or 0 without one.
+    pub(super) version: u32,
+    /// What makes the server read-only by default, if it is.
+    pub(super) read_only: Option<Scope>,
+    /// Why earlier commits still wait in the server. Each further one would keep another session.
+    pub(super) stall: Option<StoreError>,
+}
+
+/// For whom a setting is made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    Database,
+    Role,
+    Server,
+}
+
+pub(super) type Reader = tokio_postgres::Connection<Socket, Encrypted>;
+
+impl Link {
+    pub(super) fn read_only_default(&self) -> ReadOnlyDefault {
+        self.read_only.map_or(ReadOnlyDefault::Obeyed, |_| ReadOnlyDefault::Overridden)
+    }
+}
+
+/// Opens a session that listens on `channel` if given and possible. `None` if the server is a standby.
+pub(super) async fn greet(
+    config: &PostgresConfig,
+    server: &Server,
+    address: Option<IpAddr>,
+    channel: Option<&str>,
+) -> StoreResult<Option<Link>> {
+    let name = if channel.is_some() { "distlock listener" } else { "distlock" };
+    let mark = channel.unwrap_or("requests");
+    let mut opened = sign_in(config, server, address, (name, Some(mark))).await;
+    if opened.as_ref().is_err_and(may_be_refused_option) {
+        opened = sign_in(config, server, address, (name, None)).await;
+    }
+    let (client, mut reader) = opened.map_err(|error| explain_sign_in(&error, &server.name))?;
+    let explained = |error| explain(&error, &server.name);
+
+    let role = format!(
+        "{FORGET_SESSIONS_READ_ONLY}SELECT pg_catalog.pg_is_in_recovery(), \
+         pg_catalog.current_setting('{SESSION}', true), \
+         pg_catalog.current_setting('default_transaction_read_only')"
+    );
+    let role = rows(drive(&mut reader, client.simple_query(&role)).await.map_err(explained)?);
+    if text(&role, 0) == Some("t") {
+        return Ok(None);
+    }
+    // The mark is missing if a pooler started the session. `LISTEN` is useless then, because the
+    // next transaction may run in a different session.
+    let is_own = text(&role, 1) == Some(mark);
+    let is_read_only = text(&role, 2) == Some("on");
+    let channel = channel.filter(|_| is_own);
+
+    let setting_up = async {
+        tokio::try_join!(
+            async {
+                if is_read_only { read_only_scope(&client).await.map(Some) } else { Ok(None) }
+            },
+            stall(&client, config, &server.name),
+            listen(&client, channel),
+            async {
+                let read_only = if is_read_only {
+                    ReadOnlyDefault::Overridden
+                } else {
+                    ReadOnlyDefault::Obeyed
+                };
+                let own = format!("{}; {}; ", settings::for_session(config, read_only), prepare());
+                let own = if is_own { &own } else { "" };
+                // Without the functions, calls report that, and run unprepared after `migrate`.
+                ask_if_allowed(&client, &format!("{own}SELECT distlock.version()")).await
+            },
+        )
+    };
+    let (read_only, stall, (), version) =
+        drive(&mut reader, setting_up).await.map_err(explained)?;
+    let version = number(&version, 0).and_then(|version| version.try_into().ok()).unwrap_or(0);
+    Ok(Some(Link {
+        client,
+        reader,
+        name: server.name.clone(),
+        listens: channel.is_some(),
+        is_prepared: is_own && version > 0,
+        version,
+        read_only,
+        stall,
+    }))
+}
+
+/// Opens a session that is called `name` unless the URL says otherwise, and has the `mark`.
+#[cfg_attr(not(feature = "tls"), allow(unused_variables))]
+pub(super) async fn sign_in(
+    client: &PostgresConfig,
+    server: &Server,
+    address: Option<IpAddr>,
+    (name, mark): (&str, Option<&str>),
+) -> Result<(Client, Reader), Error> {
+    let mut config = server.config.clone();
+    if let Some(address) = address {
+        config.hostaddr(address);
+    }
+    if config.get_application_name().is_none() {
+        config.application_name(name);
+    }
+    if let Some(mark) = mark {
+        let options = config.get_options().unwrap_or_default();
+        config.options(format!("{options} -c {SESSION}={mark}"));
+    }
+    #[cfg(feature = "tls")]
+    let encrypt = || Connector(client.tls.clone());
+    #[cfg(not(feature = "tls"))]
+    let encrypt = || NoTls;
+    let opened = config.connect(encrypt()).await;
+    // Poolers, and servers before version 17, hang up on a handshake that was not announced.
+    if config.get_ssl_negotiation() == SslNegotiation::Direct
+        && opened.as_ref().is_err_and(is_handshake)
+    {
+        return config.ssl_negotiation(SslNegotiation::Postgres).connect(encrypt()).await;
+    }
+    opened
+}
+
+async fn read_only_scope(client: &Client) -> Result<Scope, Error> {
+    let source = format!(
+        "{FORGET_SESSIONS_READ_ONLY}SELECT source FROM pg_catalog.pg_settings \
+         WHERE name = 'default_transaction_read_only'"
+    );
+    Ok(match text(&ask_if_allowed(client, &source).await?, 0) {
+        Some("user" | "database user" | "client") => Scope::Role,
+        Some("database") => Scope::Database,
+        _ => Scope::Server,
+    })
+}
+
+/// Looks for calls of this user, from any process, that have waited at their commit for longer than
+/// a call may take. No timeout ends such a wait, and the server does not notice that the client has
+/// left. Cancelling it would publish the commit although the standby lacks it.
+async fn stall(
+    client: &Client,
+    config: &PostgresConfig,
+    name: &str,
+) -> Result<Option<StoreError>, Error> {
+    // A role that the session assumes by default cannot see what the user's sessions do.
+    let waits = format!(
+        "SET LOCAL role TO NONE; SELECT wait_event FROM pg_catalog.pg_stat_activity \
+         WHERE (wait_event = 'SyncRep' OR wait_event ILIKE 'wal%') AND query LIKE '{MARK}%' \
+         AND query_start < pg_catalog.clock_timestamp() - interval '{} ms' LIMIT 1",
+        timeout_millis(config.response_timeout)
+    );
+    let cause = match text(&ask_if_allowed(client, &waits).await?, 0) {
+        None => return Ok(None),
+        Some("SyncRep") => {
+            "its synchronous standby: bring the standby back, or change synchronous_standby_names"
+        }
+        Some(_) => "the disk of its write-ahead log",
+    };
+    let text = format!("postgres at {name} grants no locks while earlier ones wait for {cause}");
+    Ok(Some(StoreError::new(StoreErrorKind::Unavailable, text)))
+}
+
+async fn listen(client: &Client, channel: Option<&str>) -> Result<(), Error> {
+    let Some(channel) = channel else { return Ok(()) };
+    client.batch_execute(&format!("LISTEN {channel}; LISTEN distlock")).await
+}
+
+/// The rows of a query that a client can do without: none, if the user may not run it or if its
+/// objects do not exist.
+async fn ask_if_allowed(client: &Client, query: &str) -> Result<Vec<SimpleQueryRow>, Error> {
+    match client.simple_query(query).await {
+        Err(error) if error.code().is_some_and(|it| ["3F", "42"].contains(&&it.code()[..2])) => {
+            Ok(Vec::new())
+        }
+        answer => answer.map(rows),
+    }
+}
+
+/// Reads the connection until a request has its answer.
+pub(super) async fn drive<T>(
+    reader: &mut Reader,
+    request: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    let mut request = pin!(request);
+    let mut has_ended = false;
+    poll_fn(|context| {
+        loop {
+            if let Poll::Ready(answer) = request.as_mut().poll(context) {
+                return Poll::Ready(answer);
+            }
+            if has_ended {
+                return Poll::Pending;
+            }
+            match reader.poll_message(context) {
+                Poll::Pending => return Poll::Pending,
+                Poll::Ready(Some(Err(error))) => return Poll::Ready(Err(error)),
+                Poll::Ready(None) => has_ended = true,
+                Poll::Ready(Some(Ok(_))) => {}
+            }
+        }
+    })
+    .await
+}
+
+/// A custom setting that detects poolers: only a session that this connection started has its
+/// value.
+const SESSION: &str = "distlock.session";

@@ -1,0 +1,69 @@
+//! Plain sessions for `distlock doctor`, which reaches each server of a URL as a client does.
+
+use std::fmt;
+use std::sync::Arc;
+
+use tokio_postgres::Client;
+
+use super::call::{rows, text};
+use super::config::{PostgresConfig, Server};
+use super::error::explain_sign_in;
+use super::greeting::sign_in;
+use super::migrate::VERSION;
+#[cfg(feature = "tls")]
+use crate::backend::tls::Pem;
+use crate::backend::url::StoreUrl;
+
+/// A server of a URL.
+pub struct PostgresProbe {
+    config: Arc<PostgresConfig>,
+    server: Server,
+    session: Option<Client>,
+}
+
+impl PostgresProbe {
+    /// The version of the schema that `migrate` makes.
+    pub const SCHEMA_VERSION: u32 = VERSION;
+
+    /// The hosts of `url`, and then those of its `direct`.
+    pub fn all(url: &str) -> Result<Vec<Self>, String> {
+        let config = PostgresConfig::from_url(&mut StoreUrl::parse(url).ok_or("this is no URL")?)?;
+        #[cfg(feature = "tls")]
+        let config = config.secured(&Pem::default())?;
+        let config = Arc::new(config);
+        let probe = |server: &Server| Self {
+            config: Arc::clone(&config),
+            server: server.clone(),
+            session: None,
+        };
+        Ok(config.servers.iter().chain(&config.direct).map(probe).collect())
+    }
+
+    /// Host and database.
+    pub fn name(&self) -> &str {
+        &self.server.name
+    }
+
+    /// Opens a session that has the server's own settings.
+    pub async fn connect(&mut self) -> Result<(), String> {
+        let address = self.server.addresses.first().copied();
+        let opened = sign_in(&self.config, &self.server, address, ("distlock doctor", None)).await;
+        let (client, reader) =
+            opened.map_err(|error| explain_sign_in(&error, self.name()).to_string())?;
+        tokio::spawn(reader);
+        self.session = Some(client);
+        Ok(())
+    }
+
+    /// The first value of a query. `None` if it has none, or fails.
+    pub async fn ask(&self, query: &str) -> Option<String> {
+        let answer = rows(self.session.as_ref()?.simple_query(query).await.ok()?);
+        text(&answer, 0).map(str::to_owned)
+    }
+}
+
+impl fmt::Debug for PostgresProbe {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("PostgresProbe").field(&self.server.name).finish()
+    }
+}

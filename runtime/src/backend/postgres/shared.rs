@@ -1,0 +1,67 @@
+//! What the connections of one client have in common.
+
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use super::config::PostgresConfig;
+use super::conflicts::BlockedKeys;
+use crate::backend::StoreWarning;
+
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) config: PostgresConfig,
+    pub(super) blocked: BlockedKeys,
+    /// Whether a server of the URL has been writable by default. If it is not any more, somebody has
+    /// fenced it. Relaxed, as is `version`: neither guards other data.
+    was_writable: AtomicBool,
+    version: AtomicU32,
+    /// The warnings so far, each with whether it has been taken.
+    warnings: Mutex<Vec<(String, bool)>>,
+}
+
+impl Shared {
+    pub(super) fn new(config: PostgresConfig) -> Self {
+        Self {
+            blocked: BlockedKeys::new(config.response_timeout.saturating_mul(2)),
+            config,
+            was_writable: AtomicBool::new(false),
+            version: AtomicU32::new(0),
+            warnings: Mutex::default(),
+        }
+    }
+
+    pub(super) fn was_writable(&self) -> bool {
+        self.was_writable.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn note_writable(&self) {
+        self.was_writable.store(true, Ordering::Relaxed);
+    }
+
+    /// The version of the schema, as the latest connection or migration found it. 0 without tables.
+    pub(super) fn version(&self) -> u32 {
+        self.version.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn note_version(&self, version: u32) {
+        self.version.store(version, Ordering::Relaxed);
+    }
+
+    /// Has the client log `text`, unless it has done so before.
+    pub(super) fn warn(&self, text: String) {
+        let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        if warnings.iter().all(|(known, _)| *known != text) {
+            warnings.push((text, false));
+        }
+    }
+
+    pub(super) fn take_warnings(&self) -> Vec<StoreWarning> {
+        let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        let new = warnings.iter_mut().filter(|(_, is_taken)| !is_taken);
+        new.map(|(text, is_taken)| {
+            *is_taken = true;
+            StoreWarning::Setting { address: self.config.name.as_str().into(), text: text.clone() }
+        })
+        .collect()
+    }
+}

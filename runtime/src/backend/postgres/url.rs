@@ -1,0 +1,230 @@
+//! Reads a URL as libpq does. Each parameter is used, refused by name, or left for the client to
+//! warn of.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode as encode};
+use tokio_postgres::Config;
+
+use super::config::{PostgresConfig, Server};
+use super::encryption::Encryption;
+use crate::backend::url::{Host, StoreUrl};
+
+impl PostgresConfig {
+    /// Reads `postgres://[user[:password]@]host[:port][,host[:port]...][/database][?parameters]`.
+    ///
+    /// # Errors
+    ///
+    /// Returns a message that says how to fix the URL.
+    pub(crate) fn from_url(url: &mut StoreUrl) -> Result<Self, String> {
+        let unusable = |url: &StoreUrl, reason: String| url.unusable(&reason, FORM);
+        url.refuse_stray_at().map_err(|reason| unusable(url, reason))?;
+        let hosts = hosts(url).map_err(|reason| unusable(url, reason))?;
+        let direct = direct(url).map_err(|reason| unusable(url, reason))?;
+        let session = session(url).map_err(|reason| unusable(url, reason))?;
+        let encryption = Encryption::from_url(url)?;
+        let demands_writable = demands_writable(url)?;
+        refuse_unsupported(url)?;
+
+        let server = |(host, address): (Host, Option<IpAddr>)| {
+            let mut config = session.clone();
+            config.host(&host.name).port(host.port);
+            // No TLS on a Unix socket: the traffic is local, and there is no host name to verify.
+            let is_socket = host.name.starts_with('/');
+            if is_socket { &Encryption::NONE } else { &encryption }.apply(&mut config);
+            let name = if url.is_doubtful() { "***".to_owned() } else { name_of(&host, &config) };
+            Server { name, config, addresses: address.into_iter().collect() }
+        };
+        let servers: Vec<_> = hosts.into_iter().map(server).collect();
+        let direct = direct.into_iter().map(|host| server((host, None))).collect();
+        let names: Vec<_> = servers.iter().map(|server| server.name.as_str()).collect();
+        let options = session.get_options().unwrap_or_default().replace('-', "_");
+        let timeout = Duration::from_secs(1);
+        Ok(Self {
+            name: names.join(", "),
+            servers,
+            direct,
+            encryption,
+            #[cfg(feature = "tls")]
+            tls: None,
+            demands_writable,
+            sets_commit_mode: options.contains("synchronous_commit"),
+            connect_timeout: timeout,
+            response_timeout: timeout,
+            claim: DEFAULT_CLAIM,
+        })
+    }
+}
+
+/// The hosts, each with its `hostaddr`. A parameter overrides what stands before the path.
+fn hosts(url: &mut StoreUrl) -> Result<Vec<(Host, Option<IpAddr>)>, String> {
+    let written = if url.encoded_hosts().is_empty() { Vec::new() } else { decoded_hosts(url)? };
+    let addresses: Vec<IpAddr> = list(url, "hostaddr")?;
+    let mut names: Vec<String> = list(url, "host")?;
+    if names.is_empty() {
+        names = written.iter().map(|host| host.name.clone()).collect();
+    }
+    if names.is_empty() {
+        names = addresses.iter().map(ToString::to_string).collect();
+    }
+    if names.is_empty() || names.iter().any(String::is_empty) {
+        return Err("a host is missing".to_owned());
+    }
+    let mut ports: Vec<u16> = list(url, "port")?;
+    if ports.is_empty() {
+        ports = written.iter().map(|host| host.port).collect();
+    }
+    if ports.len() <= 1 {
+        ports = vec![ports.first().copied().unwrap_or(PORT); names.len()];
+    }
+    if ports.len() != names.len() || ![0, names.len()].contains(&addresses.len()) {
+        return Err("host, hostaddr and port have different numbers of entries".to_owned());
+    }
+    let hosts = names.into_iter().zip(ports).map(|(name, port)| Host { name, port });
+    Ok(hosts.enumerate().map(|(at, host)| (host, addresses.get(at).copied())).collect())
+}
+
+/// The values of a parameter, which commas separate.
+fn list<T: std::str::FromStr>(url: &mut StoreUrl, name: &str) -> Result<Vec<T>, String> {
+    if url.untaken().filter(|(it, _)| *it == name).count() > 1 {
+        return Err(format!("it has {name} twice, where one list with commas is needed"));
+    }
+    let Some(values) = url.take(name)?.filter(|values| !values.is_empty()) else {
+        return Ok(Vec::new());
+    };
+    let parse = |value: &str| value.parse().map_err(|_| format!("{name} has an invalid value"));
+    values.split(',').map(parse).collect()
+}
+
+fn direct(url: &mut StoreUrl) -> Result<Vec<Host>, String> {
+    let Some(hosts) = url.take_encoded("direct") else { return Ok(Vec::new()) };
+    let hosts = StoreUrl::parse(&format!("postgres://{hosts}")).ok_or("direct names no host")?;
+    decoded_hosts(&hosts).map_err(|reason| format!("in direct, {reason}"))
+}
+
+/// The hosts before the path. The folder of a socket is percent-encoded there.
+fn decoded_hosts(url: &StoreUrl) -> Result<Vec<Host>, String> {
+    let decode = |host: Host| {
+        let name = percent_decode_str(&host.name).decode_utf8_lossy().into_owned();
+        Host { name, port: host.port }
+    };
+    Ok(url.hosts(PORT)?.into_iter().map(decode).collect())
+}
+
+/// What all hosts have in common: login, database, and the parameters that tokio-postgres reads.
+fn session(url: &mut StoreUrl) -> Result<Config, String> {
+    let mut passed_on = Vec::new();
+    for (name, their_name) in PASSED_ON {
+        if let Some(value) = url.take(name)? {
+            passed_on.push(format!("{their_name}={}", encode(&value, NON_ALPHANUMERIC)));
+        }
+    }
+    let parsed = format!("postgres://?{}", passed_on.join("&")).parse();
+    // The cause names the parameter, and not its value.
+    let mut config: Config = parsed.map_err(|error| super::error::root_of(&error))?;
+
+    let login = url.encoded_login().unwrap_or_default().to_owned();
+    let (user, password) = login.split_once(':').map_or((&*login, None), |it| (it.0, Some(it.1)));
+    let user = percent_decode_str(user).decode_utf8().map_err(|_| "the user is not valid UTF-8")?;
+    let user = url.take("user")?.unwrap_or_else(|| user.into_owned());
+    if !user.is_empty() {
+        config.user(user);
+    }
+    // A password may be any bytes.
+    if let Some(password) = url.take_encoded("password").as_deref().or(password) {
+        config.password(percent_decode_str(password).collect::<Vec<_>>());
+    }
+    let path = url.path()?;
+    let database = url.take("dbname")?.unwrap_or_else(|| path.chars().skip(1).collect());
+    if !database.is_empty() {
+        config.dbname(database);
+    }
+    Ok(config)
+}
+
+fn demands_writable(url: &mut StoreUrl) -> Result<bool, String> {
+    // It allows the primary, and the client warns that it is ignored.
+    if url.untaken().any(|it| it == ("target_session_attrs", "prefer-standby")) {
+        return Ok(false);
+    }
+    match url.take("target_session_attrs")?.as_deref() {
+        None | Some("any" | "primary") => Ok(false),
+        Some("read-write") => Ok(true),
+        Some(_) => {
+            Err("target_session_attrs in a postgres: URL must allow the primary, which alone \
+                        grants locks: write read-write, or leave it out"
+                .to_owned())
+        }
+    }
+}
+
+/// Refuses what would change where locks live, who signs in or how the line is protected.
+fn refuse_unsupported(url: &StoreUrl) -> Result<(), String> {
+    for (written, _) in url.untaken() {
+        let name = written.to_ascii_lowercase();
+        if let Some((_, remedy)) = UNSUPPORTED.iter().find(|(names, _)| names.contains(&&*name)) {
+            return Err(format!("{written} in a postgres: URL is not supported: {remedy}"));
+        }
+        let is_about_tls = name.contains("ssl") || name.contains("tls");
+        if is_about_tls && !Encryption::may_ignore(written) {
+            let may_show = url.ignored().iter().any(|shown| shown == written);
+            return Err(format!(
+                "{} in a postgres: URL is not supported: TLS is set by sslmode, sslrootcert, sslcert \
+                 and sslkey",
+                if may_show { written } else { "a parameter for TLS" }
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn name_of(host: &Host, config: &Config) -> String {
+    let port = if host.port == PORT { String::new() } else { format!(":{}", host.port) };
+    let database = config.get_dbname().or_else(|| config.get_user()).unwrap_or_default();
+    format!("{}{port}/{database}", host.name)
+}
+
+/// Parameters for tokio-postgres, with their names there. A later one overrides an earlier one.
+const PASSED_ON: [(&str, &str); 9] = [
+    ("fallback_application_name", "application_name"),
+    ("application_name", "application_name"),
+    ("keepalives", "keepalives"),
+    ("keepalives_count", "keepalives_retries"),
+    ("keepalives_idle", "keepalives_idle"),
+    ("keepalives_interval", "keepalives_interval"),
+    ("keepalives_retries", "keepalives_retries"),
+    ("options", "options"),
+    ("tcp_user_timeout", "tcp_user_timeout"),
+];
+
+/// Names in lower case, and what to do instead. Names that are read above get here only if they are
+/// written in another case.
+const UNSUPPORTED: [(&[&str], &str); 8] = [
+    (&["database", "databasename", "db", "dbname"], "write the database as the path"),
+    (
+        &["direct", "host", "hostaddr", "port", "service", "servicefile", "socket", "unix_sock"],
+        "write host and port before the path",
+    ),
+    (
+        &["pass", "passfile", "password", "pwd", "user", "username"],
+        "write user and password before the host",
+    ),
+    (
+        &["oauth_client_id", "oauth_issuer", "scram_client_key", "scram_server_key"],
+        "sign in with a password or a client certificate",
+    ),
+    (
+        &["channel_binding", "channelbinding", "require_auth"],
+        "channel_binding=require insists on SCRAM over TLS",
+    ),
+    (&["requirepeer"], "protect the folder of the socket by its permissions"),
+    (&["sslcrl", "sslcrldir"], "revoked certificates are not checked, so leave it out"),
+    (&["sslpassword"], "give sslkey a key that is not encrypted"),
+];
+
+/// The default time that a waiter has to confirm a grant.
+const DEFAULT_CLAIM: Duration = Duration::from_millis(500);
+
+const FORM: &str = "postgres://user:password@host:5432/database";
+const PORT: u16 = 5432;
