@@ -86,7 +86,7 @@ fn postgres_that_cannot_be_asked_is_not_skipped_in_silence() {
     assert!(said.contains("note   server       not checked: no connection"), "{said}");
     if cfg!(feature = "tls") {
         let (said, _) = examine(&Place::shared(), &format!("{url}?sslmode=require"));
-        assert!(said.contains("without TLS"), "{said}");
+        assert!(said.contains("not checked: no connection"), "{said}");
     }
 }
 

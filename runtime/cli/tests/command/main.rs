@@ -5,6 +5,7 @@
 mod doctor;
 #[cfg(feature = "mysql")]
 mod doctor_mysql;
+mod doctor_postgres;
 mod generate;
 mod kit;
 mod look;

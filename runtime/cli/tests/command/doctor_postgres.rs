@@ -1,0 +1,107 @@
+//! `doctor` on PostgreSQL: what a client cannot change for itself.
+
+use testkit::{PostgresServer, postgres_query as query};
+
+use crate::kit::{Place, output, text};
+
+/// What `doctor` says, with each run of spaces and line ends as one space.
+fn examine(url: &str) -> String {
+    let said = text(&output(Place::shared().distlock("doctor").env("DISTLOCK_URL", url)).stdout);
+    said.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// Makes the database `name` with the tables, and returns its URL.
+fn migrated(server: &PostgresServer, name: &str) -> String {
+    query(&server.url("postgres"), &format!("CREATE DATABASE {name}"));
+    let url = server.url(name);
+    let migrate = output(Place::shared().distlock("migrate").env("DISTLOCK_URL", &url));
+    assert_eq!(migrate.status.code(), Some(0));
+    url
+}
+
+#[track_caller]
+fn assert_says(said: &str, texts: &[&str]) {
+    for text in texts {
+        assert!(said.contains(text), "no {text:?} in: {said}");
+    }
+}
+
+#[test]
+fn settings_of_postgres_that_a_client_cannot_pin_are_reported() {
+    let settings = ["listen_addresses=", "fsync=off", "autovacuum=off", "track_activities=off"];
+    let server = PostgresServer::start_with(&settings, &[]);
+    let url = migrated(&server, "shop");
+    query(
+        &url,
+        "ALTER TABLE distlock.locks SET UNLOGGED; REVOKE SELECT ON pg_stat_activity FROM PUBLIC; \
+         CREATE ROLE app LOGIN; GRANT USAGE ON SCHEMA distlock TO app; \
+         CREATE OR REPLACE FUNCTION distlock.version() RETURNS integer LANGUAGE sql AS 'SELECT 0'; \
+         ALTER DATABASE shop SET default_transaction_read_only = on",
+    );
+    let url = url.replace("postgres@", "app@");
+
+    let said = examine(&format!("{url}?options=-c%20synchronous_commit%3Doff&pgbouncer=true"));
+
+    assert_says(
+        &said,
+        &[
+            "WRONG durability distlock.locks is unlogged",
+            "fsync is off",
+            "the URL lowers synchronous_commit",
+            "autovacuum does not run",
+            "track_activities is off",
+            "may not read pg_stat_activity",
+            "from an earlier release",
+            "read-only by default",
+            "ignored: pgbouncer",
+            // None of these is a reason to refuse the server.
+            "ok locks",
+        ],
+    );
+}
+
+#[test]
+fn an_old_transaction_of_another_user_of_postgres_is_reported() {
+    let server = PostgresServer::start();
+    let url = migrated(&server, "shop");
+    query(&url, "CREATE ROLE app LOGIN; GRANT USAGE ON SCHEMA distlock TO app");
+    let as_app = url.replace("postgres@", "app@");
+    assert_says(&examine(&as_app), &["ok transactions", "ok hosts"]);
+    let open = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+
+    let (said, process) = std::thread::scope(|scope| {
+        // It ends with an error when it is cancelled.
+        scope.spawn(|| testkit::try_postgres_query(&url, "SELECT pg_sleep(120)").is_err());
+        let mut looks = (0..10_000).map(|_| query(&url, open));
+        let process = looks.find_map(|rows| Some(rows.first()?.get(0)?.to_owned())).unwrap();
+        query(
+            &url,
+            "DO $$ BEGIN FOR n IN 1..10000 LOOP PERFORM txid_current(); COMMIT; END LOOP; END $$",
+        );
+        let said = examine(&as_app);
+        query(&url, &format!("SELECT pg_cancel_backend({process})"));
+        (said, process)
+    });
+
+    assert_says(&said, &[&format!("note transactions the transaction of process {process},")]);
+}
+
+#[test]
+fn roles_of_the_hosts_of_postgres_are_reported() {
+    let primary = PostgresServer::start();
+    let url = migrated(&primary, "shop");
+    let standby = primary.start_standby();
+    let both = format!("postgres://postgres@{},{}/shop", standby.host(), primary.host());
+    let is_connected = || !query(&url, "SELECT FROM pg_stat_replication").is_empty();
+    assert!((0..10_000).any(|_| is_connected()));
+    assert_says(&examine(&both), &["ok hosts", "is a standby", "none is synchronous", "ok locks"]);
+
+    query(&standby.url("shop"), "SELECT pg_promote()");
+    assert_says(&examine(&both), &["WRONG hosts", "exclude nobody"]);
+
+    query(&url, "ALTER SYSTEM SET synchronous_standby_names = 'standby'");
+    primary.restart();
+    // So that the check of locks does not wait for the standby.
+    let said = examine(&format!("{url}?options=-c%20synchronous_commit%3Dlocal"));
+    assert_says(&said, &["WRONG replicas commits wait for a standby"]);
+}
