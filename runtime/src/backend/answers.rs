@@ -2,11 +2,15 @@
 
 use std::error::Error;
 use std::fmt;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::options::LockKind;
 use crate::util::clock::Timestamp;
+
+/// A boxed `Send + 'static` future.
+pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// The answer of a store, or why there is none.
 pub(crate) type StoreResult<T> = Result<T, StoreError>;

@@ -48,8 +48,6 @@
 //! channel for each runtime, and [`reporter`] carries events to the client.
 
 use std::fmt;
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -90,13 +88,10 @@ pub(crate) mod url;
 pub(crate) mod zookeeper;
 
 pub(crate) use self::answers::{
-    Acquired, Contended, Drawn, Freed, Holder, ListPage, Lock, Occupancy, Released, Renewal,
-    Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
+    Acquired, BoxFuture, Contended, Drawn, Freed, Holder, ListPage, Lock, Occupancy, Released,
+    Renewal, Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
 };
 pub(crate) use self::capabilities::{Capabilities, HoldsEnd};
-
-/// A boxed `Send + 'static` future.
-pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// A store as one client sees it: opens the [`Channel`]s on which requests are made.
 pub(crate) trait Backend: fmt::Debug + Send + Sync {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use super::{BoxFuture, StoreResult};
+use super::answers::{BoxFuture, StoreResult};
 
 pub(crate) mod report;
 
