@@ -340,7 +340,13 @@ impl StoreSettings {
         let config =
             config.secured(&self.pem).map_err(|error| LockError::config(error.to_string()))?;
         let (credentials, claim) = (self.credentials.clone(), self.claim);
-        let config = RedisConfig { credentials, claim, format: self.format, ..config };
+        let config = RedisConfig {
+            credentials,
+            claim,
+            format: self.format,
+            is_read_only: self.is_read_only,
+            ..config
+        };
         Ok(config.with_timeouts(self.connect_timeout, self.response_timeout))
     }
 }

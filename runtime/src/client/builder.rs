@@ -71,6 +71,7 @@ impl LockClientBuilder {
                 poll: Pace::VERIFY_AT_MOST,
                 hand_off: HandOff { passes: 1024, within: Duration::from_millis(20) },
                 leave_free: Duration::ZERO,
+                is_read_only: false,
             },
             max_key_bytes: 512,
         }
@@ -369,6 +370,20 @@ impl LockClientBuilder {
     /// Defaults to 0: replicas are not asked.
     pub fn min_replicas(mut self, min_replicas: u32) -> Self {
         self.store_settings.min_replicas = min_replicas;
+        self
+    }
+
+    /// Makes a client that only looks at locks, so its user needs no right to write: see
+    /// [operating](crate::guide::operating#looking-without-the-right-to-write). Taking or freeing a
+    /// lock through it is an error of kind `Config`.
+    ///
+    /// ```
+    /// let viewer = distlock::LockClient::builder().url("memory:").read_only().build()?;
+    /// # Ok::<(), distlock::LockError>(())
+    /// ```
+    pub fn read_only(mut self) -> Self {
+        self.tuning.is_read_only = true;
+        self.store_settings.is_read_only = true;
         self
     }
 

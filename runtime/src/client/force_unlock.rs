@@ -77,8 +77,8 @@ impl LockClient {
     /// # Errors
     ///
     /// - `InvalidKey`, or `ForeignValue` for a value that is not a lock, which is left untouched.
-    /// - `Config`: the store does not support this (a quorum, locks in files, or the Redisson
-    ///   format).
+    /// - `Config`: the store does not support this (a quorum, or locks in files), or the client is
+    ///   [read-only](crate::LockClientBuilder::read_only).
     /// - `Backend`: the store did not answer within the default `wait`, or refused.
     ///
     /// ```
@@ -104,6 +104,7 @@ impl LockClient {
             Target::Key(key) => (self.stored_text(key)?, None),
             Target::Stored(key, former) => (key, former),
         };
+        self.can_unlock().map_err(|reason| LockError::config(reason).with_key(&key))?;
         let core = &self.0.core;
         // The new owner has the same holder limit as the owner that it replaces. It is no hold,
         // so no roll call names it.
@@ -129,12 +130,17 @@ impl LockClient {
         let may_run_for = remaining.saturating_sub(core.now().since(taken_at));
         Ok(ForcedUnlock { was_held: true, may_run_for })
     }
+
+    /// Why this client cannot take locks from their holders, if it cannot.
+    pub(crate) fn can_unlock(&self) -> Result<(), &'static str> {
+        self.0.core.capabilities.admin.and_then(|()| self.0.core.may_write())
+    }
 }
 
 #[cfg(feature = "page")]
 impl UnlockTarget {
     /// Targets only `owner` of `key`, which includes the namespace.
-    pub(super) fn owner_of(key: &str, owner: &str) -> Self {
+    pub(crate) fn owner_of(key: &str, owner: &str) -> Self {
         Self(Target::Stored(key.into(), Some(owner.into())))
     }
 }

@@ -214,8 +214,7 @@ impl LockPages {
     ///
     /// # Errors
     ///
-    /// - `Config`: the store cannot list its locks (a quorum, locks in files, or the Redisson
-    ///   format).
+    /// - `Config`: the store cannot list its locks (a quorum, or locks in files).
     /// - `Backend`: the store did not answer, or refused. A further call asks for the same page.
     pub async fn next(&mut self) -> Result<Option<Vec<LockHolder>>, LockError> {
         consume_budget().await;

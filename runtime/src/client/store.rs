@@ -53,6 +53,7 @@ pub(super) struct StoreSettings {
     /// How long a waiter has to confirm a grant.
     pub(super) claim: Duration,
     pub(super) min_replicas: u32,
+    pub(super) is_read_only: bool,
     #[cfg(feature = "tls")]
     pub(super) pem: Pem,
     #[cfg(feature = "redis")]
@@ -71,6 +72,7 @@ impl Default for StoreSettings {
             response_timeout: Duration::from_secs(1),
             claim: Duration::from_millis(500),
             min_replicas: 0,
+            is_read_only: false,
             #[cfg(feature = "tls")]
             pem: Pem::default(),
             #[cfg(feature = "redis")]

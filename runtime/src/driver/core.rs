@@ -73,6 +73,8 @@ pub(crate) struct Tuning {
     pub(crate) hand_off: HandOff,
     /// How long a contender leaves a lock to other programs after hearing that it is free.
     pub(crate) leave_free: Duration,
+    /// Whether the client only looks at locks.
+    pub(crate) is_read_only: bool,
 }
 
 /// The locked state. Dropping the guard unlocks it and makes the driver act on the change.
@@ -220,6 +222,7 @@ impl Core {
 
     /// Creates whatever the store needs to keep locks, such as tables.
     pub(crate) async fn migrate(&self) -> StoreResult<()> {
+        self.may_write().map_err(|text| StoreError::new(StoreErrorKind::Refused, text))?;
         let migrated = self.backend.migrate().await;
         self.log_warnings();
         migrated
@@ -298,8 +301,19 @@ impl Core {
         self.clock.now()
     }
 
+    /// Why this client changes nothing in the store, if it does not.
+    pub(crate) fn may_write(&self) -> Result<(), &'static str> {
+        if self.tuning.is_read_only {
+            return Err(
+                "this client only looks at locks: make one without read_only() to change them",
+            );
+        }
+        Ok(())
+    }
+
     /// Adapts the settings to this store. Fails if the store cannot honour them.
     pub(crate) fn adapt(&self, settings: Settings) -> Result<Settings, LockError> {
+        self.may_write().map_err(LockError::config)?;
         if settings.lease() < self.capabilities.shortest_lease {
             return Err(self.too_short(settings.lease()));
         }

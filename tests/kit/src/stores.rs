@@ -157,7 +157,7 @@ stores! { $
     memory: ;
     quorum: admin groups offers single;
     redis: ;
-    redisson: admin detach groups min_hold offers order unwatched;
+    redisson: detach groups min_hold offers order unwatched;
     postgres: foreign;
     #[cfg(target_os = "linux")]
     file: admin foreign groups leases min_hold offers order;

@@ -71,12 +71,12 @@ stores! { $
     redis = crate::backend::contract::server::RedisServer::start(), [];
     #[cfg(feature = "redis")]
     redisson = crate::backend::redis::RedissonServer::start(),
-        [Admin Claims Groups Messages Node Queue];
+        [Claims Groups Messages Node Queue];
     #[cfg(feature = "cluster")]
     cluster = crate::backend::contract::cluster::Visit::begin(), [];
     #[cfg(feature = "cluster")]
     redisson_cluster = crate::backend::redis::RedissonCluster(crate::backend::contract::cluster::Visit::begin()),
-        [Admin Claims Groups Messages Node Queue];
+        [Claims Groups Messages Node Queue];
     #[cfg(feature = "zookeeper")]
     zookeeper = crate::backend::contract::zookeeper::Path::new(),
         [Claims ForeignValues Groups Leases Messages Node];

@@ -36,6 +36,8 @@ pub(crate) struct RedisConfig {
     /// How long a client has to confirm a shared hold that it was granted.
     pub(crate) claim: Duration,
     pub(crate) format: LockFormat,
+    /// Whether the client only looks at locks, and so needs no right to write.
+    pub(crate) is_read_only: bool,
 }
 
 impl RedisConfig {
@@ -54,6 +56,7 @@ impl RedisConfig {
             response_timeout: DEFAULT_RESPONSE_TIMEOUT,
             claim: DEFAULT_CLAIM,
             format: LockFormat::default(),
+            is_read_only: false,
         }
     }
 

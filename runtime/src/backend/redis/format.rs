@@ -30,10 +30,7 @@ impl LockFormat {
                 detach: Err(
                     "a lock that is shared with Redisson cannot be handed over: use a client without LockFormat::Redisson",
                 ),
-                admin: Err(
-                    "a lock that is shared with Redisson can be inspected, but not listed or taken from its holder: \
-                     Redisson's forceUnlock() does that",
-                ),
+                admin: Ok(()),
                 ..Capabilities::NONE
             },
         }

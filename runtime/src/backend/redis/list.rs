@@ -1,6 +1,6 @@
 //! Finding the held locks of a server, page by page.
 //!
-//! `SCAN` finds the keys of string values. A value may be anything, and very large, so a script
+//! `SCAN` finds the strings, or in Redisson's format the hashes. A value may be anything, and very large, so a script
 //! picks out the locks and returns only those.
 
 use std::sync::Arc;
@@ -19,7 +19,8 @@ pub(super) async fn page(
     prefix: &str,
     cursor: u64,
 ) -> StoreResult<(HeldLocks, u64)> {
-    let reply = connection.send(&Request::scan(prefix, cursor), SendMode::Plain).await?;
+    let format = connection.server.config.format;
+    let reply = connection.send(&Request::scan(prefix, cursor, format), SendMode::Plain).await?;
     let (keys, next) = admin_reply::scanned(&reply, connection.address())?;
     let mut found = Vec::new();
     for keys in keys.chunks(READ_AT_ONCE) {
@@ -42,8 +43,9 @@ pub(super) async fn page(
 
 /// Finds the locks among `keys`, each with the value under its key as its only holder.
 async fn held(connection: &Arc<Connection>, keys: &[Arc<str>]) -> StoreResult<HeldLocks> {
+    let format = connection.server.config.format;
     // Undeclared keys may be in any slots, and the script skips keys that the user may not read.
-    match connection.send(&Request::held(keys, Declared::None), SendMode::Plain).await {
+    match connection.send(&Request::held(keys, Declared::None, format), SendMode::Plain).await {
         // Some providers refuse scripts that do not declare their keys.
         Err(failure) if failure.error.kind == StoreErrorKind::Refused => {}
         reply => return admin_reply::held(&reply?, keys, connection.address()),
@@ -54,7 +56,10 @@ async fn held(connection: &Arc<Connection>, keys: &[Arc<str>]) -> StoreResult<He
     for (_, positions) in &by_group(&mut keys.iter().map(slot_of)) {
         let (connection, keys) = (Arc::clone(connection), pick(keys, positions));
         scripts.push(Box::pin(async move {
-            match connection.send(&Request::held(&keys, Declared::All), SendMode::Plain).await {
+            match connection
+                .send(&Request::held(&keys, Declared::All, format), SendMode::Plain)
+                .await
+            {
                 // The slot has moved: the locks are in the list of another node.
                 Err(failure) if is_clustered && failure.error.kind == StoreErrorKind::Refused => {
                     Ok(Vec::new())

@@ -140,6 +140,11 @@ impl Server {
         Claim { claim: self.config.claim, counts: !self.is_clustered() }
     }
 
+    /// Whether this client only reads, and may say so by `EVAL_RO`.
+    pub(crate) fn has_read_only_scripts(&self) -> bool {
+        self.config.is_read_only && !self.old.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn mark_old(&self) {
         self.old.store(true, Ordering::Relaxed);
         self.says_new.store(false, Ordering::Relaxed);

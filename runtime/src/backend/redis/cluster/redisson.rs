@@ -16,9 +16,11 @@ use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::slot::slot;
 use crate::backend::redis::redisson::names::{channel_of, token_of};
 use crate::backend::redis::redisson::reply;
+use crate::backend::roll_call::RollCallChannel;
 use crate::backend::{
-    Acquired, BoxFuture, Channel, Contended, Drawn, Holder, Lock, PrimaryChannel, Released,
-    Renewal, Renewed, StoreError, StoreErrorKind, StoreResult,
+    Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Holder, ListPage, Lock,
+    Occupancy, PrimaryChannel, Released, Renewal, Renewed, Replaced, StoreError, StoreErrorKind,
+    StoreResult,
 };
 
 #[derive(Debug)]
@@ -135,6 +137,39 @@ impl Channel for RedissonClusterChannel {
 
     fn into_primary(self: Arc<Self>) -> Option<Arc<dyn PrimaryChannel>> {
         Some(self)
+    }
+
+    fn into_admin(self: Arc<Self>) -> Option<Arc<dyn AdminChannel>> {
+        Some(self)
+    }
+}
+
+impl AdminChannel for RedissonClusterChannel {
+    fn look(&self, key: &Arc<str>, _most: usize) -> BoxFuture<StoreResult<Occupancy>> {
+        let nobodys = Lock::new(Arc::clone(key), Arc::default());
+        self.request(&nobodys, Request::redisson_inspect(key), reply::occupancy)
+    }
+
+    fn list(&self, prefix: &Arc<str>, from: Arc<str>) -> BoxFuture<StoreResult<ListPage>> {
+        self.0.list(prefix, from)
+    }
+
+    fn replace(
+        &self,
+        former: Option<&Arc<str>>,
+        lock: &Lock,
+        lease: Duration,
+    ) -> BoxFuture<StoreResult<Replaced>> {
+        let request = Request::redisson_replace(former.map(|former| &**former), lock, lease);
+        self.request(lock, request, reply::replaced)
+    }
+
+    fn announce(&self, key: &Arc<str>) -> BoxFuture<StoreResult<()>> {
+        self.0.announce(key)
+    }
+
+    fn roll_call(&self) -> Option<&dyn RollCallChannel> {
+        self.0.roll_call()
     }
 }
 

@@ -203,28 +203,31 @@ impl Request {
         Self { command, role: Role::Harmless, form: Form::Script(&script::LOOK) }
     }
 
-    /// Scans for the next page of string keys that start with `prefix`.
-    pub(crate) fn scan(prefix: &str, cursor: u64) -> Self {
+    /// Scans for the next page of keys that start with `prefix`, and have the type of a lock.
+    pub(crate) fn scan(prefix: &str, cursor: u64, format: LockFormat) -> Self {
+        let of_type = if format == LockFormat::Redisson { "hash" } else { "string" };
         let mut command = redis::cmd("SCAN");
         command.arg(cursor).arg("MATCH").arg(format!("{}*", escape(prefix)));
-        command.arg("COUNT").arg(SCANNED_AT_ONCE).arg("TYPE").arg("string");
+        command.arg("COUNT").arg(SCANNED_AT_ONCE).arg("TYPE").arg(of_type);
         Self { command, role: Role::Harmless, form: Form::Plain }
     }
 
     /// Asks which of `keys` are locks. On a cluster node, `declared` keys must share a slot.
-    pub(crate) fn held(keys: &[Arc<str>], declared: Declared) -> Self {
+    pub(crate) fn held(keys: &[Arc<str>], declared: Declared, format: LockFormat) -> Self {
+        let script =
+            if format == LockFormat::Redisson { &script::REDISSON_HELD } else { &script::HELD };
         let declared = match declared {
             Declared::All => keys,
             Declared::None => &[],
         };
-        let mut command = script::HELD.call(declared.len());
+        let mut command = script.call(declared.len());
         for key in declared {
             command.arg(&**key);
         }
         for key in keys {
             command.arg(&**key);
         }
-        Self { command, role: Role::Harmless, form: Form::Script(&script::HELD) }
+        Self { command, role: Role::Harmless, form: Form::Script(script) }
     }
 
     pub(crate) fn call_roll(call: &RollCall) -> Self {
@@ -298,11 +301,30 @@ impl Request {
         Self { command, role: Role::Harmless, form: Form::Script(&script::REDISSON_INSPECT) }
     }
 
+    /// Transfers a Redisson lock from `former`, or from any holder if `None`, to the owner in `lock`.
+    pub(crate) fn redisson_replace(former: Option<&str>, lock: &Lock, lease: Duration) -> Self {
+        let mut command = script::REDISSON_REPLACE.call(1);
+        command.arg(&*lock.key).arg(former.unwrap_or_default());
+        command.arg(&*lock.owner).arg(millis(lease));
+        Self { command, role: Role::Takes, form: Form::Script(&script::REDISSON_REPLACE) }
+    }
+
     /// Releases a Redisson lock, and notifies the waiters on `channel` with the command `publish`.
     pub(crate) fn redisson_release(lock: &Lock, channel: &str, publish: &str) -> Self {
         let mut command = script::REDISSON_RELEASE.call(1);
         command.arg(&*lock.key).arg(&*lock.owner).arg(channel).arg(publish);
         Self { command, role: Role::Ends, form: Form::Script(&script::REDISSON_RELEASE) }
+    }
+
+    /// The call of a script as `EVAL_RO`, if `error` forbids the usual call: that needs the right to
+    /// write the keys, whatever the script does.
+    pub(crate) fn for_reader(&self, error: &RedisError) -> Option<Cmd> {
+        match self.form {
+            Form::Script(script) if error::is_forbidden(error) => {
+                Some(script.in_full("EVAL_RO", &self.command))
+            }
+            _ => None,
+        }
     }
 
     /// The command to send instead, if `error` says that the server does not know the original

@@ -68,6 +68,8 @@ scripts! { OF_REDISSON:
 // Not preloaded: these may be resent out of order, and some are rarely needed.
 script! { HELD = "../lua/held.lua" }
 script! { LOOK = "../lua/now.lua" "../lua/look.lua" }
+script! { REDISSON_HELD = "../lua/redisson/holder.lua" "../lua/redisson/held.lua" }
+script! { REDISSON_REPLACE = "../lua/redisson/holder.lua" "../lua/redisson/replace.lua" }
 script! { REPLACE = "../lua/now.lua" "../lua/replace.lua" }
 script! { RIGHTS = "../lua/rights.lua" }
 script! { ROLL = "../lua/roll.lua" }
@@ -104,7 +106,12 @@ impl Script {
 
     /// The call with the script's text instead of its hash, for a server that does not know the hash.
     pub(crate) fn call_in_full(&self, call: &Cmd) -> Cmd {
-        let mut command = redis::cmd("EVAL");
+        self.in_full("EVAL", call)
+    }
+
+    /// As [`call_in_full`](Self::call_in_full), by the command `name`.
+    pub(crate) fn in_full(&self, name: &str, call: &Cmd) -> Cmd {
+        let mut command = redis::cmd(name);
         command.arg(self.text);
         for arg in call.args_iter().skip(2) {
             if let Arg::Simple(bytes) = arg {
@@ -133,11 +140,15 @@ mod tests {
 
     #[test]
     fn every_script_says_what_its_keys_arguments_and_returns_are() {
-        let all = OF_DISTLOCK
-            .iter()
-            .chain(OF_REDISSON)
-            .copied()
-            .chain([&HELD, &LOOK, &REPLACE, &RIGHTS, &ROLL]);
+        let all = OF_DISTLOCK.iter().chain(OF_REDISSON).copied().chain([
+            &HELD,
+            &LOOK,
+            &REDISSON_HELD,
+            &REDISSON_REPLACE,
+            &REPLACE,
+            &RIGHTS,
+            &ROLL,
+        ]);
         #[cfg(feature = "cluster")]
         let all = all.chain([&RELEASE_ALONE, &RELEASE_TOGETHER, &RENEW_TOGETHER]);
         for script in all {

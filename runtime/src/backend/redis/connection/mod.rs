@@ -208,7 +208,9 @@ impl Connection {
             Ok(reply) => return Ok(Some(reply)),
             Err(error) => error,
         };
-        let Some(command) = request.fallback(&error) else { return Err(error) };
+        let for_reader =
+            || request.for_reader(&error).filter(|_| self.server.has_read_only_scripts());
+        let Some(command) = request.fallback(&error).or_else(for_reader) else { return Err(error) };
         if error::is_syntax_error(&error) {
             self.server.mark_old();
         }

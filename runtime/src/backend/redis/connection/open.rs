@@ -210,7 +210,11 @@ async fn introduce(
     let mut replies = replies.get(1 + scripts.len()..).unwrap_or_default().iter();
     let mut is_replica = greeting.is_replica;
     if asks_rights && let (Some(in_full), Some(by_hash)) = (replies.next(), replies.next()) {
-        let rights = Rights::read([in_full, by_hash], address)?;
+        let rights = if server.config.is_read_only {
+            Rights::read_for_looking(in_full, address)?
+        } else {
+            Rights::read([in_full, by_hash], address)?
+        };
         server.note_publishing(!rights.denies("publish"), !rights.denies("spublish"));
         server.note_rights(address);
         is_replica |= rights.is_read_only;

@@ -59,6 +59,20 @@ impl Rights {
         Ok(rights)
     }
 
+    /// Like [`read`](Self::read), for a client that only looks at locks. A user who may only read
+    /// is refused the probes themselves, which says nothing about looking.
+    pub(crate) fn read_for_looking(in_full: &Value, address: &str) -> StoreResult<Self> {
+        let rights = Self::found(in_full).unwrap_or_default();
+        let missing = TO_LOOK.iter().filter(|name| rights.denies(name));
+        let missing: String = missing.map(|name| format!(" +{name}")).collect();
+        if missing.is_empty() {
+            return Ok(rights);
+        }
+        let text =
+            format!("redis at {address} does not let this user look at locks: grant{missing}");
+        Err(StoreError::new(StoreErrorKind::Refused, text))
+    }
+
     pub(crate) fn denies(&self, command: &str) -> bool {
         self.denied.iter().any(|denied| denied == command)
     }
@@ -78,6 +92,8 @@ impl Rights {
 
 /// Locks work without these commands, but waiters have to poll.
 const OPTIONAL: [&str; 2] = ["publish", "spublish"];
+/// Of the probed commands, those that looking at locks needs.
+const TO_LOOK: [&str; 7] = ["exists", "get", "hget", "pttl", "zrange", "zrank", "zrevrange"];
 /// The key that the probes use. Nothing is stored under it.
 const KEY: &str = "distlock:rights";
 

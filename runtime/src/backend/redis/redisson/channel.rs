@@ -13,9 +13,10 @@ use crate::backend::redis::channel::{RedisChannel, not_listening};
 use crate::backend::redis::command::reply as redis_reply;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::connection::SendMode;
+use crate::backend::roll_call::RollCallChannel;
 use crate::backend::{
-    Acquired, BoxFuture, Channel, Contended, Drawn, Holder, Lock, PrimaryChannel, Released,
-    Renewal, Renewed, StoreResult,
+    Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Holder, ListPage, Lock,
+    Occupancy, PrimaryChannel, Released, Renewal, Renewed, Replaced, StoreResult,
 };
 
 pub(super) struct RedissonChannel {
@@ -113,6 +114,38 @@ impl Channel for RedissonChannel {
 
     fn into_primary(self: Arc<Self>) -> Option<Arc<dyn PrimaryChannel>> {
         Some(self)
+    }
+
+    fn into_admin(self: Arc<Self>) -> Option<Arc<dyn AdminChannel>> {
+        Some(self)
+    }
+}
+
+impl AdminChannel for RedissonChannel {
+    fn look(&self, key: &Arc<str>, _most: usize) -> BoxFuture<StoreResult<Occupancy>> {
+        self.request(Request::redisson_inspect(key), reply::occupancy)
+    }
+
+    fn list(&self, prefix: &Arc<str>, from: Arc<str>) -> BoxFuture<StoreResult<ListPage>> {
+        self.redis.list(prefix, from)
+    }
+
+    fn replace(
+        &self,
+        former: Option<&Arc<str>>,
+        lock: &Lock,
+        lease: Duration,
+    ) -> BoxFuture<StoreResult<Replaced>> {
+        let request = Request::redisson_replace(former.map(|former| &**former), lock, lease);
+        self.request(request, reply::replaced)
+    }
+
+    fn announce(&self, key: &Arc<str>) -> BoxFuture<StoreResult<()>> {
+        self.redis.announce(key)
+    }
+
+    fn roll_call(&self) -> Option<&dyn RollCallChannel> {
+        self.redis.roll_call()
     }
 }
 

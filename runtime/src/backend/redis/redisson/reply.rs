@@ -2,8 +2,11 @@
 
 use redis::Value;
 
+use crate::backend::redis::command::admin_reply;
 use crate::backend::redis::command::reply::{remaining, text, unexpected};
-use crate::backend::{Acquired, Holder, Released, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{
+    Acquired, Holder, Occupancy, Released, Replaced, StoreError, StoreErrorKind, StoreResult,
+};
 
 /// The holder of the lock; `None` if it was free.
 pub(crate) fn holder(reply: Value, address: &str) -> StoreResult<Option<Holder>> {
@@ -31,6 +34,23 @@ pub(crate) fn released(reply: Value, address: &str) -> StoreResult<Released> {
         Value::Int(3) => Ok(Released::Taken),
         Value::Int(4) => Ok(Released::Foreign),
         other => Err(unexpected(&other, address)),
+    }
+}
+
+/// The holder of the lock. Redisson does not store who waits.
+pub(crate) fn occupancy(reply: Value, address: &str) -> StoreResult<Occupancy> {
+    Ok(Occupancy { holders: Vec::from_iter(holder(reply, address)?), ..Occupancy::default() })
+}
+
+pub(crate) fn replaced(reply: Value, address: &str) -> StoreResult<Replaced> {
+    match reply {
+        Value::Int(4) => Err(foreign(address)),
+        Value::Int(5) => Err(StoreError::new(
+            StoreErrorKind::Refused,
+            "the key holds a read-write lock of Redisson, which may have several holders: free it \
+             by forceUnlock() in Java",
+        )),
+        other => admin_reply::replaced(other, address),
     }
 }
 
