@@ -20,7 +20,7 @@ use crate::{PATIENCE, app, page_of, patient};
 
 /// Serves an application that has a policy of its own for all of its pages. Behind `/proxy` another server forwards
 /// each request without that prefix.
-async fn serve(app: Router) -> SocketAddr {
+pub(crate) async fn serve(app: Router) -> SocketAddr {
     let policy = async |mut response: Response| {
         let policy = HeaderValue::from_static("default-src 'self'");
         response.headers_mut().insert(CONTENT_SECURITY_POLICY, policy);
@@ -43,7 +43,7 @@ async fn serve(app: Router) -> SocketAddr {
 }
 
 /// Two clients of one store, as two processes have them.
-fn two_clients() -> [LockClient; 2] {
+pub(crate) fn two_clients() -> [LockClient; 2] {
     let store = MemoryStore::new();
     ["web-1:17", "web-2:17"]
         .map(|name| patient(LockClient::builder().memory_store(store.clone()).instance(name)))
@@ -67,7 +67,7 @@ async fn table_is_filled_under_any_path_and_without_a_violation_of_the_policy() 
         format!("http://operator:secret@{address}/admin/locks"),
     ] {
         browser.open(&url);
-        browser.wait_for("document.querySelectorAll('tbody tr').length === 2");
+        browser.wait_for("document.querySelectorAll('tr.lock').length === 2");
         // Check that the stylesheet has loaded, and that the bars have drained a little.
         browser
             .wait_for("getComputedStyle(document.querySelector('progress')).display === 'block'");
@@ -90,14 +90,14 @@ async fn hostile_keys_are_text_and_the_search_finds_them() {
     let address = serve(app(page_of(&here))).await;
     let mut browser = Browser::start();
     browser.open(&format!("http://{address}/admin/locks"));
-    browser.wait_for("document.querySelectorAll('tbody tr').length === 2");
+    browser.wait_for("document.querySelectorAll('tr.lock').length === 2");
 
     browser.value("document.getElementById('search').focus()");
     for letter in ["I", "M", "G"] {
         browser.press(letter, letter);
     }
 
-    browser.wait_for("document.querySelectorAll('tbody tr').length === 1");
+    browser.wait_for("document.querySelectorAll('tr.lock').length === 1");
     let shown = browser.value("document.querySelector('tbody .key').textContent");
     assert_eq!(
         shown,
@@ -142,7 +142,7 @@ async fn lock_is_taken_away_by_keyboard_after_a_question() {
     browser.wait_for(
         "document.getElementById('done').textContent.startsWith('stuck was taken from web-2:17')",
     );
-    browser.wait_for("document.querySelectorAll('tbody tr').length === 1");
+    browser.wait_for("document.querySelectorAll('tr.lock').length === 1");
     eventually("its holder knows", PATIENCE, async || stuck.is_lost()).await;
     assert!(!other.is_lost());
     assert!(browser.problems().is_empty(), "{:?}", browser.problems());

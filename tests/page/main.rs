@@ -7,9 +7,12 @@ use distlock::page::LocksPage;
 use distlock::{LockClient, LockClientBuilder};
 
 mod browser;
+mod diagnosis;
 mod in_browser;
 mod requests;
+mod sample;
 mod search;
+
 /// An application with the page.
 fn app(page: LocksPage) -> Router {
     Router::new().nest_service("/admin/locks", page)

@@ -31,11 +31,12 @@ pub(crate) async fn locks(app: &Router, query: &str) -> Value {
 
 /// Sends an unlock request as the page's script does, with `site` as `Sec-Fetch-Site`.
 async fn unlock(app: &Router, lock: &Value, site: &str) -> (StatusCode, String) {
-    let encoded = |field: &str| {
-        let text = lock[field].as_str().unwrap();
+    let encoded = |field: &Value| {
+        let text = field.as_str().unwrap();
         text.bytes().map(|byte| format!("%{byte:02x}")).collect::<String>()
     };
-    let body = format!("key={}&owner={}", encoded("key"), encoded("owner"));
+    let body =
+        format!("key={}&owner={}", encoded(&lock["key"]), encoded(&lock["holders"][0]["owner"]));
     let request = Request::post("/admin/locks?unlock")
         .header("x-distlock-page", "1")
         .header("sec-fetch-site", site)
@@ -88,7 +89,7 @@ async fn locks_of_this_process_are_there_at_once_with_their_names() {
     let row = &answer["locks"][0];
     assert_eq!(row["key"], "stock:lock:7");
     assert_eq!(row["name"], "stock:lock:<sku_id>");
-    assert_eq!((&row["here"], &row["exact"]), (&true.into(), &true.into()));
+    assert!(row["holders"][0]["here"] == true && row["holders"][0]["age_ms"].is_u64(), "{row}");
 }
 
 #[tokio::test]
@@ -177,7 +178,7 @@ async fn store_that_cannot_list_or_unlock_says_why() {
 
     assert_eq!((&answer["unlock"], &answer["complete"]), (&false.into(), &true.into()));
     assert!(answer["note"].as_str().unwrap().contains("a lock in a file"), "{answer}");
-    assert_eq!(answer["locks"][0]["left_ms"], Value::Null, "{answer}");
+    assert_eq!(answer["locks"][0]["holders"][0].get("left_ms"), Some(&Value::Null), "{answer}");
     let (status, reason) = unlock(&app, &answer["locks"][0], "same-origin").await;
     assert_eq!(status, StatusCode::CONFLICT);
     assert!(reason.contains("a lock in a file"), "{reason}");

@@ -91,6 +91,7 @@ fn contributing_names_files_that_exist() {
 fn manual() -> impl Iterator<Item = PathBuf> {
     let folder = fs::read_dir(repository().join("runtime/docs")).unwrap();
     let pages = folder.map(|entry| Path::new("runtime/docs").join(entry.unwrap().file_name()));
+    let pages = pages.filter(|page| page.extension().is_some_and(|extension| extension == "md"));
     pages.chain([PathBuf::from("runtime/README.md")])
 }
 

@@ -28,8 +28,6 @@ mod long_running;
 mod look;
 mod occupancy;
 mod pace;
-#[cfg(feature = "page")]
-mod page_source;
 mod quorum;
 mod request;
 mod run;

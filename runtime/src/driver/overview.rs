@@ -23,15 +23,6 @@ impl Core {
         leases
     }
 
-    /// The leases of this client's holds, with the names of their locks.
-    #[cfg(feature = "page")]
-    pub(crate) fn named_leases(&self) -> Vec<(Name, Arc<Lease>)> {
-        let state = self.lock();
-        let names = state.watchdog.by_name.all();
-        let leases = state.watchdog.named_leases();
-        leases.map(|(id, lease)| (names[id.index()].name.clone(), Arc::clone(lease))).collect()
-    }
-
     /// This client's statistics per lock name, in a stable order.
     pub(crate) fn by_name(&self) -> Vec<Snapshot> {
         let state = self.lock();
@@ -102,12 +93,13 @@ impl Core {
     pub(crate) fn told_waits(&self, scope: &Scope, most: usize) -> Vec<ToldWait> {
         let (client, now) = (self.instance.signature(), self.now());
         let awaited = self.awaited().into_iter().filter(|(key, ..)| scope.has(key));
+        let standby = self.lock().roll_calls.standby.clone();
         let told = awaited.map(|(key, callers, since)| ToldWait {
+            stands_by: standby.contains(&key),
             key,
             client: Arc::clone(&client),
             callers,
             waited: now.since(since),
-            stands_by: false,
         });
         let mut waits = told.collect();
         keep_oldest(&mut waits, most, |wait: &ToldWait| wait.waited);
@@ -129,6 +121,13 @@ impl Core {
             }
             changed.await;
         }
+    }
+
+    /// Until the result is dropped, tells viewers that this client waits for `key` only to become
+    /// the leader.
+    pub(crate) fn stand_by(&self, key: Arc<str>) -> Standby<'_> {
+        self.lock().roll_calls.standby.push(Arc::clone(&key));
+        Standby { core: self, key }
     }
 
     /// Whether a call of this client holds a lock as `owner`.
@@ -157,6 +156,18 @@ impl Core {
             is_same
         });
         awaited
+    }
+}
+
+/// See [`Core::stand_by`].
+pub(crate) struct Standby<'a> {
+    core: &'a Core,
+    key: Arc<str>,
+}
+
+impl Drop for Standby<'_> {
+    fn drop(&mut self) {
+        self.core.lock().roll_calls.standby.retain(|key| !Arc::ptr_eq(key, &self.key));
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend::roll_call::{Question, RollCall};
@@ -15,6 +16,10 @@ pub(super) struct RollCalls {
     heard: VecDeque<String>,
     /// The rate limit: each full answer moves this time ahead.
     paid_at: Timestamp,
+    /// When the driver may next connect only in order to hear calls.
+    pub(super) listen_at: Timestamp,
+    /// The keys for which this client stands by to become the leader.
+    pub(super) standby: Vec<Arc<str>>,
 }
 
 impl RollCalls {

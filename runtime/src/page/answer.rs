@@ -1,193 +1,141 @@
 //! The data of the page, as JSON for its script.
 
-use std::fmt::Write;
-use std::sync::Arc;
 use std::time::Duration;
 
-use crate::util::json;
+use serde_json::{Value, json};
 
-/// A snapshot of the data that the page shows.
-#[derive(Debug, Default)]
-pub(super) struct Answer {
-    /// The instance name of the responding client.
-    pub(super) instance: String,
-    /// Whether the whole store was searched for locks.
-    pub(super) is_complete: bool,
-    /// Why the data may be stale, such as an unreachable store.
-    pub(super) trouble: Option<String>,
-    /// A limitation of this page, with its reason.
-    pub(super) note: Option<String>,
-    /// Whether locks can be taken from their holders here.
-    pub(super) can_unlock: bool,
-    /// How many locks there are.
-    pub(super) total: usize,
-    /// How many of them match the search, and how many callers wait for those.
-    pub(super) matching: usize,
-    pub(super) waiting: usize,
-    /// The first matching locks.
-    pub(super) locks: Vec<LockRow>,
-    /// The matching failures, newest first.
-    pub(super) failures: Vec<FailureRow>,
-}
+use crate::client::LockClient;
+use crate::observe::recent::{Cause, Failure};
+use crate::protocol::hold::End;
+use crate::survey::{HolderReport, LockReport, LockState, Monitor, Order, WaiterReport};
+use crate::util::instance::instance_of;
 
-/// One holder of one lock.
-#[derive(Clone, Debug, Default)]
-pub(super) struct LockRow {
-    /// The full key, namespace included.
-    pub(super) key: Arc<str>,
-    /// The name of the lock, if this client knows it.
-    pub(super) name: Option<String>,
-    /// The owner string stored under the key.
-    pub(super) owner: Arc<str>,
-    /// The maximum number of holders: zero for unlimited, `None` for an exclusive lock.
-    pub(super) limit: Option<u32>,
-    /// Whether this client holds it.
-    pub(super) is_here: bool,
-    pub(super) age: Age,
-    /// The length of the lease, if known.
-    pub(super) lease: Option<Duration>,
-    /// How long the lease lasts without a renewal; `None` for a lock that never expires.
-    pub(super) left: Option<Duration>,
-    /// The number of waiters.
-    pub(super) waiters: usize,
-}
-
-/// How long a lock has been held.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Age {
-    /// The time since the lock was first seen; it may be older.
-    AtLeast(Duration),
-    Exactly(Duration),
-}
-
-/// The recent failures of one key.
+/// A viewer's filter and sort order.
 #[derive(Debug)]
-pub(super) struct FailureRow {
-    /// A word for the script: `lost` or `timeout`.
-    pub(super) kind: &'static str,
-    pub(super) key: Arc<str>,
-    pub(super) reason: String,
-    /// How often the failure occurred, and how long ago the last time was.
-    pub(super) times: usize,
-    pub(super) ago: Duration,
+pub(super) struct Wanted {
+    /// In lower case. An empty text matches everything.
+    pub(super) text: String,
+    pub(super) order: Order,
 }
 
-impl Default for Age {
-    fn default() -> Self {
-        Self::AtLeast(Duration::ZERO)
+/// Builds the data for one viewer, and keeps the monitor running.
+pub(super) fn answer(monitor: &Monitor, wanted: &Wanted, allows_unlock: bool) -> Value {
+    let client = monitor.client();
+    let mut overview = monitor.overview();
+    let (total, problems) = (overview.locks.len(), overview.problems());
+    overview.filter(&wanted.text);
+    overview.sort(wanted.order);
+    let shown = &overview.locks[..overview.locks.len().min(SHOWN)];
+    monitor.focus(shown.iter().map(|lock| lock.key.as_str()));
+    let can_unlock = allows_unlock && client.can_unlock().is_ok();
+    let no_unlock = (allows_unlock && !can_unlock).then_some("None can be taken away here.");
+    let notes: Vec<_> = overview.notes.iter().map(String::as_str).chain(no_unlock).collect();
+    json!({
+        "instance": client.instance(),
+        "address": client.address(),
+        "complete": overview.is_complete,
+        "trouble": overview.trouble.as_ref().map(|trouble| &trouble.reason),
+        "stale_ms": overview.trouble.as_ref().and_then(|trouble| milliseconds(trouble.stale_for)),
+        "note": notes.join(" "),
+        "unlock": can_unlock,
+        "total": total,
+        "problems": problems,
+        "matching": overview.locks.len(),
+        "waiting": overview.callers().known(),
+        "callers": overview.callers().to_string(),
+        "locks": Value::from_iter(shown.iter().map(lock)),
+        "failures": failures(client, &wanted.text),
+    })
+}
+
+fn lock(lock: &LockReport) -> Value {
+    json!({
+        "key": lock.key,
+        "name": lock.name,
+        "state": lock.state.to_string(),
+        "level": level(lock.state),
+        "explanation": lock.explanation,
+        "limit": lock.holders.first().and_then(|first| first.holder.owner().kind().limit()),
+        "holders": Value::from_iter(lock.holders.iter().take(SHOWN_OF_LOCK).map(holder)),
+        "holder_count": lock.holders.len(),
+        "waiters": Value::from_iter(lock.waiters.iter().take(SHOWN_OF_LOCK).map(waiter)),
+        "waiter_count": lock.waiters.len(),
+        "waiting": lock.callers.known(),
+        "callers": lock.callers.to_string(),
+        "waited_ms": lock.longest_wait().and_then(milliseconds),
+    })
+}
+
+fn holder(report: &HolderReport) -> Value {
+    let owner = report.holder.owner();
+    json!({
+        "owner": owner.as_str(),
+        "instance": owner.instance().unwrap_or(owner.as_str()),
+        "state": report.state.to_string(),
+        "level": level(report.state),
+        "here": report.is_own,
+        "age_ms": report.holder.age().and_then(milliseconds),
+        "lease_ms": milliseconds(report.lease),
+        "left_ms": milliseconds(report.holder.remaining()),
+    })
+}
+
+fn waiter(waiter: &WaiterReport) -> Value {
+    json!({
+        "instance": waiter.instance,
+        "callers": waiter.callers.to_string(),
+        "waited_ms": waiter.waited.and_then(milliseconds),
+        "standby": waiter.stands_by,
+    })
+}
+
+/// The class that gives a state its colour.
+fn level(state: LockState) -> &'static str {
+    match state {
+        _ if state.is_stuck() => "stuck",
+        _ if state.is_problem() => "slow",
+        LockState::Held => "well",
+        _ => "idle",
     }
 }
 
-impl Age {
-    pub(super) fn duration(self) -> Duration {
-        match self {
-            Self::AtLeast(age) | Self::Exactly(age) => age,
+/// The recent losses and timeouts of keys that contain `text`, the newest first.
+fn failures(client: &LockClient, text: &str) -> Value {
+    let failures = client.core().recent.all().into_iter();
+    failures
+        .filter(|(failure, _)| failure.key.to_lowercase().contains(text))
+        .map(|(Failure { key, cause, times, .. }, ago)| {
+            let (kind, reason) = describe(&cause);
+            let ago = milliseconds(ago);
+            json!({ "kind": kind, "key": *key, "reason": reason, "times": times, "ago_ms": ago })
+        })
+        .collect()
+}
+
+fn describe(cause: &Cause) -> (&'static str, String) {
+    match cause {
+        Cause::Lost(End::Expired) => ("lost", "no renewal was confirmed in time".into()),
+        Cause::Lost(End::Limit) => ("lost", "it was held for max_hold".into()),
+        Cause::Lost(End::ShutDown) => ("lost", "the client was shut down".into()),
+        Cause::Lost(End::Taken) => ("lost", "the store says that it is not ours".into()),
+        Cause::TimedOut { waited, holder } => {
+            let holder = holder.as_deref().map(|owner| instance_of(owner).unwrap_or(owner));
+            let holder = holder.map(|holder| format!(", held by {holder}")).unwrap_or_default();
+            ("timeout", format!("waited {waited:.1?}{holder}"))
         }
     }
 }
 
-impl Answer {
-    pub(super) fn to_json(&self) -> String {
-        let mut text = String::with_capacity(512 + 256 * self.locks.len());
-        text.push_str("{\"instance\":");
-        json::string(&mut text, &self.instance);
-        // Writing to a String cannot fail.
-        let _ = write!(
-            text,
-            ",\"complete\":{},\"unlock\":{},\"total\":{},\"matching\":{},\"waiting\":{},\"trouble\":",
-            self.is_complete, self.can_unlock, self.total, self.matching, self.waiting
-        );
-        optional(&mut text, self.trouble.as_deref(), json::string);
-        text.push_str(",\"note\":");
-        optional(&mut text, self.note.as_deref(), json::string);
-        text.push_str(",\"locks\":");
-        list(&mut text, &self.locks, LockRow::write);
-        text.push_str(",\"failures\":");
-        list(&mut text, &self.failures, FailureRow::write);
-        text.push('}');
-        text
-    }
+/// `None` for a time without end.
+pub(super) fn milliseconds(duration: Duration) -> Option<u64> {
+    duration.as_millis().try_into().ok().filter(|_| duration < WITHOUT_END)
 }
 
-impl LockRow {
-    fn write(&self, text: &mut String) {
-        text.push_str("{\"key\":");
-        json::string(text, &self.key);
-        text.push_str(",\"name\":");
-        optional(text, self.name.as_deref(), json::string);
-        text.push_str(",\"owner\":");
-        json::string(text, &self.owner);
-        text.push_str(",\"limit\":");
-        optional(text, self.limit, |text, limit| {
-            let _ = write!(text, "{limit}");
-        });
-        let is_exact = matches!(self.age, Age::Exactly(_));
-        let _ = write!(text, ",\"here\":{},\"exact\":{is_exact},\"age_ms\":", self.is_here);
-        milliseconds(text, self.age.duration());
-        text.push_str(",\"lease_ms\":");
-        optional(text, self.lease, milliseconds);
-        text.push_str(",\"left_ms\":");
-        optional(text, self.left, milliseconds);
-        let _ = write!(text, ",\"waiters\":{}}}", self.waiters);
-    }
-}
+/// The most locks sent to a viewer, who can filter to find the others.
+const SHOWN: usize = 500;
 
-impl FailureRow {
-    fn write(&self, text: &mut String) {
-        let _ = write!(text, "{{\"kind\":\"{}\",\"times\":{},\"key\":", self.kind, self.times);
-        json::string(text, &self.key);
-        text.push_str(",\"reason\":");
-        json::string(text, &self.reason);
-        text.push_str(",\"ago_ms\":");
-        milliseconds(text, self.ago);
-        text.push('}');
-    }
-}
+/// The most holders, and waiters, that are sent of one lock.
+const SHOWN_OF_LOCK: usize = 20;
 
-fn list<T>(text: &mut String, items: &[T], write: impl Fn(&T, &mut String)) {
-    text.push('[');
-    for (index, item) in items.iter().enumerate() {
-        if index > 0 {
-            text.push(',');
-        }
-        write(item, text);
-    }
-    text.push(']');
-}
-
-fn optional<T>(text: &mut String, value: Option<T>, write: impl Fn(&mut String, T)) {
-    match value {
-        Some(value) => write(text, value),
-        None => text.push_str("null"),
-    }
-}
-
-fn milliseconds(text: &mut String, duration: Duration) {
-    let _ = write!(text, "{}", duration.as_millis());
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn whatever_is_in_a_key_stays_text() {
-        let row = LockRow {
-            key: "</script>\"\\\u{1b}\u{202e}".into(),
-            owner: "o".into(),
-            left: Some(Duration::from_secs(2)),
-            ..LockRow::default()
-        };
-        let answer = Answer { locks: vec![row], ..Answer::default() };
-
-        let json = answer.to_json();
-
-        let locks = json.split_once("\"locks\":").unwrap().1;
-        assert_eq!(
-            locks,
-            "[{\"key\":\"</script>\\\"\\\\\\u001b\u{202e}\",\"name\":null,\"owner\":\"o\",\"limit\":null,\
-             \"here\":false,\"exact\":false,\"age_ms\":0,\"lease_ms\":null,\"left_ms\":2000,\"waiters\":0}],\
-             \"failures\":[]}"
-        );
-    }
-}
+/// Longer than any lease.
+const WITHOUT_END: Duration = Duration::from_secs(10 * 365 * 86_400);

@@ -2,14 +2,13 @@
 //!
 #![doc = include_str!("../links.md")]
 #![cfg_attr(any(not(doctest), feature = "axum"), doc = include_str!("../../docs/page.md"))]
+// Rustdoc does not copy the screenshot.
+#![doc = "\n<style>img[src='page.png'] { display: none }</style>"]
 
 mod answer;
 mod forgery;
 mod form;
-mod found;
 mod response;
-mod rows;
-mod search;
 mod service;
 mod unlock;
 

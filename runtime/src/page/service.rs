@@ -2,7 +2,6 @@
 
 use std::convert::Infallible;
 use std::fmt;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use http::header::{ALLOW, HeaderValue};
@@ -10,15 +9,15 @@ use http::{Method, Request, Response, StatusCode};
 use http_body::Body;
 use tower_service::Service;
 
+use super::answer::{Wanted, answer};
 use super::forgery::refuse_foreign;
 use super::form::field;
 use super::response::{PageBody, PageFuture, refuse, respond};
-use super::rows::{Order, Wanted, answer};
-use super::search::Search;
 use super::unlock::unlock;
 use crate::client::LockClient;
+use crate::survey::{Monitor, Order};
 
-/// A page that shows who holds which lock, and who waits.
+/// A page that shows which locks are stuck, who holds them, and who waits.
 ///
 /// **It has no access control.** It shows the keys and holders of all locks, which name customers,
 /// orders and hosts: mount it behind the authorisation of your application, even if it is
@@ -27,7 +26,7 @@ use crate::client::LockClient;
 /// Clones share one scan of the store, which runs while any of them has viewers.
 #[derive(Clone)]
 pub struct LocksPage {
-    search: Arc<Search>,
+    monitor: Monitor,
     allows_unlock: bool,
 }
 
@@ -48,7 +47,7 @@ impl LocksPage {
     /// ```
     #[must_use]
     pub fn behind_authorisation(client: &LockClient) -> Self {
-        Self { search: Search::new(client.clone()), allows_unlock: false }
+        Self { monitor: client.survey("").follow(), allows_unlock: false }
     }
 
     /// Lets anyone who reaches this page force-unlock locks. The former holder's work may then
@@ -86,8 +85,8 @@ impl LocksPage {
                     Some("key") => Order::Key,
                     _ => Order::Oldest,
                 };
-                let answer = answer(&self.search, &Wanted { text, order }, self.allows_unlock);
-                respond("application/json", answer.to_json())
+                let answer = answer(&self.monitor, &Wanted { text, order }, self.allows_unlock);
+                respond("application/json", answer.to_string())
             }
             Some(_) => refuse(StatusCode::NOT_FOUND, "no such file"),
         }
@@ -127,9 +126,9 @@ where
         if let Err(reason) = refuse_foreign(&head) {
             return PageFuture::ready(refuse(StatusCode::FORBIDDEN, reason));
         }
-        let search = Arc::clone(&self.search);
+        let monitor = self.monitor.clone();
         PageFuture::working(async move {
-            match unlock(&search, body).await {
+            match unlock(&monitor, body).await {
                 Ok(done) => respond("application/json", done),
                 Err(refused) => refuse(refused.status, refused.reason),
             }
@@ -140,7 +139,7 @@ where
 impl fmt::Debug for LocksPage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LocksPage")
-            .field("client", &self.search.client)
+            .field("client", self.monitor.client())
             .field("allows_unlock", &self.allows_unlock)
             .finish_non_exhaustive()
     }
@@ -149,4 +148,4 @@ impl fmt::Debug for LocksPage {
 const PAGE: &str = include_str!("assets/page.html");
 const ICON: &str = include_str!("assets/icon.svg");
 const STYLE: &str = include_str!("assets/page.css");
-const SCRIPT: &str = include_str!("assets/page.js");
+const SCRIPT: &str = concat!(include_str!("assets/show.js"), include_str!("assets/page.js"));

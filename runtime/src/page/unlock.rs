@@ -1,44 +1,39 @@
 //! Taking a lock from the holder that a viewer was shown.
 
-use std::fmt::Write;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::Arc;
 
 use bytes::Buf;
 use http::StatusCode;
 use http_body::Body;
+use serde_json::json;
 
+use super::answer::milliseconds;
 use super::form::field;
-use super::search::Search;
+use crate::client::UnlockTarget;
 use crate::error::LockErrorKind;
+use crate::survey::Monitor;
 
 /// Force-unlocks the holder named in `body`: `key=..&owner=..`, both as stored. Returns JSON on
 /// success, or a message for the viewer.
 ///
 /// If the call is dropped, the holder may or may not have lost the lock.
-pub(super) async fn unlock<B: Body>(search: &Arc<Search>, body: B) -> Result<String, Refused> {
+pub(super) async fn unlock<B: Body>(monitor: &Monitor, body: B) -> Result<String, Refused> {
     let body = read(body).await?;
     let (Some(key), Some(owner)) = (field(&body, "key"), field(&body, "owner")) else {
         return Err(refused(StatusCode::BAD_REQUEST, "the request must name a key and an owner"));
     };
-    let unlocked = search.client.free_from(&key, &owner).await.map_err(|error| {
+    let target = UnlockTarget::owner_of(&key, &owner);
+    let unlocked = monitor.client().force_unlock(target).await.map_err(|error| {
         let status = match error.kind() {
             LockErrorKind::Backend => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::CONFLICT,
         };
         Refused { status, reason: error.to_string() }
     })?;
-    search.progress().found.remove(&key, &owner);
-    let mut text = String::new();
-    // Writing to a String cannot fail.
-    let _ = write!(
-        text,
-        "{{\"was_held\":{},\"may_run_ms\":{}}}",
-        unlocked.was_held(),
-        unlocked.may_run_for().as_millis()
-    );
-    Ok(text)
+    monitor.forget_owner(&key, &owner);
+    let may_run_ms = milliseconds(unlocked.may_run_for());
+    Ok(json!({ "was_held": unlocked.was_held(), "may_run_ms": may_run_ms }).to_string())
 }
 
 /// Why an unlock request failed.

@@ -1,91 +1,43 @@
-// Asks for the locks every two seconds and shows them. Keys and names are always shown as text.
-"use strict";
+// Asks for the locks every two seconds and shows them. It is served after `show.js`.
 
 const INTERVAL = 2000;
 // The polling interval while the first scan is incomplete.
 const SHORT_INTERVAL = 500;
+// After this time without an answer, what is shown counts as stale.
+const PATIENCE = 5000;
 
 // A relative address would keep the name and password of `https://name:password@host/`, which fetch refuses.
 const address = (query) => `${location.origin}${location.pathname}?${query}`;
-const element = (id) => document.getElementById(id);
-const rows = new Map();
+// The row group of each lock, by its key, and the item of each failure.
+const groups = new Map();
+const failures = new Map();
 let answer = null;
 let receivedAt = 0;
 let asked = 0;
 let isPaused = false;
-// The row to unlock if the user confirms.
+let isStale = false;
+let isSignedOut = false;
+// The key and holder to unlock if the user confirms.
 let chosen = null;
 
-// Control characters, and those that are invisible or change the direction of the text around them.
-const SIGNS = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{Co}\p{Cn}\p{Cs}]/u;
-
-function showText(node, text) {
-  if (node.shownText === text) return;
-  node.shownText = text;
-  const parts = [];
-  let plain = "";
-  for (const character of text) {
-    if (!SIGNS.test(character)) {
-      plain += character;
-      continue;
-    }
-    const sign = document.createElement("span");
-    sign.className = "sign";
-    sign.textContent = `\\u{${character.codePointAt(0).toString(16)}}`;
-    parts.push(plain, sign);
-    plain = "";
-  }
-  node.replaceChildren(...parts, plain);
-}
-
-function showBox(id, text) {
-  const box = element(id);
-  showText(box, text);
-  box.hidden = text === "";
-}
-
-function duration(milliseconds) {
-  const seconds = Math.max(0, milliseconds) / 1000;
-  if (seconds < 120) return `${Math.floor(seconds)} s`;
-  if (seconds < 7200) return `${Math.floor(seconds / 60)} min`;
-  if (seconds < 172800) return `${Math.floor(seconds / 3600)} h`;
-  return `${Math.floor(seconds / 86400)} days`;
-}
-
-// Shows tenths of a second below ten seconds, so that the countdown is visible.
-function timeLeft(milliseconds) {
-  return milliseconds < 10000 ? `${(milliseconds / 1000).toFixed(1)} s` : duration(milliseconds);
-}
-
-function make(parent, tag, className, text) {
-  const node = document.createElement(tag);
-  if (className) node.className = className;
-  if (text) node.textContent = text;
-  parent.append(node);
-  return node;
-}
-
-// An owner is `<instance>/<id>`, or what another program wrote.
-function instanceOf(owner) {
-  return owner.replace(/\/[0-9a-f]{32}(\+\d+)?$/, "");
-}
-
-function makeRow() {
-  const row = document.createElement("tr");
+function makeRow(group, className) {
+  const row = make(group, "tr", className);
   row.setAttribute("role", "row");
   const cell = (className) => {
     const node = make(row, "td", className);
     node.setAttribute("role", "cell");
     return node;
   };
-  const keyCell = cell("key-cell");
-  const parts = { row, key: make(keyCell, "span", "key") };
-  // Blanks, so that screen readers do not read two words as one.
-  keyCell.append(" ");
-  parts.kind = make(keyCell, "span", "badge");
-  parts.name = make(keyCell, "span", "name");
+  return [row, cell];
+}
+
+// The row of a lock, or of one of several holders.
+function makeHolderRow(group, className) {
+  const [row, cell] = makeRow(group, className);
+  const parts = { row, state: make(cell("state-cell"), "span"), keyCell: cell("key-cell") };
   const holder = cell("holder");
   parts.instance = make(holder, "span", "owner");
+  // Blanks, so that screen readers do not read two words as one.
   holder.append(" ");
   parts.here = make(holder, "span", "badge", "this process");
   parts.age = cell("number age");
@@ -102,174 +54,235 @@ function makeRow() {
   return parts;
 }
 
-function kindOf(lock) {
-  if (lock.limit === null) return "";
-  return lock.limit === 0 ? "shared" : `at most ${lock.limit}`;
+function makeGroup() {
+  const body = document.createElement("tbody");
+  body.setAttribute("role", "rowgroup");
+  const main = makeHolderRow(body, "lock");
+  const group = { body, main, members: new Map(), key: make(main.keyCell, "span", "key") };
+  main.keyCell.append(" ");
+  group.kind = make(main.keyCell, "span", "badge");
+  group.name = make(main.keyCell, "span", "name");
+  group.callers = make(main.waiters, "span", "callers");
+  main.waiters.append(" ");
+  group.waited = make(main.waiters, "span", "waited");
+  const [details, cell] = makeRow(body, "details");
+  cell();
+  const text = cell();
+  text.colSpan = 6;
+  return { ...group, details, explanation: make(text, "p", "explanation"), queue: make(text, "p", "queue") };
 }
 
-function showRow(lock) {
-  const id = JSON.stringify([lock.key, lock.owner]);
-  let parts = rows.get(id);
-  if (!parts) {
-    parts = makeRow();
-    rows.set(id, parts);
-  }
-  parts.lock = lock;
-  const instance = instanceOf(lock.owner);
-  showText(parts.key, lock.key);
-  showText(parts.name, lock.name && lock.name !== lock.key ? lock.name : "");
-  showText(parts.instance, instance);
-  parts.instance.title = lock.owner;
-  parts.kind.textContent = kindOf(lock);
-  parts.kind.hidden = lock.limit === null;
-  parts.here.hidden = !lock.here;
-  parts.waiters.textContent = lock.waiters;
-  parts.row.classList.toggle("contended", lock.waiters > 0);
+function showState(parts, { state, level }) {
+  showText(parts.state, state);
+  parts.state.className = `state ${level}`;
+}
+
+// Shows `holder` in a row. Without one, the row stands for several, and `text` for their names.
+function showHolder(parts, key, holder, text) {
+  Object.assign(parts, { key, holder });
+  showText(parts.instance, holder?.instance ?? text);
+  parts.instance.title = holder?.owner ?? "";
+  parts.here.hidden = !holder?.here;
+  parts.bar.className = holder?.level ?? "";
   parts.action.hidden = !answer.unlock;
-  parts.unlock.setAttribute("aria-label", `Unlock ${lock.key}, held by ${instance}`);
-  return [id, parts];
+  parts.unlock.hidden = !holder;
+  parts.unlock.setAttribute("aria-label", holder ? `Unlock ${key}, held by ${holder.instance}` : "");
 }
 
-function ageOf(lock, since) {
-  if (lock.exact) return duration(lock.age_ms + since);
-  // The exact age is unknown if the lock was already held when first seen.
-  return lock.age_ms < 1000 ? "not known" : `over ${duration(lock.age_ms + since)}`;
+function describeWaiter({ instance, callers, waited_ms, standby }) {
+  const facts = [];
+  if (standby) facts.push("stands by");
+  if (parseInt(callers) > 1) facts.push(`${callers} callers`);
+  if (waited_ms !== null) facts.push(`for ${duration(waited_ms)}`);
+  return facts.length === 0 ? instance : `${instance} (${facts.join(", ")})`;
+}
+
+function showLock(lock) {
+  if (!groups.has(lock.key)) groups.set(lock.key, makeGroup());
+  const group = groups.get(lock.key);
+  const { body, main, members } = group;
+  body.className = lock.level;
+  showState(main, lock);
+  showText(group.key, lock.key);
+  showText(group.name, lock.name && lock.name !== lock.key ? lock.name : "");
+  showText(group.kind, lock.limit ? `at most ${lock.limit}` : "shared");
+  group.kind.hidden = lock.limit === null;
+  showText(group.callers, lock.callers);
+  showText(group.waited, lock.waited_ms === null ? "" : `for ${duration(lock.waited_ms)}`);
+  main.row.classList.toggle("contended", lock.waiting > 0);
+  main.waiters.classList.toggle("unknown", lock.waiting === 0);
+
+  const isAlone = lock.limit === null && lock.holder_count === 1;
+  const cut = lock.holder_count > lock.holders.length ? `, ${lock.holders.length} shown` : "";
+  showHolder(main, lock.key, isAlone ? lock.holders[0] : null, count(lock.holder_count, "holder", "holders") + cut);
+  const memberRows = (isAlone ? [] : lock.holders).map((holder) => {
+    if (!members.has(holder.owner)) members.set(holder.owner, makeHolderRow(body, "member"));
+    const parts = members.get(holder.owner);
+    showState(parts, holder);
+    parts.state.hidden = holder.level === "well";
+    showHolder(parts, lock.key, holder);
+    return parts.row;
+  });
+  arrange(body, [main.row, ...memberRows, group.details], members, (parts) => parts.row);
+
+  const more = lock.waiter_count - lock.waiters.length;
+  const waiters = lock.waiters.map(describeWaiter).join(", ") + (more > 0 ? `, and ${more} more` : "");
+  showText(group.explanation, lock.explanation ?? "");
+  showText(group.queue, waiters && `Waiting: ${waiters}`);
+  group.details.hidden = lock.explanation === null && waiters === "";
+  return body;
+}
+
+function showTimes({ holder, age, left, bar }, since) {
+  bar.hidden = !holder || holder.left_ms === null;
+  age.classList.toggle("unknown", holder?.age_ms === null);
+  left.classList.toggle("ends", !bar.hidden);
+  if (!holder) {
+    [age, left].forEach((node) => showText(node, ""));
+    return;
+  }
+  showText(age, holder.level === "idle" ? "" : holder.age_ms === null ? "unknown" : duration(holder.age_ms + since));
+  const rest = Math.max(0, holder.left_ms - since);
+  showText(left, bar.hidden ? "no end" : timeLeft(rest));
+  bar.max = Math.max(holder.lease_ms, holder.left_ms, 1);
+  bar.value = rest;
 }
 
 // Updates the times that change between two responses.
 function tick() {
-  const since = performance.now() - receivedAt;
-  for (const { lock, row, age, left, bar } of rows.values()) {
-    age.textContent = ageOf(lock, since);
-    bar.hidden = lock.left_ms === null;
-    if (bar.hidden) {
-      left.textContent = "no end";
-      continue;
-    }
-    const rest = Math.max(0, lock.left_ms - since);
-    const lease = Math.max(lock.lease_ms, lock.left_ms, 1);
-    // A lease is renewed when a third of it is over. With less than half left, a renewal is missing.
-    const isLate = rest < lease / 2;
-    left.textContent = rest === 0 ? "none" : `${timeLeft(rest)}${isLate ? ", not renewed" : ""}`;
-    bar.max = lease;
-    bar.value = rest;
-    row.classList.toggle("late", isLate && rest > 0);
-    row.classList.toggle("over", rest === 0);
+  const since = isStale ? 0 : performance.now() - receivedAt;
+  for (const { main, members } of groups.values()) {
+    [main, ...members.values()].forEach((parts) => showTimes(parts, since));
   }
-}
-
-function count(number, one, many) {
-  return number === 1 ? `1 ${one}` : `${number} ${many}`;
 }
 
 function summarize() {
   const isSearch = element("search").value.trim() !== "";
   let text = count(answer.matching, "lock", "locks");
   if (isSearch) text += ` of ${answer.total}`;
-  text += answer.waiting === 0 ? ", nobody waits" : `, ${answer.waiting} waiting`;
+  if (answer.callers === "0") text += ", nobody waits";
+  if (answer.waiting > 0) text += `, ${answer.callers} waiting`;
   if (!answer.complete) text += ", still searching the store";
-  element("summary").textContent = text;
-  const [shown, empty] = [answer.locks.length, element("empty")];
-  empty.hidden = shown > 0;
+  if (answer.locks.length < answer.matching) text += `; the first ${answer.locks.length} are shown`;
+  showText(element("summary"), text);
+  const problems = answer.problems === 0 ? "" : count(answer.problems, "problem", "problems");
+  showBox("problems", problems);
+  element("problems").className = answer.locks[0]?.level ?? "";
+  document.title = problems ? `${problems} - Locks` : "Locks";
+  const empty = element("empty");
+  empty.hidden = answer.locks.length > 0;
   if (!empty.hidden) {
     const missing = isSearch ? "No lock matches" : "No lock is held";
-    empty.textContent = answer.complete ? missing : "Searching the store …";
+    empty.textContent = isStale ? "Not known" : answer.complete ? missing : "Searching the store …";
   }
 }
 
 function render() {
-  const shown = answer.locks.map(showRow);
-  const ids = new Set(shown.map(([id]) => id));
-  for (const [id, parts] of rows) {
-    if (!ids.has(id)) {
-      parts.row.remove();
-      rows.delete(id);
-    }
-  }
-  // Only misplaced rows move, so that a selection in a row stays. A button that moves loses the
-  // focus.
+  // A button that moves loses the focus.
   const focused = document.activeElement;
-  const body = element("locks").tBodies[0];
-  shown.forEach(([, { row }], index) => {
-    if (body.rows[index] !== row) body.insertBefore(row, body.rows[index] ?? null);
-  });
+  arrange(element("locks"), answer.locks.map(showLock), groups, (group) => group.body);
   if (focused !== document.activeElement && focused.isConnected) focused.focus({ preventScroll: true });
-  element("locks").hidden = shown.length === 0;
+  element("locks").hidden = answer.locks.length === 0;
   element("actions").hidden = !answer.unlock;
   tick();
   summarize();
-  renderFailures();
-  showBox("note", answer.note ?? "");
+  arrange(element("failures"), answer.failures.map(showFailure), failures, ({ item }) => item);
+  element("no-failures").hidden = answer.failures.length > 0;
+  showBox("note", answer.note);
   showText(element("instance"), answer.instance);
+  showText(element("address"), answer.address);
 }
 
-function renderFailures() {
-  const items = answer.failures.map((failure) => {
+function showFailure(failure) {
+  const id = JSON.stringify([failure.kind, failure.key]);
+  if (!failures.has(id)) {
     const item = document.createElement("li");
     item.className = failure.kind;
-    const times = failure.times === 1 ? "" : ` ${failure.times} times`;
-    make(item, "strong", "", (failure.kind === "lost" ? "Lost" : "Timed out") + times);
-    showText(make(item, "span", "key"), failure.key);
-    showText(make(item, "p"), `${duration(failure.ago_ms)} ago: ${failure.reason}`);
-    return item;
-  });
-  element("failures").replaceChildren(...items);
-  element("no-failures").hidden = items.length > 0;
+    failures.set(id, { item, what: make(item, "strong"), key: make(item, "span", "key"), why: make(item, "p") });
+  }
+  const { item, what, key, why } = failures.get(id);
+  const times = failure.times === 1 ? "" : ` ${failure.times} times`;
+  showText(what, (failure.kind === "lost" ? "Lost" : "Timed out") + times);
+  showText(key, failure.key);
+  showText(why, `${duration(failure.ago_ms)} ago: ${failure.reason}`);
+  return item;
 }
 
-function trouble(text) {
-  showBox("trouble", text);
-  element("locks").classList.toggle("stale", text !== "");
+// The time of day at which what is shown was true. It stays the same throughout one outage, so that
+// screen readers announce that once.
+let freshAt = null;
+
+// Marks what is shown as stale for `reason`, or as fresh if there is none.
+function showTrouble(reason) {
+  isStale = reason !== null;
+  const since = freshAt === null ? "Not loaded" : `Not refreshed since ${freshAt.toLocaleTimeString()}`;
+  showBox("trouble", isStale ? `${since}: ${reason}` : "");
+  element("locks").classList.toggle("stale", isStale);
 }
 
 async function load() {
+  if (isSignedOut) return false;
   const number = ++asked;
   const query = new URLSearchParams({
     file: "locks.json",
     sort: element("sort").value,
     search: element("search").value,
   });
+  const late = setTimeout(() => number === asked && showTrouble("the service does not answer."), PATIENCE);
   try {
-    const response = await fetch(address(query), { cache: "no-store", signal: AbortSignal.timeout(15000) });
-    if (response.redirected || response.status === 401 || response.status === 403) {
-      trouble("You are signed out, or may not see this page any more. Load it again.");
+    const options = { cache: "no-store", redirect: "manual", signal: AbortSignal.timeout(3 * PATIENCE) };
+    const response = await fetch(address(query), options);
+    if (response.type === "opaqueredirect" || response.status === 401 || response.status === 403) {
+      // More requests could lock the account, or ask for the password again and again.
+      isSignedOut = true;
+      asked += 1;
+      showTrouble("you are signed out, or may not see this page any more. Load it again.");
       return false;
     }
     if (!response.ok) throw new Error(`status ${response.status}`);
     const latest = await response.json();
     // Ignore this response if a newer request has been sent.
     if (number !== asked) return false;
+    const wasStale = answer?.trouble != null;
     answer = latest;
     receivedAt = performance.now();
-    trouble(answer.trouble === null ? "" : `What is shown may be old: ${answer.trouble}`);
+    if (answer.trouble === null || !wasStale) freshAt = new Date(Date.now() - (answer.stale_ms ?? 0));
+    showTrouble(answer.trouble);
     render();
     return true;
   } catch (error) {
-    if (number === asked) trouble(`No answer from the service (${error.message}). What is shown is old.`);
+    if (number === asked) showTrouble(`no answer from the service (${error.message}).`);
     return false;
+  } finally {
+    clearTimeout(late);
   }
 }
 
 async function follow() {
   if (!isPaused && !document.hidden) await load();
-  setTimeout(follow, answer && !answer.complete ? SHORT_INTERVAL : INTERVAL);
+  const isSearching = answer && !answer.complete && !isStale;
+  if (!isSignedOut) setTimeout(follow, isSearching ? SHORT_INTERVAL : INTERVAL);
 }
 
 async function search() {
+  // Selected text would keep the rows in their old order.
+  if (hasSelection(element("locks"))) getSelection().removeAllRanges();
   if (await load()) element("result").textContent = element("summary").textContent;
 }
 
-function ask(parts) {
-  chosen = parts;
-  showText(element("unlock-key"), parts.lock.key);
-  showText(element("unlock-owner"), instanceOf(parts.lock.owner));
+function ask({ row, key, holder }) {
+  // The row may show the next holder by the time the user confirms.
+  chosen = { row, key, holder };
+  showText(element("unlock-key"), key);
+  showText(element("unlock-owner"), holder.instance);
+  element("unlock-foreign").hidden = holder.state !== "foreign";
   showBox("unlock-trouble", "");
   element("confirm").disabled = false;
   element("unlock").showModal();
 }
 
 async function unlock() {
-  const { key, owner } = chosen.lock;
+  const { key, holder: { owner, instance } } = chosen;
   element("confirm").disabled = true;
   try {
     const response = await fetch(address("unlock"), {
@@ -280,9 +293,8 @@ async function unlock() {
     });
     if (!response.ok) throw new Error((await response.text()) || `status ${response.status}`);
     const done = await response.json();
-    const name = instanceOf(owner);
     const rest = done.may_run_ms > 0 ? `, whose work may go on for up to ${timeLeft(done.may_run_ms)}` : "";
-    showBox("done", done.was_held ? `${key} was taken from ${name}${rest}.` : `${name} did not hold ${key} any more.`);
+    showBox("done", done.was_held ? `${key} was taken from ${instance}${rest}.` : `${instance} did not hold ${key} any more.`);
     element("unlock").close();
     load();
   } catch (error) {
@@ -313,5 +325,5 @@ document.addEventListener("visibilitychange", () => {
   if (!document.hidden && !isPaused) load();
 });
 const step = matchMedia("(prefers-reduced-motion: reduce)").matches ? 1000 : 200;
-setInterval(() => isPaused || tick(), step);
+setInterval(() => isPaused || isStale || tick(), step);
 follow();
