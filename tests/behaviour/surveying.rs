@@ -113,6 +113,60 @@ async fn holder_is_not_called_silent_because_the_memory_of_redis_is_full() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn holder_with_a_long_lease_answers_again_after_an_outage_without_waiting_for_a_renewal() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.address());
+    let holder = connected(&proxy.url(), "holder").await;
+    // A renewal that fails is tried again after half an hour.
+    let _guard = holder.on("long").lease(50 * HALF_AN_HOUR).acquire().await.unwrap();
+    proxy.refuse();
+    proxy.cut();
+    let has_failed = async || holder.stats().locks.iter().any(|lock| lock.failed_renewals > 0);
+    eventually("a renewal fails", LONG, has_failed).await;
+
+    proxy.heal();
+
+    let viewer = connected(&server.url(), "viewer").await;
+    let is_well = async || {
+        let lock = diagnose(&viewer, "long").await;
+        lock.state == LockState::Held && lock.age().is_some()
+    };
+    eventually("it answers", LONG, is_well).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn standing_by_for_the_leader_is_no_long_wait() {
+    let store = MemoryStore::new();
+    let client = || LockClient::builder().memory_store(store.clone()).build().unwrap();
+    let (_leading, standby) = (client().on("leader").acquire().await.unwrap(), client());
+    let election = standby.leader(literal("leader")).run(|_| std::future::pending::<()>());
+
+    let lock = tokio::select! {
+        ended = election => panic!("{ended:?}"),
+        lock = async { sleep(LONG).await; diagnose(&standby, "leader").await } => lock,
+    };
+
+    assert!(lock.state == LockState::Held && lock.waiters[0].stands_by, "{lock:?}");
+}
+
+#[tokio::test]
+async fn read_only_client_looks_and_changes_nothing() {
+    let store = MemoryStore::new();
+    let builder = || LockClient::builder().memory_store(store.clone());
+    let (holder, viewer) = (builder().build().unwrap(), builder().read_only().build().unwrap());
+    let detached = holder.on("a").acquire().await.unwrap().detach(LONG).await.unwrap();
+
+    for error in [
+        viewer.on("b").acquire().await.unwrap_err(),
+        viewer.attach(&detached).await.unwrap_err(),
+        viewer.force_unlock(literal("a")).await.unwrap_err(),
+    ] {
+        assert!(error.to_string().contains("read_only()"), "{error}");
+    }
+    assert_eq!(diagnose(&viewer, "a").await.state, LockState::Detached);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn times_stand_still_while_the_store_is_away() {
     let server = RedisServer::start();
     let _guard = connected(&server.url(), "holder").await.on("a").acquire().await.unwrap();

@@ -53,7 +53,7 @@ impl DriverChannel {
         let answers = admin.is_some_and(|it| it.roll_call().is_some_and(|it| it.hears_calls()));
         let mut state = core.edit();
         state.waiters.set_announced(announced);
-        state.watches_holds |= answers;
+        state.answers_roll_calls = answers;
         core.instance.set_answers_roll_calls(answers);
         Ok(channel)
     }
@@ -63,7 +63,7 @@ impl Core {
     /// Has the driver open its channel, if renewals need one. Returns once that has succeeded or
     /// failed.
     pub(crate) async fn connect_for_renewals(&self) {
-        if !self.renews_on_own_thread() {
+        if !self.renews_on_own_thread() || self.may_write().is_err() {
             return;
         }
         self.edit().want_connection(self.now());

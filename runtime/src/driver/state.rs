@@ -30,9 +30,10 @@ pub(crate) struct State {
     pub(super) sleeps_until: Timestamp,
     /// Where drivers run.
     pub(super) drivers: Vec<DriverLocation>,
-    /// Whether every hold needs the driver's channel: the store reports lost holds on it, or the
-    /// owners promise to answer roll calls.
-    pub(super) watches_holds: bool,
+    /// Whether the store reports lost holds on the driver's channel.
+    watches_holds: bool,
+    /// Whether owners have promised that this client answers roll calls.
+    pub(super) answers_roll_calls: bool,
 }
 
 /// Where a driver runs.
@@ -70,6 +71,7 @@ impl State {
         Self {
             waiters,
             watches_holds,
+            answers_roll_calls: false,
             watchdog: Watchdog::new(),
             releases: Releases::new(),
             roll_calls: RollCalls::default(),
@@ -148,11 +150,33 @@ impl State {
         }
     }
 
+    /// When to connect again for the sake of roll calls. With a long lease the next renewal may be
+    /// minutes away, and until then viewers would take this client for dead.
+    pub(super) fn listen_at(&self) -> Timestamp {
+        match self.connection {
+            DriverConnection::Unknown { retry_from }
+                if self.answers_roll_calls && self.watchdog.next_due() != Timestamp::NEVER =>
+            {
+                retry_from.max(self.roll_calls.listen_at)
+            }
+            _ => Timestamp::NEVER,
+        }
+    }
+
+    /// Has the driver connect if [`listen_at`](Self::listen_at) has come.
+    pub(super) fn keep_listening(&mut self, now: Timestamp) {
+        if self.listen_at() <= now {
+            self.roll_calls.listen_at = now + RETRY_AFTER;
+            self.want_connection(now);
+        }
+    }
+
     pub(super) fn next_due(&self) -> Timestamp {
         if self.connection == DriverConnection::Wanted || !self.roll_calls.is_empty() {
             return Timestamp::ZERO;
         }
-        self.waiters.next_due().min(self.watchdog.next_due()).min(self.releases.next_due())
+        let due = self.waiters.next_due().min(self.watchdog.next_due());
+        due.min(self.releases.next_due()).min(self.listen_at())
     }
 }
 

@@ -76,6 +76,7 @@ impl Core {
                 asked => turn.commands.push(asked),
             }
         }
+        state.keep_listening(now);
         turn.connect = state.connection == DriverConnection::Wanted;
         if turn.connect {
             state.connection = DriverConnection::Opening;

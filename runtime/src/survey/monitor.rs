@@ -39,6 +39,8 @@ struct Progress {
     /// Why the store refuses to list its locks, and to call the roll.
     cannot_list: Option<String>,
     cannot_call: Option<String>,
+    /// Whether the store took the last roll call.
+    can_call: bool,
     /// The errors of the search and of the looks, each until that succeeds again.
     search_error: Option<String>,
     look_error: Option<String>,
@@ -156,7 +158,6 @@ impl Shared {
         let mut progress = self.progress();
         progress.cannot_call = None;
         let Some(reports) = reports else {
-            progress.known.forget_answers();
             return Ok(0);
         };
         let clients = reports.clients.len();
@@ -251,8 +252,7 @@ impl Running {
                         (progress.is_complete, progress.is_cut) = (true, is_cut);
                         (pages, is_cut) = (None, false);
                     }
-                    // Roll calls and looks may still work. If they do not, they report it.
-                    Err(error) if !error.is_retryable() => {
+                    Err(error) if !error.is_retryable() && progress.can_call => {
                         let note = format!("Only the locks that clients name are shown: {error}.");
                         progress.cannot_list = Some(note);
                     }
@@ -289,11 +289,13 @@ impl Running {
             {
                 let mut progress = shared.progress();
                 progress.look_error = looked.err().map(|error| error.to_string());
+                progress.can_call |= call.is_some();
                 if let Err(error) = called {
-                    progress.known.forget_answers();
                     if error.is_retryable() {
                         progress.look_error = Some(error.to_string());
                     } else {
+                        progress.known.forget_answers();
+                        progress.can_call = false;
                         progress.cannot_call = Some(without_roll_call(&error));
                     }
                 }

@@ -104,7 +104,8 @@ impl Sighting {
             LockState::Foreign
         } else if self.is_silent() {
             LockState::Silent
-        } else if told.map_or_else(|| self.is_overdue(), |hold| hold.is_failing) {
+        } else if told.map_or_else(|| self.is_overdue(), |hold| hold.is_failing && self.is_urgent())
+        {
             LockState::NotRenewed
         } else if told.is_some_and(|hold| hold.is_long) {
             LockState::LongHold
@@ -122,6 +123,11 @@ impl Sighting {
     fn is_overdue(&self) -> bool {
         let renewals_show = self.was_renewed || !self.has(Mark::MinHold);
         renewals_show && self.peak.saturating_sub(self.remaining) > (self.peak / 2).max(LEAST_DELAY)
+    }
+
+    /// Whether a failed renewal matters. With a long lease the next try may be minutes away.
+    fn is_urgent(&self) -> bool {
+        self.remaining < Duration::from_secs(60) || self.is_overdue()
     }
 
     pub(super) fn report(&self, key: &Arc<str>, own: ClientId, now: Timestamp) -> HolderReport {

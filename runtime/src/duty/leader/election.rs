@@ -62,6 +62,7 @@ impl Election {
     /// reads go on beside it. When they raise doubts, short waits take over: their errors say whether
     /// the store grants locks, and if not, why.
     async fn win(&self) -> Result<LockGuard, LockError> {
+        let _standby = self.locks.core().stand_by(self.locks.stored_text(self.key.clone())?);
         let acquire = |wait| self.request.clone().wait(wait).acquire();
         let mut is_in_doubt = false;
         loop {

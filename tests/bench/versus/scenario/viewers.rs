@@ -1,12 +1,13 @@
 //! Measures free locks while four viewers (say, one page and three `distlock watch`) list the locks
 //! of a server with a million other keys.
 
-use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
+use distlock::survey::LockReport;
 use distlock::{LockClient, LockKey};
 use futures_util::future::join_all;
 use rustix::process::{Pid, Signal, kill_process};
+use tokio::time::sleep;
 
 use super::runtime;
 use crate::bench::Bench;
@@ -85,17 +86,23 @@ pub(super) fn work(job: &Job) {
     });
 }
 
-/// Lists locks until it has seen all held locks, then continues the scan in the background.
+/// Follows the locks until it has seen all held locks, and then goes on in the background.
 async fn view(client: LockClient) {
-    let (mut pages, mut seen) = (client.locks("").paced(), HashSet::new());
-    while seen.len() < HELD {
-        let page = pages.next().await.expect("the server runs").expect("a search finds all");
-        let keys = page.iter().map(|holder| holder.key().to_owned());
-        seen.extend(keys.filter(|key| key.starts_with("held:")));
+    let monitor = client.survey("").follow();
+    let is_held = |lock: &&LockReport| lock.key.starts_with("held:");
+    while monitor.overview().locks.iter().filter(is_held).count() < HELD {
+        sleep(REFRESH).await;
     }
-    tokio::spawn(async move { while let Ok(Some(_)) = pages.next().await {} });
+    tokio::spawn(async move {
+        loop {
+            sleep(REFRESH).await;
+            drop(monitor.overview());
+        }
+    });
 }
 
+/// As in `distlock watch`.
+const REFRESH: Duration = Duration::from_millis(500);
 const HELD: usize = 10;
 const VIEWERS: usize = 4;
 const TURNS: usize = 8;
