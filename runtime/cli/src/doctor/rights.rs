@@ -37,11 +37,13 @@ const RIGHTS: &[(&str, &str)] = &[
     ("+script|load", "SCRIPT LOAD return(1)"),
     ("+publish", "PUBLISH K x"),
     ("+subscribe", "SUBSCRIBE K"),
-    ("+info", "INFO server"),
 ];
 
-/// Needed to list locks, but not to take them.
-const TO_LIST: (&str, &str) = ("+scan", "SCAN 0 COUNT 1");
+/// Rights that locks do without, a command that shows whether each is there, and what needs it.
+const OPTIONAL: [(&str, &str, &str); 2] = [
+    ("+info", "INFO server", "version, eviction and replicas are not checked without +info"),
+    ("+scan", "SCAN 0 COUNT 1", "\"ls\" and \"watch\" need +scan as well"),
+];
 
 pub(super) async fn check(
     server: &Server,
@@ -70,11 +72,12 @@ pub(super) async fn check(
         return Finding::wrong("rights", format!("missing: {missing}"))
             .mend(format!("redis-cli ACL SETUSER {user} {words}"));
     }
-    if refusal(&attempt(connection, TO_LIST.1, &key).await, TO_LIST.0).is_some() {
-        return Finding::note(
-            "rights",
-            "all that locks need; \"ls\" and \"watch\" need +scan as well",
-        );
+    let mut notes = Vec::new();
+    for (right, command, note) in OPTIONAL {
+        notes.extend(refusal(&attempt(connection, command, &key).await, right).map(|_| note));
+    }
+    if !notes.is_empty() {
+        return Finding::note("rights", format!("all that locks need; {}", notes.join("; ")));
     }
     Finding::right("rights", "all that are needed")
 }
@@ -147,6 +150,7 @@ mod tests {
         let line = page.lines().find(|line| line.starts_with("ACL SETUSER app ")).unwrap();
         let mut documented: Vec<_> = line.split(' ').filter(|word| word.starts_with('+')).collect();
         let mut tried: Vec<_> = RIGHTS.iter().map(|(right, _)| *right).collect();
+        tried.push("+info");
         documented.sort_unstable();
         tried.sort_unstable();
         assert_eq!(tried, documented);

@@ -74,6 +74,14 @@ fn missing_rights_are_named_and_mended() {
 }
 
 #[test]
+fn right_to_info_is_optional() {
+    let place = Place::alone();
+    place.server.run::<()>(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "&*", "+@all", "-info"]);
+    let (said, is_well) = examine(&place, &format!("redis://app:pw@{}/", place.server.address()));
+    assert!(is_well && said.contains("note   rights") && said.contains("+info"), "{said}");
+}
+
+#[test]
 fn lock_that_is_granted_twice_is_wrong() {
     let (said, _) = examine(&Place::shared(), "memory:");
     assert!(said.contains("WRONG  locks") && said.contains("two clients"), "{said}");
