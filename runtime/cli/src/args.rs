@@ -103,21 +103,40 @@ pub(crate) struct RunArguments {
     pub(crate) command: Vec<OsString>,
 }
 
-/// List the locks that are held
+/// List the locks that are held, problems first
 ///
-/// On Redis this scans all keys of the server, which needs the right +scan.
+/// On Redis this scans all keys of the server, which needs the right +scan. A "?" stands for what
+/// neither the store nor the holder has told.
 #[derive(Args, Debug)]
 pub(crate) struct ListArguments {
-    /// Only keys that begin with PREFIX
+    /// Only keys that begin with PREFIX, or match it as a pattern, such as 'stock:*:eu'
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
 
     /// Print one line of JSON for each holder
     #[arg(long)]
     pub(crate) json: bool,
+
+    #[command(flatten)]
+    pub(crate) observe: ObserveArguments,
 }
 
-/// Show who holds a lock, and who waits for it
+#[derive(Args, Debug)]
+pub(crate) struct ObserveArguments {
+    /// Look again after TIME, to see which holders do not renew
+    ///
+    /// It takes a little more than half of the lease. Redis shows a dead holder without this.
+    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    observe: Option<Duration>,
+}
+
+impl ObserveArguments {
+    pub(crate) fn time(&self) -> Duration {
+        self.observe.unwrap_or_default()
+    }
+}
+
+/// Show the state of a lock, who holds it, and who waits for it
 #[derive(Args, Debug)]
 pub(crate) struct InspectArguments {
     /// The key of the lock, exactly as it is stored
@@ -126,14 +145,18 @@ pub(crate) struct InspectArguments {
     /// Print a JSON object
     #[arg(long)]
     pub(crate) json: bool,
+
+    #[command(flatten)]
+    pub(crate) observe: ObserveArguments,
 }
 
 /// Watch locks at the terminal: who holds them, who waits, what looks wrong
 ///
-/// The arrow keys select a lock, x ends its hold after a confirmation, q quits.
+/// Problems come first. The arrow keys select a holder, x ends its hold after a confirmation, s
+/// changes the order, / filters, q quits.
 #[derive(Args, Debug)]
 pub(crate) struct WatchArguments {
-    /// Only keys that begin with PREFIX
+    /// Only keys that begin with PREFIX, or match it as a pattern, such as 'stock:*:eu'
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
 }
@@ -142,6 +165,8 @@ pub(crate) struct WatchArguments {
 ///
 /// Only the holders that are shown lose the lock. They are notified first, and have half a second
 /// to stop. A holder that does not listen keeps working alongside the next holder.
+///
+/// A key that another program wrote with an expiry is deleted, too, with a warning.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
 Exit codes:

@@ -3,25 +3,58 @@
 use std::io::{self, Write, stdout};
 use std::time::Duration;
 
-use distlock::{LockHolder, LockKind, LockOwner, LockStatus};
+use distlock::survey::{Count, HolderReport, LockReport, WaiterReport};
+use distlock::{LockKind, LockOwner};
 use serde_json::{Value, json};
 
-/// One holder of one lock.
-pub(crate) fn holder(holder: &LockHolder) -> Value {
-    let mut value = owner(holder.owner());
-    value["key"] = holder.key().into();
-    value["remaining_ms"] = milliseconds(holder.remaining());
-    value
+/// Each holder of a lock, with the facts of the lock as a whole.
+pub(crate) fn listed(lock: &LockReport) -> impl Iterator<Item = Value> {
+    lock.holders.iter().map(move |report| {
+        let mut value = with_facts_of(lock, holder(report));
+        value["lock_state"] = lock.state.to_string().into();
+        value
+    })
 }
 
 /// A lock with its holders and waiters.
-pub(crate) fn status(status: &LockStatus) -> Value {
-    json!({
-        "key": status.key(),
-        "holders": status.holders().iter().map(holder).collect::<Vec<_>>(),
-        "waiting": status.waiting().iter().map(owner).collect::<Vec<_>>(),
-        "waiting_total": status.waiting_total(),
-    })
+pub(crate) fn status(lock: &LockReport) -> Value {
+    let status = json!({
+        "key": lock.key,
+        "state": lock.state.to_string(),
+        "holders": Value::from_iter(lock.holders.iter().map(holder)),
+        "waiting": Value::from_iter(lock.queue.iter().map(owner)),
+        "waiting_total": lock.queue_length,
+        "waiters": Value::from_iter(lock.waiters.iter().map(waiter)),
+    });
+    with_facts_of(lock, status)
+}
+
+fn with_facts_of(lock: &LockReport, mut value: Value) -> Value {
+    value["name"] = lock.name.clone().into();
+    value["problem"] = lock.state.is_problem().into();
+    with_callers(lock.callers, lock.longest_wait(), value)
+}
+
+fn with_callers(callers: Count, waited: Option<Duration>, mut value: Value) -> Value {
+    value["callers"] = callers.known().into();
+    value["callers_exact"] = matches!(callers, Count::Exactly(_)).into();
+    value["waited_ms"] = milliseconds(waited);
+    value
+}
+
+fn holder(report: &HolderReport) -> Value {
+    let holder = &report.holder;
+    let mut value = owner(holder.owner());
+    value["key"] = holder.key().into();
+    value["state"] = report.state.to_string().into();
+    value["age_ms"] = milliseconds(holder.age());
+    value["remaining_ms"] = milliseconds(Some(holder.remaining()));
+    value
+}
+
+fn waiter(report: &WaiterReport) -> Value {
+    let waiter = json!({ "instance": report.instance, "stands_by": report.stands_by });
+    with_callers(report.callers, report.waited, waiter)
 }
 
 fn owner(owner: &LockOwner) -> Value {
@@ -40,9 +73,9 @@ fn owner(owner: &LockOwner) -> Value {
     })
 }
 
-/// Converts to milliseconds, or to `null` for a hold that never expires.
-fn milliseconds(duration: Duration) -> Value {
-    u64::try_from(duration.as_millis()).map_or(Value::Null, Into::into)
+/// Converts to milliseconds, or to `null` for a time that is unknown or has no end.
+fn milliseconds(duration: Option<Duration>) -> Value {
+    duration.and_then(|duration| u64::try_from(duration.as_millis()).ok()).into()
 }
 
 /// Writes one line.

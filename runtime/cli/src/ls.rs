@@ -1,43 +1,52 @@
-//! `distlock ls`: which locks are held.
+//! `distlock ls`: which locks are held, and which of them have a problem.
 
-use distlock::{LockClient, LockHolder};
+use std::io::{self, IsTerminal, Write, stderr, stdout};
+
+use distlock::LockClient;
+use distlock::survey::LockReport;
 
 use crate::args::ListArguments;
-use crate::json;
-use crate::say::written;
-use crate::table::Table;
-use crate::text::{kind, remaining, visible, who};
+use crate::pattern::Pattern;
+use crate::say::{say, written};
+use crate::text::visible;
+use crate::{json, table};
 
 pub(crate) async fn list(locks: &LockClient, arguments: &ListArguments) -> Result<u8, String> {
-    let holders = all(locks, &arguments.prefix).await?;
+    let pattern = Pattern(&arguments.prefix);
+    let survey = locks.survey(pattern.prefix()).observe(arguments.observe.time());
+    let mut overview = survey.once().await.map_err(|error| error.to_string())?;
+    overview.locks.retain(|lock| pattern.matches(&lock.key));
     if arguments.json {
-        for holder in &holders {
-            written(json::print(&json::holder(holder)))?;
-        }
+        overview.locks.sort_by(|one, other| one.key.cmp(&other.key));
+        written(overview.locks.iter().flat_map(json::listed).try_for_each(|it| json::print(&it)))?;
         return Ok(0);
     }
-    if holders.is_empty() {
-        return Ok(0);
+    if !overview.locks.is_empty() {
+        written(print(&overview.locks))?;
+    } else if stderr().is_terminal() {
+        say(format_args!("no such lock is held in {}", locks.address()));
     }
-    let mut table = Table::new(["KEY", "HELD BY", "HOW", "LEASE"]);
-    for holder in &holders {
-        let owner = holder.owner();
-        table.push([visible(holder.key()), who(owner), kind(owner), remaining(holder.remaining())]);
+    // Apart from the table, which people pass on to other programs.
+    let problems = overview.locks.iter().filter(|lock| lock.state.is_problem());
+    for lock in problems.take(EXPLAINED) {
+        let explanation = lock.explanation.as_deref().unwrap_or_default();
+        say(visible(&format!("{}: {explanation}", lock.key)));
     }
-    written(table.print())?;
+    overview.notes.iter().for_each(say);
     Ok(0)
 }
 
-/// Lists the holders of all locks under `prefix`, sorted by key and without duplicates.
-pub(crate) async fn all(locks: &LockClient, prefix: &str) -> Result<Vec<LockHolder>, String> {
-    let mut holders = Vec::new();
-    let mut pages = locks.locks(prefix);
-    while let Some(page) = pages.next().await.map_err(|error| error.to_string())? {
-        holders.extend(page);
-    }
-    let name = |holder: &LockHolder| (holder.key().to_owned(), holder.owner().as_str().to_owned());
-    holders.sort_by_cached_key(name);
-    // A lock may be on two pages.
-    holders.dedup_by_key(|holder| name(holder));
-    Ok(holders)
+/// Lines are cut and coloured only on a terminal.
+fn print(locks: &[LockReport]) -> io::Result<()> {
+    let (rows, mut out) = (table::rows(locks), stdout().lock());
+    let is_terminal = out.is_terminal();
+    let lines = table::lines(&rows, if is_terminal { table::width() } else { usize::MAX });
+    writeln!(out, "{}", lines[0])?;
+    rows.iter().zip(&lines[1..]).try_for_each(|(row, line)| {
+        let line = if is_terminal { table::paint(line, row.state()) } else { line.clone() };
+        writeln!(out, "{line}")
+    })
 }
+
+/// How many problems get a sentence below the table.
+const EXPLAINED: usize = 10;

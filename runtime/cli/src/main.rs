@@ -17,6 +17,7 @@ mod generate;
 mod inspect;
 mod json;
 mod ls;
+mod pattern;
 mod run;
 mod say;
 mod store;
@@ -36,11 +37,13 @@ fn main() -> ExitCode {
     let store = &arguments.store;
     let code = match &arguments.command {
         Command::Run(options) => run::run(store, options),
-        Command::Ls(options) => look(store, async |locks| ls::list(locks, options).await),
+        Command::Ls(options) => read(store, async |locks| ls::list(locks, options).await),
         Command::Inspect(options) => {
-            look(store, async |locks| inspect::inspect(locks, options).await)
+            read(store, async |locks| inspect::inspect(locks, options).await)
         }
-        Command::Watch(options) => look(store, async |locks| watch::watch(locks, options).await),
+        Command::Watch(options) => {
+            read(store, async |locks| watch::watch(locks, store, options).await)
+        }
         Command::Unlock(options) => look(store, async |locks| unlock::unlock(locks, options).await),
         Command::Doctor(options) => finish(doctor::examine(store, options)),
         Command::Migrate => look(store, async |locks| {
@@ -62,6 +65,14 @@ fn look(store: &StoreArguments, action: impl AsyncFnOnce(&LockClient) -> Result<
     finish(async {
         let locks = store::builder(store)?.connect().await.map_err(|error| error.to_string())?;
         action(&locks).await
+    })
+}
+
+/// Like [`look`], for a user who may have no right to write.
+fn read(store: &StoreArguments, action: impl AsyncFnOnce(&LockClient) -> Result<u8, String>) -> u8 {
+    finish(async {
+        let locks = store::builder(store)?.read_only().connect().await;
+        action(&locks.map_err(|error| error.to_string())?).await
     })
 }
 

@@ -56,13 +56,13 @@ pub(crate) fn pad(text: &str, columns: usize) -> String {
     format!("{text}{}", " ".repeat(columns.saturating_sub(text.width())))
 }
 
-/// The owner's instance name, or the raw value if another program wrote it.
+/// The owner's instance name, or the start of the raw value if another program wrote it.
 pub(crate) fn who(owner: &LockOwner) -> String {
-    visible(owner.instance().unwrap_or(owner.as_str()))
+    owner.instance().map_or_else(|| cut(&visible(owner.as_str()), 72), visible)
 }
 
-pub(crate) fn kind(owner: &LockOwner) -> String {
-    match owner.kind() {
+pub(crate) fn kind(kind: LockKind) -> String {
+    match kind {
         LockKind::Exclusive => "alone".to_owned(),
         LockKind::Limited(limit) => format!("one of {limit}"),
         _ => "shared".to_owned(),

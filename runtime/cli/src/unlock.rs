@@ -1,7 +1,9 @@
 //! `distlock unlock`: lets an operator take a lock from its holder by force.
 
 use std::io::{IsTerminal, Write, stderr, stdin};
+use std::time::Duration;
 
+use distlock::survey::LockState;
 use distlock::{ForcedUnlock, LockClient, LockHolder, LockKey};
 
 use crate::args::UnlockArguments;
@@ -10,31 +12,44 @@ use crate::text::{time, visible, who};
 use crate::{exit, inspect};
 
 pub(crate) async fn unlock(locks: &LockClient, arguments: &UnlockArguments) -> Result<u8, String> {
-    let status = locks.inspect(LockKey::verbatim(arguments.key.clone())).await;
+    let status = locks.diagnose(LockKey::verbatim(arguments.key.clone()), Duration::ZERO).await;
     let status = status.map_err(|error| error.to_string())?;
     inspect::print(&status, &mut stderr().lock()).map_err(|error| error.to_string())?;
+    inspect::hint_at_pattern(&status);
+    let is_foreign = status.holders.iter().any(|report| report.state == LockState::Foreign);
     let is_meant = |holder: &&LockHolder| {
         arguments.owner.as_ref().is_none_or(|owner| {
             let holder = holder.owner();
             owner == holder.as_str() || Some(owner.as_str()) == holder.instance()
         })
     };
-    let holders: Vec<_> = status.holders().iter().filter(is_meant).collect();
-    if holders.is_empty() && !status.holders().is_empty() {
+    let holders: Vec<_> = status.holders.iter().map(|it| &it.holder).filter(is_meant).collect();
+    if holders.is_empty() && !status.holders.is_empty() {
         say("nobody of that name holds it: nothing was changed");
         return Ok(exit::NOT_DONE);
     }
     if holders.is_empty() {
         return Ok(0);
     }
-    if !arguments.yes && !confirm(&holders)? {
+    let key = visible(&status.key);
+    let question = if is_foreign {
+        format!("{key} is no lock of distlock. Delete the key and its value?")
+    } else {
+        let names = holders.iter().map(|holder| who(holder.owner())).collect::<Vec<_>>().join(", ");
+        format!("Take {key} from {names}? Its work may go on beside that of the next one.")
+    };
+    if !arguments.yes && !confirm(&question)? {
         say("nothing was changed");
         return Ok(exit::NOT_DONE);
     }
     let mut code = 0;
     for holder in holders {
         let unlocked = locks.force_unlock(holder).await.map_err(|error| error.to_string())?;
-        say(describe(holder, unlocked));
+        if is_foreign && unlocked.was_held() {
+            say(format_args!("deleted {key}, which was no lock of distlock"));
+        } else {
+            say(describe(holder, unlocked));
+        }
         if !unlocked.was_held() {
             code = exit::NOT_DONE;
         }
@@ -55,17 +70,11 @@ pub(crate) fn describe(holder: &LockHolder, unlocked: ForcedUnlock) -> String {
     }
 }
 
-fn confirm(holders: &[&LockHolder]) -> Result<bool, String> {
+fn confirm(question: &str) -> Result<bool, String> {
     if !stdin().is_terminal() {
         return Err("nobody is there to confirm it: say --yes".to_owned());
     }
-    let names: Vec<_> = holders.iter().map(|holder| who(holder.owner())).collect();
-    let question = format!(
-        "Take {} from {}? Its work may go on beside that of the next one. [y/N] ",
-        visible(holders[0].key()),
-        names.join(", ")
-    );
-    let _ = write!(stderr(), "{question}");
+    let _ = write!(stderr(), "{question} [y/N] ");
     let mut answer = String::new();
     stdin().read_line(&mut answer).map_err(|error| format!("no answer: {error}"))?;
     Ok(matches!(answer.trim(), "y" | "Y" | "yes"))

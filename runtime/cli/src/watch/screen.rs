@@ -13,8 +13,13 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 pub(super) enum Key {
     Up,
     Down,
+    PageUp,
+    PageDown,
+    Enter,
+    Backspace,
+    Escape,
     Letter(char),
-    /// A quit key, or a terminating signal.
+    /// Ctrl-C, or a terminating signal.
     Quit,
 }
 
@@ -42,16 +47,16 @@ impl Screen {
         Ok(Some(screen))
     }
 
-    /// Replaces the screen's contents with `lines`, which must fit.
+    /// Replaces the screen's contents with `lines`, which must fill it and fit.
     pub(super) fn show(&mut self, lines: &[String]) -> io::Result<()> {
         let mut text = String::from("\x1b[H");
         for (number, line) in lines.iter().enumerate() {
             text.push_str(if number == 0 { "" } else { "\r\n" });
+            // Erase first: after a full line, erasing would take its last character.
+            text.push_str("\x1b[K");
             text.push_str(line);
-            // Reset the attributes and erase the rest of the line.
-            text.push_str("\x1b[0m\x1b[K");
+            text.push_str("\x1b[0m");
         }
-        text.push_str("\x1b[J");
         self.device.write_all(text.as_bytes())
     }
 }
@@ -86,22 +91,34 @@ fn read(keys: &UnboundedSender<Key>) {
 
 /// Parses the bytes of one read into keys. An arrow key is several bytes.
 fn parse(bytes: &[u8]) -> Vec<Key> {
-    match bytes {
-        // The terminal is gone, or Ctrl-C, or the escape key alone.
-        [] | [0x03 | 0x1b] => vec![Key::Quit],
-        [0x1b, b'[' | b'O', b'A', ..] => vec![Key::Up],
-        [0x1b, b'[' | b'O', b'B', ..] => vec![Key::Down],
-        [0x1b, ..] => Vec::new(),
-        typed => typed
-            .iter()
-            .map(|byte| match byte {
-                0x03 | b'q' => Key::Quit,
-                b'k' => Key::Up,
-                b'j' => Key::Down,
-                letter => Key::Letter(char::from(*letter)),
-            })
-            .collect(),
+    // The terminal is gone.
+    if bytes.is_empty() {
+        return vec![Key::Quit];
     }
+    let text = String::from_utf8_lossy(bytes);
+    let (mut typed, mut keys) = (text.chars().peekable(), Vec::new());
+    while let Some(character) = typed.next() {
+        keys.extend(match character {
+            '\x1b' if typed.next_if(|next| matches!(next, '[' | 'O')).is_some() => {
+                let first = typed.peek().copied();
+                match (first, typed.find(|last| ('@'..='~').contains(last))) {
+                    (_, Some('A')) => Some(Key::Up),
+                    (_, Some('B')) => Some(Key::Down),
+                    (Some('5'), Some('~')) => Some(Key::PageUp),
+                    (Some('6'), Some('~')) => Some(Key::PageDown),
+                    _ => None,
+                }
+            }
+            // Alt and a letter.
+            '\x1b' if typed.next_if(|next| !next.is_control()).is_some() => None,
+            '\x1b' => Some(Key::Escape),
+            '\x03' => Some(Key::Quit),
+            '\r' | '\n' => Some(Key::Enter),
+            '\x08' | '\x7f' => Some(Key::Backspace),
+            letter => (!letter.is_control()).then_some(Key::Letter(letter)),
+        });
+    }
+    keys
 }
 
 #[cfg(test)]
@@ -110,9 +127,9 @@ mod tests {
 
     #[test]
     fn keys_are_told_apart() {
-        assert_eq!(parse(b"\x1b[A"), [Key::Up]);
-        assert_eq!(parse(b"\x1b"), [Key::Quit]);
-        assert_eq!(parse(b"\x1b[5~"), []);
-        assert_eq!(parse(b"jx"), [Key::Down, Key::Letter('x')]);
+        assert_eq!(parse(b"\x1b[A\x1bOB\x1b[5~"), [Key::Up, Key::Down, Key::PageUp]);
+        assert_eq!(parse(b"\x1b"), [Key::Escape]);
+        assert_eq!(parse(b"\x1b[15~\x1by"), []);
+        assert_eq!(parse("锁\x7f\n".as_bytes()), [Key::Letter('锁'), Key::Backspace, Key::Enter]);
     }
 }

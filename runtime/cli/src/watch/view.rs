@@ -1,252 +1,253 @@
-//! The known state of the locks, and its rendering.
+//! What the user has chosen, and the lines of the screen.
 
-use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
-
-use distlock::{LockHolder, LockOwner, LockStatus};
+use distlock::survey::{Count, LockReport, LockState, Order, Overview, WaiterReport};
+use distlock::{LockHolder, LockOwner};
+use unicode_width::UnicodeWidthStr;
 
 use super::screen::Key;
-use crate::table::Table;
-use crate::text::{cut, kind, pad, remaining, time, visible, who};
+use crate::table::{self, Row, paint};
+use crate::text::{cut, pad, time, visible, who};
 
 /// The state behind the screen.
 #[derive(Debug, Default)]
 pub(super) struct View {
-    locks: BTreeMap<String, Lock>,
-    selected: Option<String>,
-    /// The number of the current search. Locks that it does not find are removed when it ends.
-    search: u64,
+    address: String,
+    /// The locks that pass the filter, in the chosen order.
+    overview: Overview,
+    /// How many locks and problems there are without the filter.
+    total: usize,
+    problems: usize,
+    /// An index into [`ORDERS`].
+    order: usize,
+    filter: String,
+    mode: Mode,
+    /// The number of the selected row, and of the first row on the screen.
+    selected: Option<usize>,
+    first: usize,
+    columns: usize,
+    lines: usize,
     pub(super) message: String,
-    /// The last error of a search, cleared by the next page.
-    pub(super) trouble: Option<String>,
-    /// The holder to unlock if the user confirms.
-    asked: Option<LockHolder>,
 }
 
 #[derive(Debug, Default)]
-struct Lock {
-    holders: Vec<Seen>,
-    waiting: Vec<LockOwner>,
-    waiting_total: usize,
-    search: u64,
+enum Mode {
+    #[default]
+    Choosing,
+    TypingFilter,
+    /// This holder loses its lock if the user confirms.
+    Asking(LockHolder),
 }
 
-/// A holder, and when it was seen.
+/// What a key press leaves for the caller to do.
 #[derive(Debug)]
-struct Seen {
-    holder: LockHolder,
-    at: Instant,
-    /// The longest remaining lease seen for this holder. A live holder renews after a third of it.
-    longest: Duration,
-}
-
-impl Seen {
-    fn remaining(&self) -> Duration {
-        let left = self.holder.remaining();
-        if left == Duration::MAX { left } else { left.saturating_sub(self.at.elapsed()) }
-    }
-
-    fn is_not_renewed(&self) -> bool {
-        self.remaining() < self.longest / 2
-    }
+pub(super) enum Action {
+    None,
+    Reload,
+    Unlock(LockHolder),
+    Quit,
 }
 
 impl View {
-    /// Records a page of the current search.
-    pub(super) fn note_page(&mut self, page: Vec<LockHolder>) {
-        self.trouble = None;
-        let mut locks: BTreeMap<String, Vec<LockHolder>> = BTreeMap::new();
-        for holder in page {
-            locks.entry(holder.key().to_owned()).or_default().push(holder);
-        }
-        for (key, holders) in locks {
-            let lock = self.locks.entry(key).or_default();
-            lock.note(holders);
-            lock.search = self.search;
-        }
+    pub(super) fn new(address: &str) -> Self {
+        Self { address: visible(address), ..Self::default() }
     }
 
-    /// Ends the current search, and removes the locks that it did not find.
-    pub(super) fn note_all(&mut self) {
-        let search = self.search;
-        self.locks.retain(|_, lock| lock.search == search);
-        self.search += 1;
+    /// Takes new data. The selection stays with its lock and holder, wherever they move.
+    pub(super) fn show(&mut self, mut overview: Overview) {
+        (self.total, self.problems) = (overview.locks.len(), overview.problems());
+        overview.filter(&self.filter);
+        overview.sort(ORDERS[self.order].0);
+        let rows = table::rows(&overview.locks);
+        let moved_to = self.selected_row().and_then(|before| {
+            let same = rows.iter().position(|row| identity(row) == identity(&before));
+            same.or_else(|| rows.iter().position(|row| row.lock.key == before.lock.key))
+        });
+        let last = rows.len().checked_sub(1);
+        self.selected = moved_to.or(self.selected).min(last);
+        self.overview = overview;
     }
 
-    pub(super) fn note_status(&mut self, status: &LockStatus) {
-        if status.holders().is_empty() {
-            self.locks.remove(status.key());
-        } else if let Some(lock) = self.locks.get_mut(status.key()) {
-            lock.note(status.holders().to_vec());
-            lock.waiting = status.waiting().to_vec();
-            lock.waiting_total = status.waiting_total().unwrap_or_default();
-        }
+    /// Scrolls no further than is needed to show the selection on a terminal of this size.
+    pub(super) fn fit(&mut self, columns: usize, lines: usize) {
+        (self.columns, self.lines) = (columns, lines);
+        let (room, selected) = (self.room(), self.selected.unwrap_or_default());
+        let first = self.first.min(self.rows().len().saturating_sub(room));
+        self.first = first.clamp((selected + 1).saturating_sub(room), selected);
     }
 
-    /// The keys that are visible on a screen with a height of `lines`.
-    pub(super) fn shown(&self, lines: usize) -> Vec<String> {
-        let keys: Vec<_> = self.locks.keys().collect();
-        let room = lines.saturating_sub(LINES_AROUND).max(1);
-        let selected = self.selected_at().unwrap_or_default();
-        let first = (selected + 1).saturating_sub(room);
-        keys.into_iter().skip(first).take(room).cloned().collect()
+    pub(super) fn shown_keys(&self) -> impl Iterator<Item = &str> {
+        self.shown_rows().into_iter().map(|row| row.lock.key.as_str())
     }
 
-    fn selected_at(&self) -> Option<usize> {
-        let selected = self.selected.as_ref()?;
-        // If the selected lock is gone, select the next.
-        let at = self.locks.keys().position(|key| key >= selected);
-        at.or_else(|| self.locks.len().checked_sub(1))
-    }
-
-    /// Handles a key press. Returns the holder to unlock once the user has confirmed.
-    pub(super) fn press(&mut self, key: Key) -> Option<LockHolder> {
-        if let Some(asked) = self.asked.take() {
-            let is_meant = key == Key::Letter('y');
-            self.message = if is_meant {
-                "telling the holder ...".into()
-            } else {
-                "nothing was changed".into()
-            };
-            return is_meant.then_some(asked);
-        }
+    pub(super) fn press(&mut self, key: Key) -> Action {
         self.message.clear();
-        let at = self.selected_at();
-        let to = match key {
-            Key::Up => at.unwrap_or_default().saturating_sub(1),
-            Key::Down => at.map_or(0, |at| at + 1),
-            Key::Letter('x') => {
-                self.ask();
-                return None;
+        match (std::mem::take(&mut self.mode), key) {
+            (_, Key::Quit) | (Mode::Choosing, Key::Letter('q')) => return Action::Quit,
+            (Mode::Asking(holder), Key::Letter('y')) => {
+                "telling the holder ...".clone_into(&mut self.message);
+                return Action::Unlock(holder);
             }
-            _ => return None,
-        };
-        let last = self.locks.len().saturating_sub(1);
-        self.selected = self.locks.keys().nth(to.min(last)).cloned();
-        None
+            (Mode::Asking(_), _) => "nothing was changed".clone_into(&mut self.message),
+            (Mode::Choosing, Key::Escape) if self.filter.is_empty() => return Action::Quit,
+            (_, Key::Escape) => {
+                self.filter.clear();
+                return Action::Reload;
+            }
+            (Mode::TypingFilter, Key::Letter(_) | Key::Backspace) => {
+                if let Key::Letter(letter) = key {
+                    self.filter.push(letter);
+                } else {
+                    self.filter.pop();
+                }
+                self.mode = Mode::TypingFilter;
+                return Action::Reload;
+            }
+            (_, Key::Up | Key::Letter('k')) => self.move_by(-1),
+            (_, Key::Down | Key::Letter('j')) => self.move_by(1),
+            (_, Key::PageUp) => self.move_by(-self.room().cast_signed()),
+            (_, Key::PageDown) => self.move_by(self.room().cast_signed()),
+            (_, Key::Letter('/')) => self.mode = Mode::TypingFilter,
+            (_, Key::Letter('s')) => {
+                self.order = (self.order + 1) % ORDERS.len();
+                return Action::Reload;
+            }
+            (_, Key::Letter('x')) => self.ask(),
+            (_, Key::Letter(_) | Key::Enter | Key::Backspace) => {}
+        }
+        Action::None
+    }
+
+    fn move_by(&mut self, rows: isize) {
+        let to = self.selected.map_or(0, |at| at.saturating_add_signed(rows));
+        self.selected = Some(to).min(self.rows().len().checked_sub(1));
     }
 
     fn ask(&mut self) {
-        let lock = self.selected_at().and_then(|at| self.locks.values().nth(at));
-        let Some(seen) = lock.and_then(|lock| lock.holders.first()) else {
-            self.message = "choose a lock first, by the arrow keys".to_owned();
-            return;
-        };
-        let holder = seen.holder.clone();
-        let (key, owner) = (visible(holder.key()), who(holder.owner()));
-        self.message =
-            format!("take {key} from {owner}? Its work may go on beside the next one's. y / n");
-        self.asked = Some(holder);
+        match self.selected_row().map(|row| row.holder.map(|report| report.holder.clone())) {
+            Some(Some(holder)) => self.mode = Mode::Asking(holder),
+            Some(None) => "choose one of its holders, below it".clone_into(&mut self.message),
+            None => "choose a lock first, by the arrow keys".clone_into(&mut self.message),
+        }
     }
 
-    /// Renders the view for a terminal of this size.
-    pub(super) fn lines(&self, columns: usize, lines: usize) -> Vec<String> {
-        let (held, waiting) =
-            (self.locks.len(), self.locks.values().map(|lock| lock.waiting_total).sum::<usize>());
+    pub(super) fn lines(&self) -> Vec<String> {
+        let (rows, columns) = (self.shown_rows(), self.columns);
+        let mut table = table::lines(&rows, columns).into_iter();
+        let mut shown = vec![self.title()];
+        shown.extend(table.next());
+        for (number, (row, line)) in (self.first..).zip(rows.iter().zip(table)) {
+            // Reverse video for the selection, and faint text for what is stale.
+            let is_selected = self.selected == Some(number);
+            let line = if is_selected { format!("\x1b[7m{}", pad(&line, columns)) } else { line };
+            let is_stale = self.overview.trouble.is_some();
+            shown.push(if is_stale { format!("\x1b[2m{line}") } else { paint(&line, row.state()) });
+        }
+        let below = self.details().into_iter().chain(self.dialogue());
+        shown.resize(self.lines.saturating_sub(LINES_BELOW), String::new());
+        shown.extend(below);
+        // On a tiny terminal the question matters most.
+        shown.split_off(shown.len().saturating_sub(self.lines))
+    }
+
+    fn title(&self) -> String {
+        let Overview { locks, trouble, is_complete, .. } = &self.overview;
+        if let Some(trouble) = trouble {
+            let line = format!("STALE for {}: {}", time(trouble.stale_for), trouble.reason);
+            return paint(&cut(&visible(&line), self.columns), LockState::Silent);
+        }
+        let mut title = match self.problems {
+            0 => String::new(),
+            1 => "1 PROBLEM, ".to_owned(),
+            problems => format!("{problems} PROBLEMS, "),
+        };
+        if !self.filter.is_empty() {
+            title += &format!("{} of ", locks.len());
+        }
+        title += &format!("{} held, {} waiting", self.total, self.overview.callers());
         // On a server with many keys it takes a while until all locks are known.
-        let goes_on = if self.search == 0 { ", still searching" } else { "" };
-        let title = format!("{held} held, {waiting} waiting{goes_on}");
-        let keys = "arrows choose  x end a hold  q quit";
-        let mut shown = vec![cut(
-            &format!("{}{keys}", pad(&title, columns.saturating_sub(keys.len()))),
-            columns,
-        )];
-        let visible_keys = self.shown(lines);
-        let mut table = Table::new(["KEY", "HELD BY", "HOW", "LEASE", "WAITING"]);
-        for lock in visible_keys.iter().filter_map(|key| self.locks.get(key)) {
-            table.push(lock.row());
-        }
-        let rows = table.lines(columns);
-        let selected = self.selected_at().and_then(|at| self.locks.keys().nth(at));
-        for (number, row) in rows.into_iter().enumerate() {
-            let is_selected = number > 0 && selected == Some(&visible_keys[number - 1]);
-            // Show the selected row in reverse video.
-            shown.push(if is_selected { format!("\x1b[7m{}", pad(&row, columns)) } else { row });
-        }
-        let below = [self.who_waits(selected), self.wrong(), self.message.clone()];
-        shown.resize(lines.saturating_sub(below.len()).max(shown.len()), String::new());
-        shown.extend(below.iter().map(|line| cut(line, columns)));
-        shown.truncate(lines);
-        shown
+        title += if *is_complete { "  " } else { ", still searching  " };
+        let title = pad(&title, self.columns.saturating_sub(self.address.width()));
+        cut(&(title + &self.address), self.columns)
     }
 
-    /// The line that lists the waiters of the selected lock.
-    fn who_waits(&self, selected: Option<&String>) -> String {
-        let Some(lock) = selected.and_then(|key| self.locks.get(key)) else { return String::new() };
-        let (Some(seen), false) = (lock.holders.first(), lock.waiting.is_empty()) else {
-            return String::new();
+    /// Two lines on the selected lock, or else on the worst one.
+    fn details(&self) -> [String; 2] {
+        let worst = self.overview.locks.first().filter(|lock| lock.state.is_problem());
+        let Some(lock) = self.selected_row().map(|row| row.lock).or(worst) else {
+            return Default::default();
         };
-        let waiting: Vec<_> = lock.waiting.iter().map(who).collect();
-        format!("for {} wait: {}", who(seen.holder.owner()), waiting.join(", "))
+        let about = lock.explanation.as_ref().or(lock.name.as_ref()).unwrap_or(&lock.key);
+        let [about, waiters] = [about, &waiters(lock)].map(|it| cut(&visible(it), self.columns));
+        [paint(&about, lock.state), waiters]
     }
 
-    /// The line that describes the most serious problem, if any.
-    fn wrong(&self) -> String {
-        if let Some(trouble) = &self.trouble {
-            return trouble.clone();
-        }
-        if let Some((one, other)) = self.circle() {
-            return format!("WRONG: {one} and {other} wait for each other");
-        }
-        let not_renewed =
-            self.locks.values().flat_map(|lock| &lock.holders).find(|seen| seen.is_not_renewed());
-        let Some(seen) = not_renewed else { return String::new() };
-        let (key, owner) = (visible(seen.holder.key()), who(seen.holder.owner()));
-        format!(
-            "{key} is not renewed: {owner} is done, frozen or dead; it ends in {}",
-            time(seen.remaining())
-        )
-    }
-
-    /// Finds two processes that each hold a lock that the other waits for.
-    fn circle(&self) -> Option<(String, String)> {
-        let mut waits = Vec::new();
-        for lock in self.locks.values() {
-            for seen in &lock.holders {
-                let holder = seen.holder.owner().instance();
-                waits.extend(lock.waiting.iter().map(|owner| (owner.instance(), holder)));
+    /// The last two lines: a question, or a message and the keys.
+    fn dialogue(&self) -> [String; 2] {
+        let filter = visible(&self.filter);
+        let lines = match &self.mode {
+            Mode::Asking(holder) => {
+                // Each has half of the line, unless the other needs less.
+                let room = self.columns.saturating_sub("Take  from ?".len());
+                let (key, owner) = (visible(holder.key()), who(holder.owner()));
+                let owner = cut(&owner, room.saturating_sub(key.width()).max(room / 2));
+                let key = cut(&key, room.saturating_sub(owner.width()));
+                let warning = "y / n   Its work may go on beside that of the next holder.";
+                [format!("Take {key} from {owner}?"), warning.to_owned()]
             }
+            Mode::TypingFilter => [format!("/{filter}_"), "Enter keeps it  Esc clears it".into()],
+            Mode::Choosing => {
+                let note = self.overview.notes.first().filter(|_| self.message.is_empty());
+                let filter = if filter.is_empty() { filter } else { format!(": {filter}") };
+                let order = ORDERS[self.order].1;
+                let keys =
+                    format!("arrows choose  x end a hold  s sort: {order}  / filter{filter}");
+                [note.unwrap_or(&self.message).clone(), keys + "  q quit"]
+            }
+        };
+        lines.map(|line| cut(&line, self.columns))
+    }
+
+    fn rows(&self) -> Vec<Row<'_>> {
+        table::rows(&self.overview.locks)
+    }
+
+    fn shown_rows(&self) -> Vec<Row<'_>> {
+        self.rows().into_iter().skip(self.first).take(self.room()).collect()
+    }
+
+    fn selected_row(&self) -> Option<Row<'_>> {
+        self.rows().get(self.selected?).copied()
+    }
+
+    /// How many rows fit below the title and the heading.
+    fn room(&self) -> usize {
+        self.lines.saturating_sub(2 + LINES_BELOW).max(1)
+    }
+}
+
+/// What stays the same of a row while the locks change.
+fn identity<'a>(row: &Row<'a>) -> (&'a str, Option<&'a LockOwner>) {
+    (&row.lock.key, row.holder.filter(|_| row.is_below).map(|report| report.holder.owner()))
+}
+
+fn waiters(lock: &LockReport) -> String {
+    let describe = |waiter: &WaiterReport| {
+        let mut text = waiter.instance.clone();
+        if !matches!(waiter.callers, Count::Exactly(1) | Count::AtLeast(1)) {
+            text += &format!(" ({})", waiter.callers);
         }
-        let (one, other) =
-            waits.iter().find(|(one, other)| one != other && waits.contains(&(*other, *one)))?;
-        Some((visible((*one)?), visible((*other)?)))
-    }
+        text + &waiter.waited.map(|waited| format!(" for {}", time(waited))).unwrap_or_default()
+    };
+    let waiters: Vec<_> = lock.waiters.iter().map(describe).collect();
+    if waiters.is_empty() { String::new() } else { format!("waiting: {}", waiters.join(", ")) }
 }
 
-impl Lock {
-    fn note(&mut self, holders: Vec<LockHolder>) {
-        let at = Instant::now();
-        let before = std::mem::take(&mut self.holders);
-        self.holders = holders
-            .into_iter()
-            .map(|holder| {
-                let earlier = before.iter().find(|seen| seen.holder.owner() == holder.owner());
-                let longest = earlier.map_or(Duration::ZERO, |seen| seen.longest);
-                // A hold that never expires needs no renewal.
-                let longest = if holder.remaining() == Duration::MAX {
-                    longest
-                } else {
-                    longest.max(holder.remaining())
-                };
-                Seen { longest, holder, at }
-            })
-            .collect();
-    }
+const ORDERS: [(Order, &str); 4] = [
+    (Order::Key, "key"),
+    (Order::MostWaiters, "waiting"),
+    (Order::Oldest, "age"),
+    (Order::LeastLeft, "left"),
+];
 
-    fn row(&self) -> [String; 5] {
-        let Some(seen) = self.holders.first() else { return Default::default() };
-        let owner = seen.holder.owner();
-        let others = self.holders.len() - 1;
-        let by = if others == 0 { who(owner) } else { format!("{} +{others}", who(owner)) };
-        [
-            visible(seen.holder.key()),
-            by,
-            kind(owner),
-            remaining(seen.remaining()),
-            self.waiting_total.to_string(),
-        ]
-    }
-}
-
-/// The lines that show no lock: the title, the table's heading, and three status lines.
-const LINES_AROUND: usize = 5;
+/// The details, and the dialogue.
+const LINES_BELOW: usize = 4;

@@ -2,6 +2,7 @@
 
 // Each promise has a test that was seen to fail without it.
 
+mod diagnosis;
 mod doctor;
 #[cfg(feature = "mysql")]
 mod doctor_mysql;

@@ -20,10 +20,10 @@ fn watch_shows_who_waits_and_ends_a_hold() {
     let terminal = Terminal::open(&place);
     terminal.enter("stty -g > before; distlock watch; stty -g > after; echo code $?");
     terminal.wait_for("1 held, 1 waiting");
-    let (held_by, waits) = (format!(":{}  alone", holder.0.id()), format!(":{}", next.0.id()));
+    let (held_by, waits) = (format!(":{}\n", holder.0.id()), format!(":{}", next.0.id()));
     terminal.wait_for(&held_by);
     terminal.press(DOWN);
-    terminal.wait_for("wait: ");
+    terminal.wait_for("waiting: ");
     assert!(terminal.text().contains(&waits), "{}", terminal.text());
 
     terminal.press("x");
@@ -37,7 +37,8 @@ fn watch_shows_who_waits_and_ends_a_hold() {
     terminal.wait_for("taken from");
     assert_eq!(holder.code(), 123);
     place.wait_for("next");
-    terminal.wait_for(&format!(":{}  alone", next.0.id()));
+    terminal.wait_for("1 held, 0 waiting");
+    assert!(terminal.text().contains(&waits), "{}", terminal.text());
 
     terminal.press("q");
     terminal.wait_for("code 0");
@@ -46,7 +47,7 @@ fn watch_shows_who_waits_and_ends_a_hold() {
 }
 
 #[test]
-fn watch_finds_two_that_wait_for_each_other() {
+fn independent_tasks_that_wait_for_each_others_keys_are_no_deadlock() {
     let place = Place::alone();
     let terminal = Terminal::open(&place);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -61,7 +62,11 @@ fn watch_finds_two_that_wait_for_each_other() {
     let _waiting = (runtime.spawn(ask(&one, "b")), runtime.spawn(ask(&other, "a")));
     terminal.enter("distlock watch");
     // The waiters run meanwhile.
-    let seen = runtime.spawn_blocking(move || terminal.wait_for("web-1:5 wait for each other"));
+    let seen = runtime.spawn_blocking(move || {
+        terminal.wait_for("2 held, 2 waiting");
+        let shown = terminal.text();
+        assert!(!shown.contains("each other") && !shown.contains("WRONG"), "{shown}");
+    });
     runtime.block_on(seen).unwrap();
 }
 
@@ -74,10 +79,12 @@ fn watch_finds_a_holder_that_is_dead() {
     let owner = "web-9:1/0123456789abcdef0123456789abcdef";
     let port = place.server.port().to_string();
     let mut command = Command::new("redis-cli");
-    command.args(["-p", &port, "SET", "stuck", owner, "PX", "9000"]);
+    command.args(["-p", &port, "SET", "stuck", owner, "PX", "12000"]);
     assert!(command.status().unwrap().success());
-    terminal.wait_for("stuck is not renewed: web-9:1 is done, frozen or dead");
+    terminal.wait_for("NOT RENEWED");
+    terminal.wait_for("web-9:1 does not renew");
     terminal.wait_for("0 held");
     place.server.kill();
+    terminal.wait_for("STALE for");
     terminal.wait_for("lock store unavailable");
 }
