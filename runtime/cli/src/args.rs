@@ -61,11 +61,11 @@ pub(crate) enum Command {
 #[command(after_long_help = RUN_HELP)]
 pub(crate) struct RunArguments {
     /// Do not wait: exit with 124 if the lock is held
-    #[arg(short, long, conflicts_with = "wait")]
+    #[arg(short, long, aliases = ["nb", "nonblocking"], conflicts_with = "wait")]
     pub(crate) nonblock: bool,
 
-    /// Wait at most TIME, such as 5s or 2m; by default, wait until the lock is free
-    #[arg(short, long, value_name = "TIME", value_parser = duration::parse)]
+    /// Wait at most TIME, such as 5s or 2m, connecting included; by default, wait until the lock is free
+    #[arg(short, long, visible_alias = "timeout", value_name = "TIME", value_parser = duration::parse)]
     pub(crate) wait: Option<Duration>,
 
     /// How long the lock outlives a machine that dies; it is renewed while the command runs
@@ -73,8 +73,12 @@ pub(crate) struct RunArguments {
     pub(crate) lease: Duration,
 
     /// Share the lock with other --shared holders, and with nobody else
-    #[arg(long, conflicts_with = "max_holders")]
+    #[arg(short, long, conflicts_with = "max_holders")]
     pub(crate) shared: bool,
+
+    /// Hold the lock alone, which is the default
+    #[arg(short = 'x', short_alias = 'e', long, conflicts_with_all = ["shared", "max_holders"])]
+    exclusive: bool,
 
     /// Allow at most N holders at once
     #[arg(long, value_name = "N")]
@@ -98,9 +102,23 @@ pub(crate) struct RunArguments {
     /// The key of the lock, exactly as it is stored
     pub(crate) key: String,
 
+    /// Run SCRIPT with sh -c, instead of a COMMAND
+    #[arg(short = 'c', long = "command", conflicts_with = "command")]
+    script: Option<OsString>,
+
     /// The command and its arguments
-    #[arg(last = true, required = true, value_name = "COMMAND")]
+    #[arg(trailing_var_arg = true, required_unless_present = "script")]
     pub(crate) command: Vec<OsString>,
+}
+
+impl RunArguments {
+    /// The program to run, and its arguments.
+    pub(crate) fn words(&self) -> Vec<OsString> {
+        match &self.script {
+            Some(script) => vec!["sh".into(), "-c".into(), script.clone()],
+            None => self.command.clone(),
+        }
+    }
 }
 
 /// List the locks that are held, problems first

@@ -2,11 +2,10 @@
 
 use std::process::ExitCode;
 
-use clap::Parser;
 use distlock::LockClient;
 use tokio::runtime::Builder;
 
-use crate::args::{Arguments, Command, StoreArguments};
+use crate::args::{Command, StoreArguments};
 use crate::say::{say, written};
 
 mod args;
@@ -24,15 +23,14 @@ mod store;
 mod table;
 mod text;
 mod unlock;
+mod url_file;
+mod usage;
 mod watch;
 
 fn main() -> ExitCode {
-    let arguments = match Arguments::try_parse() {
+    let arguments = match usage::parse() {
         Ok(arguments) => arguments,
-        Err(error) => {
-            let _ = error.print();
-            return if error.use_stderr() { exit::FAILED.into() } else { ExitCode::SUCCESS };
-        }
+        Err(code) => return code.into(),
     };
     let store = &arguments.store;
     let code = match &arguments.command {

@@ -1,12 +1,12 @@
 //! Reads the store's URL from the environment or a file, to keep it out of the process list.
 
 use std::env::{self, VarError};
-use std::fs;
 use std::path::Path;
 
 use distlock::{LockClient, LockClientBuilder};
 
 use crate::args::StoreArguments;
+use crate::url_file::{VARIABLE as URL, read};
 
 /// A client builder for the configured store.
 pub(crate) fn builder(arguments: &StoreArguments) -> Result<LockClientBuilder, String> {
@@ -52,16 +52,6 @@ fn set_url(arguments: &StoreArguments) -> Result<String, String> {
     }
 }
 
-fn read(file: &Path) -> Result<String, String> {
-    let text = fs::read_to_string(file)
-        .map_err(|error| format!("cannot read the store's URL from {}: {error}", file.display()))?;
-    match text.trim() {
-        "" => Err(format!("{} is empty: write the store's URL into it", file.display())),
-        url => Ok(url.to_owned()),
-    }
-}
-
-const URL: &str = "DISTLOCK_URL";
 const URL_FILE: &str = "DISTLOCK_URL_FILE";
 
 /// The features of this package, whether they were chosen, and the URLs that need them.

@@ -11,7 +11,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{sleep, timeout};
 
 use super::job::Job;
-use super::lock::{Lock, endangered, obtain, patience};
+use super::lock::{Lock, Patience, endangered, obtain, telling_if_slow};
 use super::names::FRONT;
 use super::nested::variables;
 use super::outcome::{Outcome, StatusFile};
@@ -79,28 +79,34 @@ fn prepare() -> Result<(Pid, UnboundedReceiver<Received>), String> {
 
 impl Keeper<'_> {
     async fn run(&mut self, store: &StoreArguments) -> Outcome {
-        let locks = match self.connect(store).await {
+        let patience = Patience::from_now(self.options);
+        let locks = match self.connect(store, patience).await {
             Ok(locks) => locks,
             Err(outcome) => return outcome,
         };
         // Listen for forced unlocks, which give us half a second to stop.
         locks.listen();
-        let outcome = self.run_on(&locks).await;
+        let outcome = self.run_on(&locks, patience).await;
         // A cancelled request may still acquire the lock, which must then be released.
         let _ = locks.shutdown(Duration::from_secs(1)).await;
         outcome
     }
 
-    async fn connect(&mut self, store: &StoreArguments) -> Result<LockClient, Outcome> {
+    async fn connect(
+        &mut self,
+        store: &StoreArguments,
+        patience: Patience,
+    ) -> Result<LockClient, Outcome> {
         // Name the holder after the front, since that is the process that the user knows.
         let host = gethostname().unwrap_or_default();
         let instance = format!("{}:{}", host.to_string_lossy(), self.front);
-        let wait = patience(self.options).filter(|wait| !wait.is_zero()).unwrap_or(TO_CONNECT);
         let builder = store::builder(store).map_err(|error| {
             say(error);
             Outcome::Failed
         })?;
-        let connecting = builder.instance(instance).wait(wait.min(TO_CONNECT)).connect();
+        let connecting = builder.instance(instance).wait(patience.for_store()).connect();
+        let connecting =
+            telling_if_slow(connecting, async || say("waiting for the store to answer"));
         tokio::select! {
             biased;
             signal = ending(&mut self.signals, self.front) => Err(Outcome::Interrupted(signal)),
@@ -111,11 +117,11 @@ impl Keeper<'_> {
         }
     }
 
-    async fn run_on(&mut self, locks: &LockClient) -> Outcome {
+    async fn run_on(&mut self, locks: &LockClient, patience: Patience) -> Outcome {
         let obtained = tokio::select! {
             biased;
             signal = ending(&mut self.signals, self.front) => Err(Outcome::Interrupted(signal)),
-            obtained = obtain(locks, self.options) => obtained,
+            obtained = obtain(locks, self.options, patience) => obtained,
         };
         let lock = match obtained {
             Ok(lock) => lock,
@@ -155,7 +161,7 @@ impl Keeper<'_> {
                 return Outcome::Interrupted(Signal::SIGINT);
             }
         }
-        let mut job = match Job::start(&self.options.command, variables, self.front).await {
+        let mut job = match Job::start(&self.options.words(), variables, self.front).await {
             Ok(job) => job,
             Err(outcome) => return outcome,
         };
@@ -302,10 +308,6 @@ async fn ending(signals: &mut UnboundedReceiver<Received>, front: Pid) -> Signal
 fn is_orphaned(front: Pid) -> bool {
     Pid::parent() != front
 }
-
-/// The timeout for the first connection, which may be slow while a machine boots. A shorter,
-/// non-zero `--wait` replaces it.
-const TO_CONNECT: Duration = Duration::from_secs(3);
 
 /// The polling interval for changes that no signal reports.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -2,12 +2,13 @@
 
 use std::future::pending;
 use std::io::{IsTerminal, stderr};
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use distlock::{HeldLock, LockClient, LockError, LockErrorKind, LockGuard, LockKey, LockRequest};
 use tokio::time::{sleep, timeout};
 
-use super::nested::{Outer, join};
+use super::nested::{Joined, Outer, join};
 use super::outcome::Outcome;
 use crate::args::RunArguments;
 use crate::say::say;
@@ -19,18 +20,77 @@ pub(super) struct Lock {
     pub(super) outer: Outer,
 }
 
-/// Acquires the lock, or joins the hold of an enclosing `distlock run`.
-pub(super) async fn obtain(locks: &LockClient, options: &RunArguments) -> Result<Lock, Outcome> {
-    let start = Instant::now();
-    match join(locks, options).await {
-        Ok(Some(outer)) => return Ok(Lock { own: None, outer }),
-        Ok(None) => {}
-        Err(error) => {
-            say(error);
-            return Err(Outcome::Failed);
+/// How long the user wants to wait. Connecting is a part of it.
+#[derive(Clone, Copy)]
+pub(super) struct Patience {
+    start: Instant,
+    /// `None`: until the lock is free.
+    wait: Option<Duration>,
+}
+
+impl Patience {
+    pub(super) fn from_now(options: &RunArguments) -> Self {
+        // With `--min-hold`, a caller that waited for the hold to end would run the job again.
+        let tries_once = options.nonblock || options.min_hold.is_some();
+        let wait = options.wait.or_else(|| tries_once.then_some(Duration::ZERO));
+        Self { start: Instant::now(), wait }
+    }
+
+    /// How much longer to wait for a store that does not answer.
+    pub(super) fn for_store(self) -> Duration {
+        let wait = match self.wait {
+            None => FOR_STORE_BY_DEFAULT,
+            Some(Duration::ZERO) => FOR_STORE_IN_ONE_TRY,
+            Some(wait) => wait,
+        };
+        wait.saturating_sub(self.start.elapsed())
+    }
+
+    fn for_lock(self) -> Option<Duration> {
+        self.wait.map(|wait| wait.saturating_sub(self.start.elapsed()))
+    }
+
+    /// Repeats `request` while the store does not answer, and there is time left.
+    async fn repeat<T>(
+        self,
+        request: impl AsyncFn() -> Result<T, LockError>,
+    ) -> Result<T, LockError> {
+        loop {
+            match request().await {
+                Err(error) if is_outage(&error) && !self.for_store().is_zero() => {
+                    sleep(PAUSE).await;
+                }
+                outcome => return outcome,
+            }
         }
     }
-    let guard = acquire(locks, options, start).await.map_err(|error| refusal(&error, options))?;
+}
+
+fn is_outage(error: &LockError) -> bool {
+    error.kind() == LockErrorKind::Backend && error.is_retryable()
+}
+
+/// Acquires the lock, or joins the hold of an enclosing `distlock run`.
+pub(super) async fn obtain(
+    locks: &LockClient,
+    options: &RunArguments,
+    patience: Patience,
+) -> Result<Lock, Outcome> {
+    match patience.repeat(async || join(locks, options).await).await {
+        Ok(Joined::Hold(outer)) => return Ok(Lock { own: None, outer }),
+        Ok(Joined::Nothing) => {}
+        Ok(Joined::LessStrict) => {
+            say(format_args!(
+                "an enclosing `distlock run` shares the lock {:?} with other holders, so this command would wait for \
+                 it forever: take the stricter lock in the enclosing command",
+                options.key
+            ));
+            return Err(Outcome::Failed);
+        }
+        Err(error) => return Err(refusal(&error, options)),
+    }
+    let guard =
+        acquire(locks, options, patience).await.map_err(|error| refusal(&error, options))?;
     let is_ours_alone = !options.shared && options.max_holders.is_none_or(|most| most == 1);
     let token = if is_ours_alone { token(&guard).await? } else { None };
     let outer = Outer::new(guard.owner(), token);
@@ -39,7 +99,9 @@ pub(super) async fn obtain(locks: &LockClient, options: &RunArguments) -> Result
 
 /// Draws the fencing token. The command still runs if the store has no tokens or forbids them.
 async fn token(guard: &LockGuard) -> Result<Option<String>, Outcome> {
-    match guard.fencing_token().await {
+    // Counted anew: the wait may be used up, and the lock is ours by now.
+    let patience = Patience { start: Instant::now(), wait: None };
+    match patience.repeat(async || guard.fencing_token().await).await {
         Ok(token) => Ok(Some(token.get().to_string())),
         Err(error) if error.is_retryable() => {
             say(error);
@@ -69,19 +131,13 @@ fn refusal(error: &LockError, options: &RunArguments) -> Outcome {
 async fn acquire(
     locks: &LockClient,
     options: &RunArguments,
-    start: Instant,
+    patience: Patience,
 ) -> Result<LockGuard, LockError> {
-    let wait = patience(options).map(|wait| wait.saturating_sub(start.elapsed()));
+    let wait = patience.for_lock();
     loop {
         let acquiring = request(locks, options).wait(wait.unwrap_or(A_YEAR)).acquire();
-        tokio::pin!(acquiring);
-        let acquired = match timeout(QUIET, &mut acquiring).await {
-            Ok(acquired) => acquired,
-            Err(_) => {
-                tell_who_has_it(locks, &options.key).await;
-                acquiring.await
-            }
-        };
+        let acquired =
+            telling_if_slow(acquiring, async || tell_who_has_it(locks, &options.key).await).await;
         match acquired {
             Err(error) if wait.is_none() && error.kind() == LockErrorKind::Timeout => {}
             acquired => return acquired,
@@ -89,11 +145,19 @@ async fn acquire(
     }
 }
 
-/// How long to wait. `None`: until the lock is free.
-pub(super) fn patience(options: &RunArguments) -> Option<Duration> {
-    // With `--min-hold`, a caller that waited for the hold to end would run the job again.
-    let tries_once = options.nonblock || options.min_hold.is_some();
-    if tries_once { options.wait.or(Some(Duration::ZERO)) } else { options.wait }
+/// Awaits `work`. If that takes a while and a user is at the terminal, calls `tell` meanwhile.
+pub(super) async fn telling_if_slow<T>(
+    work: impl Future<Output = T>,
+    tell: impl AsyncFnOnce(),
+) -> T {
+    let mut work = pin!(work);
+    if let Ok(outcome) = timeout(QUIET, &mut work).await {
+        return outcome;
+    }
+    if stderr().is_terminal() {
+        tell().await;
+    }
+    work.await
 }
 
 fn request(locks: &LockClient, options: &RunArguments) -> LockRequest {
@@ -110,11 +174,8 @@ fn request(locks: &LockClient, options: &RunArguments) -> LockRequest {
     request
 }
 
-/// Tells a user at a terminal which owner the command is waiting for.
+/// Tells the user which owner the command is waiting for.
 async fn tell_who_has_it(locks: &LockClient, key: &str) {
-    if !stderr().is_terminal() {
-        return;
-    }
     if let Ok(Some((owner, _))) = locks.holder(LockKey::verbatim(key.to_owned())).await {
         say(format_args!("waiting for {key:?}, which {owner:?} has"));
     }
@@ -142,7 +203,16 @@ pub(super) async fn endangered(lock: Option<&HeldLock>, lease: Duration) -> Dura
 
 const A_YEAR: Duration = distlock_template::MAX_DURATION;
 
-/// How long to wait before printing the holder.
+/// How long to wait for the store without `--wait`. Not for ever: cron would pile up jobs behind a
+/// wrong address.
+const FOR_STORE_BY_DEFAULT: Duration = Duration::from_secs(30);
+
+/// With a single try, too, the first connection may be slow, as while a machine boots.
+const FOR_STORE_IN_ONE_TRY: Duration = Duration::from_secs(3);
+
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// How long to wait before telling the user what for.
 const QUIET: Duration = Duration::from_secs(1);
 
 /// How long a command has to exit once its lock is lost. A forced unlock allows half a second.

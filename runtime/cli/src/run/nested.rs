@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::env;
 
-use distlock::{LockClient, LockKey, LockKind};
+use distlock::{LockClient, LockError, LockKey, LockKind};
 
 use crate::args::RunArguments;
 
@@ -41,33 +41,32 @@ impl Outer {
     }
 }
 
-/// Finds an enclosing run's hold on the same key. Fails if that hold is less strict than the
-/// requested one, since waiting would deadlock.
-pub(super) async fn join(
-    locks: &LockClient,
-    options: &RunArguments,
-) -> Result<Option<Outer>, String> {
+/// What an enclosing run holds of a key.
+pub(super) enum Joined {
+    Hold(Outer),
+    /// A hold that lets in more holders than this run wants. Waiting would deadlock.
+    LessStrict,
+    Nothing,
+}
+
+/// Finds an enclosing run's hold on the same key.
+pub(super) async fn join(locks: &LockClient, options: &RunArguments) -> Result<Joined, LockError> {
     let outer = Outer::all();
     if outer.is_empty() {
-        return Ok(None);
+        return Ok(Joined::Nothing);
     }
-    let status = locks.inspect(LockKey::verbatim(options.key.clone())).await;
-    let status = status.map_err(|error| error.to_string())?;
+    let status = locks.inspect(LockKey::verbatim(options.key.clone())).await?;
     for holder in status.holders() {
         let owner = holder.owner();
         let Some(joined) = outer.iter().find(|outer| outer.owner == owner.as_str()) else {
             continue;
         };
         if at_once(owner.kind()) > wanted(options) {
-            return Err(format!(
-                "an enclosing `distlock run` shares the lock {:?} with other holders, so this command would wait for \
-                 it forever: take the stricter lock in the enclosing command",
-                options.key
-            ));
+            return Ok(Joined::LessStrict);
         }
-        return Ok(Some(joined.clone()));
+        return Ok(Joined::Hold(joined.clone()));
     }
-    Ok(None)
+    Ok(Joined::Nothing)
 }
 
 /// The environment variables for a command that runs under `lock`.

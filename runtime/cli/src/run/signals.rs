@@ -4,7 +4,7 @@ use std::io;
 use std::thread;
 
 use nix::sys::signal::{SigSet, Signal};
-use nix::unistd::Pid;
+use nix::unistd::{Pid, getsid};
 use signal_hook::iterator::SignalsInfo;
 use signal_hook::iterator::exfiltrator::WithOrigin;
 use signal_hook::low_level::siginfo::Origin;
@@ -59,7 +59,11 @@ impl Received {
     /// Whether a running command already got this signal: it came from the terminal, or from the
     /// keeper of an enclosing `distlock run`, which signals all of its descendants.
     pub(super) fn has_reached_the_command(self) -> bool {
-        self.sender.is_none_or(|sender| is_keeper(sender) && processes::is_above(sender))
+        match self.sender {
+            Some(sender) => is_keeper(sender) && processes::is_above(sender),
+            // A terminal that hangs up tells only the leader of its session, as under `ssh -t`.
+            None => self.signal != Signal::SIGHUP || getsid(None) != Ok(Pid::this()),
+        }
     }
 }
 

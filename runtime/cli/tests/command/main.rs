@@ -16,4 +16,5 @@ mod stores;
 mod terminal;
 #[cfg(target_os = "linux")]
 mod two_users;
+mod typed;
 mod watch;

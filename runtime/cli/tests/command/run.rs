@@ -40,7 +40,7 @@ fn own_exit_codes_are_those_of_timeout() {
     assert_eq!(place.read("status"), "not-executable\n");
     assert!(place.is_free());
 
-    let mut nowhere = place.distlock("run --status status K -- true");
+    let mut nowhere = place.distlock("run -w 1 --status status K -- true");
     let (_closed, address) = {
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap();

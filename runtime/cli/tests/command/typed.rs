@@ -1,0 +1,97 @@
+//! The command takes what people type and save.
+
+use std::fs;
+use std::thread;
+use std::time::Duration;
+
+use pty_process::blocking::{Command, open};
+
+use crate::kit::{HEED, PROGRAM, Place, Running, code, output, text};
+
+#[test]
+fn connecting_is_a_part_of_the_wait() {
+    let place = Place::alone();
+    place.server.pause();
+    let mut runs =
+        ["-w 60", ""].map(|wait| Running::start(&mut place.run(wait, "echo ran >> ran")));
+    // Twice as long as a single try waits for the store.
+    thread::sleep(Duration::from_secs(6));
+    place.server.resume();
+
+    assert_eq!(runs.each_mut().map(Running::code), [0, 0]);
+    assert_eq!(place.read("ran"), "ran\nran\n");
+}
+
+#[test]
+fn secret_in_the_wrong_place_is_not_printed() {
+    let place = Place::shared();
+    fs::write(place.folder.path().join("password"), "# the store\nsecret\n").unwrap();
+    for (words, remedy) in [
+        ("ls --url-file redis://:secret@h/", "put it into DISTLOCK_URL"),
+        ("ls --url-file password", "password: line 2 is not a URL"),
+        ("redis://:secret@h/ ls", "put it into DISTLOCK_URL"),
+    ] {
+        let refused = output(&mut place.distlock(words));
+        let said = text(&refused.stderr);
+        assert_eq!(refused.status.code(), Some(125), "{words}");
+        assert!(said.contains(remedy) && !said.contains("secret"), "{words}: {said}");
+    }
+    let said = text(&output(place.distlock("ls").env("DISTLOCK_URL", "secret")).stderr);
+    assert!(said.contains("not a URL") && !said.contains("secret"), "{said}");
+}
+
+#[test]
+fn url_file_may_be_one_that_a_shell_reads() {
+    let place = Place::shared();
+    let saved = format!("\u{feff}# locks\r\nexport DISTLOCK_URL=\"{}\"\r\n", place.server.url());
+    fs::write(place.folder.path().join("env"), saved).unwrap();
+
+    assert_eq!(code(place.distlock("run --url-file env K true").env_remove("DISTLOCK_URL")), 0);
+}
+
+#[test]
+fn options_of_flock_work() {
+    let place = Place::shared();
+    for (script, said) in [
+        ("distlock run $K echo -n one -- two", "one -- two"),
+        ("distlock run -x --timeout 30 $K -c 'echo one | tr a-z A-Z'", "ONE\n"),
+        ("distlock run $K -e -w 30 -- echo options after the key", "options after the key\n"),
+        ("distlock run -s $K env -u DISTLOCK_OWNER distlock run -s -w 30 $K echo both", "both\n"),
+    ] {
+        let done = output(&mut place.shell(script));
+        assert_eq!((done.status.code(), &*text(&done.stdout)), (Some(0), said), "{done:?}");
+    }
+}
+
+#[test]
+fn wrong_arguments_get_no_wrong_tip_and_run_nothing() {
+    let place = Place::shared();
+    let keyless = output(&mut place.distlock("run -- env touch ran"));
+    assert_eq!(keyless.status.code(), Some(125));
+    assert!(text(&keyless.stderr).contains("the key is missing"), "{keyless:?}");
+
+    let unknown = output(&mut place.distlock("run -o K touch ran"));
+    assert_eq!(unknown.status.code(), Some(125));
+    assert!(!text(&unknown.stderr).contains("as a value"), "{unknown:?}");
+    assert!(!place.folder.path().join("ran").exists());
+}
+
+#[test]
+fn command_is_told_when_the_terminal_of_our_session_hangs_up() {
+    let place = Place::shared();
+    let (terminal, other_end) = open().unwrap();
+    let script = "trap 'echo hup >> told; exit 3' HUP; echo > up; while :; do sleep 0.02; done";
+    let leader = Command::new("env")
+        .args([HEED, PROGRAM, "run", &place.key, "--", "sh", "-c", script])
+        .envs(place.variables())
+        .current_dir(place.folder.path())
+        .spawn(other_end);
+    let mut leader = Running(leader.unwrap());
+    place.wait_for("up");
+
+    drop(terminal);
+
+    assert_eq!(leader.code(), 3);
+    assert_eq!(place.read("told"), "hup\n");
+    assert!(place.is_free());
+}
