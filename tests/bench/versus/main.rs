@@ -11,6 +11,7 @@ mod bench;
 mod child;
 mod clock;
 mod contestant;
+mod distance;
 mod figures;
 mod job;
 mod memory;

@@ -20,7 +20,7 @@ fn options() -> AsyncConnectionConfig {
         .set_pipeline_buffer_size(1024)
 }
 
-pub(super) async fn connect(url: &str) -> MultiplexedConnection {
+pub(crate) async fn connect(url: &str) -> MultiplexedConnection {
     open(url, &options()).await
 }
 

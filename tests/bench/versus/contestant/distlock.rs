@@ -14,20 +14,20 @@ pub(crate) struct Distlock {
 
 impl Distlock {
     pub(super) async fn connect(url: &str, lease: Duration) -> Self {
-        Self::connect_as(Self::client(url, lease)).await
+        Self::connect_as(Self::builder(url, lease)).await
     }
 
     /// Connects a client that passes a lock among its own waiters for up to `turn` before other
     /// processes get it.
     pub(crate) async fn connect_with_turns(url: &str, lease: Duration, turn: Duration) -> Self {
-        Self::connect_as(Self::client(url, lease).local_handoff(u32::MAX, turn)).await
+        Self::connect_as(Self::builder(url, lease).local_handoff(u32::MAX, turn)).await
     }
 
     pub(super) async fn connect_with(url: &str, lease: Duration, options: LockOptions) -> Self {
         Self { options: Some(options), ..Self::connect(url, lease).await }
     }
 
-    fn client(url: &str, lease: Duration) -> LockClientBuilder {
+    fn builder(url: &str, lease: Duration) -> LockClientBuilder {
         LockClient::builder().url(url).lease(lease).wait(FOREVER)
     }
 
@@ -51,6 +51,10 @@ impl Distlock {
     pub(crate) async fn section_released_in_background(&self, key: u64) {
         let request = self.request(key).release(Release::Background);
         request.run(|_| async {}).await.expect("no loss");
+    }
+
+    pub(crate) fn client(&self) -> &LockClient {
+        &self.client
     }
 
     /// The request for `key`, for scenarios that use distlock's API directly.

@@ -12,7 +12,7 @@ use futures_util::FutureExt as _;
 
 mod async_redis_lock;
 mod blpop;
-mod connection;
+pub(crate) mod connection;
 mod distlock;
 mod distributed_lock_redis;
 pub(crate) mod program;

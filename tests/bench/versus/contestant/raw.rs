@@ -45,6 +45,20 @@ impl Raw {
 
     /// Acquires a lock that must be free.
     pub(crate) async fn hold(&self, key: u64) -> Held {
+        self.try_hold(key).await.expect("nobody else has it")
+    }
+
+    /// Acquires a lock as hand-written code does: it asks every 10 ms.
+    pub(crate) async fn hold_when_free(&self, key: u64) -> Held {
+        loop {
+            if let Some(held) = self.try_hold(key).await {
+                return held;
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+
+    async fn try_hold(&self, key: u64) -> Option<Held> {
         let names_holder = self.words == Words::Distlocks;
         let id = Uuid::new_v4().simple();
         let owner = if names_holder { format!("{PROCESS}/{id}") } else { id.to_string() };
@@ -58,8 +72,7 @@ impl Raw {
         let reply: Option<String> =
             set.query_async(&mut self.connection.clone()).await.expect("the server runs");
         // With `GET` the reply is the previous holder; without it, `OK` if the key was set.
-        assert_eq!(reply.is_none(), names_holder, "nobody else has it");
-        held
+        (reply.is_none() == names_holder).then_some(held)
     }
 
     /// One round trip.

@@ -16,6 +16,7 @@ mod background;
 mod cluster;
 mod contended;
 mod crash;
+mod flash_sale;
 mod handover;
 mod hostile;
 mod limited;
@@ -94,7 +95,7 @@ fn with_contestant<F: Future<Output = ()>>(job: &Job, body: impl FnOnce(Contesta
 const LEASE: Duration = Duration::from_secs(10);
 const LONGEST_JOB: Duration = Duration::from_secs(90);
 
-static ALL: [Scenario; 18] = [
+static ALL: [Scenario; 19] = [
     Scenario { name: "uncontended", measure: uncontended::measure, work: uncontended::work },
     Scenario {
         name: "uncontended-one-thread",
@@ -108,6 +109,7 @@ static ALL: [Scenario; 18] = [
     Scenario { name: "re-entry", measure: reentry::measure, work: reentry::work },
     Scenario { name: "contended-share", measure: contended::measure_share, work: contended::work },
     Scenario { name: "contended-rate", measure: contended::measure_rate, work: contended::work },
+    Scenario { name: "flash-sale", measure: flash_sale::measure, work: flash_sale::work },
     Scenario { name: "local-handoff", measure: contended::measure_turns, work: contended::work },
     Scenario { name: "hand-over", measure: handover::measure, work: handover::work },
     Scenario { name: "crash", measure: crash::measure, work: crash::work },
