@@ -34,6 +34,8 @@ struct Inner {
     retry_after: Option<Duration>,
     /// The store refused permanently, as for a wrong password or a missing permission.
     refused: bool,
+    /// The status with which a key function has rejected a request.
+    status: Option<u16>,
     source: Option<Box<dyn Error + Send + Sync>>,
 }
 
@@ -72,6 +74,18 @@ pub enum LockErrorKind {
 }
 
 impl LockError {
+    /// An error of this kind, for tests of the code that handles it.
+    ///
+    /// ```
+    /// use distlock::{LockError, LockErrorKind};
+    ///
+    /// assert!(LockError::from_kind(LockErrorKind::Timeout).is_retryable());
+    /// ```
+    #[must_use]
+    pub fn from_kind(kind: LockErrorKind) -> Self {
+        Self::new(kind, format!("a lock error of the kind {kind:?}"))
+    }
+
     pub(crate) fn new(kind: LockErrorKind, message: impl Into<Cow<'static, str>>) -> Self {
         Self(Box::new(Inner {
             kind,
@@ -81,6 +95,7 @@ impl LockError {
             waited: None,
             retry_after: None,
             refused: false,
+            status: None,
             source: None,
         }))
     }
@@ -121,6 +136,18 @@ impl LockError {
         self
     }
 
+    #[cfg(feature = "tower")]
+    #[must_use]
+    pub(crate) fn with_status(mut self, status: u16) -> Self {
+        self.0.status = Some(status);
+        self
+    }
+
+    #[cfg(feature = "tower")]
+    pub(crate) fn has_own_status(&self) -> bool {
+        self.0.status.is_some()
+    }
+
     #[must_use]
     pub(crate) fn with_source(mut self, source: impl Error + Send + Sync + 'static) -> Self {
         self.0.source = Some(Box::new(source));
@@ -156,6 +183,27 @@ impl LockError {
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         self.0.retry_after
+    }
+
+    /// The HTTP status that a [locked route](crate::layer#answers) answers this error with. It is a
+    /// number, so that it fits every web framework.
+    ///
+    /// ```
+    /// use distlock::{LockError, LockErrorKind};
+    ///
+    /// assert_eq!(LockError::from_kind(LockErrorKind::Timeout).http_status(), 423);
+    /// assert_eq!(LockError::from_kind(LockErrorKind::Backend).http_status(), 503);
+    /// ```
+    #[must_use]
+    pub fn http_status(&self) -> u16 {
+        use LockErrorKind as Kind;
+        self.0.status.unwrap_or(match self.0.kind {
+            Kind::InvalidKey => 400,
+            Kind::Timeout => 423,
+            Kind::QueueFull => 429,
+            Kind::Config | Kind::ForeignValue | Kind::NotInstalled | Kind::Reentrant => 500,
+            Kind::Backend | Kind::HoldLimit | Kind::Lost { .. } | Kind::ShutDown => 503,
+        })
     }
 
     /// Whether a retry may succeed. True for `Timeout`, `QueueFull`, a `Lost` whose body did not

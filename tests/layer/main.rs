@@ -18,6 +18,7 @@ mod lock_in_handler;
 mod locks_beneath_finish;
 mod no_matched_path;
 mod order_of_layers;
+mod own_answers;
 mod rejected_requests;
 mod released_too_early_or_late;
 mod request_deadline;

@@ -1,7 +1,7 @@
 //! Locks around routes and services: axum, tonic, and whatever else tower can wrap.
 //!
 #![doc = include_str!("../links.md")]
-#![cfg_attr(any(not(doctest), feature = "axum"), doc = include_str!("../../docs/routes.md"))]
+#![cfg_attr(any(not(doctest), all(feature = "axum", feature = "page")), doc = include_str!("../../docs/routes.md"))]
 
 mod answer;
 mod body;

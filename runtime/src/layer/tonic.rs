@@ -24,7 +24,7 @@ impl<S: NamedService> NamedService for FinishService<S> {
 /// does not claim that nothing was done.
 impl From<LockError> for Status {
     fn from(error: LockError) -> Self {
-        let description = Description::new(error.kind(), Circumstances::IN_HANDLER);
+        let description = Description::new(&error, Circumstances::IN_HANDLER);
         description.report(&error);
         let message = description.detail.to_string();
         let details = error.retry_after().map(|delay| {

@@ -75,9 +75,20 @@ impl Circumstances {
 }
 
 impl Description {
-    pub(crate) fn new(kind: LockErrorKind, circumstances: Circumstances) -> Self {
+    pub(crate) fn new(error: &LockError, circumstances: Circumstances) -> Self {
         let Circumstances { handler, mount_point, wait_limit } = circumstances;
+        let kind = error.kind();
+        let status =
+            StatusCode::from_u16(error.http_status()).expect("a status of ours, or of `reject`");
         match kind {
+            _ if error.has_own_status() => Self {
+                status,
+                grpc_code: grpc_code_of(status),
+                name: "rejected",
+                title: status.canonical_reason().unwrap_or("Rejected"),
+                detail: Detail("The request was rejected.", "Nothing was done."),
+                cause: Cause::Expected,
+            },
             LockErrorKind::Timeout if wait_limit == WaitLimit::RequestDeadline => Self {
                 status: StatusCode::SERVICE_UNAVAILABLE,
                 grpc_code: DEADLINE_EXCEEDED,
@@ -90,7 +101,7 @@ impl Description {
                 cause: Cause::Expected,
             },
             LockErrorKind::Timeout => Self {
-                status: StatusCode::LOCKED,
+                status,
                 grpc_code: ABORTED,
                 name: "busy",
                 title: "Busy",
@@ -101,7 +112,7 @@ impl Description {
                 cause: Cause::Expected,
             },
             LockErrorKind::QueueFull => Self {
-                status: StatusCode::TOO_MANY_REQUESTS,
+                status,
                 grpc_code: RESOURCE_EXHAUSTED,
                 name: "queue-full",
                 title: "Too many requests are waiting",
@@ -112,7 +123,7 @@ impl Description {
                 cause: Cause::Expected,
             },
             LockErrorKind::Backend => Self {
-                status: StatusCode::SERVICE_UNAVAILABLE,
+                status,
                 grpc_code: UNAVAILABLE,
                 name: "unavailable",
                 title: "Locking is unavailable",
@@ -123,7 +134,7 @@ impl Description {
                 cause: Cause::Expected,
             },
             LockErrorKind::Lost { completed: false } => Self {
-                status: StatusCode::SERVICE_UNAVAILABLE,
+                status,
                 grpc_code: ABORTED,
                 name: "lost",
                 title: "Interrupted",
@@ -134,7 +145,7 @@ impl Description {
                 cause: Cause::Expected,
             },
             LockErrorKind::Lost { completed: true } => Self {
-                status: StatusCode::SERVICE_UNAVAILABLE,
+                status,
                 grpc_code: ABORTED,
                 name: "lost-completed",
                 title: "Carried out without the lock",
@@ -146,7 +157,7 @@ impl Description {
                 cause: Cause::Expected,
             },
             LockErrorKind::HoldLimit => Self {
-                status: StatusCode::SERVICE_UNAVAILABLE,
+                status,
                 grpc_code: DEADLINE_EXCEEDED,
                 name: "hold-limit",
                 title: "Took too long",
@@ -157,7 +168,7 @@ impl Description {
                 cause: Cause::Expected,
             },
             LockErrorKind::ShutDown => Self {
-                status: StatusCode::SERVICE_UNAVAILABLE,
+                status,
                 grpc_code: UNAVAILABLE,
                 name: "shut-down",
                 title: "Shutting down",
@@ -173,7 +184,7 @@ impl Description {
                 cause: Cause::Expected,
             },
             LockErrorKind::InvalidKey => Self {
-                status: StatusCode::BAD_REQUEST,
+                status,
                 grpc_code: INVALID_ARGUMENT,
                 name: "invalid-key",
                 title: "Invalid request",
@@ -191,7 +202,7 @@ impl Description {
             | LockErrorKind::ForeignValue
             | LockErrorKind::NotInstalled
             | LockErrorKind::Reentrant => Self {
-                status: StatusCode::INTERNAL_SERVER_ERROR,
+                status,
                 grpc_code: INTERNAL,
                 name: "internal",
                 title: "Internal error",
@@ -234,6 +245,22 @@ impl fmt::Display for Detail {
     }
 }
 
+/// The gRPC code that means the same, by the comments in Google's `code.proto`.
+fn grpc_code_of(status: StatusCode) -> u8 {
+    match status.as_u16() {
+        400 | 422 => INVALID_ARGUMENT,
+        401 => UNAUTHENTICATED,
+        403 => PERMISSION_DENIED,
+        404 => NOT_FOUND,
+        409 | 423 => ABORTED,
+        429 => RESOURCE_EXHAUSTED,
+        503 => UNAVAILABLE,
+        504 => DEADLINE_EXCEEDED,
+        ..500 => FAILED_PRECONDITION,
+        _ => INTERNAL,
+    }
+}
+
 const OUTCOME_UNKNOWN: &str = "Whether it was carried out is unknown; check before trying again.";
 
 /// Names neither keys nor owners, so that any client may read it.
@@ -243,7 +270,11 @@ const HOW_TO_MOUNT: &str = "Its key is made of parameters of the path, which are
 // https://grpc.github.io/grpc/core/md_doc_statuscodes.html
 const INVALID_ARGUMENT: u8 = 3;
 const DEADLINE_EXCEEDED: u8 = 4;
+const NOT_FOUND: u8 = 5;
+const PERMISSION_DENIED: u8 = 7;
 const RESOURCE_EXHAUSTED: u8 = 8;
+const FAILED_PRECONDITION: u8 = 9;
 const ABORTED: u8 = 10;
 const INTERNAL: u8 = 13;
 const UNAVAILABLE: u8 = 14;
+const UNAUTHENTICATED: u8 = 16;

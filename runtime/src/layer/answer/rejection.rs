@@ -131,7 +131,7 @@ impl Rejection {
     }
 
     pub(crate) fn describe(&self) -> Description {
-        Description::new(self.error.kind(), self.circumstances)
+        Description::new(&self.error, self.circumstances)
     }
 
     /// The lock's key and owner, if [`Disclosure`] allows revealing them.

@@ -5,7 +5,7 @@ use std::fmt;
 
 use distlock_template::ValueType;
 use http::request::Parts;
-use http::{Extensions, HeaderMap, Method, Uri};
+use http::{Extensions, HeaderMap, Method, StatusCode, Uri};
 
 use super::route::{self, Route};
 use crate::error::{LockError, LockErrorKind};
@@ -48,6 +48,22 @@ impl<'a> RequestHead<'a> {
     #[must_use]
     pub fn extensions(&self) -> &'a Extensions {
         &self.parts.extensions
+    }
+
+    /// The error by which a key function rejects the request with `status`, such as 401. A gRPC
+    /// client gets the code that means the same. The error's kind is `InvalidKey`, or `Config` if
+    /// `status` is below 400.
+    ///
+    /// See [keys from a function](crate::layer#keys-from-a-function) for an example.
+    #[must_use]
+    pub fn reject(&self, status: StatusCode) -> LockError {
+        if status.as_u16() < 400 {
+            let text =
+                format!("a key function rejects with {status}, which is no error: use 400 or more");
+            return LockError::config(text);
+        }
+        invalid(format!("the key function rejected the request with {status}"))
+            .with_status(status.as_u16())
     }
 
     /// Returns the single value of a header, or of a gRPC metadata entry.

@@ -36,7 +36,8 @@ pub trait ExtractKey: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// `InvalidKey`: the request lacks a part of the key. The layer responds with 400.
+    /// `InvalidKey`: the request lacks a part of the key. The layer responds with 400, or with
+    /// the status given to [`RequestHead::reject`].
     fn extract_key(&self, request: &RequestHead<'_>) -> Result<LockKey, LockError>;
 }
 
