@@ -133,7 +133,7 @@ pub mod operating {}
 /// [`LockClientBuilder`](crate::LockClientBuilder).
 ///
 #[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/options.md")]
+#[cfg_attr(any(not(doctest), feature = "serde"), doc = include_str!("../docs/options.md"))]
 pub mod options {}
 
 /// Locks in a PostgreSQL database: URLs, tables, permissions, poolers, failovers.

@@ -73,8 +73,9 @@ pub use call::guard::{GuardScope, LockGuard};
 #[cfg(feature = "blocking")]
 pub use client::blocking::{BlockingClient, BlockingGuard, BlockingRequest};
 pub use client::{
-    ClientStats, ForcedUnlock, LocalLocks, LocalWait, LockClient, LockClientBuilder, LockHolder,
-    LockOwner, LockPages, LockRequest, LockStats, LockStatus, QuorumNode, UnlockTarget,
+    ClientSettings, ClientStats, ForcedUnlock, LocalLocks, LocalWait, LockClient,
+    LockClientBuilder, LockHolder, LockOwner, LockPages, LockRequest, LockStats, LockStatus,
+    QuorumNode, UnlockTarget,
 };
 pub use duty::{Job, Leader, LeaderState, LeaderWatch, Term, Tick, TickOutcome, WorkOutput};
 pub use error::{LockError, LockErrorKind};

@@ -69,7 +69,7 @@ impl LockClientBuilder {
             tuning: Tuning {
                 claim: Duration::from_millis(500),
                 poll: Pace::VERIFY_AT_MOST,
-                hand_off: HandOff { passes: 1024, within: Duration::from_millis(20) },
+                hand_off: HAND_OFF,
                 leave_free: Duration::ZERO,
                 is_read_only: false,
             },
@@ -508,6 +508,8 @@ pub(super) fn on(backend: Arc<dyn Backend>) -> LockClient {
         ignored: Vec::new(),
     }))
 }
+
+pub(super) const HAND_OFF: HandOff = HandOff { passes: 1024, within: Duration::from_millis(20) };
 
 impl fmt::Debug for LockClientBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -25,12 +25,14 @@ mod connect;
 mod default;
 mod force_unlock;
 mod long_running;
+mod health;
 mod look;
 mod occupancy;
 mod pace;
 mod quorum;
 mod request;
 mod run;
+mod settings;
 mod stats;
 mod store;
 
@@ -41,6 +43,7 @@ pub use look::LockPages;
 pub use occupancy::{LocalLocks, LocalWait, LockHolder, LockOwner, LockStatus};
 pub use quorum::QuorumNode;
 pub use request::LockRequest;
+pub use settings::ClientSettings;
 pub use stats::{ClientStats, LockStats};
 
 /// A client of one lock store. Make one per process and store, and clone it: clones are cheap and

@@ -79,7 +79,7 @@ impl LockClient {
 }
 
 impl LockStats {
-    fn new(Snapshot { counts, held, oldest_hold }: Snapshot) -> Self {
+    fn new(Snapshot { counts, held, oldest_hold, .. }: Snapshot) -> Self {
         Self {
             name: counts.name.to_string(),
             held,

@@ -29,6 +29,7 @@ pub struct LockOptions {
 
 /// Determines what happens to a running body when its lock is lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(rename_all = "snake_case"))]
 // Exhaustive: there is no third thing to do with a running body.
 pub enum OnLost {
     /// The body is dropped and the call returns `Lost`.
@@ -40,6 +41,7 @@ pub enum OnLost {
 
 /// Whether a call waits until its lock is released.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(rename_all = "snake_case"))]
 // Exhaustive: a call either waits for the reply or does not.
 pub enum Release {
     /// The call returns once the store has answered the release. The lock is then free, or belongs

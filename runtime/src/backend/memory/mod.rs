@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
+use self::faults::Faults;
 use self::state::{State, Value};
 use super::{
     Acquired, AdminChannel, Backend, BoxFuture, Capabilities, Channel, Contended, Drawn,
@@ -18,6 +19,7 @@ use super::{
 use crate::util::clock::{Clock, Timestamp, unix_micros};
 
 mod admin;
+mod faults;
 pub(crate) mod group;
 pub(crate) mod message;
 mod place;
@@ -50,6 +52,7 @@ pub struct MemoryStore(Arc<Shared>);
 struct Shared {
     clock: Clock,
     state: Mutex<State>,
+    faults: Faults,
 }
 
 impl MemoryStore {
@@ -117,6 +120,28 @@ impl MemoryStore {
         self.lock().remove(key);
     }
 
+    /// Loses the lock of `key`, as a server does in a failover. Its holders learn of it at once, and
+    /// the next waiter gets the lock. See [testing](crate::guide::testing#when-things-go-wrong).
+    pub fn lose(&self, key: &str) {
+        let mut state = self.lock();
+        state.remove(key);
+        state.wake(&key.into(), DEFAULT_CLAIM, self.0.clock.now());
+        deliver(state);
+        self.0.faults.clients().iter().for_each(|client| client.replaced(key));
+    }
+
+    /// Fails every request from now on, as a server that cannot be reached. The store keeps its
+    /// locks, and their leases go on running. See [testing](crate::guide::testing#when-things-go-wrong).
+    pub fn go_down(&self) {
+        self.0.faults.go_down();
+    }
+
+    /// Answers again after [`go_down`](Self::go_down).
+    pub fn come_up(&self) {
+        self.0.faults.come_up();
+        self.0.faults.clients().iter().for_each(|client| client.interrupted());
+    }
+
     /// Whether both handles refer to the same store.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
@@ -141,7 +166,11 @@ impl MemoryStore {
 
 impl Default for Shared {
     fn default() -> Self {
-        Self { clock: Clock::tokio(), state: Mutex::new(State::new(unix_micros())) }
+        Self {
+            clock: Clock::tokio(),
+            state: Mutex::new(State::new(unix_micros())),
+            faults: Faults::default(),
+        }
     }
 }
 
@@ -185,21 +214,29 @@ impl Backend for MemoryBackend {
     }
 
     fn channel(&self) -> Option<Arc<dyn Channel>> {
+        self.channel.store.0.faults.check().ok()?;
         Some(Arc::clone(&self.channel) as Arc<dyn Channel>)
     }
 
     fn open(&self) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
         let channel = Arc::clone(&self.channel);
-        Box::pin(async move { Ok(channel as Arc<dyn Channel>) })
+        Box::pin(
+            async move { channel.store.0.faults.check().map(|()| channel as Arc<dyn Channel>) },
+        )
     }
 
     fn open_listening(&self, events: Weak<dyn Events>) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
         let MemoryChannel { store, claim, .. } = &*self.channel;
         let (store, claim, id) = (store.clone(), *claim, self.id);
         Box::pin(async move {
+            store.0.faults.check()?;
             store.lock().listen(id, events);
             Ok(Arc::new(MemoryChannel { store, claim, listener: Some(id) }) as Arc<dyn Channel>)
         })
+    }
+
+    fn tell_losses_to(&self, events: Weak<dyn Events>) {
+        self.channel.store.0.faults.add_client(events);
     }
 }
 
@@ -215,10 +252,11 @@ impl MemoryChannel {
     /// A request that takes effect at its first poll.
     fn request<T: 'static>(
         &self,
-        request: impl FnOnce(&mut State, Timestamp) -> T + Send + 'static,
-    ) -> BoxFuture<T> {
+        request: impl FnOnce(&mut State, Timestamp) -> StoreResult<T> + Send + 'static,
+    ) -> BoxFuture<StoreResult<T>> {
         let store = self.store.clone();
         Box::pin(async move {
+            store.0.faults.check()?;
             let now = store.0.clock.now();
             let mut state = store.lock();
             let answer = request(&mut state, now);
