@@ -2,14 +2,15 @@
 #
 # An event that must never happen fires its alert the first time it is counted. Counters normally
 # start at 0. If a process has just started and a counter first appears above 0, the alert fires
-# too.
+# too. That part compares with the last value of an hour, since a scrape may have failed.
 groups:
   - name: distlock
     rules:
       - alert: DistlockUnlocked
         expr: |
           increase(distlock_acquires_total{outcome="unlocked"}[5m]) > 0
-          or (distlock_acquires_total{outcome="unlocked"} unless distlock_acquires_total offset 5m) > 0
+          or (distlock_acquires_total{outcome="unlocked"} > 0
+            unless distlock_acquires_total{outcome="unlocked"} == last_over_time(distlock_acquires_total{outcome="unlocked"}[1h] offset 5m))
         labels:
           severity: critical
         annotations:
@@ -19,7 +20,8 @@ groups:
       - alert: DistlockTaken
         expr: |
           increase(distlock_lost_total{cause="taken"}[5m]) > 0
-          or (distlock_lost_total{cause="taken"} unless distlock_lost_total offset 5m) > 0
+          or (distlock_lost_total{cause="taken"} > 0
+            unless distlock_lost_total{cause="taken"} == last_over_time(distlock_lost_total{cause="taken"}[1h] offset 5m))
         labels:
           severity: critical
         annotations:
@@ -31,7 +33,8 @@ groups:
       - alert: DistlockGone
         expr: |
           increase(distlock_failed_releases_total{cause="gone"}[5m]) > 0
-          or (distlock_failed_releases_total{cause="gone"} unless distlock_failed_releases_total offset 5m) > 0
+          or (distlock_failed_releases_total{cause="gone"} > 0
+            unless distlock_failed_releases_total{cause="gone"} == last_over_time(distlock_failed_releases_total{cause="gone"}[1h] offset 5m))
         labels:
           severity: critical
         annotations:
@@ -41,7 +44,8 @@ groups:
       - alert: DistlockExpired
         expr: |
           increase(distlock_lost_total{cause="expired"}[5m]) > 0
-          or (distlock_lost_total{cause="expired"} unless distlock_lost_total offset 5m) > 0
+          or (distlock_lost_total{cause="expired"} > 0
+            unless distlock_lost_total{cause="expired"} == last_over_time(distlock_lost_total{cause="expired"}[1h] offset 5m))
         labels:
           severity: warning
         annotations:
@@ -52,7 +56,8 @@ groups:
       - alert: DistlockBackend
         expr: |
           increase(distlock_acquires_total{outcome="backend"}[5m]) > 0
-          or (distlock_acquires_total{outcome="backend"} unless distlock_acquires_total offset 5m) > 0
+          or (distlock_acquires_total{outcome="backend"} > 0
+            unless distlock_acquires_total{outcome="backend"} == last_over_time(distlock_acquires_total{outcome="backend"}[1h] offset 5m))
         labels:
           severity: warning
         annotations:
@@ -94,13 +99,36 @@ groups:
           description: >-
             That is more than ten times as long as usual. `distlock ls` shows the keys, and `distlock unlock` frees one.
 
-      # A lock is renewed when it is held for longer than a third of its lease.
+      # A dead or frozen holder reports nothing, so its waiters have to. Either no instance holds or
+      # gets a lock of this name, or a caller waits far longer than the queue explains.
+      - alert: DistlockStuck
+        expr: |
+          (
+            sum by (lock) (distlock_waiting) > 0
+            unless sum by (lock) (distlock_held) > 0
+            unless sum by (lock) (increase(distlock_acquires_total{outcome="acquired"}[2m])) > 0
+          ) or (
+            max by (lock) (distlock_oldest_wait_seconds) > 30
+            and max by (lock) (distlock_oldest_wait_seconds)
+              > 10 * max by (lock) (distlock_usual_hold_seconds) * sum by (lock) (distlock_waiting)
+          )
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Callers wait for the lock {{ $labels.lock }}, and do not get it'
+          description: >-
+            Its holder may be dead or frozen. `distlock ls` shows that lock first, and `distlock unlock` frees it.
+
+      # A lock is renewed when it is held for longer than a third of its lease. The rate of the last day
+      # means something only for a lock that is a day old.
       - alert: DistlockRenewalsRising
         expr: |
           sum by (lock) (rate(distlock_renewals_total{outcome="renewed"}[10m])) > 0.1
           and
             sum by (lock) (rate(distlock_renewals_total{outcome="renewed"}[10m]))
             > 3 * sum by (lock) (rate(distlock_renewals_total{outcome="renewed"}[1d]))
+          and count by (lock) (last_over_time(distlock_renewals_total{outcome="renewed"}[1h] offset 1d))
         for: 10m
         labels:
           severity: warning

@@ -79,6 +79,52 @@ tests:
         eval_time: 31m
         exp_samples: []
 
+  - name: a failed scrape does not raise an old loss again
+    interval: 1m
+    input_series:
+      - series: 'distlock_lost_total{lock="stock", cause="taken", instance="a"}'
+        values: '1x24 stale 1x30'
+    promql_expr_test:
+      - expr: count_over_time(ALERTS[25m])
+        eval_time: 40m
+        exp_samples: []
+
+  - name: callers behind a dead holder, and callers behind a living one
+    interval: 1m
+    input_series:
+      # The only key of its name. The callers give up after 3 seconds, and new ones come.
+      - series: 'distlock_waiting{lock="report", instance="a"}'
+        values: '0x10 12x20'
+      - series: 'distlock_oldest_wait_seconds{lock="report", instance="a"}'
+        values: '0x10 3x20'
+      # One key of many, while the others pass from hand to hand.
+      - series: 'distlock_waiting{lock="stock", instance="a"}'
+        values: '0x10 12x20'
+      - series: 'distlock_oldest_wait_seconds{lock="stock", instance="a"}'
+        values: '0x10 0+60x20'
+      - series: 'distlock_held{lock="stock", instance="a"}'
+        values: '5x30'
+      - series: 'distlock_usual_hold_seconds{lock="stock", instance="a"}'
+        values: '0.05x30'
+      # An instance that stands by for a leader.
+      - series: 'distlock_waiting{lock="leader", instance="a"}'
+        values: '1x30'
+      - series: 'distlock_oldest_wait_seconds{lock="leader", instance="a"}'
+        values: '0+60x30'
+      - series: 'distlock_held{lock="leader", instance="b"}'
+        values: '1x30'
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 10m
+        exp_samples: []
+      - expr: count by (alertname, lock) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - labels: '{alertname="DistlockStuck", lock="report"}'
+            value: 1
+          - labels: '{alertname="DistlockStuck", lock="stock"}'
+            value: 1
+
   - name: failures that rise, and a lock that is often busy
     interval: 5m
     input_series:
@@ -137,6 +183,8 @@ tests:
         values: '0x300 0+150x12'
       - series: 'distlock_renewals_total{lock="report", outcome="renewed", instance="a"}'
         values: '0+150x312'
+      - series: 'distlock_renewals_total{lock="new", outcome="renewed", instance="a"}'
+        values: '_x290 0+150x22'
     promql_expr_test:
       - expr: ALERTS
         eval_time: 25h

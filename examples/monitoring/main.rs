@@ -25,7 +25,7 @@ use tokio::time::sleep;
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     // Before the client is made, so that each metric comes with its description.
-    let seconds = [0.001, 0.005, 0.025, 0.1, 0.5, 1.0, 3.0, 10.0, 30.0, 120.0, 600.0];
+    let seconds = [0.001, 0.005, 0.025, 0.1, 0.5, 1.0, 3.0, 10.0, 60.0, 600.0, 3600.0, 21600.0];
     let exporter = PrometheusBuilder::new()
         .set_buckets_for_metric(Matcher::Prefix("distlock_".to_owned()), &seconds)?
         .install_recorder()?;

@@ -145,3 +145,24 @@ async fn times_are_in_buckets() {
 
     assert_eq!(bucket, Some(1.0));
 }
+
+#[tokio::test]
+async fn oldest_wait_is_that_of_the_first_caller_that_still_waits() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    let age = || scraped(r#"distlock_oldest_wait_seconds{lock="stuck"}"#).unwrap_or(0.0);
+    let locks = client();
+    let _holder = locks.lock(lock_key!("stuck")).acquire().await.unwrap();
+    let wait = || tokio::spawn(locks.lock(lock_key!("stuck")).wait(10 * SOON).acquire());
+    let first = wait();
+    eventually("the first has waited", SOON, async || age() >= 3.0).await;
+    let (second, since) = (wait(), std::time::Instant::now());
+
+    first.abort();
+
+    let is_seconds = async || age() > 0.0 && age() <= since.elapsed().as_secs_f64();
+    eventually("only the second counts", SOON, is_seconds).await;
+    second.abort();
+    eventually("nobody waits", SOON, async || age() == 0.0).await;
+}

@@ -26,11 +26,8 @@ impl Core {
     /// This client's statistics per lock name, in a stable order.
     pub(crate) fn by_name(&self) -> Vec<Snapshot> {
         let state = self.lock();
-        let mut snapshots = Vec::new();
-        for counts in state.watchdog.by_name.all() {
-            snapshots.push(Snapshot::new(counts.clone()));
-        }
         let now = self.now();
+        let mut snapshots = state.watchdog.by_name.snapshots(now);
         for (name, lease) in state.watchdog.named_leases() {
             let snapshot = &mut snapshots[name.index()];
             snapshot.held += 1;

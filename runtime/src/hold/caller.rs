@@ -183,7 +183,7 @@ impl Caller {
             // Only a caller that waits makes work for the driver.
             let waits = matches!(admission, Admission::Wait(..));
             if waits {
-                state.watchdog.by_name.begins_to_wait(&self.name);
+                state.watchdog.by_name.begins_to_wait(&self.name, self.begun_at);
             }
             (Ok((admission, state.releases.take_postponed(&self.queue.key))), waits)
         })?;
@@ -322,7 +322,7 @@ impl Caller {
             if state.waiters.is_full(&self.queue, self.settings.max_waiters) {
                 return Err(Refusal::QueueFull);
             }
-            state.watchdog.by_name.begins_to_wait(&self.name);
+            state.watchdog.by_name.begins_to_wait(&self.name, self.begun_at);
             let (owner, unknown) = (Arc::clone(&lock.owner), uncertain_until.zip(silence));
             Ok(state.waiters.queue_up(
                 &self.queue,
@@ -352,7 +352,7 @@ impl Caller {
             }
             QueuePlace::Joined(ticket) | QueuePlace::Waiting(ticket) => {
                 self.core.change(|state| {
-                    state.watchdog.by_name.waits_no_more(&self.name);
+                    state.watchdog.by_name.waits_no_more(&self.name, self.begun_at);
                     state.waiters.leave(&self.queue, ticket);
                 });
             }
@@ -377,7 +377,7 @@ impl Caller {
         let obtained = core.change(|state| {
             let now = core.now();
             let taken = ready!(state.waiters.poll(&self.queue, ticket, now, waker));
-            state.watchdog.by_name.waits_no_more(&self.name);
+            state.watchdog.by_name.waits_no_more(&self.name, self.begun_at);
             // No need to check for shutdown, which refuses every waiter.
             let (lock, granted) = match taken {
                 Ok(taken) => taken,

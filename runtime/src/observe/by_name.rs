@@ -3,6 +3,8 @@
 //! They live under the mutex that each call takes anyway, so counting costs a few dozen
 //! instructions and no extra locking.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use super::name::Name;
@@ -13,6 +15,8 @@ use crate::util::ids::NumbersByText;
 #[derive(Debug)]
 pub(crate) struct LocksByName {
     counts: Vec<Counts>,
+    /// For each name, how many callers wait since each moment.
+    waits: Vec<BTreeMap<Timestamp, usize>>,
     ids: NumbersByText,
     /// Caches the last lookup, because the next one is usually for the same name.
     last: NameId,
@@ -50,6 +54,9 @@ pub(crate) struct Snapshot {
     pub(crate) held: usize,
     /// How long the oldest hold has lasted, if there is one.
     pub(crate) oldest_hold: Option<Duration>,
+    /// How long the longest wait has lasted, if a caller waits.
+    #[cfg_attr(not(feature = "metrics"), expect(dead_code))]
+    pub(crate) oldest_wait: Option<Duration>,
 }
 
 /// The typical hold time of one lock name.
@@ -67,7 +74,7 @@ struct UsualHold {
 impl LocksByName {
     pub(crate) fn new() -> Self {
         let (counts, ids) = (Vec::new(), NumbersByText::default());
-        let mut this = Self { counts, ids, last: NameId::UNNAMED };
+        let mut this = Self { counts, waits: Vec::new(), ids, last: NameId::UNNAMED };
         this.add(Name::UNNAMED);
         this
     }
@@ -91,15 +98,22 @@ impl LocksByName {
         }
     }
 
-    /// A caller joins a queue.
-    pub(crate) fn begins_to_wait(&mut self, name: &Name) {
+    /// A caller, whose call began at `since`, joins a queue.
+    pub(crate) fn begins_to_wait(&mut self, name: &Name, since: Timestamp) {
         let id = self.id(name);
+        *self.waits[id.index()].entry(since).or_default() += 1;
         self.get_mut(id).waiting += 1;
     }
 
     /// A caller has left its queue, with or without its lock.
-    pub(crate) fn waits_no_more(&mut self, name: &Name) {
+    pub(crate) fn waits_no_more(&mut self, name: &Name, since: Timestamp) {
         let id = self.id(name);
+        if let Entry::Occupied(mut callers) = self.waits[id.index()].entry(since) {
+            *callers.get_mut() -= 1;
+            if *callers.get() == 0 {
+                callers.remove();
+            }
+        }
         self.get_mut(id).waiting -= 1;
     }
 
@@ -119,11 +133,23 @@ impl LocksByName {
         &self.counts
     }
 
+    /// A snapshot of each name, in the order of their ids, without the locks that are held.
+    pub(crate) fn snapshots(&self, now: Timestamp) -> Vec<Snapshot> {
+        let snapshot = |(counts, waits): (&Counts, &BTreeMap<Timestamp, usize>)| Snapshot {
+            counts: counts.clone(),
+            held: 0,
+            oldest_hold: None,
+            oldest_wait: waits.keys().next().map(|since| now.since(*since)),
+        };
+        self.counts.iter().zip(&self.waits).map(snapshot).collect()
+    }
+
     #[cold]
     fn add(&mut self, name: Name) -> NameId {
         let id = NameId(self.counts.len() as u32);
         self.ids.insert((*name).into(), id.0.into());
         self.counts.push(Counts::new(name));
+        self.waits.push(BTreeMap::new());
         id
     }
 }
@@ -175,11 +201,6 @@ impl Counts {
 }
 
 impl Snapshot {
-    /// A snapshot with no held locks.
-    pub(crate) fn new(counts: Counts) -> Self {
-        Self { counts, held: 0, oldest_hold: None }
-    }
-
     /// Whether any call has used the name.
     pub(crate) fn is_used(&self) -> bool {
         let Counts { waiting, acquired, failed, .. } = self.counts;

@@ -17,6 +17,7 @@ pub(super) struct Gauges {
     pub(super) held: usize,
     pub(super) waiting: usize,
     pub(super) oldest_hold: Duration,
+    pub(super) oldest_wait: Duration,
     pub(super) usual_hold: Option<Duration>,
 }
 
@@ -66,6 +67,7 @@ pub(super) fn gauges(name: &Name, gauges: &Gauges) {
     set(HELD, &labels, gauges.held as f64);
     set(WAITING, &labels, gauges.waiting as f64);
     set(OLDEST_HOLD, &labels, gauges.oldest_hold.as_secs_f64());
+    set(OLDEST_WAIT, &labels, gauges.oldest_wait.as_secs_f64());
     if let Some(usual) = gauges.usual_hold {
         set(USUAL_HOLD, &labels, usual.as_secs_f64());
     }
@@ -101,6 +103,7 @@ pub(crate) fn describe() {
     describe_gauge(HELD, "Locks that are held now");
     describe_gauge(WAITING, "Calls that stand in a queue now");
     describe_time_gauge(OLDEST_HOLD, "For how long the oldest hold has lasted by now");
+    describe_time_gauge(OLDEST_WAIT, "For how long the oldest call in a queue has waited by now");
     describe_time_gauge(USUAL_HOLD, "How long a hold lasts as a rule");
 }
 
@@ -115,6 +118,7 @@ const HELD: &str = "distlock_held";
 const HOLD: &str = "distlock_hold_seconds";
 const LOST: &str = "distlock_lost_total";
 const OLDEST_HOLD: &str = "distlock_oldest_hold_seconds";
+const OLDEST_WAIT: &str = "distlock_oldest_wait_seconds";
 const RENEWALS: &str = "distlock_renewals_total";
 const USUAL_HOLD: &str = "distlock_usual_hold_seconds";
 const WAIT: &str = "distlock_wait_seconds";

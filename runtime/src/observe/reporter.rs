@@ -107,6 +107,7 @@ impl Gauges {
         self.held += snapshot.held;
         self.waiting += snapshot.counts.waiting;
         self.oldest_hold = self.oldest_hold.max(snapshot.oldest_hold.unwrap_or_default());
+        self.oldest_wait = self.oldest_wait.max(snapshot.oldest_wait.unwrap_or_default());
         self.usual_hold = self.usual_hold.max(snapshot.counts.usual_hold());
     }
 }
