@@ -61,6 +61,7 @@ tests! {
     detached_place_stays_limited: redis cluster sentinel postgres;
     one_lists_and_frees_the_lock_of_the_other: redis cluster sentinel postgres mysql etcd zookeeper;
     tables_of_one_serve_after_the_other_has_migrated: postgres mysql;
+    a_limit_holds_before_and_while_the_other_migrates: postgres;
 }
 
 /// The whole life of a child of the current version; passes at once where it is run as a test.
@@ -351,6 +352,32 @@ fn tables_of_one_serve_after_the_other_has_migrated(
     other.run("release");
     one.run("try fencing");
     one.assert_token_grew(&mut last);
+}
+
+fn a_limit_holds_before_and_while_the_other_migrates(
+    store: &Store,
+    first: Version,
+    second: Version,
+) {
+    let url = store.empty_database(&format!("flooded_by_{first:?}").to_lowercase());
+    let [mut one, mut other] = [first, second].map(|it| Client::start(it, &url, "flooded"));
+    let witness = Witness::start();
+    one.run("migrate");
+    for client in [&mut one, &mut other] {
+        client.run(&format!("flood {} max_holders=3", witness.address()));
+    }
+    let both_get_in = |ids: [u32; 2]| {
+        for id in ids {
+            witness.wait_for_more_bodies(id, 20);
+        }
+    };
+    both_get_in([one.process_id(), other.process_id()]);
+    other.run("migrate");
+    both_get_in([one.process_id(), other.process_id()]);
+    one.run("ebb");
+    other.run("ebb");
+    let most_at_once = witness.testimony().most_at_once;
+    assert!(most_at_once <= 3, "{most_at_once} at once");
 }
 
 /// As the command `holders` lists them.

@@ -99,7 +99,7 @@ impl Call {
 
     /// Whether the commit waits for the disk and for a synchronous standby.
     pub(super) fn waits_at_commit(&self) -> bool {
-        !["inspect", "list", "look", "release"].contains(&self.function)
+        !["inspect", "leave_all", "list", "look", "release"].contains(&self.function)
     }
 
     /// The message that runs `settings` first.
@@ -150,6 +150,21 @@ pub(super) fn text(answer: &Answer, column: usize) -> Option<&str> {
 
 pub(super) fn number(answer: &Answer, column: usize) -> Option<i64> {
     text(answer, column)?.parse().ok()
+}
+
+/// Reads the answer to a call that stands for `count` requests. It has a row for each, which ends with
+/// the request's position, from 1.
+pub(super) fn by_position<T>(
+    answer: &Answer,
+    count: usize,
+    read: impl Fn(&Answer) -> Option<T>,
+) -> Option<Vec<T>> {
+    let mut answers: Vec<_> = (0..count).map(|_| None).collect();
+    for row in answer {
+        let position: usize = row.get(row.len().checked_sub(1)?)?.parse().ok()?;
+        *answers.get_mut(position.checked_sub(1)?)? = read(std::slice::from_ref(row));
+    }
+    answers.into_iter().collect()
 }
 
 /// Decodes an owner, which the database stores percent-encoded.

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::call::{Answer, Call, duration, millis, number, owner, text};
+use super::call::{Call, duration, millis, number, owner, text};
 use super::connection::Connection;
+use super::groups::{self, GroupBatches, contended};
 use super::renewals::{self, lease_millis, renewed};
+use crate::backend::batch::SENT_WITHIN;
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Holder, Lock, Released, Renewal,
     Renewed, StoreError, StoreErrorKind, StoreResult,
@@ -17,27 +19,16 @@ pub(super) struct PostgresChannel {
     pub(super) connection: Arc<Connection>,
     /// Whether the channel came from `open_listening`, which `contend` requires.
     is_for_contenders: bool,
+    groups: Arc<GroupBatches>,
 }
 
 impl PostgresChannel {
     pub(super) fn new(connection: Connection, is_for_contenders: bool) -> Self {
-        Self { connection: Arc::new(connection), is_for_contenders }
+        Self { connection: Arc::new(connection), is_for_contenders, groups: Arc::default() }
     }
 
     fn claim(&self) -> i64 {
         millis(self.connection.config().claim)
-    }
-
-    /// Joins the holders of a group lock. If that is not possible, queues for `keep`, if given.
-    fn enter(
-        &self,
-        lock: &Lock,
-        lease: Duration,
-        keep: Option<Duration>,
-    ) -> BoxFuture<StoreResult<Contended>> {
-        let call = Call::of("enter", lock).number(millis(lease)).number(keep.map_or(0, millis));
-        let call = call.owner(self.connection.listens_to()).number(self.claim());
-        self.connection.request(call, contended)
     }
 }
 
@@ -47,7 +38,7 @@ impl Channel for PostgresChannel {
     }
 
     fn answers_within(&self) -> Duration {
-        self.connection.config().response_timeout + READING_TIME
+        self.connection.config().response_timeout + READING_TIME + SENT_WITHIN
     }
 
     fn retire(&self, _key: &str) {
@@ -62,8 +53,11 @@ impl Channel for PostgresChannel {
 
     fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
         if !lock.kind.is_exclusive() {
-            let (entering, lock) = (self.enter(lock, lease, None), lock.clone());
-            return Box::pin(async move { Ok(entering.await?.into_acquired(&lock)) });
+            let (groups, connection) = (Arc::clone(&self.groups), Arc::clone(&self.connection));
+            let lock = lock.clone();
+            return Box::pin(async move {
+                Ok(groups.enter(&connection, &lock, lease).await?.into_acquired(&lock))
+            });
         }
         self.connection.request(Call::of("acquire", lock).number(millis(lease)), |answer| {
             Some(match answer.first()?.get(0) {
@@ -84,7 +78,7 @@ impl Channel for PostgresChannel {
             return Box::pin(async move { Err(StoreError::new(StoreErrorKind::Refused, text)) });
         }
         if !lock.kind.is_exclusive() {
-            return self.enter(lock, lease, Some(keep));
+            return groups::enter(&self.connection, lock, lease, Some(keep));
         }
         let call = Call::of("contend", lock).number(millis(lease)).number(millis(keep));
         self.connection.request(call.owner(self.connection.listens_to()), contended)
@@ -111,6 +105,12 @@ impl Channel for PostgresChannel {
         holder: &Renewal,
         others: &[Renewal],
     ) -> BoxFuture<StoreResult<(Renewed, usize)>> {
+        if !self.connection.shared.has_group_batches() {
+            let renewing = self.renew(std::slice::from_ref(holder));
+            return Box::pin(async {
+                Ok((renewing.await?.pop().unwrap_or(Renewed::Unanswered), 0))
+            });
+        }
         let call = Call::of("bring_along", &holder.lock).number(lease_millis(holder));
         let call = call.number(self.claim()).owners(others.iter().map(|it| &*it.lock.owner));
         let call = call.numbers(others.iter().map(|it| millis(it.lease)));
@@ -121,14 +121,16 @@ impl Channel for PostgresChannel {
     }
 
     fn release(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
-        self.connection.request(Call::of("release", lock).number(millis(claim)), |answer| {
-            Some(match (number(answer, 0)?, text(answer, 1)) {
-                (1, None) => Released::Freed,
-                (1, Some(next)) => Released::Granted { owner: owner(next).into() },
-                (2, _) => Released::Gone,
-                _ => Released::Taken,
-            })
-        })
+        if lock.kind.is_exclusive() {
+            return self.release_in_order(lock, claim);
+        }
+        let (groups, connection) = (Arc::clone(&self.groups), Arc::clone(&self.connection));
+        let lock = lock.clone();
+        Box::pin(async move { groups.leave(&connection, &lock, claim).await })
+    }
+
+    fn release_in_order(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
+        groups::release(&self.connection, lock, claim)
     }
 
     fn wake(&self, key: &Arc<str>, claim: Duration) -> BoxFuture<StoreResult<bool>> {
@@ -147,16 +149,4 @@ impl Channel for PostgresChannel {
     fn into_admin(self: Arc<Self>) -> Option<Arc<dyn AdminChannel>> {
         Some(self)
     }
-}
-
-fn contended(answer: &Answer) -> Option<Contended> {
-    Some(match number(answer, 0)? {
-        1 => Contended::Granted,
-        2 => Contended::Mine,
-        _ => Contended::Queued {
-            holder: owner(text(answer, 1)?).into(),
-            remaining: duration(number(answer, 2)?),
-            ahead: usize::try_from(number(answer, 3)?).ok()?,
-        },
-    })
 }

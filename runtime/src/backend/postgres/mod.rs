@@ -31,6 +31,7 @@ mod dial;
 mod encryption;
 mod error;
 mod greeting;
+mod groups;
 mod messages;
 mod migrate;
 mod probe;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::call::{Call, millis, number, text};
+use super::call::{Answer, Call, by_position, millis, number, text};
 use super::connection::Connection;
 use crate::backend::{BoxFuture, Renewal, Renewed, StoreResult};
 use crate::util::group::pick;
@@ -17,20 +17,26 @@ pub(super) fn renew(
     // A renewal that shortens must keep its order, which only a call for one lock does.
     let may_join = |at: &usize| {
         let Renewal { lock, shortens, .. } = &batch[*at];
-        lock.kind.is_exclusive() && !shortens && !connection.shared.blocked.contains(&lock.key)
+        (lock.kind.is_exclusive() || connection.shared.has_group_batches())
+            && !shortens
+            && !connection.shared.blocked.contains(&lock.key)
     };
-    let (mut joined, mut single): (Vec<_>, Vec<_>) = (0..batch.len()).partition(may_join);
-    if joined.len() == 1 {
-        single.append(&mut joined);
+    let (joined, mut single): (Vec<_>, Vec<_>) = (0..batch.len()).partition(may_join);
+    let (mut exclusive, mut in_groups): (Vec<_>, Vec<_>) =
+        joined.into_iter().partition(|at| batch[*at].lock.kind.is_exclusive());
+    for joined in [&mut exclusive, &mut in_groups].into_iter().filter(|joined| joined.len() == 1) {
+        single.append(joined);
     }
-    let together = renew_together(Arc::clone(connection), pick(batch, &joined));
+    let [of_exclusive, of_groups] = [&exclusive, &in_groups]
+        .map(|joined| renew_together(Arc::clone(connection), pick(batch, joined)));
     let request = |at: &usize| renew_one(connection, call(connection, &batch[*at]));
     let apart = all(single.iter().map(request).collect());
     let mut answers = vec![Renewed::Unanswered; batch.len()];
     Box::pin(async move {
-        let (together, apart) = tokio::join!(together, apart);
+        let (of_exclusive, of_groups, apart) = tokio::join!(of_exclusive, of_groups, apart);
+        let positions = exclusive.into_iter().chain(in_groups).chain(single);
         let mut failure = None;
-        for (at, answer) in joined.into_iter().zip(together).chain(single.into_iter().zip(apart)) {
+        for (at, answer) in positions.zip(of_exclusive.into_iter().chain(of_groups).chain(apart)) {
             match answer {
                 Ok(answer) => answers[at] = answer,
                 Err(error) => failure = Some(error),
@@ -43,22 +49,29 @@ pub(super) fn renew(
     })
 }
 
+/// Renews holds that are all exclusive, or all shared or limited.
 async fn renew_together(
     connection: Arc<Connection>,
     batch: Vec<Renewal>,
 ) -> Vec<StoreResult<Renewed>> {
-    if batch.is_empty() {
-        return Vec::new();
-    }
-    let together = Call::new("renew_all")
+    let Some(first) = batch.first() else { return Vec::new() };
+    let is_exclusive = first.lock.kind.is_exclusive();
+    let together = Call::new(if is_exclusive { "renew_all" } else { "stay_all" })
         .keys(batch.iter().map(|it| &*it.lock.key))
         .owners(batch.iter().map(|it| &*it.lock.owner))
         .numbers(batch.iter().map(lease_millis));
-    let answer = connection.request_together(together, |answer| {
-        let codes = text(answer, 0)?.split(',').map(|code| code.parse().ok().map(renewed));
-        codes.collect::<Option<Vec<_>>>().filter(|codes| codes.len() == batch.len())
-    });
-    match answer.await {
+    let answer = if is_exclusive {
+        let read = |answer: &Answer| {
+            let codes = text(answer, 0)?.split(',').map(|code| code.parse().ok().map(renewed));
+            codes.collect::<Option<Vec<_>>>().filter(|codes| codes.len() == batch.len())
+        };
+        connection.request_together(together, read).await
+    } else {
+        let read =
+            |answer: &Answer| by_position(answer, batch.len(), |row| number(row, 0).map(renewed));
+        connection.request_together(together.number(millis(connection.config().claim)), read).await
+    };
+    match answer {
         Ok(Some(answers)) => answers.into_iter().map(Ok).collect(),
         Ok(None) => {
             let request = |renewal| renew_one(&connection, call(&connection, renewal).at_once());

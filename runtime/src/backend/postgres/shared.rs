@@ -43,6 +43,11 @@ impl Shared {
         self.version.load(Ordering::Relaxed)
     }
 
+    /// Whether the schema has the functions that serve several holders of shared locks in one call.
+    pub(super) fn has_group_batches(&self) -> bool {
+        self.version() >= 2
+    }
+
     pub(super) fn note_version(&self, version: u32) {
         self.version.store(version, Ordering::Relaxed);
     }

@@ -13,6 +13,7 @@ use crate::backend::Backend;
 use crate::backend::contract::{CLAIM, Contender, TestStore};
 use crate::backend::url::StoreUrl;
 
+mod groups;
 mod locked_rows;
 mod rights;
 mod rows;

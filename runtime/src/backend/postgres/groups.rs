@@ -1,0 +1,188 @@
+//! Acquires and releases of shared and limited locks. Those of one moment go in one transaction, so
+//! they take a busy key's turn once, and wait for the disk once.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::call::{Answer, Call, by_position, duration, millis, number, owner, text};
+use super::connection::Connection;
+use crate::backend::batch::{Batched, Batcher, Link, fail_all};
+use crate::backend::{BoxFuture, Contended, Lock, Released, StoreResult};
+
+/// The pending batches of one connection.
+#[derive(Default)]
+pub(super) struct GroupBatches {
+    enters: Arc<Batcher<Enter>>,
+    leaves: Arc<Batcher<Leave>>,
+}
+
+/// An attempt to acquire a lock for a lease.
+struct Enter(Lock, Duration);
+
+/// The release of a lock, with the time in which the next holder must confirm its grant.
+struct Leave(Lock, Duration);
+
+impl GroupBatches {
+    pub(super) async fn enter(
+        &self,
+        connection: &Arc<Connection>,
+        lock: &Lock,
+        lease: Duration,
+    ) -> StoreResult<Contended> {
+        match self.enters.request(connection, Enter(lock.clone(), lease)).await? {
+            Some(answer) => Ok(answer),
+            None => enter(connection, lock, lease, None).await,
+        }
+    }
+
+    pub(super) async fn leave(
+        &self,
+        connection: &Arc<Connection>,
+        lock: &Lock,
+        claim: Duration,
+    ) -> StoreResult<Released> {
+        match self.leaves.request(connection, Leave(lock.clone(), claim)).await? {
+            Some(answer) => Ok(answer),
+            None => release(connection, lock, claim).await,
+        }
+    }
+}
+
+/// Joins the holders of a lock. If that is not possible, queues for `keep`, if given.
+pub(super) fn enter(
+    connection: &Arc<Connection>,
+    lock: &Lock,
+    lease: Duration,
+    keep: Option<Duration>,
+) -> BoxFuture<StoreResult<Contended>> {
+    let call = Call::of("enter", lock).number(millis(lease)).number(keep.map_or(0, millis));
+    let call = call.owner(connection.listens_to()).number(millis(connection.config().claim));
+    connection.request(call, contended)
+}
+
+/// Releases a lock of any kind by itself, at the first poll.
+pub(super) fn release(
+    connection: &Arc<Connection>,
+    lock: &Lock,
+    claim: Duration,
+) -> BoxFuture<StoreResult<Released>> {
+    connection.request(Call::of("release", lock).number(millis(claim)), released)
+}
+
+pub(super) fn contended(answer: &Answer) -> Option<Contended> {
+    Some(match number(answer, 0)? {
+        1 => Contended::Granted,
+        2 => Contended::Mine,
+        _ => Contended::Queued {
+            holder: owner(text(answer, 1)?).into(),
+            remaining: duration(number(answer, 2)?),
+            ahead: usize::try_from(number(answer, 3)?).ok()?,
+        },
+    })
+}
+
+fn released(answer: &Answer) -> Option<Released> {
+    Some(match (number(answer, 0)?, text(answer, 1)) {
+        (1, None) => Released::Freed,
+        (1, Some(next)) => Released::Granted { owner: owner(next).into() },
+        (2, _) => Released::Gone,
+        _ => Released::Taken,
+    })
+}
+
+impl Link for Connection {
+    /// Never, for a batch that is halved would wait for the disk twice.
+    fn is_idle(&self) -> bool {
+        false
+    }
+}
+
+impl Batched for Enter {
+    type Link = Connection;
+    /// `None` if the batch met a locked row and did nothing. Only the caller can send its acquire again:
+    /// it may have given up and released the lock.
+    type Answer = Option<Contended>;
+
+    const OUTLIVES_ITS_CALLER: bool = false;
+
+    fn may_join(&self, connection: &Connection) -> bool {
+        may_join(&self.0, connection)
+    }
+
+    fn fits(&self, _other: &Self) -> bool {
+        true
+    }
+
+    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Answer> {
+        enter(connection, &self.0, self.1, None).await.map(Some)
+    }
+
+    async fn together(
+        enters: Vec<Self>,
+        connection: Arc<Connection>,
+    ) -> Vec<StoreResult<Self::Answer>> {
+        let call = Call::new("enter_all")
+            .keys(enters.iter().map(|Self(lock, _)| &*lock.key))
+            .owners(enters.iter().map(|Self(lock, _)| &*lock.owner))
+            .numbers(enters.iter().map(|Self(_, lease)| millis(*lease)))
+            .number(millis(connection.config().claim));
+        send(&connection, call, enters.len(), contended).await
+    }
+}
+
+impl Batched for Leave {
+    type Link = Connection;
+    /// `None` if the batch met a locked row and did nothing.
+    type Answer = Option<Released>;
+
+    const OUTLIVES_ITS_CALLER: bool = true;
+
+    fn may_join(&self, connection: &Connection) -> bool {
+        may_join(&self.0, connection)
+    }
+
+    fn fits(&self, other: &Self) -> bool {
+        self.1 == other.1
+    }
+
+    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Answer> {
+        release(connection, &self.0, self.1).await.map(Some)
+    }
+
+    async fn together(
+        leaves: Vec<Self>,
+        connection: Arc<Connection>,
+    ) -> Vec<StoreResult<Self::Answer>> {
+        // `fits` ensures that all have the same claim.
+        let claim = leaves.first().map_or(Duration::ZERO, |Self(_, claim)| *claim);
+        let call = Call::new("leave_all")
+            .keys(leaves.iter().map(|Self(lock, _)| &*lock.key))
+            .owners(leaves.iter().map(|Self(lock, _)| &*lock.owner))
+            .number(millis(claim));
+        send(&connection, call, leaves.len(), released).await
+    }
+}
+
+fn may_join(lock: &Lock, connection: &Connection) -> bool {
+    connection.shared.has_group_batches() && !connection.shared.blocked.contains(&lock.key)
+}
+
+/// Sends a call that stands for `count` requests, and reads the row of each.
+async fn send<T>(
+    connection: &Connection,
+    call: Call,
+    count: usize,
+    read: fn(&Answer) -> Option<T>,
+) -> Vec<StoreResult<Option<T>>> {
+    match connection.request_together(call, |answer| by_position(answer, count, read)).await {
+        Ok(Some(answers)) => answers.into_iter().map(|answer| Ok(Some(answer))).collect(),
+        Ok(None) => (0..count).map(|_| Ok(None)).collect(),
+        Err(error) => fail_all(&error, count),
+    }
+}
+
+impl std::fmt::Debug for GroupBatches {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("GroupBatches").finish_non_exhaustive()
+    }
+}
