@@ -73,7 +73,8 @@ BEGIN
   END IF;
   FOREACH other IN ARRAY others LOOP
     -- An owner is a holder already if this request was sent before.
-    UPDATE distlock.holders SET expires = distlock.moved(expires, leases_ms[brought + 1]) WHERE key = k AND owner = other;
+    UPDATE distlock.holders SET expires = distlock.moved(expires, leases_ms[brought + 1])
+    WHERE key = k AND owner = other;
     IF NOT FOUND THEN
       EXIT WHEN NOT distlock.has_room(k, size, distlock.limit_of(other));
       INSERT INTO distlock.holders VALUES (k, other, distlock.limit_of(other), distlock.after(leases_ms[brought + 1]));

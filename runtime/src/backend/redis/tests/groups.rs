@@ -67,7 +67,7 @@ async fn work_of(server: &RedisServer, requests: impl Future<Output = ()>) -> Wo
 }
 
 #[tokio::test]
-async fn a_lone_holder_costs_what_an_exclusive_one_does() {
+async fn a_lone_holder_costs_no_more_than_an_exclusive_one() {
     let server = RedisServer::start();
     let channel = server.backend().open().await.unwrap();
     let mut costs = Vec::new();
@@ -80,7 +80,8 @@ async fn a_lone_holder_costs_what_an_exclusive_one_does() {
         let work = work_of(&server, section).await;
         costs.push((work.sent, work.in_scripts));
     }
-    assert_eq!(costs, [costs[0]; 3]);
+    // Before Redis 7 it is one call less, since an exclusive acquire reads the key first.
+    assert!(costs.iter().all(|(sent, calls)| *sent == 2 && *calls <= costs[0].1), "{costs:?}");
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ local function for_each_lock(answers, work)
       -- Fails before anything is written if the slot is moving and a key is elsewhere, as declared keys would.
       redis.call('EXISTS', lock, queue, waiters, holders)
     end
-    return work(positions, answers)
+    return work(positions)
   end
   if count == 1 then
     return work_on({1}) or answers[1]
