@@ -91,6 +91,12 @@ async fn no_commit_is_sent_while_earlier_ones_wait_for_the_standby() {
             && running.inspect(literal("k")).await.is_ok()
     })
     .await;
+    // As if the standby were away because it has been promoted.
+    let promoted = PostgresServer::shared();
+    client(&promoted.url("postgres")).await;
+    let both = format!("postgres://postgres@{},{}/postgres", server.host(), promoted.host());
+    drop(hasty(&both).on(&unique_key("moved")).wait(LONG).acquire().await.unwrap());
+
     reconfigure(&server, "synchronous_standby_names", "").await;
     running.on("k").wait(LONG).acquire().await.unwrap().release().await.unwrap();
 }

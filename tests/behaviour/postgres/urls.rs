@@ -88,6 +88,10 @@ async fn urls_that_psql_and_frameworks_take_work() {
         ),
         ("app@127.0.0.1:PORT/postgres?sslmode=verify-full&CA", "for another host"),
         ("APP?sslmode=require&sslrootcert=FOLDER/none.crt", "cannot read sslrootcert"),
+        (
+            "APP?CA&sslcert=FOLDER/client.crt&sslkey=pasted",
+            "cannot read sslkey in the URL: No such",
+        ),
         ("APP?sslmode=require&sslrootcert=FOLDER/hba.conf", "sslrootcert"),
         ("trusted@localhost:PORT/postgres?channel_binding=require&CA", "scram-sha-256"),
         ("app@localhost:PORT/postgres?CA", "asks for a password"),

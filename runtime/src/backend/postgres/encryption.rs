@@ -23,9 +23,9 @@ pub(super) struct Encryption {
 #[derive(Clone)]
 #[cfg_attr(not(feature = "tls"), expect(dead_code))]
 pub(super) struct PemFile {
+    pub(super) parameter: &'static str,
+    /// No message shows it: somebody may have pasted the key itself.
     pub(super) path: String,
-    /// The parameter and the path, for messages.
-    pub(super) name: String,
 }
 
 impl Encryption {
@@ -43,9 +43,8 @@ impl Encryption {
         let written = take_any(url, &["sslmode", "ssl-mode"])?;
         let mode = written.as_deref().map(mode).transpose()?;
         let binding = match url.take("channel_binding")?.as_deref() {
-            // Not by default: it fails behind a proxy that has a certificate of its own.
-            None | Some("disable") => ChannelBinding::Disable,
-            Some("prefer") => ChannelBinding::Prefer,
+            // Only on demand: it fails behind a proxy that has a certificate of its own.
+            None | Some("disable" | "prefer") => ChannelBinding::Disable,
             Some("require") => ChannelBinding::Require,
             Some(_) => return Err(must_be("channel_binding", "require, prefer or disable")),
         };
@@ -162,9 +161,9 @@ fn client_files(url: &mut StoreUrl) -> Result<Option<(PemFile, PemFile)>, String
     }
 }
 
-fn file(url: &mut StoreUrl, names: &[&str]) -> Result<Option<PemFile>, String> {
+fn file(url: &mut StoreUrl, names: &[&'static str]) -> Result<Option<PemFile>, String> {
     let path = take_any(url, names)?.filter(|path| !path.is_empty());
-    Ok(path.map(|path| PemFile { name: format!("{} {}", names[0], url.quote(&path)), path }))
+    Ok(path.map(|path| PemFile { parameter: names[0], path }))
 }
 
 /// The value of a parameter that has several spellings.

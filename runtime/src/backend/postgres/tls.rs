@@ -147,5 +147,5 @@ fn with_files(builders: &Pem, encryption: &Encryption) -> Result<Pem, String> {
 fn read(file: &PemFile) -> Result<Arc<[u8]>, String> {
     fs::read(&file.path)
         .map(Into::into)
-        .map_err(|error| format!("cannot read {}: {error}", file.name))
+        .map_err(|error| format!("cannot read {} in the URL: {error}", file.parameter))
 }
