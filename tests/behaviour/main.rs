@@ -80,6 +80,7 @@ mod cancel;
 mod cluster;
 mod common;
 mod connecting;
+mod crowds;
 mod etcd;
 mod fencing;
 mod fencing_several;

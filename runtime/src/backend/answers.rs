@@ -85,7 +85,7 @@ pub(crate) enum Drawn {
 }
 
 /// A lease to extend: to `lease` from now.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Renewal {
     pub(crate) lock: Lock,
     pub(crate) lease: Duration,

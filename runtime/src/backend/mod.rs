@@ -200,7 +200,6 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
     ///
     /// Returns the renewal's answer, and how many of the first `others` have a place, also if they had
     /// it before. Override this if the store has shared locks.
-    #[cfg_attr(not(test), allow(dead_code))]
     fn bring_along(
         &self,
         holder: &Renewal,

@@ -101,7 +101,7 @@ impl Acquire {
     pub(crate) fn all(core: Arc<Core>, mut keys: Vec<NamedKey>, settings: Settings) -> Self {
         // If a key is named twice, the stricter lock wins.
         sort_by(&mut keys, |one, other| {
-            let strictness = |key: &NamedKey| key.capacity.at_most();
+            let strictness = |key: &NamedKey| key.capacity.kind().at_most();
             one.text.cmp(&other.text).then_with(|| strictness(one).cmp(&strictness(other)))
         });
         keys.dedup_by(|one, other| one.text == other.text);
@@ -325,7 +325,7 @@ fn enter_nested(
         let error = LockError::new(LockErrorKind::Reentrant, text);
         return Begun::Decided(Err(refused(error.with_key(around.lease().key()))));
     }
-    if !has_room_inside(around.lease().lock().kind.limit(), settings.capacity.limit()) {
+    if settings.capacity.kind().at_most() < around.lease().lock().kind.at_most() {
         let text = "the calling chain holds the lock together with others, and this call lets in fewer: it would \
                     wait for its own caller. Take the stricter lock in the outer call";
         let error = LockError::new(LockErrorKind::Reentrant, text);
@@ -352,16 +352,6 @@ fn enter_nested(
         };
         enter_in_turn(turn, scope, &settings).map_err(refused)
     }))
-}
-
-/// Whether a call with the holder limit `inside` may enter a hold with the limit `around`. As in
-/// owner strings, zero means no limit, and `None` means one holder.
-fn has_room_inside(around: Option<u32>, inside: Option<u32>) -> bool {
-    match (around, inside) {
-        (None, _) | (_, Some(0)) => true,
-        (_, None) | (Some(0), _) => false,
-        (Some(around), Some(inside)) => around <= inside,
-    }
 }
 
 fn enter_in_turn(

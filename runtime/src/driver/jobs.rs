@@ -68,9 +68,9 @@ pub(super) fn jobs(core: &Arc<Core>, shared: &Arc<Shared>, turn: DriverTurn) -> 
                     jobs.push(Box::pin(contend(core, shared, shard)));
                 }
             }
-            Command::Confirm { lock, lease } => {
+            Command::Confirm { lock, lease, companions } => {
                 let renewal = Renewal::new(lock, lease);
-                jobs.push(Box::pin(confirm(core, shared, renewal)));
+                jobs.push(Box::pin(confirm(core, shared, renewal, companions)));
             }
             Command::GiveUp { .. } => unreachable!("the turn has made a release of it"),
         }
@@ -143,20 +143,22 @@ fn poll_if_holder_is_foreign(contended: Contended) -> Contended {
     }
 }
 
-/// Confirms a claim by a renewal.
-async fn confirm(core: Arc<Core>, shared: Arc<Shared>, renewal: Renewal) {
-    let mut sent_at = core.now();
-    let replies = match shared.channel.get(&core).await {
-        Ok(channel) => {
-            sent_at = core.now();
-            channel.renew(std::slice::from_ref(&renewal)).await
+/// Confirms a claim by a renewal, and gets places for as many `companions` as there is room for.
+async fn confirm(core: Arc<Core>, shared: Arc<Shared>, claim: Renewal, companions: Vec<Renewal>) {
+    let channel = shared.channel.get(&core).await;
+    let granted = Granted::new(core.now(), claim.lease);
+    let reply = match channel {
+        Ok(channel) if companions.is_empty() => {
+            // There is one answer for each renewal.
+            channel.renew(std::slice::from_ref(&claim)).await.map(|replies| (replies[0], 0))
         }
-        Err(error) => Err(error),
+        Ok(channel) => channel.bring_along(&claim, &companions).await,
+        // Nothing was sent, so no companion has a place.
+        Err(error) => {
+            return core.edit().waiters.confirmed(&claim.lock, Vec::new(), Err(error), granted);
+        }
     };
-    let Renewal { lock, lease, .. } = renewal;
-    // There is one answer for each renewal.
-    let reply = replies.map(|replies| replies[0]);
-    core.edit().waiters.confirmed(&lock, reply, Granted::new(sent_at, lease));
+    core.edit().waiters.confirmed(&claim.lock, companions, reply, granted);
 }
 
 /// The job that sends one background release.

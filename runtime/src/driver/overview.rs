@@ -127,12 +127,6 @@ impl Core {
         Standby { core: self, key }
     }
 
-    /// Whether a call of this client holds a lock as `owner`.
-    pub(crate) fn holds_as(&self, owner: &str) -> bool {
-        self.instance.made(owner)
-            && self.lock().watchdog.named_leases().any(|(_, lease)| *lease.lock().owner == *owner)
-    }
-
     /// Renews this client's holds of `key` at once, to find out whether another owner has the lock.
     pub(crate) fn verify(&self, key: &str) {
         let now = self.now();
@@ -144,14 +138,6 @@ impl Core {
     pub(crate) fn awaited(&self) -> Vec<(Arc<str>, usize, Timestamp)> {
         let mut awaited = self.lock().waiters.awaited();
         sort_by(&mut awaited, |(one, ..), (other, ..)| one.cmp(other));
-        awaited.dedup_by(|(key, count, since), (first_key, all, first)| {
-            let is_same = key == first_key;
-            if is_same {
-                *all += *count;
-                *first = (*first).min(*since);
-            }
-            is_same
-        });
         awaited
     }
 }

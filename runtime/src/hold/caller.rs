@@ -24,7 +24,7 @@ use crate::error::LockError;
 use crate::observe::name::Name;
 use crate::options::Settings;
 use crate::protocol::releases::{Release, SettledBy};
-use crate::protocol::waiters::{Admission, QueueId, Ticket, WaitSettings};
+use crate::protocol::waiters::{Admission, Ticket, WaitSettings};
 use crate::util::backoff::{self, Chance};
 use crate::util::clock::Timestamp;
 
@@ -35,7 +35,7 @@ use crate::util::clock::Timestamp;
 #[derive(Debug)]
 pub(crate) struct Caller {
     core: Arc<Core>,
-    queue: QueueId,
+    key: Arc<str>,
     name: Name,
     settings: Settings,
     begun_at: Timestamp,
@@ -71,7 +71,7 @@ impl Caller {
     pub(crate) fn new(core: Arc<Core>, key: Arc<str>, name: Name, settings: Settings) -> Self {
         Self {
             core,
-            queue: QueueId::of_key(key),
+            key,
             name,
             settings,
             begun_at: Timestamp::ZERO,
@@ -133,10 +133,10 @@ impl Caller {
 
     /// Makes one attempt, starting at `now`.
     async fn obtain_once(&mut self, now: Timestamp) -> Result<Arc<Hold>, Refusal> {
-        let lease = self.settings.first_lease();
-        poll_fn(|cx| Poll::Ready(self.enter((now, lease), cx.waker()))).await?;
+        poll_fn(|cx| Poll::Ready(self.enter(now, cx.waker()))).await?;
         let left = match self.place {
             QueuePlace::Trying(ticket) => {
+                let lease = self.settings.first_lease();
                 if let Some(hold) = Box::pin(self.try_first(ticket, (now, lease))).await? {
                     return Ok(hold);
                 }
@@ -169,23 +169,19 @@ impl Caller {
     }
 
     /// Joins the local queue, or registers a direct try.
-    fn enter(&mut self, (now, lease): (Timestamp, Duration), waker: &Waker) -> Result<(), Refusal> {
-        if let Some(limit) = self.settings.capacity.limit() {
-            self.queue.owner = Some(self.core.instance.new_owner_among(limit));
-        }
-        let (until, max_waiters) = (self.until, self.settings.max_waiters);
-        let settings = WaitSettings { now, lease, until, max_waiters };
+    fn enter(&mut self, now: Timestamp, waker: &Waker) -> Result<(), Refusal> {
+        let settings = self.wait_settings(now);
         let (admission, postponed) = self.core.change_and_tell(|state| {
             if state.is_shut_down() {
                 return (Err(Refusal::ShutDown), false);
             }
-            let admission = state.waiters.enter(&self.queue, settings, waker);
+            let admission = state.waiters.enter(&self.key, settings, waker);
             // Only a caller that waits makes work for the driver.
             let waits = matches!(admission, Admission::Wait(..));
             if waits {
                 state.watchdog.by_name.begins_to_wait(&self.name, self.begun_at);
             }
-            (Ok((admission, state.releases.take_postponed(&self.queue.key))), waits)
+            (Ok((admission, state.releases.take_postponed(&self.key))), waits)
         })?;
         if let Some(release) = postponed {
             // Sent on this caller's channel, ahead of its acquire.
@@ -196,11 +192,17 @@ impl Caller {
             Admission::Full => return Err(Refusal::QueueFull),
             Admission::Try(ticket) => QueuePlace::Trying(ticket),
             Admission::Wait(ticket, known) => {
-                self.queue = known;
+                self.key = known;
                 QueuePlace::Joined(ticket)
             }
         };
         Ok(())
+    }
+
+    fn wait_settings(&self, now: Timestamp) -> WaitSettings {
+        let Self { settings, until, .. } = self;
+        let (kind, lease) = (settings.capacity.kind(), settings.first_lease());
+        WaitSettings { now, kind, lease, until: *until, max_waiters: settings.max_waiters }
     }
 
     /// The time left of `wait`. `None` for a single try.
@@ -209,10 +211,10 @@ impl Caller {
     }
 
     fn error(&self, refusal: Refusal) -> LockError {
-        let (core, key) = (&self.core, &self.queue.key);
+        let (core, key) = (&self.core, &self.key);
         let mut report = core.change(|state| {
             state.watchdog.by_name.failed(&self.name);
-            state.waiters.report(&self.queue, self.begun_at)
+            state.waiters.report(&self.key, self.begun_at)
         });
         if core.capabilities.holds_end != HoldsEnd::WithLease {
             // Without leases, the end of the other hold cannot be predicted.
@@ -267,8 +269,9 @@ impl Caller {
     ) -> Result<Option<Claim>, Refusal> {
         let (core, until) = (&self.core, self.until);
         let may_wait = until.is_some() && self.settings.max_waiters > 0;
-        let owner = self.queue.owner.clone().unwrap_or_else(|| core.instance.new_owner());
-        let lock = Lock::new(Arc::clone(&self.queue.key), owner);
+        let kind = self.settings.capacity.kind();
+        let owner = core.instance.new_owner_of(kind.limit());
+        let lock = Lock { key: Arc::clone(&self.key), owner, kind };
         let (channel, sent_at) = match open {
             Some((channel, now)) => (Ok(channel), now),
             None => (core.channel().await, core.now()),
@@ -310,26 +313,22 @@ impl Caller {
         holder: Option<Arc<str>>,
         silence: Option<StoreError>,
     ) -> Result<(), Refusal> {
-        let lease = self.settings.first_lease();
-        // Only callers with a `wait` queue up.
-        let wait_until = self.until.unwrap_or(self.begun_at);
-        let uncertain_until = silence.is_some().then(|| self.core.now() + lease);
+        let settings = self.wait_settings(self.core.now());
+        let uncertain_until = silence.is_some().then(|| settings.now + settings.lease);
         let adopted = self.core.change(|state| {
             // Shutdown refuses only the waiters queued at the time. A later waiter would hang.
             if state.is_shut_down() {
                 return Err(Refusal::ShutDown);
             }
-            if state.waiters.is_full(&self.queue, self.settings.max_waiters) {
+            if state.waiters.is_full(&self.key, settings) {
                 return Err(Refusal::QueueFull);
             }
             state.watchdog.by_name.begins_to_wait(&self.name, self.begun_at);
-            let (owner, unknown) = (Arc::clone(&lock.owner), uncertain_until.zip(silence));
             Ok(state.waiters.queue_up(
-                &self.queue,
+                &lock,
                 ticket,
-                (lease, wait_until),
-                owner,
-                (holder, unknown),
+                settings,
+                (holder, uncertain_until.zip(silence)),
             ))
         });
         if adopted.is_ok() {
@@ -348,12 +347,12 @@ impl Caller {
         match mem::replace(&mut self.place, QueuePlace::None) {
             QueuePlace::None => {}
             QueuePlace::Trying(_) => {
-                self.core.edit().waiters.tried(&self.queue, None);
+                self.core.edit().waiters.tried(&self.key, None);
             }
             QueuePlace::Joined(ticket) | QueuePlace::Waiting(ticket) => {
                 self.core.change(|state| {
                     state.watchdog.by_name.waits_no_more(&self.name, self.begun_at);
-                    state.waiters.leave(&self.queue, ticket);
+                    state.waiters.leave(&self.key, ticket);
                 });
             }
         }
@@ -376,7 +375,7 @@ impl Caller {
         // follow each other.
         let obtained = core.change(|state| {
             let now = core.now();
-            let taken = ready!(state.waiters.poll(&self.queue, ticket, now, waker));
+            let taken = ready!(state.waiters.poll(&self.key, ticket, now, waker));
             state.watchdog.by_name.waits_no_more(&self.name, self.begun_at);
             // No need to check for shutdown, which refuses every waiter.
             let (lock, granted) = match taken {
@@ -393,7 +392,7 @@ impl Caller {
         if obtained.is_ready() {
             self.place = QueuePlace::None;
             if let (Poll::Ready(Ok(_)), Some(channel)) = (&obtained, self.silent.take()) {
-                channel.retire(&self.queue.key);
+                channel.retire(&self.key);
             }
         }
         obtained

@@ -14,7 +14,6 @@ use crate::observe::name::Name;
 use crate::options::Settings;
 use crate::protocol::hold::Granted;
 use crate::protocol::releases::{Release, SettledBy};
-use crate::protocol::waiters::QueueId;
 use crate::util::clock::Timestamp;
 
 /// An acquire that was sent. If it is dropped before it is settled, the lock that it may have taken
@@ -75,7 +74,7 @@ impl Stage {
     /// Tells the local queue, once, that this process has the lock.
     fn note_grant(&mut self, lock: &Lock, state: &mut State, now: Timestamp) {
         if *self == Self::Trying {
-            state.waiters.tried(&QueueId::of(lock), Some((Arc::clone(&lock.owner), now)));
+            state.waiters.tried(&lock.key, Some((lock, now)));
             *self = Self::Known;
         }
     }
@@ -157,7 +156,7 @@ impl Drop for Claim {
             let lock = self.lock.clone();
             self.core.send_release(Release::of_grant(lock, self.granted, self.core.now()));
             self.core.change(|state| match self.stage {
-                Stage::Trying => state.waiters.tried(&QueueId::of(&self.lock), None),
+                Stage::Trying => state.waiters.tried(&self.lock.key, None),
                 Stage::Known | Stage::Taken => state.waiters.hold_ended(&self.lock),
             });
         }

@@ -8,7 +8,6 @@ use crate::driver::Core;
 use crate::error::{LockError, LockErrorKind};
 use crate::protocol::waiters::{ContentionReport, WaitError};
 use crate::util::clock::Timestamp;
-use crate::util::instance::limit_of;
 
 /// Why a caller gets no hold.
 #[derive(Debug)]
@@ -98,7 +97,6 @@ impl From<StoreError> for Refusal {
 impl From<WaitError> for Refusal {
     fn from(error: WaitError) -> Self {
         match error {
-            WaitError::Missed => Self::GrantGone,
             WaitError::ShutDown => Self::ShutDown,
             WaitError::Store(error) => Self::Store(error),
         }
@@ -159,9 +157,9 @@ fn timeout(
     report: &ContentionReport,
 ) -> LockError {
     // Only a live hold suggests a self-deadlock: with `min_hold`, our key outlasts its call.
-    let ours = report.held_here || owner.as_ref().is_some_and(|owner| core.holds_as(owner));
+    let ours = report.held_here.is_some();
     let never_ends = report.expected_end == Some(Timestamp::NEVER);
-    let is_among_others = owner.as_ref().is_some_and(|owner| limit_of(owner).is_some());
+    let is_among_others = report.held_here.is_some_and(|kind| !kind.is_exclusive());
     let hint = match (ours, never_ends) {
         (true, _) if is_among_others => {
             ": another call of this process holds it, together with others. If that one waits for this one, this is \

@@ -17,7 +17,12 @@ pub enum LockKind {
 impl LockKind {
     /// The kind that an owner string asks for.
     pub(crate) fn of(owner: &str) -> Self {
-        match limit_of(owner) {
+        Self::with_limit(limit_of(owner))
+    }
+
+    /// The kind with this [`limit`](Self::limit).
+    pub(crate) fn with_limit(limit: Option<u32>) -> Self {
+        match limit {
             None => Self::Exclusive,
             Some(0) => Self::Shared,
             Some(limit) => Self::Limited(limit),
@@ -26,6 +31,15 @@ impl LockKind {
 
     pub(crate) fn is_exclusive(self) -> bool {
         self == Self::Exclusive
+    }
+
+    /// The most holders at once: lower is stricter.
+    pub(crate) fn at_most(self) -> u32 {
+        match self {
+            Self::Exclusive => 1,
+            Self::Limited(limit) => limit,
+            Self::Shared => u32::MAX,
+        }
     }
 
     /// The limit as the stores write it: zero for unlimited, `None` for an exclusive lock.

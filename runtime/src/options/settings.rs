@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::time::Duration;
 
+use super::kind::LockKind;
 use super::lock_options::{LockOptions, OnLost, Release};
 use crate::error::{LockError, LockErrorKind};
 use crate::util::clock::nanos;
@@ -53,13 +54,8 @@ impl Capacity {
         }
     }
 
-    /// The limit as a comparable number: lower is stricter.
-    pub(crate) fn at_most(self) -> u32 {
-        match self.limit() {
-            None => 1,
-            Some(0) => u32::MAX,
-            Some(limit) => limit,
-        }
+    pub(crate) fn kind(self) -> LockKind {
+        LockKind::with_limit(self.limit())
     }
 
     fn check(self) -> Result<(), LockError> {

@@ -19,15 +19,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::hold::Granted;
-use crate::backend::{Contended, Renewed, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{Contended, Lock, Renewal, Renewed, StoreError, StoreErrorKind, StoreResult};
 use crate::util::backoff::{self, Chance};
 use crate::util::clock::Timestamp;
-use crate::util::instance::limit_of;
 
 /// One process's contention for one key.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Contender {
-    owner: Arc<str>,
+    lock: Lock,
     pace: Pace,
     state: State,
     leftovers: Leftovers,
@@ -101,11 +100,13 @@ pub(crate) struct Pace {
     pub(crate) announced: bool,
     /// The longest pause between the requests of a contender that waits for an announcement.
     pub(crate) poll: Duration,
+    /// The most further places that the confirmation of one place asks for.
+    pub(crate) companions: usize,
 }
 
 impl Pace {
     pub(crate) fn new(claim: Duration) -> Self {
-        Self { claim, announced: true, poll: Self::VERIFY_AT_MOST }
+        Self { claim, announced: true, poll: Self::VERIFY_AT_MOST, companions: 64 }
     }
 
     /// A queued contender asks again after this at the latest.
@@ -128,9 +129,9 @@ impl Leftovers {
 
 impl Contender {
     /// A contender that sends its first request at `start_at`.
-    pub(crate) fn new(owner: Arc<str>, start_at: Timestamp, pace: Pace) -> Self {
+    pub(crate) fn new(lock: Lock, start_at: Timestamp, pace: Pace) -> Self {
         Self {
-            owner,
+            lock,
             pace,
             state: State::Pausing { until: start_at },
             leftovers: Leftovers::None,
@@ -146,7 +147,7 @@ impl Contender {
     /// A contender that reuses the owner of an unanswered acquire. If that acquire took effect, its
     /// lock expires at `until`.
     pub(crate) fn after_unknown(
-        owner: Arc<str>,
+        lock: Lock,
         until: Timestamp,
         pace: Pace,
         trouble: StoreError,
@@ -155,8 +156,14 @@ impl Contender {
         Self {
             leftovers: Leftovers::Uncertain { until },
             trouble,
-            ..Self::new(owner, Timestamp::ZERO, pace)
+            ..Self::new(lock, Timestamp::ZERO, pace)
         }
+    }
+
+    /// A contender for a place that the store has given already. It only has to confirm it.
+    pub(crate) fn claimed(Renewal { lock, lease, .. }: Renewal, pace: Pace) -> Self {
+        let (state, leftovers) = (State::Claimed, Leftovers::Certain);
+        Self { state, leftovers, lease, ..Self::new(lock, Timestamp::ZERO, pace) }
     }
 
     /// Handles the outcome of a `contend`. Returns `granted` if the lock is ours now.
@@ -342,8 +349,8 @@ impl Contender {
         self.lease
     }
 
-    pub(crate) fn owner(&self) -> &Arc<str> {
-        &self.owner
+    pub(crate) fn lock(&self) -> &Lock {
+        &self.lock
     }
 
     pub(crate) fn holder(&self) -> Option<&SeenHolder> {
@@ -398,7 +405,7 @@ impl Contender {
             backoff::pause(self.failures, FIRST_PAUSE, UNANNOUNCED_PAUSE, chance)
         };
         let at_most =
-            if limit_of(&self.owner).is_some() { at_most.min(LOOKS_AGAIN) } else { at_most };
+            if self.lock.kind.is_exclusive() { at_most } else { at_most.min(LOOKS_AGAIN) };
         at_end.min(at_most)
     }
 }
@@ -417,7 +424,7 @@ const SCHEDULING: Duration = Duration::from_millis(10);
 
 /// The shortest interval between requests that `ask_before` schedules. Shorter than a claim, so
 /// that a lock that stays free for that long is found.
-const BETWEEN_REQUESTS: Duration = Duration::from_millis(40);
+pub(crate) const BETWEEN_REQUESTS: Duration = Duration::from_millis(40);
 
 /// `ask_before` skips the half-way retry if the half is shorter than this.
 const SHORTEST_HALF: Duration = Duration::from_millis(500);
@@ -430,13 +437,17 @@ const UNANNOUNCED_PAUSE: Duration = Duration::from_millis(500);
 mod tests {
     use super::*;
 
+    fn lock() -> Lock {
+        Lock::new("stock".into(), "a/1".into())
+    }
+
     /// The answer passes through one task more than the message does.
     #[test]
     fn message_to_the_next_contender_counts_also_if_it_overtakes_the_answer() {
         let now = Timestamp::from_nanos(1);
         let (lease, claim) = (Duration::from_secs(10), Duration::from_millis(500));
         let pace = Pace::new(claim);
-        let mut contender = Contender::new("a/1".into(), now, pace);
+        let mut contender = Contender::new(lock(), now, pace);
         assert_eq!(contender.step(now, Some(lease)), Step::Contend(lease));
 
         contender.next_in_line(claim, now);
@@ -450,7 +461,7 @@ mod tests {
     #[test]
     fn contender_asks_at_once_when_it_hears_that_the_lock_is_free() {
         let (now, lease) = (Timestamp::from_nanos(1), Duration::from_secs(10));
-        let mut contender = Contender::new("a/1".into(), now, Pace::new(lease));
+        let mut contender = Contender::new(lock(), now, Pace::new(lease));
         contender.step(now, Some(lease));
         let reply = Contended::Queued { holder: "b/1".into(), remaining: lease, ahead: 0 };
         contender.contended(Ok(reply), Granted::new(now, lease), now, Chance::fixed(0.0)).unwrap();
@@ -463,7 +474,7 @@ mod tests {
     #[test]
     fn contender_without_a_place_heeds_a_release_that_overtakes_the_answer() {
         let (now, lease) = (Timestamp::from_nanos(1), Duration::from_secs(10));
-        let mut contender = Contender::new("a/1".into(), now, Pace::new(lease));
+        let mut contender = Contender::new(lock(), now, Pace::new(lease));
         contender.step(now, Some(lease));
 
         contender.next_in_line(Duration::ZERO, now);
@@ -476,7 +487,7 @@ mod tests {
     #[test]
     fn contender_without_a_place_asks_again_soon_whatever_is_announced() {
         let pace = Pace::new(Duration::from_millis(500));
-        let mut contender = Contender::new("test/1".into(), Timestamp::ZERO, pace);
+        let mut contender = Contender::new(lock(), Timestamp::ZERO, pace);
         let lease = Duration::from_secs(10);
         let mut now = Timestamp::ZERO;
         for _ in 0..20 {

@@ -1,20 +1,21 @@
 //! A lock that this process has and that none of its waiters has taken yet.
 //!
 //! It comes from the store, or from a hold of this process that ended while others waited. The
-//! first waiter must take it by a poll while the offer stands, since a future that is no longer
+//! next waiter must take it by a poll while the offer stands, since a future that is no longer
 //! polled must not own the lock. A lock that goes from one waiter to the next costs no command, but
-//! other processes wait meanwhile, so a process's [`Turn`] is bounded in number and in time.
+//! other processes wait meanwhile, so a process's [`Turn`] is bounded in number and in time. Each
+//! place of a shared or limited lock has a turn of its own.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::hold::Granted;
+use crate::backend::Lock;
 use crate::util::clock::Timestamp;
 
-/// A lock on offer to the waiters of this process.
+/// A lock on offer to a waiter of this process.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Offer {
-    pub(crate) owner: Arc<str>,
+    pub(crate) lock: Lock,
     pub(crate) granted: Granted,
     pub(crate) turn: Turn,
     until: Timestamp,
@@ -38,21 +39,20 @@ pub(crate) struct HandOff {
 impl Offer {
     /// Offers a granted lock, to be taken within `claim`.
     pub(crate) fn new(
-        owner: Arc<str>,
+        lock: Lock,
         granted: Granted,
         turn: Turn,
         now: Timestamp,
         claim: Duration,
     ) -> Self {
-        let mut offer = Self { owner, granted, turn, until: now };
+        let mut offer = Self { lock, granted, turn, until: now };
         offer.renew(now, claim);
         offer
     }
 
-    /// Restarts the offer for the next waiter. Returns `false` if the grant has expired.
-    pub(crate) fn renew(&mut self, now: Timestamp, claim: Duration) -> bool {
+    /// Restarts the offer for the next waiter. It never stands longer than its grant.
+    pub(crate) fn renew(&mut self, now: Timestamp, claim: Duration) {
         self.until = (now + claim).min(self.granted.deadline());
-        now < self.until
     }
 
     /// Whether the lock may be taken at `now`.
@@ -121,9 +121,11 @@ mod tests {
     fn offer_never_stands_past_the_deadline() {
         let granted = Granted::new(at(0), Duration::from_secs(1));
         let claim = Duration::from_secs(5);
-        let mut offer = Offer::new("a".into(), granted, Turn::begin(at(0)), at(0), claim);
+        let lock = Lock::new("k".into(), "a".into());
+        let mut offer = Offer::new(lock, granted, Turn::begin(at(0)), at(0), claim);
 
         assert_eq!(offer.until(), granted.deadline());
-        assert!(!offer.renew(granted.deadline(), claim));
+        offer.renew(granted.deadline(), claim);
+        assert!(!offer.stands(granted.deadline()));
     }
 }

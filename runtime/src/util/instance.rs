@@ -50,9 +50,14 @@ impl Instance {
         owner.into()
     }
 
+    /// A new owner with this [limit](limit_of) of holders.
+    pub(crate) fn new_owner_of(&self, limit: Option<u32>) -> Arc<str> {
+        limit.map_or_else(|| self.new_owner(), |limit| self.new_owner_among(limit))
+    }
+
     /// A new owner with the same limit of holders as `owner`.
     pub(crate) fn new_owner_like(&self, owner: &str) -> Arc<str> {
-        limit_of(owner).map_or_else(|| self.new_owner(), |limit| self.new_owner_among(limit))
+        self.new_owner_of(limit_of(owner))
     }
 
     /// A new owner string with `room` bytes of spare capacity.

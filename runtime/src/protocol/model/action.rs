@@ -51,7 +51,10 @@ impl Model for Explored {
     type Action = Action;
 
     fn init_states(&self) -> Vec<World> {
-        vec![World::new(&self.0)]
+        let holder = (self.0.lined_up > 0).then_some(Action::Come(1, 0));
+        let others = (0..self.0.lined_up).map(|caller| Action::Come(0, caller));
+        let arrivals = holder.into_iter().chain(others);
+        vec![arrivals.fold(World::new(&self.0), |world, come| self.at_leisure(world, come))]
     }
 
     fn actions(&self, world: &World, actions: &mut Vec<Action>) {
@@ -96,6 +99,19 @@ impl Model for Explored {
 }
 
 impl Explored {
+    /// The world after `action`, when all messages that it causes have arrived.
+    fn at_leisure(&self, world: World, action: Action) -> World {
+        let (world, actions) = (self.next_state(&world, action).unwrap_or(world), &mut Vec::new());
+        self.actions(&world, actions);
+        let is_message = |action: &&Action| {
+            matches!(action, Action::Execute(..) | Action::HearAnswer(..) | Action::HearNews(..))
+        };
+        match actions.iter().find(is_message) {
+            Some(action) => self.at_leisure(world, *action),
+            None => world,
+        }
+    }
+
     /// Callers arrive in index order. If both processes are alike, the first caller arrives in
     /// process 0, since the other order is symmetric.
     fn arrivals(&self, world: &World, process: &Process, actions: &mut Vec<Action>) {
@@ -163,7 +179,13 @@ impl World {
 
     fn act(&mut self, action: Action, bounds: &Bounds) {
         match action {
-            Action::Come(process, caller) => self.processes[process].come(caller),
+            Action::Come(process, caller) => {
+                // In runs with faults it would multiply the states, for a rule that holds without.
+                let before =
+                    self.next_in_line_before(process).filter(|_| bounds.budget.faults == 0);
+                self.processes[process].came_behind[caller] = before;
+                self.processes[process].come(caller);
+            }
             Action::Drive(process) => self.processes[process].drive(),
             Action::Drop(process, caller) => {
                 self.left.drops -= 1;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::options::Release;
+use crate::options::{LockKind, Release};
 use crate::protocol::offer::HandOff;
 use crate::util::clock::Timestamp;
 
@@ -12,8 +12,13 @@ use crate::util::clock::Timestamp;
 pub(super) struct Bounds {
     /// How many callers come in each of the two processes.
     pub(super) callers: [usize; 2],
-    /// The kind of lock that the callers of each process want.
-    pub(super) kinds: [Kind; 2],
+    /// So many callers of the first process have come when the run begins, after one of the second
+    /// has taken the lock. That leaves far fewer orders to try.
+    pub(super) lined_up: usize,
+    /// The kinds of lock that the callers of each process want, in turn.
+    pub(super) kinds: [&'static [LockKind]; 2],
+    /// How many further places the confirmation of one asks for.
+    pub(super) companions: usize,
     /// How long a body runs at most; it may end at any time before.
     pub(super) body: Duration,
     /// Callers come until this long after the beginning.
@@ -25,14 +30,6 @@ pub(super) struct Bounds {
     /// Whether bodies that finish wait for the answers to their releases.
     pub(super) release: Release,
     pub(super) budget: Budget,
-}
-
-/// How many holders a caller allows at once.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Kind {
-    Exclusive,
-    Limited(u32),
-    Shared,
 }
 
 /// When a driver takes its turn.
@@ -69,6 +66,12 @@ pub(super) struct Budget {
 }
 
 impl Bounds {
+    /// Whether the first two callers of the first process want the same kind of lock.
+    pub(super) fn has_two_alike(&self) -> bool {
+        let kinds = self.kinds[0];
+        self.callers[0] >= 2 && kinds[0] == kinds[1 % kinds.len()]
+    }
+
     pub(super) const fn drops(mut self, drops: u8) -> Self {
         self.budget.drops = drops;
         self
@@ -83,12 +86,12 @@ impl Bounds {
 impl fmt::Display for Bounds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { callers: [first, second], body, come_within, driver, release, .. } = self;
-        let Self { kinds, wait, faults: kind, budget, .. } = self;
+        let Self { lined_up, kinds, companions, wait, faults: kind, budget, .. } = self;
         let Budget { faults, drops, stalls, extensions, clock_changes } = budget;
         write!(
             f,
             "{first}+{second} callers of {kinds:?} within {come_within:?}, body {body:?}, driver {driver:?}, \
-             release {release:?}, wait {wait:?}, \
+             release {release:?}, wait {wait:?}, {lined_up} lined up, {companions} companions, \
              {faults} faults of {kind:?}, {drops} drops, {stalls} stalls, \
              {extensions} extensions, {clock_changes} changes of the clock"
         )

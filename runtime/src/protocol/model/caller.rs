@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::bounds::{EXTENDED, Kind, LEASE};
+use super::bounds::{EXTENDED, LEASE};
 use super::messages::{Channel, Reply, RequestKind, Route, Sender};
 use super::process::Process;
 use super::rules::Breach;
@@ -11,7 +11,7 @@ use crate::backend::{Acquired, Lock, Released};
 use crate::options::Release as ReleaseMode;
 use crate::protocol::hold::{Granted, HoldState};
 use crate::protocol::releases::{Release, ReleaseProgress, SettledBy};
-use crate::protocol::waiters::{Admission, Ticket, WaitError, WaitSettings};
+use crate::protocol::waiters::{Admission, Ticket, WaitSettings};
 use crate::util::clock::Timestamp;
 
 /// The state of a caller.
@@ -121,21 +121,8 @@ impl Process {
     /// A caller comes.
     pub(super) fn come(&mut self, at: usize) {
         let until = self.wait.map_or(Timestamp::NEVER, |wait| self.now() + wait);
-        self.begin_anew(at, until);
-    }
-
-    /// A caller asks for the lock, for the first time or after it has missed its turn.
-    fn begin_anew(&mut self, at: usize, until: Timestamp) {
-        self.owners += 1;
-        let (process, number) = (self.index, self.owners);
-        self.queues[at].owner = match self.kind {
-            Kind::Exclusive => None,
-            Kind::Limited(limit) => Some(format!("{process}/{number:032}+{limit}").into()),
-            Kind::Shared => Some(format!("{process}/{number:032}+0").into()),
-        };
-        let (now, max_waiters) = (self.now(), usize::MAX);
-        let settings = WaitSettings { now, lease: LEASE, until: Some(until), max_waiters };
-        let admission = self.waiters.enter(&self.queues[at], settings, environment::waker(at));
+        let admission =
+            self.waiters.enter(&key(), self.settings(at, until), environment::waker(at));
         if let Some(release) = self.releases.take_postponed(super::KEY) {
             self.took_postponed = true;
             self.send_release(release);
@@ -149,10 +136,14 @@ impl Process {
         }
     }
 
+    fn settings(&self, at: usize, until: Timestamp) -> WaitSettings {
+        let (now, kind) = (self.now(), self.kinds[at % self.kinds.len()]);
+        WaitSettings { now, kind, lease: LEASE, until: Some(until), max_waiters: usize::MAX }
+    }
+
     fn try_directly(&mut self, at: usize, ticket: Ticket, until: Timestamp) {
-        let of_queue = self.queues[at].owner.clone();
-        let owner = of_queue.unwrap_or_else(|| format!("{}/direct-{at}", self.index).into());
-        let lock = Lock::new(key(), owner);
+        let kind = self.settings(at, until).kind;
+        let lock = Lock::new(key(), environment::owner(self.index, &format!("direct-{at}"), kind));
         let sent_at = self.now();
         let channel = self.messages.channel;
         let (met, tries) = (None, 1);
@@ -164,12 +155,11 @@ impl Process {
     /// A waiting caller is polled.
     pub(super) fn poll(&mut self, at: usize, ticket: Ticket, until: Timestamp) {
         let now = self.now();
-        match self.waiters.poll(&self.queues[at], ticket, now, environment::waker(at)) {
+        match self.waiters.poll(&key(), ticket, now, environment::waker(at)) {
             std::task::Poll::Pending => {
                 self.callers[at] = Caller::Waiting { ticket, attention: Attention::Asleep, until };
             }
             std::task::Poll::Ready(Ok((lock, granted))) => self.settle(at, lock, granted),
-            std::task::Poll::Ready(Err(WaitError::Missed)) => self.begin_anew(at, until),
             std::task::Poll::Ready(Err(_)) => self.callers[at] = Caller::Gone,
         }
     }
@@ -199,7 +189,7 @@ impl Process {
             _ => None,
         };
         if let Some(granted) = granted {
-            self.waiters.tried(&self.queues[at], Some((lock.owner.clone(), self.now())));
+            self.waiters.tried(&key(), Some((&lock, self.now())));
             return self.settle(at, lock, granted);
         }
         let holder = match reply {
@@ -208,14 +198,8 @@ impl Process {
         };
         let until = self.now() + LEASE;
         let unknown = reply.is_none().then(|| (until, super::silence()));
-        let owner = lock.owner.clone();
-        let adopted = self.waiters.queue_up(
-            &self.queues[at],
-            ticket,
-            (LEASE, wait_until),
-            owner,
-            (holder, unknown),
-        );
+        let settings = self.settings(at, wait_until);
+        let adopted = self.waiters.queue_up(&lock, ticket, settings, (holder, unknown));
         if reply.is_none() && !adopted {
             self.give_up(&lock);
             self.releases.add(Release::new(lock, SettledBy::AnswerOn(channel), until));
@@ -294,7 +278,7 @@ impl Process {
         let deadline = hold.deadline();
         let granted = if *watched { hold.granted() } else { *granted };
         if valid && self.waiters.pass_on(lock, granted, now) {
-            self.passed_on = Some(lock.owner.clone());
+            *self.passed_on.entry(lock.owner.clone()).or_default() += 1;
             self.callers[at] = Caller::Gone;
             return;
         }
@@ -358,11 +342,11 @@ impl Process {
                 self.give_up(&lock);
                 let until = self.now() + LEASE;
                 self.releases.add(Release::new(lock, SettledBy::AnswerOn(channel), until));
-                self.waiters.tried(&self.queues[at], None);
+                self.waiters.tried(&key(), None);
                 self.callers[at] = Caller::Gone;
             }
             Caller::Waiting { ticket, .. } => {
-                self.waiters.leave(&self.queues[at], ticket);
+                self.waiters.leave(&key(), ticket);
                 self.callers[at] = Caller::Gone;
             }
         }
@@ -378,7 +362,7 @@ impl Process {
     /// Begins a hold of a granted lock, or renews a stale grant first.
     fn settle(&mut self, at: usize, lock: Lock, granted: Granted) {
         if granted.is_fresh(LEASE, self.now()) {
-            let is_passed_on = self.passed_on.as_ref() == Some(&lock.owner);
+            let is_passed_on = self.passed_on.contains_key(&lock.owner);
             self.begin(at, lock, granted);
             if is_passed_on
                 && let Caller::Holding(Holding { hold, .. }) = &self.callers[at]

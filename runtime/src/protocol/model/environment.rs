@@ -7,6 +7,7 @@ use std::task::{Wake, Waker};
 use std::time::Duration;
 
 use crate::backend::Events;
+use crate::options::LockKind;
 use crate::protocol::waiters::Environment;
 use crate::util::backoff::Chance;
 use crate::util::clock::Timestamp;
@@ -43,9 +44,20 @@ impl Environment for ModelEnvironment {
         super::chance()
     }
 
-    fn new_owner(&mut self) -> Arc<str> {
+    fn new_owner(&mut self, kind: LockKind) -> Arc<str> {
         self.minted += 1;
-        format!("{}/contender-{}", self.process, self.minted).into()
+        owner(self.process, &format!("contender-{}", self.minted), kind)
+    }
+}
+
+/// An owner string. The store reads the kind from one whose id has the usual length.
+pub(super) fn owner(process: usize, name: &str, kind: LockKind) -> Arc<str> {
+    match kind.limit() {
+        None => format!("{process}/{name}").into(),
+        Some(limit) => {
+            let id: String = name.bytes().map(|byte| format!("{byte:02x}")).collect();
+            format!("{process}/{id:0>32}+{limit}").into()
+        }
     }
 }
 
@@ -100,7 +112,7 @@ impl Events for Listener {
     fn interrupted(&self) {}
 }
 
-const CALLERS: usize = 2;
+const CALLERS: usize = 3;
 
 // A step of the model runs on one thread from begin to end.
 thread_local! {

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::environment::News;
-use crate::backend::{Acquired, Contended, Lock, Released, Renewed};
+use crate::backend::{Acquired, Contended, Lock, Released, Renewal, Renewed};
 use crate::protocol::releases::ReleaseId;
 use crate::util::clock::Timestamp;
 
@@ -42,6 +42,8 @@ pub(super) struct Request {
     pub(super) from: Sender,
     pub(super) lock: Lock,
     pub(super) kind: RequestKind,
+    /// The further places that a contender's renewal asks for.
+    pub(super) companions: Vec<Renewal>,
     pub(super) sent_at: Timestamp,
     pub(super) delay: Delay,
 }
@@ -87,6 +89,8 @@ pub(super) enum RequestKind {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Reply {
     Acquired(Acquired),
+    /// The answer to a contender's renewal, and how many of its companions have a place.
+    Confirmed(Renewed, usize),
     Contended(Contended),
     Released(Released),
     Renewed(Renewed),
@@ -124,6 +128,9 @@ impl Messages {
     pub(super) fn carries(&self, owner: &str) -> bool {
         let requests = self.routes.iter().flatten().chain(&self.strays);
         let answered = self.answers.iter().map(|answer| &answer.request);
-        requests.chain(answered).any(|request| *request.lock.owner == *owner)
+        requests.chain(answered).any(|request| {
+            let companions = request.companions.iter().map(|companion| &companion.lock);
+            companions.chain([&request.lock]).any(|lock| *lock.owner == *owner)
+        })
     }
 }

@@ -1,4 +1,4 @@
-//! A model of the protocol, tried in every order: two processes, up to two callers in each, one
+//! A model of the protocol, tried in every order: two processes, up to three callers in each, one
 //! lock.
 //!
 //! A model checker ([`stateright`]) takes every path through a small world in which everything that

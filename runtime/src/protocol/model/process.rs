@@ -1,21 +1,21 @@
 //! A process: its callers, their queue, its driver, and its messages to and from the store.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::bounds::{Bounds, CLAIM, HAND_OFF, Kind};
+use super::bounds::{Bounds, CLAIM, HAND_OFF};
 use super::caller::{Attention, Caller};
 use super::environment::{self, ModelEnvironment, News};
 use super::messages::{Answer, Channel, Messages, Reply, Request, RequestKind, Route, Sender};
 use super::rules::Breach;
-use super::{KEY, chance, key, silence};
-use crate::backend::{Lock, Renewed};
-use crate::options::Release as ReleaseMode;
+use super::{KEY, chance, silence};
+use crate::backend::{Lock, Renewal, Renewed};
+use crate::options::{LockKind, Release as ReleaseMode};
 use crate::protocol::contender::Pace;
 use crate::protocol::hold::{Granted, Step};
 use crate::protocol::releases::{Release, Releases};
-use crate::protocol::waiters::{Command, QueueId, Waiters, Wakers};
+use crate::protocol::waiters::{Command, Waiters, Wakers};
 use crate::util::clock::Timestamp;
 
 #[derive(Clone, Debug, Hash)]
@@ -23,11 +23,9 @@ pub(super) struct Process {
     pub(super) index: usize,
     pub(super) life: Life,
     pub(super) callers: Vec<Caller>,
-    /// The queue of each caller.
-    pub(super) queues: Vec<QueueId>,
-    pub(super) kind: Kind,
-    /// How many owners were made for callers.
-    pub(super) owners: u32,
+    pub(super) kinds: &'static [LockKind],
+    /// For each caller, the contender of the other process that was next in line when it came.
+    pub(super) came_behind: Vec<Option<Arc<str>>>,
     pub(super) waiters: Waiters<ModelEnvironment>,
     pub(super) releases: Releases<Channel>,
     pub(super) messages: Messages,
@@ -37,8 +35,12 @@ pub(super) struct Process {
     /// Owners that must not be used any more: a release was sent for them, or is owed.
     given_up: BTreeSet<Arc<str>>,
     pub(super) breach: Option<Breach>,
-    /// The owner of the last lock that went from one waiter here to the next.
-    pub(super) passed_on: Option<Arc<str>>,
+    /// By owner, how often a lock went from one waiter here to the next.
+    pub(super) passed_on: BTreeMap<Arc<str>, u32>,
+    /// Whether a caller got a place together with that of the contender.
+    pub(super) brought_along: bool,
+    /// Whether a waiter was woken while one that came before it slept on.
+    pub(super) overtook: bool,
     /// Whether a caller sent a postponed release in front of its own request.
     pub(super) took_postponed: bool,
 }
@@ -53,14 +55,14 @@ pub(super) enum Life {
 
 impl Process {
     pub(super) fn new(index: usize, bounds: &Bounds) -> Self {
+        let pace = Pace { companions: bounds.companions, ..Pace::new(CLAIM) };
         Self {
             index,
             life: Life::Running,
             callers: vec![Caller::Away; bounds.callers[index]],
-            queues: vec![QueueId::of_key(key()); bounds.callers[index]],
-            kind: bounds.kinds[index],
-            owners: 0,
-            waiters: Waiters::new(ModelEnvironment::new(index), Pace::new(CLAIM), HAND_OFF),
+            kinds: bounds.kinds[index],
+            came_behind: vec![None; bounds.callers[index]],
+            waiters: Waiters::new(ModelEnvironment::new(index), pace, HAND_OFF),
             releases: Releases::new(),
             messages: Messages::default(),
             body: bounds.body,
@@ -68,7 +70,9 @@ impl Process {
             release: bounds.release,
             given_up: BTreeSet::new(),
             breach: None,
-            passed_on: None,
+            passed_on: BTreeMap::new(),
+            brought_along: false,
+            overtook: false,
             took_postponed: false,
         }
     }
@@ -138,7 +142,9 @@ impl Process {
 
     /// An answer arrives.
     pub(super) fn hear_answer(&mut self, answer: Answer) {
-        let Answer { request: Request { from, lock, kind, sent_at, .. }, reply, .. } = answer;
+        let Answer {
+            request: Request { from, lock, kind, companions, sent_at, .. }, reply, ..
+        } = answer;
         match from {
             Sender::Driver(id) => {
                 let released = match &reply {
@@ -149,7 +155,7 @@ impl Process {
                 self.note_release(reply.as_ref());
                 self.try_again();
             }
-            Sender::Contender => self.contender_answered(&lock, kind, sent_at, reply),
+            Sender::Contender => self.contender_answered(&lock, (kind, companions), sent_at, reply),
             Sender::Direct(caller) => self.tried(caller, reply.as_ref()),
             Sender::Background(id) => {
                 let released = match &reply {
@@ -178,11 +184,16 @@ impl Process {
     /// Marks the callers that the last action woke.
     pub(super) fn note_woken(&mut self) {
         self.waiters.take_wakers().into_iter().for_each(Wakers::wake);
+        let mut one_sleeps = false;
         for (caller, woken) in self.callers.iter_mut().zip(environment::take_woken()) {
-            if let Caller::Waiting { attention: attention @ Attention::Asleep, .. } = caller
-                && woken
-            {
+            let Caller::Waiting { attention: attention @ Attention::Asleep, .. } = caller else {
+                continue;
+            };
+            if woken {
                 *attention = Attention::Woken;
+                self.overtook |= one_sleeps;
+            } else {
+                one_sleeps = true;
             }
         }
     }
@@ -193,13 +204,17 @@ impl Process {
             self.breach = Some(Breach::UsedAfterRelease);
         }
         let sent_at = self.now();
-        let request = Request { from, lock, kind, sent_at, delay: None };
+        let request = Request { from, lock, kind, companions: Vec::new(), sent_at, delay: None };
         self.messages.routes[route as usize].push_back(request);
     }
 
     /// From now on the owner of `lock` must not be used.
     pub(super) fn give_up(&mut self, lock: &Lock) {
         self.given_up.insert(lock.owner.clone());
+    }
+
+    pub(super) fn has_given_up(&self, owner: &str) -> bool {
+        self.given_up.contains(owner)
     }
 
     /// A hold begins.
@@ -285,7 +300,7 @@ impl Process {
     fn contender_answered(
         &mut self,
         lock: &Lock,
-        kind: RequestKind,
+        (kind, companions): (RequestKind, Vec<Renewal>),
         sent_at: Timestamp,
         reply: Option<Reply>,
     ) {
@@ -296,11 +311,18 @@ impl Process {
             (RequestKind::Contend(lease), _) => {
                 self.waiters.contended(lock, Err(silence()), Granted::new(sent_at, lease));
             }
-            (RequestKind::Renew(lease), Some(Reply::Renewed(reply))) => {
-                self.waiters.confirmed(lock, Ok(reply), Granted::new(sent_at, lease));
+            (RequestKind::Renew(lease), Some(Reply::Confirmed(renewed, admitted))) => {
+                self.brought_along |= admitted > 0;
+                let reply = Ok((renewed, admitted));
+                self.waiters.confirmed(lock, companions, reply, Granted::new(sent_at, lease));
             }
             (RequestKind::Renew(lease), _) => {
-                self.waiters.confirmed(lock, Err(silence()), Granted::new(sent_at, lease));
+                self.waiters.confirmed(
+                    lock,
+                    companions,
+                    Err(silence()),
+                    Granted::new(sent_at, lease),
+                );
             }
             (_, _) => unreachable!("a contender sends no such thing"),
         }
@@ -308,8 +330,10 @@ impl Process {
 
     fn carry_out(&mut self, command: Command) {
         match command {
-            Command::Confirm { lock, lease } => {
+            Command::Confirm { lock, lease, companions } => {
                 self.send(Route::Driver, Sender::Contender, lock, RequestKind::Renew(lease));
+                let sent = self.messages.routes[Route::Driver as usize].back_mut().unwrap();
+                sent.companions = companions;
             }
             Command::Contend { lock, lease } => {
                 self.send(Route::Driver, Sender::Contender, lock, RequestKind::Contend(lease));

@@ -1,7 +1,9 @@
 //! The invariants that are checked in every state.
 
+use std::sync::Arc;
+
 use super::Explored;
-use super::bounds::{Kind, SERVED_BY};
+use super::bounds::{HAND_OFF, SERVED_BY};
 use super::caller::Caller;
 use super::process::{Life, Process};
 use super::world::World;
@@ -62,14 +64,39 @@ pub(super) fn all() -> Vec<Property<Explored>> {
             "no waiter gives up on a lock that was free for a claim, whatever wake-up is lost",
             |_, world: &World| !world.left_free,
         ),
+        Property::always(
+            "waiters of a process get offers in their order",
+            |explored, world: &World| {
+                !world.processes.iter().any(|process| process.overtook)
+                    || world.had_faults(explored)
+                    || world.had_stalls(explored)
+            },
+        ),
+        Property::always(
+            "without a fault nobody overtakes the next process, but by a lock that is passed on",
+            |_, world: &World| !world.has_intruder(),
+        ),
+        Property::always("a turn has no more passes than allowed", |_, world: &World| {
+            let mut passes = world.processes.iter().flat_map(|process| process.passed_on.values());
+            passes.all(|passes| *passes <= HAND_OFF.passes)
+        }),
+        Property::always("a process has one place in the queue", |_, world: &World| {
+            world.processes.iter().all(|process| {
+                let places = world.store.places.iter().map(|(owner, _)| owner);
+                places.filter(|it| process.made(it) && !process.has_given_up(it)).count() <= 1
+                    || process.life == Life::Dead
+            })
+        }),
         Property::always("everything comes to rest", |_, world: &World| world.now <= SERVED_BY),
         // These properties check that the runs reach the cases that they are meant to test.
         Property::sometimes("a lock is passed on inside a process", |explored, world: &World| {
-            // Only exclusive locks are passed on.
-            let [kind, _] = explored.0.kinds;
-            explored.0.callers[0] < 2
-                || kind != Kind::Exclusive
-                || world.processes.iter().any(|process| process.passed_on.is_some())
+            !explored.0.has_two_alike() || !world.processes[0].passed_on.is_empty()
+        }),
+        Property::sometimes("a waiter comes along with another", |explored, world: &World| {
+            !explored.0.has_two_alike()
+                || explored.0.kinds[0][0].is_exclusive()
+                || explored.0.kinds[1].iter().all(|kind| !kind.is_exclusive())
+                || world.processes[0].brought_along
         }),
         Property::sometimes(
             "a postponed release goes with the next try",
@@ -106,6 +133,30 @@ impl World {
         holdings.filter(|holding| holding.is_valid(self.now)).all(|holding| {
             self.store.holders.iter().any(|(owner, expires)| {
                 *owner == holding.lock.owner && *expires >= holding.hold.deadline()
+            })
+        })
+    }
+
+    /// The contender of the other process that a new caller of `process` must not overtake: it is
+    /// next in line, and `process` has no grant that still waits for its holder.
+    pub(super) fn next_in_line_before(&self, process: usize) -> Option<Arc<str>> {
+        let process = &self.processes[process];
+        let is_in_use =
+            |owner: &Arc<str>| process.holdings().any(|holding| holding.lock.owner == *owner);
+        let mut holders = self.store.holders.iter().map(|(owner, _)| owner);
+        let is_settled = holders.all(|owner| !process.made(owner) || is_in_use(owner));
+        let (next, _) = self.store.places.first()?;
+        (is_settled && !process.made(next)).then(|| Arc::clone(next))
+    }
+
+    /// Whether a caller got a lock from the store while the contender before it still waits.
+    fn has_intruder(&self) -> bool {
+        let still_waits =
+            |next: &Arc<str>| self.store.places.iter().any(|(owner, _)| owner == next);
+        self.processes.iter().any(|process| {
+            process.callers.iter().zip(&process.came_behind).any(|(caller, before)| {
+                matches!(caller, Caller::Holding(it) if !process.passed_on.contains_key(&it.lock.owner))
+                    && before.as_ref().is_some_and(still_waits)
             })
         })
     }

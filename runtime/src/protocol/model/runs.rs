@@ -5,9 +5,12 @@ use std::time::{Duration, Instant};
 use stateright::{Checker, Expectation, Model};
 
 use super::Explored;
-use super::bounds::{Bounds, Budget, Driver, Faults, Kind};
+use super::bounds::{Bounds, Budget, Driver, Faults};
+use crate::options::LockKind::{self, Exclusive, Limited, Shared};
 use crate::options::Release;
 use crate::util::clock::Timestamp;
+
+const READERS_AND_WRITERS: [&[LockKind]; 2] = [&[Shared], &[Exclusive]];
 
 const NO_BODY: Duration = Duration::ZERO;
 
@@ -104,7 +107,7 @@ fn no_wake_up_is_needed_for_progress() {
 /// Two readers and one writer, with a wake-up lost at any point.
 #[test]
 fn several_hold_the_lock_beside_one_who_wants_it_alone() {
-    let kinds = [Kind::Shared, Kind::Exclusive];
+    let kinds = READERS_AND_WRITERS;
     let readers = Bounds { callers: [2, 1], kinds, body: NO_BODY, ..bounds(1) };
     explore(
         Bounds { faults: Faults::WakeUps, ..readers },
@@ -120,16 +123,54 @@ fn several_hold_the_lock_beside_one_who_wants_it_alone() {
 /// The limits differ, as during a deploy.
 #[test]
 fn never_more_hold_the_lock_than_the_lowest_limit_says() {
-    let kinds = [Kind::Limited(3), Kind::Limited(2)];
+    let kinds: [&[_]; 2] = [&[Limited(3)], &[Limited(2)]];
     let limited = Bounds { callers: [2, 1], kinds, ..bounds(1) };
     let two = Bounds { body: NO_BODY, ..limited };
     explore(two, &[limited, Bounds { callers: [2, 2], ..two }, two.drops(1)]);
 }
 
+/// A reader waits for a writer. Another of each comes at any time.
+#[test]
+fn waiting_readers_come_in_together_and_later_ones_wait_for_the_writer() {
+    let two = lined_up(1, [2, 2], READERS_AND_WRITERS);
+    let three = lined_up(2, [3, 2], READERS_AND_WRITERS);
+    explore(two, &[three, Bounds { companions: 1, ..two }, two.drops(1), two.stalls(1)]);
+}
+
+/// The request that brings a waiter along is lost, late or never answered.
+#[test]
+fn one_fault_around_companions() {
+    let kinds: [&[_]; 2] = [&[Limited(2)], &[Exclusive]];
+    let two = Bounds { budget: bounds(1).budget, ..lined_up(2, [2, 1], kinds) };
+    explore(two, &[Bounds { companions: 1, ..two }, Bounds { callers: [3, 1], ..two }]);
+}
+
+/// A reader, a writer and a reader in one process, whose contender changes its kind.
+#[test]
+fn kinds_keep_their_order_within_a_process() {
+    let three = lined_up(2, [3, 1], [&[Shared, Exclusive], &[Exclusive]]);
+    let faulty = Bounds { budget: bounds(1).budget, ..three };
+    explore(three.drops(1), &[Bounds { lined_up: 0, ..three }, three.stalls(1), faulty]);
+}
+
+/// More callers than places, in both processes.
+#[test]
+fn processes_take_turns_on_the_places_of_a_limited_lock() {
+    let five = lined_up(3, [3, 2], [&[Limited(2)]; 2]);
+    explore(five, &[five.drops(1), five.stalls(1)]);
+}
+
+/// No faults, and some callers wait from the start.
+fn lined_up(lined_up: usize, callers: [usize; 2], kinds: [&'static [LockKind]; 2]) -> Bounds {
+    Bounds { callers, lined_up, kinds, body: NO_BODY, ..bounds(0) }
+}
+
 fn bounds(faults: u8) -> Bounds {
     Bounds {
         callers: [1, 1],
-        kinds: [Kind::Exclusive; 2],
+        kinds: [&[Exclusive]; 2],
+        lined_up: 0,
+        companions: 2,
         body: BODY,
         come_within: Duration::ZERO,
         wait: None,

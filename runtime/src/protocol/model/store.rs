@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::KEY;
 use super::bounds::{CLAIM, SET_BACK};
 use super::environment::{self, News};
-use super::messages::{Reply, Request, RequestKind};
+use super::messages::{Reply, Request, RequestKind, Sender};
 use crate::backend::memory::message::Message;
 use crate::backend::memory::state::{State, Value};
 use crate::backend::{Released, Renewal, StoreResult};
@@ -42,7 +42,7 @@ impl Store {
         request: &Request,
         now: Timestamp,
     ) -> (Reply, Vec<News>) {
-        let Request { lock, kind, .. } = request;
+        let Request { from, lock, kind, companions, .. } = request;
         let state = &mut self.state;
         let reply = match *kind {
             RequestKind::Acquire(lease) => {
@@ -61,7 +61,15 @@ impl Store {
             }
             RequestKind::Renew(lease) => {
                 self.claimed_by.take_if(|owner| *owner == lock.owner);
-                Reply::Renewed(state.renew(&Renewal::new(lock.clone(), lease), CLAIM, now))
+                let renewal = Renewal::new(lock.clone(), lease);
+                if *from != Sender::Contender {
+                    Reply::Renewed(state.renew(&renewal, CLAIM, now))
+                } else if companions.is_empty() {
+                    Reply::Confirmed(state.renew(&renewal, CLAIM, now), 0)
+                } else {
+                    let (renewed, admitted) = state.bring_along(&renewal, companions, CLAIM, now);
+                    Reply::Confirmed(renewed, admitted)
+                }
             }
             RequestKind::Shorten(lease) => {
                 let renewal = Renewal { lock: lock.clone(), lease, shortens: true };

@@ -1,14 +1,17 @@
 //! State shared by the queues of all keys: the clock, the driver's schedule, and pending wakers.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use super::contention::Contention;
 use super::environment::Environment;
 use super::key_state::KeyState;
-use super::queue_id::QueueId;
+use super::waiter_queue::WaitError;
 use super::wakers::Wakers;
-use crate::backend::Lock;
+use crate::backend::{Lock, Renewal};
+use crate::options::LockKind;
 use crate::protocol::contender::{Contender, Leftovers, Pace};
-use crate::protocol::offer::HandOff;
+use crate::protocol::offer::{HandOff, Offer};
 use crate::protocol::schedule::Schedule;
 use crate::util::clock::Timestamp;
 
@@ -17,8 +20,8 @@ pub(super) struct QueueContext<E> {
     pub(super) environment: E,
     pub(super) pace: Pace,
     pub(super) hand_off: HandOff,
-    /// When the driver next checks each queue.
-    pub(super) due: Schedule<QueueId>,
+    /// When the driver next checks each key.
+    pub(super) due: Schedule<Arc<str>>,
     /// Commands for the driver's next step.
     pub(super) commands: Vec<Command>,
     pub(super) wakers: Wakers,
@@ -27,15 +30,18 @@ pub(super) struct QueueContext<E> {
 /// A command of a contender, for the driver to carry out.
 #[derive(Clone, Debug, Hash)]
 pub(crate) enum Command {
+    /// Renew a claim. The same request asks for further places of a shared or limited lock, for the
+    /// waiters that come along.
     Confirm {
         lock: Lock,
         lease: Duration,
+        companions: Vec<Renewal>,
     },
     Contend {
         lock: Lock,
         lease: Duration,
     },
-    /// The contender's owner is given up: release what it may have in the store.
+    /// The owner is given up: release what it may have in the store.
     GiveUp {
         lock: Lock,
         lease: Duration,
@@ -60,41 +66,88 @@ impl<E: Environment> QueueContext<E> {
 
     /// Call this after each change of a key. Creates a contender if a waiter needs one, and
     /// schedules the driver's next check.
-    pub(super) fn settle(&mut self, queue: &QueueId, state: &mut KeyState) -> KeyUse {
-        let wanted = state.wanted().is_some();
-        // A caller with its own queue gets its contender in `queue_up`, under the queue's owner.
-        if wanted && queue.owner.is_none() && state.contention().contender.is_none() {
-            let owner = self.environment.new_owner();
-            let start_at = if state.trying > 0 {
-                // The direct try should finish soon, unless its caller is no longer polled.
-                self.environment.now() + PATIENCE_WITH_A_TRY
-            } else if state.is_held() {
-                // The hold is likely passed on before the store could answer.
-                self.environment.now() + PATIENCE
-            } else {
-                Timestamp::ZERO
-            };
-            let contender = Contender::new(owner, start_at, self.pace);
+    pub(super) fn settle(&mut self, key: &Arc<str>, state: &mut KeyState) -> KeyUse {
+        if let Some(kind) = state.contention.as_ref().and_then(|it| it.kind_without_contender()) {
+            let lock = self.new_lock(key, kind);
+            let contender = Contender::new(lock, self.first_request_at(state, kind), self.pace);
             state.contention().contender = Some(contender.into());
         }
-        if !wanted && state.is_idle() {
-            self.schedule(queue, state, Timestamp::NEVER);
-            return KeyUse::Idle;
+        // Without contention nothing is due, nor will it be.
+        if let Some(contention) = &mut state.contention {
+            let at = contention.next_step();
+            self.schedule(key, contention, at);
+            state.tidy();
         }
-        let at = state.next_step(wanted);
-        self.schedule(queue, state, at);
-        state.tidy();
-        KeyUse::Needed
+        if state.is_idle() { KeyUse::Idle } else { KeyUse::Needed }
     }
 
-    /// Schedules a check of the queue for `at`; `NEVER` cancels it. An earlier check is kept, and
+    /// Schedules a check of the key for `at`; `NEVER` cancels it. An earlier check is kept, and
     /// reschedules itself, so that a busy key does not move in the schedule with every change.
-    pub(super) fn schedule(&mut self, queue: &QueueId, state: &mut KeyState, at: Timestamp) {
-        // Without contention nothing is due, nor will it be.
-        let Some(contention) = &mut state.contention else { return };
+    pub(super) fn schedule(&mut self, key: &Arc<str>, contention: &mut Contention, at: Timestamp) {
         let moves = at < contention.due || at == Timestamp::NEVER;
         if moves && at != contention.due {
-            self.due.set(&mut contention.due, queue.clone(), at);
+            self.due.set(&mut contention.due, Arc::clone(key), at);
+        }
+    }
+
+    /// Offers a lock to the next waiter, or gives it back if there is none for it.
+    pub(super) fn offer(&mut self, contention: &mut Contention, offer: Offer, now: Timestamp) {
+        contention.note_owner(&offer.lock.owner, now);
+        if !offer.stands(now) {
+            return self.give_back(offer, now);
+        }
+        match contention.offer(offer) {
+            Ok(waker) => self.wakers.wake.add(waker),
+            Err(offer) => self.give_back(offer, now),
+        }
+    }
+
+    /// Like `offer`, for a lock that another waiter has not taken.
+    pub(super) fn offer_again(&mut self, to: &mut Contention, mut offer: Offer, now: Timestamp) {
+        offer.renew(now, self.pace.claim);
+        self.offer(to, offer, now);
+    }
+
+    /// Refuses all waiters of a key, and gives back what was on offer to them.
+    pub(super) fn refuse(&mut self, contention: &mut Contention, error: WaitError) {
+        while let Some((waiter, offer)) = contention.take_ended_offer(Timestamp::NEVER) {
+            contention.waiters.join(waiter);
+            self.give_back(offer, self.environment.now());
+        }
+        contention.waiters.refuse(error, &mut self.wakers);
+    }
+
+    /// A lock of `key` under an owner that was never used before.
+    pub(super) fn new_lock(&mut self, key: &Arc<str>, kind: LockKind) -> Lock {
+        Lock { key: Arc::clone(key), owner: self.environment.new_owner(kind), kind }
+    }
+
+    fn give_back(&mut self, Offer { lock, granted, .. }: Offer, now: Timestamp) {
+        let leftovers = Leftovers::of(granted, now);
+        self.commands.push(Command::GiveUp { lock, lease: granted.lease(), leftovers });
+    }
+
+    /// When a new contender for this `kind` of lock first asks the store.
+    fn first_request_at(&self, state: &KeyState, kind: LockKind) -> Timestamp {
+        let room = state.room_for(kind);
+        if state.trying > 0 && room <= state.trying as usize {
+            // The direct tries should finish soon, unless their callers are no longer polled.
+            self.environment.now() + PATIENCE_WITH_A_TRY
+        } else if room == 0 && state.held_as() == Some(kind) {
+            // A hold is likely passed on before the store could answer.
+            self.environment.now() + PATIENCE
+        } else {
+            Timestamp::ZERO
+        }
+    }
+}
+
+impl Command {
+    pub(super) fn lock(&self) -> &Lock {
+        match self {
+            Self::Confirm { lock, .. } | Self::Contend { lock, .. } | Self::GiveUp { lock, .. } => {
+                lock
+            }
         }
     }
 }

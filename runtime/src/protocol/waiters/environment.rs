@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use crate::options::LockKind;
 use crate::util::backoff::Chance;
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::instance::Instance;
@@ -14,8 +15,8 @@ pub(crate) trait Environment: fmt::Debug {
 
     fn roll(&self) -> Chance;
 
-    /// An owner string that was never used before.
-    fn new_owner(&mut self) -> Arc<str>;
+    /// An owner string for this `kind` of lock that was never used before.
+    fn new_owner(&mut self, kind: LockKind) -> Arc<str>;
 }
 
 /// The process that this code runs in.
@@ -34,7 +35,7 @@ impl Environment for Process {
         Chance::roll()
     }
 
-    fn new_owner(&mut self) -> Arc<str> {
-        self.instance.new_owner()
+    fn new_owner(&mut self, kind: LockKind) -> Arc<str> {
+        self.instance.new_owner_of(kind.limit())
     }
 }

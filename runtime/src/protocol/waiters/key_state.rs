@@ -1,49 +1,24 @@
 //! One key as this process sees it: the callers that try, hold or await it.
 
 use std::sync::Arc;
-use std::task::Waker;
-use std::time::Duration;
 
-use super::queue_id::is_same_text;
-use super::waiter_queue::{Ticket, WaitError, Waiter, WaiterQueue};
-use super::wakers::Wakers;
-use crate::backend::StoreError;
+use super::contention::Contention;
+use crate::backend::{Lock, StoreError};
+use crate::options::LockKind;
 use crate::protocol::contender::Contender;
-use crate::protocol::offer::{Offer, Turn};
+use crate::protocol::offer::Turn;
 use crate::util::clock::Timestamp;
 
 /// A key that some caller of this process tries, holds or awaits.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct KeyState {
-    /// This process's latest hold.
-    hold: Option<HoldRecord>,
+    /// One of this process's holds, with its owner. `None` only if it has none.
+    hold: Option<(Arc<str>, (LockKind, Turn))>,
     /// How many direct tries are in progress. A new contender waits briefly for their outcome.
     pub(super) trying: u32,
     /// The state needed beyond a single hold or direct try. Boxed, since a process may hold very
     /// many keys and most are uncontended.
     pub(super) contention: Option<Box<Contention>>,
-}
-
-/// The waiters of a key, and how this process gets the lock for them.
-#[derive(Clone, Debug, Hash)]
-pub(super) struct Contention {
-    pub(super) waiters: WaiterQueue,
-    /// The lock, granted to this process and not yet taken by a waiter.
-    pub(super) offer: Option<Offer>,
-    pub(super) contender: Option<Box<Contender>>,
-    /// Holds before the latest one: a lost hold stays until its loss is noticed.
-    earlier_holds: Vec<HoldRecord>,
-    /// The owner that was last seen to hold the lock, and when. Errors name it when a caller's time
-    /// runs out before the contender has an answer.
-    last_seen: Option<(Arc<str>, Timestamp)>,
-    /// When the driver next checks this key.
-    pub(super) due: Timestamp,
-}
-
-#[derive(Clone, Debug, Hash)]
-struct HoldRecord {
-    owner: Arc<str>,
-    turn: Turn,
 }
 
 /// Details of a contended key, for an error message.
@@ -53,29 +28,8 @@ pub(crate) struct ContentionReport {
     pub(crate) expected_end: Option<Timestamp>,
     /// The error of the contender's last request, if it got no reply.
     pub(crate) trouble: Option<StoreError>,
-    pub(crate) held_here: bool,
-}
-
-impl Contention {
-    fn new() -> Self {
-        Self {
-            waiters: WaiterQueue::default(),
-            offer: None,
-            contender: None,
-            earlier_holds: Vec::new(),
-            last_seen: None,
-            due: Timestamp::NEVER,
-        }
-    }
-
-    fn earlier_hold_of(&self, owner: &str) -> Option<usize> {
-        self.earlier_holds.iter().position(|hold| *hold.owner == *owner)
-    }
-
-    fn is_idle(&self) -> bool {
-        let nothing_there = self.offer.is_none() && self.contender.is_none();
-        nothing_there && self.waiters.is_empty() && self.earlier_holds.is_empty()
-    }
+    /// The kind of lock that a call of this process holds.
+    pub(crate) held_here: Option<LockKind>,
 }
 
 impl KeyState {
@@ -95,85 +49,60 @@ impl KeyState {
 
     /// The contender, if it has this `owner`.
     pub(super) fn contender_of(&mut self, owner: &str) -> Option<&mut Contender> {
-        self.contender().filter(|contender| **contender.owner() == *owner)
+        self.contender().filter(|contender| *contender.lock().owner == *owner)
     }
 
     /// Drops the contention if nothing of it is needed any more.
     pub(super) fn tidy(&mut self) {
         // Keep `last_seen` during a direct try, whose error may name that owner.
         self.contention.take_if(|contention| {
-            contention.is_idle()
-                && contention.due == Timestamp::NEVER
-                && (self.trying == 0 || contention.last_seen.is_none())
+            contention.is_idle() && (self.trying == 0 || contention.last_seen.is_none())
         });
     }
 
-    /// Adds a waiter, and has the contender ask early enough for its `wait`.
-    pub(super) fn join(
-        &mut self,
-        ticket: Ticket,
-        (lease, since, until): (Duration, Timestamp, Timestamp),
-        waker: Option<Waker>,
-    ) {
-        let contention = self.contention();
-        contention.waiters.join(ticket, (lease, since, until), waker);
-        if let Some(contender) = &mut contention.contender {
-            contender.ask_before(until);
-        }
-    }
-
-    /// Records that `owner` held the lock at `now`. A local hold is recorded only when it ends,
-    /// since `hold` names it until then.
-    pub(super) fn note_owner(&mut self, owner: &Arc<str>, now: Timestamp) {
-        match &mut self.contention().last_seen {
-            Some((seen, at)) if Arc::ptr_eq(seen, owner) => *at = now,
-            seen => *seen = Some((Arc::clone(owner), now)),
-        }
-    }
-
-    pub(super) fn add_hold(&mut self, owner: Arc<str>, turn: Turn) {
-        if let Some(earlier) = self.hold.replace(HoldRecord { owner, turn }) {
-            self.contention().earlier_holds.push(earlier);
+    pub(super) fn add_hold(&mut self, lock: &Lock, turn: Turn) {
+        let hold = (Arc::clone(&lock.owner), (lock.kind, turn));
+        if let Some((owner, earlier)) = self.hold.replace(hold) {
+            self.contention().other_holds.insert(owner, earlier);
         }
     }
 
     /// Removes a hold. False if there is none of `owner`.
     pub(super) fn remove_hold(&mut self, owner: &str) -> bool {
-        let contention = self.contention.as_deref_mut();
-        if self.hold.take_if(|hold| is_same_text(&hold.owner, owner)).is_some() {
-            self.hold = contention.and_then(|contention| contention.earlier_holds.pop());
+        let others = self.contention.as_mut().map(|contention| &mut contention.other_holds);
+        if self.hold.take_if(|(known, _)| is_same_text(known, owner)).is_some() {
+            self.hold = others.and_then(|others| others.pop_last());
             return true;
         }
-        let Some(contention) = contention else { return false };
-        let Some(at) = contention.earlier_hold_of(owner) else { return false };
-        contention.earlier_holds.remove(at);
-        true
+        others.is_some_and(|others| others.remove(owner).is_some())
     }
 
     /// The turn of a hold.
     pub(super) fn turn_of(&self, owner: &str) -> Option<Turn> {
-        if let Some(hold) = &self.hold
-            && is_same_text(&hold.owner, owner)
-        {
-            return Some(hold.turn);
+        match &self.hold {
+            Some((known, (_, turn))) if is_same_text(known, owner) => Some(*turn),
+            _ => self.contention.as_ref()?.other_holds.get(owner).map(|(_, turn)| *turn),
         }
-        let contention = self.contention.as_ref()?;
-        Some(contention.earlier_holds[contention.earlier_hold_of(owner)?].turn)
     }
 
     #[cfg(test)]
     pub(super) fn held_by(&self) -> impl Iterator<Item = &Arc<str>> {
-        let earlier = self.contention.iter().flat_map(|it| &it.earlier_holds);
-        self.hold.iter().chain(earlier).map(|hold| &hold.owner)
+        let others = self.contention.iter().flat_map(|it| it.other_holds.keys());
+        self.hold.iter().map(|(owner, _)| owner).chain(others)
     }
 
     pub(super) fn is_held(&self) -> bool {
         self.hold.is_some()
     }
 
+    /// The kind of lock that this process holds, or of one of its locks.
+    pub(super) fn held_as(&self) -> Option<LockKind> {
+        self.hold.as_ref().map(|(_, (kind, _))| *kind)
+    }
+
     /// Whether nothing is in the store, or on its way there, for any caller of this process.
     pub(super) fn is_quiet(&self) -> bool {
-        let at_work = |it: &Contention| it.offer.is_some() || it.contender.is_some();
+        let at_work = |it: &Contention| it.offers() > 0 || it.contender.is_some();
         self.trying == 0 && !self.is_held() && !self.contention.as_deref().is_some_and(at_work)
     }
 
@@ -181,65 +110,40 @@ impl KeyState {
         self.is_quiet() && self.waiting() == 0
     }
 
-    /// Whether this process has the lock or is waiting for it, so that a single try would fail.
-    /// Waiters that are about to leave, or are no longer polled, do not count.
-    pub(super) fn is_busy(&self) -> bool {
-        let busy = |it: &Contention| it.offer.is_some() || it.waiters.nth_awake(0).is_some();
-        self.is_held() || self.contention.as_deref().is_some_and(busy)
+    /// How many more callers of this `kind` could hold the lock if no other process did.
+    pub(super) fn room_for(&self, kind: LockKind) -> usize {
+        let (mut taken, mut here) = (usize::from(self.is_held()), self.held_as());
+        if let Some(contention) = &self.contention {
+            taken += contention.other_holds.len() + contention.offers();
+            here = here.or_else(|| contention.offered_as());
+        }
+        let limit = kind.at_most().min(here.map_or(u32::MAX, LockKind::at_most));
+        (limit as usize).saturating_sub(taken)
     }
 
-    /// How many callers wait.
+    /// Whether a caller that does not wait may succeed. Those that wait for a shared or limited
+    /// lock may be coming in, with room to spare, so there the store decides.
+    pub(super) fn is_worth_a_single_try(&self, kind: LockKind) -> bool {
+        self.room_for(kind) > 0 && (!kind.is_exclusive() || !self.is_awaited())
+    }
+
+    /// Whether a caller that may wait asks the store directly, though other callers are here.
+    pub(super) fn has_nobody_to_wait_for(&self, kind: LockKind) -> bool {
+        !kind.is_exclusive() && !self.is_awaited() && self.room_for(kind) > self.trying as usize
+    }
+
+    /// How many callers wait, with or without an offer.
     pub(super) fn waiting(&self) -> usize {
-        self.contention.as_ref().map_or(0, |contention| contention.waiters.len())
-    }
-
-    /// When the longest wait began.
-    pub(super) fn waiting_since(&self) -> Option<Timestamp> {
-        self.contention.as_ref()?.waiters.since()
-    }
-
-    /// The waiter that the contender works for: the first awake waiter without an offer.
-    pub(super) fn wanted(&self) -> Option<&Waiter> {
-        let contention = self.contention.as_ref()?;
-        contention.waiters.nth_awake(contention.offer.is_some().into())
-    }
-
-    /// When the driver has something to do for the offer, or for the contender if the lock is
-    /// `wanted`.
-    pub(super) fn next_step(&self, wanted: bool) -> Timestamp {
-        let Some(contention) = &self.contention else { return Timestamp::NEVER };
-        let next =
-            contention.contender.as_ref().map_or(Timestamp::NEVER, |it| it.next_step(wanted));
-        match &contention.offer {
-            None => next,
-            // An offer that nobody can take is given back at once.
-            Some(_) if !wanted && contention.waiters.nth_awake(0).is_none() => Timestamp::ZERO,
-            Some(offer) => next.min(offer.until()),
-        }
-    }
-
-    /// The waker of the waiter to whom the lock is offered, if it was not called yet.
-    pub(super) fn offered_to(&mut self) -> Option<Waker> {
-        let contention = self.contention.as_mut().filter(|it| it.offer.is_some())?;
-        contention.waiters.first_awake()?.waker.take()
-    }
-
-    /// Refuses all waiters.
-    pub(super) fn refuse(&mut self, error: WaitError, wakers: &mut Wakers) {
-        if let Some(contention) = &mut self.contention {
-            contention.waiters.refuse(error, wakers);
-        }
+        self.contention.as_ref().map_or(0, |it| it.waiters.len() + it.offers())
     }
 
     /// The report for a caller that arrived at `since`.
     pub(super) fn report(&self, since: Timestamp) -> ContentionReport {
-        let mut report = ContentionReport::default();
-        if let Some(hold) = &self.hold {
-            report.owner = Some(Arc::clone(&hold.owner));
-            report.held_here = true;
-        }
+        let owner = self.hold.as_ref().map(|(owner, _)| Arc::clone(owner));
+        let mut report =
+            ContentionReport { owner, held_here: self.held_as(), ..Default::default() };
         let Some(contention) = &self.contention else { return report };
-        if !report.held_here
+        if report.owner.is_none()
             && let Some((owner, at)) = &contention.last_seen
             && *at >= since
         {
@@ -253,4 +157,15 @@ impl KeyState {
         report.trouble = contender.trouble().cloned();
         report
     }
+
+    /// Whether a caller waits for an offer. Waiters that are about to leave, or are no longer
+    /// polled, do not count.
+    fn is_awaited(&self) -> bool {
+        self.contention.as_ref().is_some_and(|it| it.waiters.first_awake().is_some())
+    }
+}
+
+/// Compares two owners, which are usually clones of one `Arc`.
+fn is_same_text(one: &str, other: &str) -> bool {
+    std::ptr::eq(one, other) || one == other
 }

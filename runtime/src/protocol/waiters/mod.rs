@@ -1,9 +1,9 @@
 //! The callers of this process that wait for a lock, per key in the order in which they came.
 //!
-//! A key has an entry only while a local caller tries, holds or awaits it. The first caller asks
-//! the store directly. Callers that arrive while the key is busy queue here without a command, and
-//! one contender asks the store for all of them. Callers of a lock with several holders do not
-//! share a queue ([`QueueId`]). This file is the callers' side; `store_side` is the driver's.
+//! A key has an entry only while a local caller tries, holds or awaits it. A caller asks the store
+//! directly if this process knows of nothing in its way. All others queue here without a command,
+//! whichever kind of lock they want, and one contender asks the store for the first of them. This
+//! file is the callers' side; `store_side` is the driver's.
 
 use std::collections::{HashMap, hash_map};
 use std::sync::Arc;
@@ -12,18 +12,18 @@ use std::time::Duration;
 
 use self::context::QueueContext;
 use self::key_state::KeyState;
-use self::waiter_queue::WaiterState;
+use self::waiter_queue::{Waiter, WaiterState};
 use super::contender::{Contender, Pace};
 use super::hold::Granted;
 use super::offer::{HandOff, Offer, Turn};
 use crate::backend::{Lock, StoreError};
+use crate::options::LockKind;
 use crate::util::clock::Timestamp;
-use crate::util::ids::NumbersByText;
 
+mod contention;
 mod context;
 mod environment;
 mod key_state;
-mod queue_id;
 #[cfg(test)]
 mod snapshot;
 mod store_side;
@@ -35,7 +35,6 @@ mod wakers;
 pub(crate) use self::context::Command;
 pub(crate) use self::environment::{Environment, Process};
 pub(crate) use self::key_state::ContentionReport;
-pub(crate) use self::queue_id::QueueId;
 pub(crate) use self::waiter_queue::{Ticket, WaitError};
 pub(crate) use self::wakers::Wakers;
 
@@ -44,9 +43,7 @@ pub(crate) use self::wakers::Wakers;
 pub(crate) struct Waiters<E = Process> {
     /// A call looks up its key several times, so the hasher is a fast one. Its seed is random, so
     /// that outsiders who choose keys cannot make them collide.
-    keys: HashMap<QueueId, KeyState, foldhash::fast::RandomState>,
-    /// How many callers wait in queues of their own, by key.
-    waiting_alone: NumbersByText,
+    keys: HashMap<Arc<str>, KeyState, foldhash::fast::RandomState>,
     context: QueueContext<E>,
     next_ticket: Ticket,
 }
@@ -55,6 +52,7 @@ pub(crate) struct Waiters<E = Process> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WaitSettings {
     pub(crate) now: Timestamp,
+    pub(crate) kind: LockKind,
     pub(crate) lease: Duration,
     /// When the caller's `wait` ends. `None` if it does not wait.
     pub(crate) until: Option<Timestamp>,
@@ -70,96 +68,80 @@ pub(crate) enum Admission {
     Full,
     /// The caller asks the store directly.
     Try(Ticket),
-    /// The caller waits. It keeps this `QueueId`, so that all waiters share one copy of the key.
-    Wait(Ticket, QueueId),
+    /// The caller waits. It keeps this copy of the key, so that all waiters share one.
+    Wait(Ticket, Arc<str>),
 }
 
 impl<E: Environment> Waiters<E> {
     pub(crate) fn new(environment: E, pace: Pace, hand_off: HandOff) -> Self {
-        Self {
-            keys: HashMap::default(),
-            waiting_alone: HashMap::default(),
-            context: QueueContext::new(environment, pace, hand_off),
-            next_ticket: 0,
-        }
+        let context = QueueContext::new(environment, pace, hand_off);
+        Self { keys: HashMap::default(), context, next_ticket: 0 }
     }
 
-    /// Registers a caller for `queue`. If it has to wait, `waker` is called when it should poll.
+    /// Registers a caller for `key`. If it has to wait, `waker` is called when it should poll.
     pub(crate) fn enter(
         &mut self,
-        queue: &QueueId,
+        key: &Arc<str>,
         settings: WaitSettings,
         waker: &Waker,
     ) -> Admission {
         let ticket = self.next_ticket;
-        let known;
-        let state = match self.keys.entry(queue.clone()) {
-            hash_map::Entry::Occupied(entry) => {
-                known = entry.key().clone();
-                entry.into_mut()
-            }
+        self.next_ticket += 1;
+        let (known, state) = match self.keys.entry(Arc::clone(key)) {
+            hash_map::Entry::Occupied(entry) => (Arc::clone(entry.key()), entry.into_mut()),
             hash_map::Entry::Vacant(entry) => {
                 entry.insert(KeyState::tried());
-                self.next_ticket += 1;
                 return Admission::Try(ticket);
             }
         };
-        let Some(until) = settings.until else {
-            if state.is_busy() {
-                return Admission::Busy;
-            }
-            // Others are registered but none holds the lock, as far as this process knows: ask the
-            // store.
-            state.trying += 1;
-            self.next_ticket += 1;
-            return Admission::Try(ticket);
+        let tries = match settings.until {
+            None => state.is_worth_a_single_try(settings.kind),
+            Some(_) => state.has_nobody_to_wait_for(settings.kind),
         };
+        if tries {
+            state.trying += 1;
+            return Admission::Try(ticket);
+        }
+        if settings.until.is_none() {
+            return Admission::Busy;
+        }
         if state.waiting() >= settings.max_waiters {
             return Admission::Full;
         }
-        self.next_ticket += 1;
-        state.join(ticket, (settings.lease, settings.now, until), Some(waker.clone()));
-        // If the waiters ahead are no longer polled, an open offer goes to this caller.
-        self.context.wakers.wake.add(state.offered_to());
+        state.contention().join(settings.waiter(ticket, Some(waker.clone())));
         // The key cannot be idle here.
-        let _ = self.context.settle(queue, state);
+        let _ = self.context.settle(&known, state);
         Admission::Wait(ticket, known)
     }
 
-    /// Turns a caller into a waiter after its direct try. `holder` is the owner that the try found.
-    /// If the try got no reply, `unknown` has the time until which it may take effect, and the
-    /// error.
+    /// Turns a caller into a waiter after its direct try for `lock`. `holder` is the owner that the
+    /// try found. If the try got no reply, `unknown` has the time until which it may take effect,
+    /// and the error.
     ///
-    /// Returns whether the contender adopts `owner`. If not, a contender is already working for
-    /// other waiters, and the caller must release any lock that `owner` may have.
+    /// Returns whether the contender adopts the owner of `lock`. If not, it works for other
+    /// waiters, and the caller must release any lock that this owner may have.
     #[must_use]
     pub(crate) fn queue_up(
         &mut self,
-        queue: &QueueId,
+        lock: &Lock,
         ticket: Ticket,
-        (lease, until): (Duration, Timestamp),
-        owner: Arc<str>,
+        settings: WaitSettings,
         (holder, unknown): (Option<Arc<str>>, Option<(Timestamp, StoreError)>),
     ) -> bool {
-        if queue.owner.is_some() {
-            match self.waiting_alone.get_mut(&*queue.key) {
-                Some(waiting) => *waiting += 1,
-                None => drop(self.waiting_alone.insert(Arc::clone(&queue.key), 1)),
-            }
-        }
-        let adopted = self.change(queue, |state, context| {
+        let adopted = self.change(&lock.key, |state, context| {
             state.trying -= 1;
-            if let Some(holder) = holder {
-                state.note_owner(&holder, context.environment.now());
-            }
-            state.join(ticket, (lease, context.environment.now(), until), None);
             let contention = state.contention();
-            let adopted = contention.contender.as_deref().is_none_or(Contender::has_sent_nothing);
+            if let Some(holder) = holder {
+                contention.note_owner(&holder, settings.now);
+            }
+            contention.join(settings.waiter(ticket, None));
+            contention.contender.take_if(|contender| contender.has_sent_nothing());
+            let adopted = contention.kind_without_contender() == Some(lock.kind);
             if adopted {
-                let pace = context.pace;
+                let (lock, pace) = (lock.clone(), context.pace);
                 let contender = match unknown {
-                    Some((until, trouble)) => Contender::after_unknown(owner, until, pace, trouble),
-                    None => Contender::new(owner, Timestamp::ZERO, pace),
+                    Some((until, trouble)) => Contender::after_unknown(lock, until, pace, trouble),
+                    None => Contender::new(lock, Timestamp::ZERO, pace),
                 };
                 contention.contender = Some(contender.into());
             }
@@ -168,154 +150,133 @@ impl<E: Environment> Waiters<E> {
         adopted.unwrap_or(false)
     }
 
-    /// Whether the key already has `max_waiters` callers in queues of their own. For an exclusive
-    /// lock, [`enter`](Self::enter) checks the limit.
-    pub(crate) fn is_full(&self, queue: &QueueId, max_waiters: usize) -> bool {
-        queue.owner.is_some()
-            && self
-                .waiting_alone
-                .get(&*queue.key)
-                .is_some_and(|waiting| *waiting >= max_waiters as u64)
+    /// Whether a caller must be refused after its direct try, since `max_waiters` wait already.
+    /// Only one caller at a time tries for an exclusive lock, and it came before all that wait.
+    pub(crate) fn is_full(&self, key: &str, settings: WaitSettings) -> bool {
+        !settings.kind.is_exclusive()
+            && self.keys.get(key).is_some_and(|state| state.waiting() >= settings.max_waiters)
     }
 
-    /// The direct try of a caller ended; `granted` is the owner and the time if it got the lock.
-    pub(crate) fn tried(&mut self, queue: &QueueId, granted: Option<(Arc<str>, Timestamp)>) {
-        self.change(queue, |state, _| {
+    /// The direct try of a caller ended; `granted` is the lock and the time if it got one.
+    pub(crate) fn tried(&mut self, key: &Arc<str>, granted: Option<(&Lock, Timestamp)>) {
+        self.change(key, |state, _| {
             state.trying -= 1;
-            // Drop a contender that was waiting for this try. `settle` creates a new one if needed.
-            if let Some(contention) = &mut state.contention {
+            // Drop a contender that was waiting for the tries. `settle` creates a new one if needed.
+            if let (0, Some(contention)) = (state.trying, &mut state.contention) {
                 contention.contender.take_if(|contender| contender.has_sent_nothing());
             }
-            if let Some((owner, now)) = granted {
-                state.add_hold(owner, Turn::begin(now));
+            if let Some((lock, now)) = granted {
+                state.add_hold(lock, Turn::begin(now));
             }
         });
     }
 
     /// Records a hold that was obtained by `attach`.
     pub(crate) fn taken_over(&mut self, lock: &Lock) {
-        let queue = QueueId::of(lock);
-        match self.keys.entry(queue.clone()) {
-            hash_map::Entry::Occupied(mut entry) => entry.get_mut().trying += 1,
-            hash_map::Entry::Vacant(entry) => drop(entry.insert(KeyState::tried())),
-        }
-        self.tried(&queue, Some((Arc::clone(&lock.owner), self.context.environment.now())));
+        let state = self.keys.entry(Arc::clone(&lock.key));
+        state.and_modify(|state| state.trying += 1).or_insert_with(KeyState::tried);
+        self.tried(&lock.key, Some((lock, self.context.environment.now())));
     }
 
     /// Polls for a waiter's lock. On `Ready`, the waiter has left the queue.
     pub(crate) fn poll(
         &mut self,
-        queue: &QueueId,
+        key: &Arc<str>,
         ticket: Ticket,
         now: Timestamp,
         waker: &Waker,
     ) -> Poll<Result<(Lock, Granted), WaitError>> {
         // A waiter stays in the queue from `enter` until `leave`, or until this returns `Ready`.
-        let Some(state) = self.keys.get_mut(queue) else { return Poll::Pending };
+        let Some(state) = self.keys.get_mut(key) else { return Poll::Pending };
         let Some(contention) = &mut state.contention else { return Poll::Pending };
-        let Some(waiter) = contention.waiters.get_mut(ticket) else { return Poll::Pending };
-        let woke_up = match waiter.state {
-            WaiterState::Refused => {
-                // Refused waiters always find an error.
-                let Some(error) = contention.waiters.error() else { return Poll::Pending };
-                self.leave(queue, ticket);
-                return Poll::Ready(Err(error));
-            }
-            WaiterState::Asleep => true,
-            WaiterState::Awake | WaiterState::Gone => false,
-        };
-        waiter.state = WaiterState::Awake;
         let context = &mut self.context;
-        let is_first = contention.waiters.first_awake().is_some_and(|first| first.ticket == ticket);
-        if let Some(offer) = contention.offer.take_if(|offer| is_first && offer.stands(now)) {
-            let Offer { owner, granted, turn, .. } = offer;
-            context.wakers.spent.add(contention.waiters.leave(ticket));
-            state.add_hold(Arc::clone(&owner), turn);
+        if let Some((waiter, offer)) = contention.take_offer(ticket, |offer| offer.stands(now)) {
+            context.wakers.spent.add(waiter.waker);
+            state.add_hold(&offer.lock, offer.turn);
             // The key cannot be idle here.
-            let _ = context.settle(queue, state);
-            self.note_departure(queue);
-            return Poll::Ready(Ok((Lock::new(Arc::clone(&queue.key), owner), granted)));
+            let _ = context.settle(key, state);
+            return Poll::Ready(Ok((offer.lock, offer.granted)));
         }
-        if let Some(waiter) = contention.waiters.get_mut(ticket)
-            && !waiter.waker.as_ref().is_some_and(|known| known.will_wake(waker))
-        {
+        let Some(waiter) = contention.waiter(ticket) else { return Poll::Pending };
+        if !waiter.waker.as_ref().is_some_and(|known| known.will_wake(waker)) {
             context.wakers.spent.add(waiter.waker.replace(waker.clone()));
         }
-        if woke_up {
-            // The key cannot be idle here.
-            let _ = context.settle(queue, state);
+        match waiter.state() {
+            WaiterState::Asleep => {
+                contention.waiters.wake_up(ticket);
+                // The key cannot be idle here.
+                let _ = context.settle(key, state);
+            }
+            WaiterState::Awake | WaiterState::Gone => {}
+            WaiterState::Refused => {
+                // Refused waiters always find an error.
+                if let Some(error) = contention.waiters.error() {
+                    self.leave(key, ticket);
+                    return Poll::Ready(Err(error));
+                }
+            }
         }
         Poll::Pending
     }
 
-    /// Removes a waiter.
-    pub(crate) fn leave(&mut self, queue: &QueueId, ticket: Ticket) {
-        self.note_departure(queue);
-        self.change(queue, |state, context| {
-            let spent = state.contention.as_mut().and_then(|it| it.waiters.leave(ticket));
-            context.wakers.spent.add(spent);
-            context.wakers.wake.add(state.offered_to());
+    /// Removes a waiter. A lock that was on offer to it goes to the next one.
+    pub(crate) fn leave(&mut self, key: &Arc<str>, ticket: Ticket) {
+        self.change(key, |state, context| {
+            let Some(contention) = &mut state.contention else { return };
+            let waiter = match contention.take_offer(ticket, |_| true) {
+                Some((waiter, offer)) => {
+                    context.offer_again(contention, offer, context.environment.now());
+                    Some(waiter)
+                }
+                None => contention.waiters.leave(ticket),
+            };
+            context.wakers.spent.add(waiter.and_then(|waiter| waiter.waker));
         });
-    }
-
-    /// Updates `waiting_alone` when a waiter leaves `queue`.
-    fn note_departure(&mut self, queue: &QueueId) {
-        if queue.owner.is_some()
-            && let Some(waiting) = self.waiting_alone.get_mut(&*queue.key)
-        {
-            *waiting -= 1;
-            if *waiting == 0 {
-                self.waiting_alone.remove(&*queue.key);
-            }
-        }
     }
 
     /// Removes a hold that was released or lost. It no longer blocks local callers, even if its
     /// code is still running.
     pub(crate) fn hold_ended(&mut self, lock: &Lock) {
-        self.change(&QueueId::of(lock), |state, context| {
+        self.change(&lock.key, |state, context| {
             if state.remove_hold(&lock.owner) && !state.is_idle() {
-                state.note_owner(&lock.owner, context.environment.now());
+                state.contention().note_owner(&lock.owner, context.environment.now());
             }
         });
     }
 
-    /// Passes the lock of a valid hold to the next local waiter, without a command, if there is
-    /// such a waiter and the process's turn is not over.
+    /// Passes the lock of a valid hold to the next local waiter, without a command, if that waiter
+    /// wants the same kind of lock and the turn is not over.
     ///
     /// If this returns true the lock must not be released: the next hold has the same owner.
     pub(crate) fn pass_on(&mut self, lock: &Lock, granted: Granted, now: Timestamp) -> bool {
-        let queue = QueueId::of(lock);
-        let Some(state) = self.keys.get_mut(&queue) else { return false };
-        let Some(contention) = &mut state.contention else { return false };
+        let Some(state) = self.keys.get_mut(&lock.key) else { return false };
+        let Some(contention) = &state.contention else { return false };
         // A renewal never shortens a TTL, so a waiter with a shorter lease gets the lock from the
         // store.
         let next = contention.waiters.first_awake();
-        let fits = next.is_some_and(|next| next.lease() >= granted.lease());
-        if contention.offer.is_some() || !fits {
+        let fits = next.is_some_and(|it| it.kind == lock.kind && it.lease() >= granted.lease());
+        // If the store has granted an exclusive lock again, it has lost this one.
+        if !fits || lock.kind.is_exclusive() && contention.offers() > 0 {
             return false;
         }
         let context = &mut self.context;
         let turn = state.turn_of(&lock.owner).and_then(|turn| turn.pass(now, context.hand_off));
         let Some(turn) = turn else { return false };
-        let owner = Arc::clone(&lock.owner);
-        let offer = Offer::new(owner, granted.passed_on(), turn, now, context.pace.claim);
+        let offer = Offer::new(lock.clone(), granted.passed_on(), turn, now, context.pace.claim);
         if !offer.stands(now) {
             return false;
         }
         state.remove_hold(&lock.owner);
-        state.note_owner(&lock.owner, now);
-        state.contention().offer = Some(offer);
-        context.wakers.wake.add(state.offered_to());
+        context.offer(state.contention(), offer, now);
         // The key cannot be idle here.
-        let _ = context.settle(&queue, state);
+        let _ = context.settle(&lock.key, state);
         true
     }
 
     /// Whether a hold's release may be postponed. It may not if this process had to wait for the
     /// lock, since other processes may be waiting too.
     pub(crate) fn may_postpone_release(&self, lock: &Lock) -> bool {
-        let turn = self.keys.get(&QueueId::of(lock)).and_then(|state| state.turn_of(&lock.owner));
+        let turn = self.keys.get(&lock.key).and_then(|state| state.turn_of(&lock.owner));
         self.context.hand_off.passes > 0 && turn.is_some_and(|turn| !turn.was_awaited())
     }
 
@@ -323,8 +284,8 @@ impl<E: Environment> Waiters<E> {
     /// If this returns true nobody waits for the lock any more, and the driver must not send it.
     #[must_use]
     pub(crate) fn withdraw(&mut self, lock: &Lock) -> bool {
-        let withdrawn = self.change(&QueueId::of(lock), |state, _| {
-            let is_wanted = state.wanted().is_some();
+        let withdrawn = self.change(&lock.key, |state, _| {
+            let is_wanted = state.contention().wanted().is_some();
             let contender = state.contender_of(&lock.owner);
             contender.is_none_or(|contender| !is_wanted && contender.withdraw())
         });
@@ -333,8 +294,8 @@ impl<E: Environment> Waiters<E> {
 
     /// Refuses all waiters, since the client is shut down.
     pub(crate) fn shut_down(&mut self) {
-        for state in self.keys.values_mut() {
-            state.refuse(WaitError::ShutDown, &mut self.context.wakers);
+        for contention in self.keys.values_mut().filter_map(|state| state.contention.as_mut()) {
+            self.context.refuse(contention, WaitError::ShutDown);
         }
     }
 
@@ -344,32 +305,30 @@ impl<E: Environment> Waiters<E> {
     }
 
     /// Adds held keys to `held`, including those whose holder has not noticed a loss yet, and keys
-    /// with a try, offer or contender to `left`.
+    /// with a try, an offer, a contender or a lock to give back to `left`.
     pub(crate) fn unsettled(&self, held: &mut Vec<Arc<str>>, left: &mut Vec<Arc<str>>) {
-        for (queue, state) in &self.keys {
+        for (key, state) in &self.keys {
             if state.is_held() {
-                held.push(Arc::clone(&queue.key));
+                held.push(Arc::clone(key));
             } else if !state.is_quiet() {
-                left.push(Arc::clone(&queue.key));
+                left.push(Arc::clone(key));
             }
         }
+        left.extend(self.context.commands.iter().map(|command| Arc::clone(&command.lock().key)));
     }
 
-    /// The key of each queue with waiters, with their number and the start of the longest wait. A
-    /// key may appear several times.
+    /// Each key with waiters, with their number and the start of the longest wait.
     pub(crate) fn awaited(&self) -> Vec<(Arc<str>, usize, Timestamp)> {
-        let mut awaited = Vec::new();
-        for (queue, state) in &self.keys {
-            if let Some(since) = state.waiting_since() {
-                awaited.push((Arc::clone(&queue.key), state.waiting(), since));
-            }
-        }
-        awaited
+        let awaited = self.keys.iter().filter_map(|(key, state)| {
+            let since = state.contention.as_ref()?.waiting_since()?;
+            Some((Arc::clone(key), state.waiting(), since))
+        });
+        awaited.collect()
     }
 
     /// The report for a caller that arrived at `since`.
-    pub(crate) fn report(&self, queue: &QueueId, since: Timestamp) -> ContentionReport {
-        self.keys.get(queue).map(|state| state.report(since)).unwrap_or_default()
+    pub(crate) fn report(&self, key: &str, since: Timestamp) -> ContentionReport {
+        self.keys.get(key).map(|state| state.report(since)).unwrap_or_default()
     }
 
     pub(crate) fn next_due(&self) -> Timestamp {
@@ -382,17 +341,24 @@ impl<E: Environment> Waiters<E> {
         self.context.wakers.take()
     }
 
-    /// Changes the state of a queue, if it exists, and removes the queue if it is idle afterwards.
+    /// Changes the state of a key, if it has one, and forgets the key if it is idle afterwards.
     fn change<R>(
         &mut self,
-        queue: &QueueId,
+        key: &Arc<str>,
         change: impl FnOnce(&mut KeyState, &mut QueueContext<E>) -> R,
     ) -> Option<R> {
-        let state = self.keys.get_mut(queue)?;
+        let state = self.keys.get_mut(key)?;
         let result = change(state, &mut self.context);
-        if self.context.settle(queue, state).is_idle() {
-            self.keys.remove(queue);
+        if self.context.settle(key, state).is_idle() {
+            self.keys.remove(key);
         }
         Some(result)
+    }
+}
+
+impl WaitSettings {
+    fn waiter(self, ticket: Ticket, waker: Option<Waker>) -> Waiter {
+        let until = self.until.unwrap_or(self.now);
+        Waiter::new(ticket, (self.kind, self.lease), self.now..until, waker)
     }
 }

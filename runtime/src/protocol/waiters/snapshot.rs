@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use super::Waiters;
 use super::key_state::KeyState;
-use super::queue_id::QueueId;
 use crate::backend::Lock;
 
 impl<E> Waiters<E> {
@@ -17,15 +16,22 @@ impl<E> Waiters<E> {
         &mut self.context.environment
     }
 
-    /// The owners under which this process contends for `key`, has it on offer, or holds it.
+    /// The owners under which this process contends for `key`, has it on offer, holds it, or is
+    /// about to give it back.
     pub(crate) fn owners(&self, key: &str) -> Vec<Arc<str>> {
-        let queues = self.keys.iter().filter(|(queue, _)| *queue.key == *key);
-        queues.flat_map(|(_, state)| state.owners()).collect()
+        let given_back = self.context.commands.iter().map(|command| &command.lock().owner);
+        self.keys
+            .get(key)
+            .into_iter()
+            .flat_map(KeyState::owners)
+            .chain(given_back)
+            .cloned()
+            .collect()
     }
 
     /// Whether the queue has a record of this hold.
     pub(crate) fn knows_hold(&self, lock: &Lock) -> bool {
-        let state = self.keys.get(&QueueId::of(lock));
+        let state = self.keys.get(&lock.key);
         state.is_some_and(|state| state.turn_of(&lock.owner).is_some())
     }
 }
@@ -41,10 +47,10 @@ impl<E: Hash> Hash for Waiters<E> {
 }
 
 impl KeyState {
-    fn owners(&self) -> Vec<Arc<str>> {
+    fn owners(&self) -> impl Iterator<Item = &Arc<str>> {
         let contention = self.contention.as_deref();
-        let contender = contention.and_then(|it| it.contender.as_ref()).map(|it| it.owner());
-        let offer = contention.and_then(|it| it.offer.as_ref()).map(|offer| &offer.owner);
-        contender.into_iter().chain(offer).chain(self.held_by()).cloned().collect()
+        let contender = contention.and_then(|it| it.contender.as_ref()).map(|it| &it.lock().owner);
+        let offered = contention.into_iter().flat_map(|it| it.offered_owners());
+        contender.into_iter().chain(offered).chain(self.held_by())
     }
 }

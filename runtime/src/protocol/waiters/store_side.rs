@@ -1,19 +1,23 @@
 //! The driver's side of `Waiters`: handles replies and messages from the store, and issues
 //! commands.
+//!
+//! A contender gets one place of a shared or limited lock. The request that confirms it also asks
+//! for places for the waiters next in line, its companions, and the store gives as many as it has
+//! room for. So all readers that waited come in with one turn of their process.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Waiters;
+use super::contention::Contention;
 use super::context::{Command, QueueContext};
 use super::environment::Environment;
-use super::key_state::KeyState;
-use super::queue_id::QueueId;
-use super::waiter_queue::{WaitError, Waiter, WaiterState};
-use crate::backend::{Contended, Lock, Renewed, StoreResult};
+use super::waiter_queue::{WaitError, Waiter};
+use crate::backend::{Contended, Lock, Renewal, Renewed, StoreError, StoreErrorKind, StoreResult};
 use crate::protocol::contender::{Contender, Leftovers, Step};
 use crate::protocol::hold::Granted;
 use crate::protocol::offer::{Offer, Turn};
+use crate::util::backoff::Chance;
 use crate::util::clock::Timestamp;
 
 impl<E: Environment> Waiters<E> {
@@ -41,10 +45,10 @@ impl<E: Environment> Waiters<E> {
     /// Makes all contenders retry soon, because messages may have been missed.
     pub(crate) fn interrupted(&mut self) {
         let (now, context) = (self.context.environment.now(), &mut self.context);
-        for (queue, state) in &mut self.keys {
+        for (key, state) in &mut self.keys {
             if let Some(contender) = state.contender() {
                 contender.interrupted(now, context.environment.roll());
-                context.schedule(queue, state, Timestamp::ZERO);
+                context.schedule(key, state.contention(), Timestamp::ZERO);
             }
         }
     }
@@ -53,195 +57,176 @@ impl<E: Environment> Waiters<E> {
     pub(crate) fn contended(
         &mut self,
         lock: &Lock,
-        reply: StoreResult<Contended>,
+        mut reply: StoreResult<Contended>,
         granted: Granted,
     ) {
-        self.answered(lock, Reply::Contended(reply), granted);
+        self.change(&lock.key, |state, context| {
+            // This grant needs no confirmation, but companions come along with one.
+            if matches!(reply, Ok(Contended::Granted))
+                && state.room_for(lock.kind) > 1
+                && state.contention().companions(lock.kind).next().is_some()
+            {
+                reply = Ok(Contended::Mine);
+            }
+            context.answered(state.contention(), lock, granted, |contender, now, chance| {
+                contender.contended(reply, granted, now, chance)
+            });
+        });
     }
 
-    /// Handles the outcome of a [`Command::Confirm`].
-    pub(crate) fn confirmed(&mut self, lock: &Lock, reply: StoreResult<Renewed>, granted: Granted) {
-        self.answered(lock, Reply::Confirmed(reply), granted);
+    /// Handles the outcome of a [`Command::Confirm`]: the answer for `lock`, and how many of its
+    /// `companions` have got a place.
+    pub(crate) fn confirmed(
+        &mut self,
+        lock: &Lock,
+        mut companions: Vec<Renewal>,
+        reply: StoreResult<(Renewed, usize)>,
+        granted: Granted,
+    ) {
+        if reply.as_ref().is_err_and(|error| error.kind == StoreErrorKind::Unavailable) {
+            self.context.doubt(&companions);
+        }
+        companions.truncate(reply.as_ref().map_or(0, |(_, admitted)| *admitted));
+        let reply = reply.map(|(renewed, _)| renewed);
+        self.change(&lock.key, |state, context| {
+            let contention = state.contention();
+            context.answered(contention, lock, granted, |contender, now, chance| {
+                contender.confirmed(reply, granted, now, chance)
+            });
+            // There may be room for more than one request takes. The last place brings those along.
+            if companions.len() == context.pace.companions && contention.contender.is_none() {
+                let claimed = |last| Box::new(Contender::claimed(last, context.pace));
+                contention.contender = companions.pop().map(claimed);
+            }
+            for Renewal { lock, lease, .. } in companions.drain(..) {
+                context.offer_grant(contention, lock, Granted::new(granted.sent_at, lease));
+            }
+        });
+        // If the driver was restarted, the key may be forgotten by now.
+        self.context.doubt(&companions);
     }
 
     /// Collects the commands that are due at `now`.
     pub(crate) fn step(&mut self, now: Timestamp, commands: &mut Vec<Command>) {
-        commands.append(&mut self.context.commands);
-        while let Some(queue) = self.context.due.pop(now) {
-            let Some(state) = self.keys.get_mut(&queue) else { continue };
-            state.contention().due = Timestamp::NEVER;
-            match self.context.step(&queue, state, now, commands) {
-                StepResult::Changed if self.context.settle(&queue, state).is_idle() => {
-                    self.keys.remove(&queue);
-                }
-                StepResult::Changed => {}
-                StepResult::Scheduled => state.tidy(),
-            }
+        while let Some(key) = self.context.due.pop(now) {
+            self.change(&key, |state, context| {
+                let contention = state.contention();
+                contention.due = Timestamp::NEVER;
+                context.step_offers(contention, now);
+                context.step_contender(contention, now);
+            });
         }
+        commands.append(&mut self.context.commands);
     }
 
     /// Makes the contenders retry after the driver died and their replies were lost.
     pub(crate) fn restart(&mut self) {
-        let now = self.context.environment.now();
-        for (queue, state) in &mut self.keys {
+        let (now, context) = (self.context.environment.now(), &mut self.context);
+        for (key, state) in &mut self.keys {
             let Some(contention) = &mut state.contention else { continue };
             // The next caller that is polled starts another driver.
-            contention.waiters.wake_all(&mut self.context.wakers);
+            contention.waiters.wake_all(&mut context.wakers);
+            contention.offered_wakers().for_each(|waker| context.wakers.wake.add(waker));
             if let Some(contender) = &mut contention.contender {
                 contender.abandoned(now);
-                self.context.schedule(queue, state, Timestamp::ZERO);
+                context.schedule(key, contention, Timestamp::ZERO);
             }
         }
     }
 
     fn tell(&mut self, key: &str, owner: &str, event: &dyn Fn(&mut Contender, Timestamp)) {
-        let queue = QueueId::of(&Lock::new(key.into(), owner.into()));
-        self.change(&queue, |state, context| {
+        let Some((key, _)) = self.keys.get_key_value(key) else { return };
+        self.change(&Arc::clone(key), |state, context| {
             // Ignore events for an owner that was given up: its release is already pending.
             if let Some(contender) = state.contender_of(owner) {
                 event(contender, context.environment.now());
             }
         });
     }
-
-    fn answered(&mut self, lock: &Lock, reply: Reply, granted: Granted) {
-        self.change(&QueueId::of(lock), |state, context| {
-            let (now, chance) = (context.environment.now(), context.environment.roll());
-            let Some(contention) = &mut state.contention else { return };
-            let contender = contention.contender.as_mut();
-            let Some(contender) = contender.filter(|contender| *contender.owner() == lock.owner)
-            else {
-                return;
-            };
-            let outcome = match reply {
-                Reply::Contended(reply) => contender.contended(reply, granted, now, chance),
-                Reply::Confirmed(reply) => contender.confirmed(reply, granted, now, chance),
-            };
-            match outcome {
-                Ok(None) => {
-                    for waiter in contention.waiters.awake() {
-                        contender.ask_before(waiter.until);
-                    }
-                }
-                Ok(Some(granted)) => {
-                    contention.contender = None;
-                    context.offer(lock, state, granted, now);
-                }
-                Err(error) => state.refuse(WaitError::Store(error), &mut context.wakers),
-            }
-            context.wakers.wake.add(state.offered_to());
-        });
-    }
 }
 
-/// The store's reply to a contender's `Command`.
-enum Reply {
-    Contended(StoreResult<Contended>),
-    Confirmed(StoreResult<Renewed>),
-}
-
-/// The result of the driver's step for a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum StepResult {
-    /// The contender or the offer is gone, so the key must be settled again.
-    Changed,
-    /// The driver's next check is scheduled.
-    Scheduled,
-}
+/// What a contender makes of a reply: the lock, nothing yet, or an error for all waiters.
+type Outcome = Result<Option<Granted>, StoreError>;
 
 impl<E: Environment> QueueContext<E> {
-    /// Offers a grant to the waiters.
-    ///
-    /// Replies may be late, so if there is an offer already, the grant with the later deadline
-    /// wins. The other grant is released, in case it is still in the store.
-    fn offer(&mut self, lock: &Lock, state: &mut KeyState, granted: Granted, now: Timestamp) {
-        let (owner, turn) = (Arc::clone(&lock.owner), Turn::begin_awaited(now));
-        let mut spare = Some(Offer::new(owner, granted, turn, now, self.pace.claim));
-        let known = state.contention().offer.as_ref();
-        if known.is_none_or(|offer| offer.granted.deadline() <= granted.deadline()) {
-            state.note_owner(&lock.owner, now);
-            std::mem::swap(&mut state.contention().offer, &mut spare);
-        }
-        if let Some(spare) = spare {
-            self.commands.push(spare.give_back(&lock.key, now));
+    /// Passes the reply to the request `asked` to the contender of `lock`, and acts on the outcome.
+    fn answered(
+        &mut self,
+        contention: &mut Contention,
+        lock: &Lock,
+        asked: Granted,
+        hear: impl FnOnce(&mut Contender, Timestamp, Chance) -> Outcome,
+    ) {
+        let contender = contention.contender.as_mut();
+        let Some(contender) = contender.filter(|it| it.lock().owner == lock.owner) else { return };
+        match hear(contender, self.environment.now(), self.environment.roll()) {
+            Ok(None) => contention.plan_after(asked.sent_at),
+            Ok(Some(granted)) => {
+                contention.contender = None;
+                self.offer_grant(contention, lock.clone(), granted);
+            }
+            Err(error) => self.refuse(contention, WaitError::Store(error)),
         }
     }
 
-    /// Advances a queue's offer and contender at `now`.
-    fn step(
-        &mut self,
-        queue: &QueueId,
-        state: &mut KeyState,
-        now: Timestamp,
-        commands: &mut Vec<Command>,
-    ) -> StepResult {
-        let Some(mut until) = self.step_offer(queue, state, now, commands) else {
-            return StepResult::Changed;
+    /// Offers a lock that has come from the store.
+    fn offer_grant(&mut self, contention: &mut Contention, lock: Lock, granted: Granted) {
+        let now = self.environment.now();
+        let offer = Offer::new(lock, granted, Turn::begin_awaited(now), now, self.pace.claim);
+        self.offer(contention, offer, now);
+    }
+
+    /// Gives up companions that may have a place, now or later.
+    fn doubt(&mut self, companions: &[Renewal]) {
+        for Renewal { lock, lease, .. } in companions {
+            let leftovers = Leftovers::Uncertain { until: self.environment.now() + *lease };
+            self.commands.push(Command::GiveUp { lock: lock.clone(), lease: *lease, leftovers });
+        }
+    }
+
+    /// Offers each lock that its waiter did not take in time to the next one.
+    fn step_offers(&mut self, contention: &mut Contention, now: Timestamp) {
+        while let Some((mut waiter, offer)) = contention.take_ended_offer(now) {
+            // The waiter may have been polled just after the offer ended. Wake it, so that its next
+            // poll makes it `Awake` again.
+            self.wakers.wake.add(waiter.waker.take());
+            contention.waiters.join(waiter.asleep());
+            self.offer_again(contention, offer, now);
+        }
+    }
+
+    fn step_contender(&mut self, contention: &mut Contention, now: Timestamp) {
+        contention.plan(now);
+        let wanted = contention.wanted().map(Waiter::lease);
+        let Some(contender) = &mut contention.contender else { return };
+        let lock = contender.lock().clone();
+        let command = match contender.step(now, wanted) {
+            Step::Contend(lease) => {
+                contention.last_companion = None;
+                Command::Contend { lock, lease }
+            }
+            Step::Confirm(lease) => {
+                let companions = self.companions(contention, &lock);
+                Command::Confirm { lock, lease, companions }
+            }
+            Step::GiveUp(leftovers) => {
+                let lease = contender.lease();
+                contention.give_up_contender();
+                Command::GiveUp { lock, lease, leftovers }
+            }
+            Step::Wait(_) => return,
         };
-        let wanted = state.wanted().map(Waiter::lease);
-        let contention = state.contention();
-        if let Some(contender) = &mut contention.contender {
-            let (key, owner) = (Arc::clone(&queue.key), Arc::clone(contender.owner()));
-            let lock = Lock::new(key, owner);
-            match contender.step(now, wanted) {
-                Step::Contend(lease) => commands.push(Command::Contend { lock, lease }),
-                Step::Confirm(lease) => commands.push(Command::Confirm { lock, lease }),
-                Step::GiveUp(leftovers) => {
-                    let lease = contender.lease();
-                    contention.contender = None;
-                    commands.push(Command::GiveUp { lock, lease, leftovers });
-                    return StepResult::Changed;
-                }
-                Step::Wait(contender_until) => until = until.min(contender_until),
-            }
-        }
-        self.schedule(queue, state, until);
-        StepResult::Scheduled
+        self.commands.push(command);
     }
 
-    /// Offers the lock to the next waiter if the first did not take it in time. Returns when the
-    /// offer expires, or `None` if the lock was given back.
-    fn step_offer(
-        &mut self,
-        queue: &QueueId,
-        state: &mut KeyState,
-        now: Timestamp,
-        commands: &mut Vec<Command>,
-    ) -> Option<Timestamp> {
-        let contention = state.contention();
-        let Some(offer) = &mut contention.offer else { return Some(Timestamp::NEVER) };
-        if let Some(waiter) = contention.waiters.first_awake() {
-            if offer.stands(now) {
-                return Some(offer.until());
-            }
-            if queue.owner.is_some() {
-                // The owner cannot be used again: the caller begins anew.
-                contention.waiters.refuse(WaitError::Missed, &mut self.wakers);
-            } else {
-                waiter.state = WaiterState::Asleep;
-                // The waiter may have been polled just after the offer expired. Wake it, so that
-                // its next poll makes it `Awake` again.
-                self.wakers.wake.add(waiter.waker.take());
-            }
+    /// The places to ask for together with the confirmation of `lock`. This process's own holds
+    /// do not lower their number, since their releases may reach the store first.
+    fn companions(&mut self, contention: &mut Contention, lock: &Lock) -> Vec<Renewal> {
+        let most = self.pace.companions.min(lock.kind.at_most() as usize - 1);
+        if most > 0 && contention.last_companion.is_none() {
+            contention.last_companion = contention.waiters.last_ticket();
         }
-        let renewed = offer.renew(now, self.pace.claim);
-        let until = offer.until();
-        if renewed && contention.waiters.first_awake().is_some() {
-            self.wakers.wake.add(state.offered_to());
-            return Some(until);
-        }
-        if let Some(offer) = contention.offer.take() {
-            commands.push(offer.give_back(&queue.key, now));
-        }
-        None
-    }
-}
-
-impl Offer {
-    /// The command that releases a lock which no waiter takes.
-    fn give_back(self, key: &Arc<str>, now: Timestamp) -> Command {
-        let lock = Lock::new(Arc::clone(key), self.owner);
-        let leftovers = Leftovers::of(self.granted, now);
-        Command::GiveUp { lock, lease: self.granted.lease(), leftovers }
+        let leases = contention.companions(lock.kind).take(most);
+        leases.map(|lease| Renewal::new(self.new_lock(&lock.key, lock.kind), lease)).collect()
     }
 }

@@ -1,10 +1,12 @@
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Wake;
 
 use super::context::PATIENCE_WITH_A_TRY;
 use super::*;
-use crate::backend::Contended;
+use crate::backend::{Contended, Renewal, Renewed, StoreErrorKind};
+use crate::options::LockKind::{Exclusive, Limited, Shared};
 use crate::protocol::contender::Leftovers;
 use crate::util::backoff::Chance;
 
@@ -12,6 +14,7 @@ const LEASE: Duration = Duration::from_secs(3);
 const CLAIM: Duration = Duration::from_millis(500);
 const SETTINGS: WaitSettings = WaitSettings {
     now: Timestamp::ZERO,
+    kind: Exclusive,
     lease: LEASE,
     until: Some(Timestamp::NEVER),
     max_waiters: 1,
@@ -34,21 +37,22 @@ impl Environment for TestEnvironment {
         Chance::fixed(0.0)
     }
 
-    fn new_owner(&mut self) -> Arc<str> {
+    fn new_owner(&mut self, kind: LockKind) -> Arc<str> {
         self.owners += 1;
-        format!("test/{}", self.owners).into()
+        let limit = kind.limit().map(|limit| format!("+{limit}")).unwrap_or_default();
+        format!("test/{:032}{limit}", self.owners).into()
     }
 }
 
 /// Polls at the time of the environment.
 fn poll(
     waiters: &mut Waiters<TestEnvironment>,
-    queue: &QueueId,
+    key: &Arc<str>,
     ticket: Ticket,
     waker: &Waker,
 ) -> Poll<Result<(Lock, Granted), WaitError>> {
     let now = waiters.context.environment.now;
-    waiters.poll(queue, ticket, now, waker)
+    waiters.poll(key, ticket, now, waker)
 }
 
 #[derive(Default)]
@@ -64,22 +68,18 @@ impl Wake for CountingWaker {
 fn waiter_that_looks_just_after_its_offer_ended_is_told_to_look_again() {
     let mut waiters = waiters();
     let lock = Lock::new("stock:lock:7".into(), "test/first".into());
-    assert!(matches!(
-        waiters.enter(&QueueId::of(&lock), SETTINGS, Waker::noop()),
-        Admission::Try(_)
-    ));
-    waiters.tried(&QueueId::of(&lock), Some((Arc::clone(&lock.owner), Timestamp::ZERO)));
-    let Admission::Wait(ticket, _) = waiters.enter(&QueueId::of(&lock), SETTINGS, Waker::noop())
-    else {
+    assert!(matches!(waiters.enter(&lock.key, SETTINGS, Waker::noop()), Admission::Try(_)));
+    waiters.tried(&lock.key, Some((&lock, Timestamp::ZERO)));
+    let Admission::Wait(ticket, _) = waiters.enter(&lock.key, SETTINGS, Waker::noop()) else {
         panic!("no queue")
     };
     let wakes = Arc::new(CountingWaker::default());
     let waker = Arc::clone(&wakes).into();
-    assert!(poll(&mut waiters, &QueueId::of(&lock), ticket, &waker).is_pending());
+    assert!(poll(&mut waiters, &lock.key, ticket, &waker).is_pending());
     assert!(waiters.pass_on(&lock, Granted::new(Timestamp::ZERO, LEASE), Timestamp::ZERO));
 
     waiters.context.environment.now = Timestamp::ZERO + CLAIM;
-    assert!(poll(&mut waiters, &QueueId::of(&lock), ticket, &waker).is_pending());
+    assert!(poll(&mut waiters, &lock.key, ticket, &waker).is_pending());
     waiters.take_wakers().into_iter().for_each(Wakers::wake);
     let woken_before = wakes.0.load(Ordering::Relaxed);
     let mut commands = Vec::new();
@@ -95,13 +95,12 @@ fn waiter_that_looks_just_after_its_offer_ended_is_told_to_look_again() {
 fn late_grant_does_not_replace_an_offer_that_reaches_further() {
     let mut waiters = waiters();
     let key: Arc<str> = "stock:lock:7".into();
-    let queue = QueueId::of_key(Arc::clone(&key));
     let passed_on = Lock::new(Arc::clone(&key), "test/first".into());
-    assert!(matches!(waiters.enter(&queue, SETTINGS, Waker::noop()), Admission::Try(_)));
-    let Admission::Wait(ticket, _) = waiters.enter(&queue, SETTINGS, Waker::noop()) else {
+    assert!(matches!(waiters.enter(&key, SETTINGS, Waker::noop()), Admission::Try(_)));
+    let Admission::Wait(ticket, _) = waiters.enter(&key, SETTINGS, Waker::noop()) else {
         panic!("no queue")
     };
-    assert!(poll(&mut waiters, &queue, ticket, Waker::noop()).is_pending());
+    assert!(poll(&mut waiters, &key, ticket, Waker::noop()).is_pending());
     let sent_at = Timestamp::ZERO + PATIENCE_WITH_A_TRY;
     waiters.context.environment.now = sent_at;
     let mut commands = Vec::new();
@@ -109,7 +108,7 @@ fn late_grant_does_not_replace_an_offer_that_reaches_further() {
     let Some(Command::Contend { lock: late, .. }) = commands.pop() else { panic!("no contender") };
     let now = sent_at + LEASE / 2;
     waiters.context.environment.now = now;
-    waiters.tried(&queue, Some((Arc::clone(&passed_on.owner), now)));
+    waiters.tried(&key, Some((&passed_on, now)));
     assert!(waiters.pass_on(&passed_on, Granted::new(now, LEASE), now));
 
     waiters.contended(&late, Ok(Contended::Granted), Granted::new(sent_at, LEASE));
@@ -117,7 +116,7 @@ fn late_grant_does_not_replace_an_offer_that_reaches_further() {
 
     let given_back = |command: &_| matches!(command, Command::GiveUp { lock, .. } if *lock == late);
     assert!(commands.iter().any(given_back), "{commands:?}");
-    let taken = poll(&mut waiters, &queue, ticket, Waker::noop());
+    let taken = poll(&mut waiters, &key, ticket, Waker::noop());
     assert!(matches!(taken, Poll::Ready(Ok((lock, _))) if lock == passed_on));
 }
 
@@ -129,18 +128,17 @@ fn waiters() -> Waiters<TestEnvironment> {
 fn contend_that_nobody_wants_any_more_is_not_sent() {
     let mut waiters = waiters();
     let key: Arc<str> = "stock:lock:7".into();
-    let queue = QueueId::of_key(Arc::clone(&key));
-    let Admission::Try(first) = waiters.enter(&queue, SETTINGS, Waker::noop()) else {
+    let Admission::Try(first) = waiters.enter(&key, SETTINGS, Waker::noop()) else {
         panic!("not idle")
     };
     let held = (Some("theirs".into()), None);
-    assert!(waiters.queue_up(&queue, first, (LEASE, Timestamp::NEVER), "ours".into(), held));
+    assert!(waiters.queue_up(&Lock::new(Arc::clone(&key), "ours".into()), first, SETTINGS, held));
     let mut commands = Vec::new();
     waiters.step(Timestamp::ZERO, &mut commands);
     let Some(Command::Contend { lock, .. }) = commands.pop() else { panic!("no contender") };
     assert!(!waiters.withdraw(&lock));
 
-    waiters.leave(&queue, first);
+    waiters.leave(&key, first);
 
     assert!(waiters.withdraw(&lock));
     waiters.step(Timestamp::ZERO, &mut commands);
@@ -148,4 +146,180 @@ fn contend_that_nobody_wants_any_more_is_not_sent() {
         |command: &_| matches!(command, Command::GiveUp { leftovers: Leftovers::None, .. });
     assert!(commands.iter().all(untold), "{commands:?}");
     assert!(waiters.is_quiet());
+}
+
+/// Callers of one key that another process holds.
+struct Line {
+    waiters: Waiters<TestEnvironment>,
+    key: Arc<str>,
+}
+
+impl Line {
+    /// Their tickets count from zero.
+    fn of(kinds: impl IntoIterator<Item = LockKind>) -> Self {
+        let mut line = Self { waiters: waiters(), key: "report".into() };
+        kinds.into_iter().for_each(|kind| line.come(kind));
+        line
+    }
+
+    fn come(&mut self, kind: LockKind) {
+        let settings = WaitSettings { kind, max_waiters: usize::MAX, ..SETTINGS };
+        if let Admission::Try(ticket) = self.waiters.enter(&self.key, settings, Waker::noop()) {
+            let lock = self.waiters.context.new_lock(&self.key, kind);
+            assert!(self.waiters.queue_up(&lock, ticket, settings, (Some("theirs".into()), None)));
+        }
+    }
+
+    fn commands(&mut self) -> Vec<Command> {
+        let mut commands = Vec::new();
+        self.waiters.step(self.waiters.environment().now, &mut commands);
+        commands
+    }
+
+    /// Answers the contender that it is queued. Returns its lock.
+    fn queued(&mut self) -> Lock {
+        let Some(Command::Contend { lock, .. }) = self.commands().pop() else {
+            panic!("nobody asks")
+        };
+        let reply = Contended::Queued { holder: "theirs".into(), remaining: LEASE, ahead: 0 };
+        self.waiters.contended(&lock, Ok(reply), granted());
+        lock
+    }
+
+    /// Grants the lock to the contender. Returns its confirmation.
+    fn claimed(&mut self) -> (Lock, Vec<Renewal>) {
+        let lock = self.queued();
+        self.waiters.granted(&lock.key, &lock.owner);
+        self.confirmation().expect("a claim is confirmed")
+    }
+
+    fn confirmation(&mut self) -> Option<(Lock, Vec<Renewal>)> {
+        match self.commands().pop()? {
+            Command::Confirm { lock, companions, .. } => Some((lock, companions)),
+            _ => None,
+        }
+    }
+
+    /// Answers a confirmation, in a store with `room` for so many companions.
+    fn confirm(&mut self, (lock, companions): (Lock, Vec<Renewal>), room: usize) {
+        let reply = Ok((Renewed::Renewed, room.min(companions.len())));
+        self.waiters.confirmed(&lock, companions, reply, granted());
+    }
+
+    /// Polls these waiters. Returns those that get the lock, each with its owner.
+    fn served(&mut self, tickets: impl Iterator<Item = Ticket>) -> BTreeMap<Ticket, Arc<str>> {
+        let mut take = |ticket| match poll(&mut self.waiters, &self.key, ticket, Waker::noop()) {
+            Poll::Ready(taken) => Some((ticket, taken.unwrap().0.owner)),
+            Poll::Pending => None,
+        };
+        tickets.filter_map(&mut take).collect()
+    }
+}
+
+fn granted() -> Granted {
+    Granted::new(Timestamp::ZERO, LEASE)
+}
+
+#[test]
+fn five_thousand_readers_come_in_with_one_turn_and_those_who_come_meanwhile_do_not() {
+    let mut line = Line::of(vec![Shared; 5_000]);
+    let (mut next, mut requests) = (Some(line.claimed()), 0);
+
+    while let Some(confirmation) = next {
+        (0..100).for_each(|_| line.come(Shared));
+        line.confirm(confirmation, usize::MAX);
+        requests += 1;
+        next = line.confirmation();
+    }
+
+    let served = line.served(0..line.waiters.next_ticket);
+    assert!(served.keys().copied().eq(0..5_000), "{} are served", served.len());
+    assert_eq!(served.values().collect::<HashSet<_>>().len(), 5_000, "each has an owner");
+    assert_eq!(requests, 5_000_usize.div_ceil(64));
+}
+
+#[test]
+fn companions_end_at_another_kind_and_at_the_limit() {
+    for (kinds, companions) in [
+        (vec![Shared, Shared, Exclusive, Shared], 1),
+        (vec![Limited(3); 9], 2),
+        (vec![Limited(3), Limited(5)], 0),
+        (vec![Exclusive; 2], 0),
+    ] {
+        assert_eq!(Line::of(kinds.clone()).claimed().1.len(), companions, "{kinds:?}");
+    }
+}
+
+#[test]
+fn waiters_for_whom_there_is_no_room_get_a_new_contender() {
+    let mut line = Line::of([Limited(4); 4]);
+    let confirmation = line.claimed();
+
+    line.confirm(confirmation, 1);
+
+    assert!(line.served(0..4).into_keys().eq([0, 1]));
+    assert!(matches!(line.commands()[..], [Command::Contend { .. }]));
+}
+
+#[test]
+fn places_of_an_unanswered_confirmation_are_released() {
+    let mut line = Line::of([Shared; 3]);
+    let (lock, companions) = line.claimed();
+    let silence = StoreError::new(StoreErrorKind::Unavailable, "cut");
+
+    line.waiters.confirmed(&lock, companions.clone(), Err(silence), granted());
+
+    let released = line.commands().into_iter().filter_map(|command| match command {
+        Command::GiveUp { lock, leftovers: Leftovers::Uncertain { .. }, .. } => Some(lock),
+        _ => None,
+    });
+    assert!(released.eq(companions.into_iter().map(|companion| companion.lock)));
+}
+
+#[test]
+fn reader_that_is_not_polled_keeps_no_other_reader_waiting() {
+    let mut line = Line::of([Shared; 3]);
+    let confirmation = line.claimed();
+
+    line.confirm(confirmation, usize::MAX);
+
+    assert!(line.served(1..3).into_keys().eq([1, 2]));
+}
+
+/// First waiters of changing kinds time out before any contender reaches the front of the store's
+/// queue.
+#[test]
+fn overloaded_process_keeps_its_place_in_the_end() {
+    let mut line = Line::of([Shared, Exclusive].repeat(10));
+    let mut contender = line.queued();
+    for ticket in 0..3 {
+        line.waiters.leave(&line.key, ticket);
+        contender = line.queued();
+    }
+
+    for ticket in 3..10 {
+        line.waiters.leave(&line.key, ticket);
+        assert!(line.commands().is_empty(), "the contender was replaced");
+    }
+
+    line.waiters.granted(&contender.key, &contender.owner);
+    let confirmation = line.confirmation().unwrap();
+    line.confirm(confirmation, 0);
+    assert!(line.served(10..20).into_keys().eq([11]));
+}
+
+#[test]
+fn short_wait_at_the_end_of_a_long_queue_is_heeded() {
+    let mut line = Line::of([Exclusive; 100]);
+    let until = Timestamp::ZERO + CLAIM;
+    let settings = WaitSettings { until: Some(until), max_waiters: usize::MAX, ..SETTINGS };
+    line.waiters.enter(&line.key, settings, Waker::noop());
+    line.queued();
+
+    while line.commands().is_empty() {
+        line.waiters.environment_mut().now = line.waiters.next_due();
+    }
+
+    let asks_at = line.waiters.environment().now;
+    assert!((Timestamp::ZERO + CLAIM / 2..until).contains(&asks_at), "{asks_at:?}");
 }

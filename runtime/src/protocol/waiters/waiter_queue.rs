@@ -6,11 +6,13 @@
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
+use std::ops::Range;
 use std::task::Waker;
 use std::time::Duration;
 
 use super::wakers::Wakers;
 use crate::backend::StoreError;
+use crate::options::LockKind;
 use crate::util::clock::{Timestamp, nanos};
 
 /// A caller's place in the order of this process: a lower one came earlier.
@@ -19,8 +21,6 @@ pub(crate) type Ticket = u64;
 /// Why a waiter gets no lock.
 #[derive(Clone, Debug, Hash)]
 pub(crate) enum WaitError {
-    /// The waiter did not take its offer in time.
-    Missed,
     ShutDown,
     Store(StoreError),
 }
@@ -30,6 +30,8 @@ pub(crate) enum WaitError {
 pub(super) struct WaiterQueue {
     waiters: VecDeque<Waiter>,
     gaps: usize,
+    /// How many are `Awake`. Thousands of refused waiters leave without a search for one that is.
+    awake: usize,
     /// The error of all refused waiters. One for all of them, since there may be thousands.
     error: Option<Box<WaitError>>,
 }
@@ -38,20 +40,21 @@ pub(super) struct WaiterQueue {
 #[derive(Clone, Debug)]
 pub(super) struct Waiter {
     pub(super) ticket: Ticket,
+    pub(super) kind: LockKind,
     /// In nanoseconds.
     lease: u64,
-    since: Timestamp,
+    pub(super) since: Timestamp,
     /// When its `wait` ends.
     pub(super) until: Timestamp,
     /// Taken to wake the waiter, and stored again by its next poll.
     pub(super) waker: Option<Waker>,
-    pub(super) state: WaiterState,
+    state: WaiterState,
 }
 
 /// Whether a waiter can take an offer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum WaiterState {
-    /// Takes an offered lock on its next poll.
+    /// Gets an offer when it is next.
     Awake,
     /// Missed an offer, and gets no other until it is polled again.
     Asleep,
@@ -70,39 +73,41 @@ impl WaiterQueue {
         self.len() == 0
     }
 
-    /// Inserts a waiter in ticket order. It wants `lease`, and waits from `since` to `until`.
-    pub(super) fn join(
-        &mut self,
-        ticket: Ticket,
-        (lease, since, until): (Duration, Timestamp, Timestamp),
-        waker: Option<Waker>,
-    ) {
+    /// Inserts a waiter in ticket order.
+    pub(super) fn join(&mut self, waiter: Waiter) {
         let waiters = &mut self.waiters;
         if waiters.len() == waiters.capacity() {
             // Grow by half instead of doubling: with many waiters, the unused capacity matters.
             waiters.reserve_exact((waiters.len() / 2).max(2));
         }
-        let lease = nanos(lease);
-        let state = WaiterState::Awake;
-        let waiter = Waiter { ticket, lease, since, until, waker, state };
+        self.awake += usize::from(waiter.is_awake());
         match waiters.back() {
-            // A caller that asked the store first has an earlier ticket than those who came
-            // meanwhile.
-            Some(last) if last.ticket > ticket => {
-                self.waiters.insert(self.position(ticket), waiter);
+            // A caller that asked the store first, or has missed an offer, has an earlier ticket
+            // than those who came meanwhile. It goes before its own gap.
+            Some(last) if last.ticket >= waiter.ticket => {
+                self.waiters.insert(self.position(waiter.ticket), waiter);
             }
             _ => waiters.push_back(waiter),
         }
     }
 
-    /// Removes a caller. Returns its waker, to be dropped outside of the mutex.
-    pub(super) fn leave(&mut self, ticket: Ticket) -> Option<Waker> {
-        let waiter = self.get_mut(ticket)?;
-        waiter.state = WaiterState::Gone;
-        let waker = waiter.waker.take();
+    /// Removes a caller. Its waker must be dropped outside of the mutex.
+    pub(super) fn leave(&mut self, ticket: Ticket) -> Option<Waiter> {
+        let gap = self.get_mut(ticket)?;
+        let waiter = Waiter { waker: gap.waker.take(), ..*gap };
+        gap.state = WaiterState::Gone;
+        self.awake -= usize::from(waiter.is_awake());
         self.gaps += 1;
         self.close_gaps();
-        waker
+        Some(waiter)
+    }
+
+    /// Lets a waiter that is `Asleep` have offers again.
+    pub(super) fn wake_up(&mut self, ticket: Ticket) {
+        if let Some(waiter) = self.get_mut(ticket).filter(|it| it.state == WaiterState::Asleep) {
+            waiter.state = WaiterState::Awake;
+            self.awake += 1;
+        }
     }
 
     pub(super) fn get_mut(&mut self, ticket: Ticket) -> Option<&mut Waiter> {
@@ -113,42 +118,26 @@ impl WaiterQueue {
         self.waiters.get_mut(at).filter(|waiter| waiter.ticket == ticket && !waiter.has_left())
     }
 
-    /// When the longest wait began.
-    pub(super) fn since(&self) -> Option<Timestamp> {
-        let mut since = Timestamp::NEVER;
-        for waiter in &self.waiters {
-            if !waiter.has_left() {
-                since = since.min(waiter.since);
-            }
-        }
-        (!self.is_empty()).then_some(since)
+    /// A ticket that no waiter's is above.
+    pub(super) fn last_ticket(&self) -> Option<Ticket> {
+        self.waiters.back().map(|waiter| waiter.ticket)
+    }
+
+    /// All waiters.
+    pub(super) fn present(&self) -> impl Iterator<Item = &Waiter> {
+        self.waiters.iter().filter(|waiter| !waiter.has_left())
     }
 
     /// The waiters that would take an offer.
     pub(super) fn awake(&self) -> impl Iterator<Item = &Waiter> {
-        self.waiters.iter().filter(|waiter| waiter.is_awake())
-    }
-
-    /// The waiter that would take an offer after `ahead` others.
-    pub(super) fn nth_awake(&self, ahead: usize) -> Option<&Waiter> {
-        self.waiters.get(self.index_of_awake(ahead)?)
+        self.waiters.iter().filter(|waiter| waiter.is_awake()).take(self.awake)
     }
 
     /// The first waiter that would take an offer.
-    pub(super) fn first_awake(&mut self) -> Option<&mut Waiter> {
-        self.waiters.get_mut(self.index_of_awake(0)?)
-    }
-
-    /// Goes by index: the search nearly always ends at the front, sooner than an iterator is set up.
-    fn index_of_awake(&self, mut ahead: usize) -> Option<usize> {
-        for at in 0..self.waiters.len() {
-            match self.waiters[at].state {
-                WaiterState::Awake if ahead == 0 => return Some(at),
-                WaiterState::Awake => ahead -= 1,
-                WaiterState::Asleep | WaiterState::Refused | WaiterState::Gone => {}
-            }
-        }
-        None
+    pub(super) fn first_awake(&self) -> Option<&Waiter> {
+        // The search nearly always ends at the front, sooner than an iterator is set up.
+        let front = self.waiters.front()?;
+        if front.is_awake() { Some(front) } else { self.awake().next() }
     }
 
     /// Refuses all waiters with `error`, and moves their wakers to `wakers`.
@@ -159,6 +148,7 @@ impl WaiterQueue {
                 waiter.state = WaiterState::Refused;
             }
         }
+        self.awake = 0;
         self.wake_all(wakers);
     }
 
@@ -199,6 +189,25 @@ impl WaiterQueue {
 }
 
 impl Waiter {
+    /// A waiter that wants this `kind` of lock for `lease`.
+    pub(super) fn new(
+        ticket: Ticket,
+        (kind, lease): (LockKind, Duration),
+        Range { start: since, end: until }: Range<Timestamp>,
+        waker: Option<Waker>,
+    ) -> Self {
+        Self { ticket, kind, lease: nanos(lease), since, until, waker, state: WaiterState::Awake }
+    }
+
+    /// The waiter after it has missed an offer.
+    pub(super) fn asleep(self) -> Self {
+        Self { state: WaiterState::Asleep, ..self }
+    }
+
+    pub(super) fn state(&self) -> WaiterState {
+        self.state
+    }
+
     pub(super) fn lease(&self) -> Duration {
         Duration::from_nanos(self.lease)
     }
@@ -216,15 +225,15 @@ impl Waiter {
 impl Hash for WaiterQueue {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         (self.len(), &self.error).hash(hasher);
-        let present = self.waiters.iter().filter(|waiter| !waiter.has_left());
-        present.for_each(|waiter| waiter.hash(hasher));
+        self.present().for_each(|waiter| waiter.hash(hasher));
     }
 }
 
 // Only the presence of a waker affects later steps, so its identity and `since` are not hashed.
 impl Hash for Waiter {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        (self.ticket, self.lease, self.until, self.waker.is_some(), self.state).hash(hasher);
+        (self.ticket, self.kind, self.lease, self.until).hash(hasher);
+        (self.waker.is_some(), self.state).hash(hasher);
     }
 }
 
@@ -237,8 +246,10 @@ mod tests {
 
     fn queue(tickets: impl IntoIterator<Item = Ticket>) -> WaiterQueue {
         let mut queue = WaiterQueue::default();
-        let times = (Duration::ZERO, Timestamp::ZERO, Timestamp::NEVER);
-        tickets.into_iter().for_each(|ticket| queue.join(ticket, times, None));
+        for ticket in tickets {
+            let wait = Timestamp::ZERO..Timestamp::NEVER;
+            queue.join(Waiter::new(ticket, (LockKind::Exclusive, Duration::ZERO), wait, None));
+        }
         queue
     }
 
@@ -264,6 +275,19 @@ mod tests {
 
         assert_eq!((tickets(&queue), queue.len()), (vec![2, 4, 5], 3));
         assert!(queue.get_mut(3).is_none() && queue.get_mut(4).is_some());
+    }
+
+    #[test]
+    fn caller_that_comes_back_is_found_beside_its_own_gap() {
+        let mut queue = queue(0..3);
+
+        for ticket in [1, 2] {
+            let waiter = queue.leave(ticket).unwrap();
+            queue.join(waiter.asleep());
+            queue.wake_up(ticket);
+        }
+
+        assert_eq!((tickets(&queue), queue.awake), (vec![0, 1, 2], 3));
     }
 
     #[test]

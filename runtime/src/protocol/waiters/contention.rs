@@ -1,0 +1,223 @@
+//! The waiters of one key: for which of them the contender works, and which has an offer.
+//!
+//! Locks go to waiters in their order. So the contender asks for the kind of lock that the first
+//! waiter wants, and is replaced if another kind comes to the front.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
+
+use super::waiter_queue::{Ticket, Waiter, WaiterQueue};
+use crate::options::LockKind;
+use crate::protocol::contender::{BETWEEN_REQUESTS, Contender};
+use crate::protocol::offer::{Offer, Turn};
+use crate::util::clock::Timestamp;
+
+/// The waiters of a key, and how this process gets the lock for them.
+#[derive(Clone, Debug, Hash)]
+pub(super) struct Contention {
+    /// The waiters without an offer.
+    pub(super) waiters: WaiterQueue,
+    /// The waiters with an offer, in the order in which the offers end.
+    offered: VecDeque<(Waiter, Offer)>,
+    pub(super) contender: Option<Box<Contender>>,
+    /// How many contenders were replaced since a first waiter last got an offer.
+    replaced: u8,
+    /// The last waiter that may come along with the contender's grant: one that came later waits
+    /// for the next turn of this process, so that a stream of readers cannot keep a writer out.
+    pub(super) last_companion: Option<Ticket>,
+    /// When the contender's next request is planned, if that was put off.
+    plans_at: Timestamp,
+    /// By owner, the holds besides the one in the `KeyState`: the other places of a shared or
+    /// limited lock, and lost holds whose loss is not noticed yet.
+    pub(super) other_holds: BTreeMap<Arc<str>, (LockKind, Turn)>,
+    /// The owner that was last seen to hold the lock, and when. Errors name it when a caller's time
+    /// runs out before the contender has an answer.
+    pub(super) last_seen: Option<(Arc<str>, Timestamp)>,
+    /// When the driver next checks this key.
+    pub(super) due: Timestamp,
+}
+
+impl Contention {
+    pub(super) fn new() -> Self {
+        Self {
+            waiters: WaiterQueue::default(),
+            offered: VecDeque::new(),
+            contender: None,
+            replaced: 0,
+            last_companion: None,
+            plans_at: Timestamp::NEVER,
+            other_holds: BTreeMap::new(),
+            last_seen: None,
+            due: Timestamp::NEVER,
+        }
+    }
+
+    /// Adds a waiter, and has the contender ask early enough for its `wait`.
+    pub(super) fn join(&mut self, waiter: Waiter) {
+        if let Some(contender) = &mut self.contender {
+            contender.ask_before(waiter.until);
+        }
+        self.waiters.join(waiter);
+    }
+
+    /// A waiter, with or without an offer.
+    pub(super) fn waiter(&mut self, ticket: Ticket) -> Option<&mut Waiter> {
+        let mut offered = self.offered.iter_mut().map(|(waiter, _)| waiter);
+        self.waiters.get_mut(ticket).or_else(|| offered.find(|waiter| waiter.ticket == ticket))
+    }
+
+    /// Records that `owner` held the lock at `now`. A local hold is recorded only when it ends,
+    /// since the `KeyState` names it until then.
+    pub(super) fn note_owner(&mut self, owner: &Arc<str>, now: Timestamp) {
+        match &mut self.last_seen {
+            Some((seen, at)) if Arc::ptr_eq(seen, owner) => *at = now,
+            seen => *seen = Some((Arc::clone(owner), now)),
+        }
+    }
+
+    /// Offers a lock to the next waiter, and returns its waker. Returns the offer if no waiter is
+    /// next for this kind of lock.
+    pub(super) fn offer(&mut self, offer: Offer) -> Result<Option<Waker>, Offer> {
+        let next = self.next_for(offer.lock.kind).map(|waiter| waiter.ticket);
+        if self.replaced > 0 && next == self.waiters.first_awake().map(|first| first.ticket) {
+            self.replaced = 0;
+        }
+        let Some(mut waiter) = next.and_then(|ticket| self.waiters.leave(ticket)) else {
+            return Err(offer);
+        };
+        let waker = waiter.waker.take();
+        // An offer ends before an earlier one only if its lease does.
+        match self.offered.iter().rev().take_while(|(_, it)| it.until() > offer.until()).count() {
+            0 => self.offered.push_back((waiter, offer)),
+            later => self.offered.insert(self.offered.len() - later, (waiter, offer)),
+        }
+        Ok(waker)
+    }
+
+    /// Removes a waiter together with its offer, if it has one that `is_it`.
+    pub(super) fn take_offer(
+        &mut self,
+        ticket: Ticket,
+        is_it: impl Fn(&Offer) -> bool,
+    ) -> Option<(Waiter, Offer)> {
+        // Waiters are woken, and so mostly come, in this order.
+        match self.offered.iter().position(|(it, offer)| it.ticket == ticket && is_it(offer))? {
+            0 => self.offered.pop_front(),
+            at => self.offered.remove(at),
+        }
+    }
+
+    /// Removes an offer that has ended by `now`, together with its waiter.
+    pub(super) fn take_ended_offer(&mut self, now: Timestamp) -> Option<(Waiter, Offer)> {
+        if self.offered.front()?.1.stands(now) { None } else { self.offered.pop_front() }
+    }
+
+    /// The wakers of the waiters with an offer.
+    pub(super) fn offered_wakers(&mut self) -> impl Iterator<Item = Option<Waker>> {
+        self.offered.iter_mut().map(|(waiter, _)| waiter.waker.take())
+    }
+
+    /// Drops the contender, for which no waiter is next.
+    pub(super) fn give_up_contender(&mut self) {
+        self.contender = None;
+        self.replaced = self.waiters.first_awake().map_or(0, |_| self.replaced.saturating_add(1));
+    }
+
+    /// Has the contender, whose request of `asked_at` was answered, ask again early enough for the
+    /// `wait` of each waiter. A long queue is read only if the lock does not come soon: a limited
+    /// lock may take one request for each holder.
+    pub(super) fn plan_after(&mut self, asked_at: Timestamp) {
+        self.plans_at =
+            if self.waiters.len() > FEW { asked_at + BETWEEN_REQUESTS } else { asked_at };
+        self.plan(asked_at);
+    }
+
+    /// Plans the contender's next request, if that is due.
+    pub(super) fn plan(&mut self, now: Timestamp) {
+        if now < self.plans_at {
+            return;
+        }
+        self.plans_at = Timestamp::NEVER;
+        if let Some(contender) = &mut self.contender {
+            self.waiters.awake().for_each(|waiter| contender.ask_before(waiter.until));
+        }
+    }
+
+    /// The leases of the waiters that may come in together with the [wanted](Self::wanted) one:
+    /// those of its `kind` that follow it without a gap.
+    pub(super) fn companions(&self, kind: LockKind) -> impl Iterator<Item = Duration> {
+        let last = self.last_companion.unwrap_or(Ticket::MAX);
+        let from_wanted =
+            self.waiters.awake().skip_while(move |waiter| waiter.kind != kind).skip(1);
+        from_wanted.take_while(move |it| it.kind == kind && it.ticket <= last).map(Waiter::lease)
+    }
+
+    /// The waiter that the contender works for.
+    pub(super) fn wanted(&self) -> Option<&Waiter> {
+        self.next_for(self.contender.as_ref()?.lock().kind)
+    }
+
+    /// The kind of lock to contend for, if a contender is needed and there is none.
+    pub(super) fn kind_without_contender(&self) -> Option<LockKind> {
+        if self.contender.is_some() { None } else { Some(self.waiters.first_awake()?.kind) }
+    }
+
+    /// When the driver has something to do for this key.
+    pub(super) fn next_step(&self) -> Timestamp {
+        let offer = self.offered.front().map_or(Timestamp::NEVER, |(_, offer)| offer.until());
+        let Some(contender) = &self.contender else { return offer };
+        offer.min(contender.next_step(self.wanted().is_some())).min(self.plans_at)
+    }
+
+    /// How many waiters have an offer.
+    pub(super) fn offers(&self) -> usize {
+        self.offered.len()
+    }
+
+    /// The kind of a lock that is on offer.
+    pub(super) fn offered_as(&self) -> Option<LockKind> {
+        self.offered.front().map(|(_, offer)| offer.lock.kind)
+    }
+
+    #[cfg(test)]
+    pub(super) fn offered_owners(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.offered.iter().map(|(_, offer)| &offer.lock.owner)
+    }
+
+    /// When the longest wait began.
+    pub(super) fn waiting_since(&self) -> Option<Timestamp> {
+        let offered = self.offered.iter().map(|(waiter, _)| waiter);
+        self.waiters.present().chain(offered).map(|waiter| waiter.since).min()
+    }
+
+    /// Whether there is nothing to do or to remember, apart from `last_seen`.
+    pub(super) fn is_idle(&self) -> bool {
+        let nobody_is_here = self.waiters.is_empty() && self.other_holds.is_empty();
+        nobody_is_here
+            && self.offered.is_empty()
+            && self.contender.is_none()
+            && self.due == Timestamp::NEVER
+    }
+
+    /// The waiter that gets the next lock of this `kind`: the first one, if it wants that kind.
+    ///
+    /// Under overload, first waiters of changing kinds time out one after another. Each new
+    /// contender begins at the end of the store's queue, so the process would never be served. Then
+    /// a waiter further back inherits the contender, and overtakes those of other kinds.
+    fn next_for(&self, kind: LockKind) -> Option<&Waiter> {
+        let first = self.waiters.first_awake()?;
+        if first.kind == kind {
+            return Some(first);
+        }
+        let reach = if self.replaced < REPLACED_AT_MOST { 0 } else { FEW };
+        self.waiters.awake().take(reach).find(|waiter| waiter.kind == kind)
+    }
+}
+
+/// So many waiters are read in next to no time.
+const FEW: usize = 64;
+
+/// How often in a row a process gives up its place in the store's queue to keep its own order.
+const REPLACED_AT_MOST: u8 = 3;
