@@ -199,6 +199,11 @@ impl Lease {
         }
     }
 
+    /// Makes the key stay in the store until `end` at least.
+    pub(crate) fn stay_until(&self, end: Timestamp) {
+        self.stays_until.fetch_max(end.as_nanos(), Ordering::Relaxed);
+    }
+
     /// Gives up `min_hold`: the release frees the lock at once.
     pub(crate) fn give_up_minimum(&self) {
         self.stays_until.store(0, Ordering::Relaxed);

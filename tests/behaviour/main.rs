@@ -100,6 +100,7 @@ mod looking;
 mod loss;
 mod lost_wake_ups;
 mod memory_faults;
+mod minimum;
 mod mysql;
 mod network;
 mod no_body_without_lock;

@@ -225,6 +225,14 @@ impl Request {
                 let (core, keys) = (Arc::clone(core), mem::take(keys));
                 Begun::Waiting(Box::pin(enter_all(core, keys, *settings, scope)))
             }
+            // `enter_all` adds a `min_hold` to a hold that has begun before.
+            Self::One { core, key, settings }
+                if !settings.min_hold().is_zero()
+                    && scope.as_ref().is_some_and(|it| it.find(core, &key.text).is_some()) =>
+            {
+                let entering = enter_all(Arc::clone(core), vec![key.clone()], *settings, scope);
+                Begun::Waiting(Box::pin(entering))
+            }
             Self::One { core, key, settings } => begin_one(core, key, settings, scope),
             Self::Refused(refused) => {
                 let (error, name) = refused.take().expect("a request begins once");
@@ -305,6 +313,10 @@ async fn enter_all(
             Begun::Waiting(waiting) => waiting.await?,
         });
     }
+    // It counts from here: an earlier key may have been held for longer than that already.
+    if !settings.min_hold().is_zero() {
+        some.0.keep_for(settings.min_hold());
+    }
     Ok(mem::replace(&mut some.0, Entries::none(&settings, None)))
 }
 
@@ -330,6 +342,11 @@ fn enter_nested(
                     wait for its own caller. Take the stricter lock in the outer call";
         let error = LockError::new(LockErrorKind::Reentrant, text);
         return Begun::Decided(Err(refused(error.with_key(around.lease().key()))));
+    }
+    if let Err(reason) = core.capabilities.min_hold
+        && !settings.min_hold().is_zero()
+    {
+        return Begun::Decided(Err(refused(LockError::config(reason))));
     }
     let around = match around.try_enter() {
         Ok(turn) => {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::mem;
 use std::sync::Arc;
 use std::task::Context;
+use std::time::Duration;
 
 use smallvec::SmallVec;
 
@@ -160,6 +161,13 @@ impl Entries {
     /// How many frames end the body when their lock is lost.
     fn checked(&self) -> usize {
         body::checked(self.entries.len(), self.on_lost)
+    }
+
+    /// Makes the keys stay for `min_hold` from now, whenever their holds began.
+    pub(crate) fn keep_for(&self, min_hold: Duration) {
+        for Entry { hold, .. } in &self.entries {
+            hold.core().edit().watchdog.keep_until(hold.id(), hold.core().now() + min_hold);
+        }
     }
 
     /// Gives up `min_hold` for the holds that these entries acquired.

@@ -233,6 +233,14 @@ impl Watchdog {
         watched.schedule(id, &mut self.due);
     }
 
+    /// Makes the key of a hold stay until `end` at least, whenever the hold ends.
+    pub(crate) fn keep_until(&mut self, id: HoldId, end: Timestamp) {
+        let Some(watched) = self.holds.get_mut(&id) else { return };
+        watched.lease.stay_until(end);
+        watched.hold.keep_until(end);
+        watched.schedule(id, &mut self.due);
+    }
+
     /// Renews all holds after a lost connection: the next one may lead to a server that does not
     /// know them.
     pub(crate) fn interrupted(&mut self, now: Timestamp) {

@@ -75,6 +75,8 @@ pub(crate) struct HoldState {
     last_end: Timestamp,
     /// When `min_hold` ends. Every renewal lasts at least until then.
     first_end: Timestamp,
+    /// Whether no renewal has asked for a `min_hold` that was added to the hold.
+    owes_minimum: bool,
     /// When the body is stopped for `max_hold`: `last_end` less the clocks' drift, so that the TTL
     /// in the store ends later.
     limit: Timestamp,
@@ -131,6 +133,7 @@ impl HoldState {
             lease: granted.lease,
             last_end,
             first_end: Timestamp::ZERO,
+            owes_minimum: false,
             limit: last_end - Duration::from_nanos(drift(granted.lease)),
             renew_at: now,
             failures: 0,
@@ -169,6 +172,17 @@ impl HoldState {
         Self { renew_at: self.renew_at.min(now + Duration::from_nanos(self.lease / 100)), ..self }
     }
 
+    /// Makes the key stay until `end` at least. If the grant does not last that long, the next
+    /// renewal is due at once.
+    pub(crate) fn keep_until(&mut self, end: Timestamp) {
+        self.first_end = self.first_end.max(end);
+        // A renewal that is under way may shorten the TTL.
+        if self.granted.sent_at + self.granted.lease() < end || self.shortening {
+            self.owes_minimum = true;
+            self.renew_at = Timestamp::ZERO;
+        }
+    }
+
     /// Lets the hold last for the whole of `max_hold`, without a margin for clock drift. For stores
     /// in which locks do not expire.
     #[must_use]
@@ -193,7 +207,9 @@ impl HoldState {
 
     /// Sets the time of the renewal that follows the `last` one.
     fn plan_renewal(&mut self, last: Granted) {
-        self.renew_at = if self.deadline() >= self.limit {
+        self.renew_at = if self.owes_minimum {
+            Timestamp::ZERO
+        } else if self.deadline() >= self.limit {
             Timestamp::NEVER
         } else {
             let after = last.lease.min(self.lease) / u64::from(RENEWALS_PER_LEASE);
@@ -283,6 +299,7 @@ impl HoldState {
         }
         let lease = Duration::from_nanos(self.lease).min(self.last_end.since(now));
         let lease = lease.max(self.first_end.since(now));
+        self.owes_minimum = false;
         // Never shorten below the confirmed deadline, or while an extension is in flight.
         let covers_all = self.deadline() <= local_deadline(now, nanos(lease));
         let shortens = self.lasts_too_long && self.extensions == 0 && covers_all;
@@ -522,6 +539,21 @@ mod tests {
         hold.answered(at(55_000));
         hold.renewed(at(55_000), LEASE);
         assert_eq!(hold.wanted(at(60_000)), Some((LEASE, false)));
+    }
+
+    #[test]
+    fn minimum_that_is_added_during_a_renewal_is_asked_for_right_after_it_and_once() {
+        let mut hold = hold_from(at(0), None);
+        assert_eq!(hold.step(at(4_000)), Step::Renew);
+        assert_eq!(hold.wanted(at(4_000)), Some((LEASE, false)));
+
+        hold.keep_until(at(64_001));
+        hold.renewed(at(4_000), LEASE);
+
+        assert_eq!(hold.step(at(4_001)), Step::Renew);
+        assert_eq!(hold.wanted(at(4_001)), Some((millis(60_000), false)));
+        hold.renewed(at(4_001), millis(60_000));
+        assert_eq!(hold.next_look(), at(4_001) + LEASE / 3);
     }
 
     #[test]
