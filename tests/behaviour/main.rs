@@ -74,6 +74,7 @@
 //! values of each option are covered in `acquire`, `loss`, `background`, `waiting` and `fencing`.
 
 mod acquire;
+mod advice;
 mod background;
 mod blocking;
 mod cancel;

@@ -148,7 +148,12 @@ pub(crate) async fn attach(
             Ok(LockGuard::new(Entries::first(&settings, hold, scope, Stay::none())))
         }
         Ok(Attached::TooLate(owner)) => Err(too_late(owner).with_key(key)),
-        Err(refusal) => Err(refusal.error(core, key, begun_at, &ContentionReport::default())),
+        Err(refusal) => Err(refusal.error(
+            core,
+            (key, LockKind::of(owner)),
+            begun_at,
+            &ContentionReport::default(),
+        )),
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::LockClient;
 use crate::key::LockKey;
+use crate::options::LockKind;
 use crate::scope::{self, Frame};
 
 impl LockClient {
@@ -58,7 +59,7 @@ impl LockClient {
     ///
     /// # Panics
     ///
-    /// Panics if the lock is not held. The message names the caller and the key.
+    /// Panics if the lock is not held, or is held as a shared or limited one. The message names the caller and the key.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -77,12 +78,24 @@ impl LockClient {
     /// ```
     #[track_caller]
     pub fn assert_holds(&self, key: &LockKey) {
-        assert!(
-            self.holds(key),
-            "the code at {} must hold the lock of {:?}, and does not: call it from a function that is locked by \
-             this key, or by guard.scope(..)",
+        let fault = match self.frame_of(key).map(|frame| frame.lease().lock().kind) {
+            Some(LockKind::Exclusive) => return,
+            Some(LockKind::Limited(limit)) => format!(
+                " alone, but has only one of {limit} places: take it without max_holders, or check \
+                 holds_shared"
+            ),
+            Some(LockKind::Shared) => {
+                " alone, but it is only shared: take it without shared, or check holds_shared"
+                    .to_owned()
+            }
+            None => ", and does not: call it from a function that is locked by this key, or by \
+                     guard.scope(..)"
+                .to_owned(),
+        };
+        panic!(
+            "the code at {} must hold the lock of {:?}{fault}",
             Location::caller(),
-            key.as_str(),
+            key.as_str()
         );
     }
 

@@ -220,7 +220,7 @@ impl Caller {
             // Without leases, the end of the other hold cannot be predicted.
             report.expected_end = None;
         }
-        refusal.error(core, key, self.begun_at, &report)
+        refusal.error(core, (key, self.settings.capacity.kind()), self.begun_at, &report)
     }
 
     /// Asks the store directly. `None` if the lock is not free and the caller has become a waiter.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::backend::{StoreError, StoreErrorKind};
 use crate::driver::Core;
 use crate::error::{LockError, LockErrorKind};
+use crate::options::LockKind;
 use crate::protocol::waiters::{ContentionReport, WaitError};
 use crate::util::clock::Timestamp;
 
@@ -35,11 +36,11 @@ impl Refusal {
         matches!(self, Self::GrantGone | Self::TooSlow { .. })
     }
 
-    /// The error for a call on `key` that began at `begun_at`.
+    /// The error for a call on `key` that `wanted` this kind of lock, and began at `begun_at`.
     pub(crate) fn error(
         self,
         core: &Core,
-        key: &Arc<str>,
+        (key, wanted): (&Arc<str>, LockKind),
         begun_at: Timestamp,
         report: &ContentionReport,
     ) -> LockError {
@@ -47,7 +48,7 @@ impl Refusal {
             Self::Held(owner) => match (owner.or_else(|| report.owner.clone()), &report.trouble) {
                 // No holder is known, so report the store error that the local waiters ran into.
                 (None, Some(trouble)) => store(trouble.clone()),
-                (owner, _) => timeout("lock is held", core, owner, report),
+                (owner, _) => timeout("lock is held", core, (owner, wanted), report),
             },
             Self::NoRuntime => LockError::new(
                 LockErrorKind::Config,
@@ -69,7 +70,7 @@ impl Refusal {
                 ),
                 None => {
                     let owner = report.owner.clone();
-                    timeout("lock not obtained in time", core, owner, report)
+                    timeout("lock not obtained in time", core, (owner, wanted), report)
                 }
             },
             Self::GrantGone => {
@@ -153,32 +154,43 @@ fn named(keys: &[Arc<str>]) -> String {
 fn timeout(
     text: &'static str,
     core: &Core,
-    owner: Option<Arc<str>>,
+    (owner, wanted): (Option<Arc<str>>, LockKind),
     report: &ContentionReport,
 ) -> LockError {
-    // Only a live hold suggests a self-deadlock: with `min_hold`, our key outlasts its call.
-    let ours = report.held_here.is_some();
     let never_ends = report.expected_end == Some(Timestamp::NEVER);
-    let is_among_others = report.held_here.is_some_and(|kind| !kind.is_exclusive());
-    let hint = match (ours, never_ends) {
-        (true, _) if is_among_others => {
-            ": another call of this process holds it, together with others. If that one waits for this one, this is \
-             a likely self-deadlock: take the stricter lock in the outer call"
-        }
-        (true, _) => {
-            ": another call of this process holds it. If that one waits for this one, this is a likely \
-             self-deadlock: calls under a guard enter by guard.scope(..), those of a spawned task by \
-             LockScope::current().instrument(..)"
-        }
-        (false, true) => {
+    // Only a live hold suggests a self-deadlock: with `min_hold`, our key outlasts its call.
+    let hint = match report.held_here {
+        Some(held) => self_deadlock(held, wanted),
+        None if never_ends => {
             ": the key has no TTL any more. If the process that its value names is alive, its next renewal sets \
              one; if that process is gone, remove the key"
+                .to_owned()
         }
-        (false, false) => "",
+        None => String::new(),
     };
     let retry_after = report.expected_end.filter(|_| !never_ends).map(|end| end.since(core.now()));
     let error = LockError::new(LockErrorKind::Timeout, format!("{text}{hint}"));
     error.with_owner(owner).with_retry_after(retry_after)
+}
+
+/// The advice for a caller that `wanted` a lock which another call of this process has as `held`.
+fn self_deadlock(held: LockKind, wanted: LockKind) -> String {
+    let enter = "calls under a guard enter by guard.scope(..), those of a spawned task by \
+                 LockScope::current().instrument(..)";
+    let (cause, remedy) = match held {
+        LockKind::Exclusive => ("", enter),
+        _ if wanted.at_most() < held.at_most() => {
+            (", together with others", "take the stricter lock in the outer call")
+        }
+        LockKind::Limited(_) => (", and no place is free or a writer comes first", enter),
+        LockKind::Shared => {
+            (", and this reader is behind a writer, which waits for that call", enter)
+        }
+    };
+    format!(
+        ": another call of this process holds it{cause}. If that one waits for this one, this is a \
+         likely self-deadlock: {remedy}"
+    )
 }
 
 /// The most keys that an error lists.

@@ -1,0 +1,67 @@
+//! What errors and panics advise when a call waits for its own process.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use distlock::{LockClient, LockError, LockErrorKind, LockOptions, LockScope};
+use testkit::Store;
+use tokio::time::sleep;
+
+use crate::common::{LONG, LockText, literal, ms};
+
+const SHARED: LockOptions = LockOptions::new().shared();
+const TWO: LockOptions = LockOptions::new().max_holders(2);
+
+#[track_caller]
+fn assert_says(error: &LockError, said: &[&str], unsaid: &[&str]) {
+    let text = error.to_string();
+    assert_eq!(error.kind(), LockErrorKind::Timeout, "{text}");
+    assert!(said.iter().all(|words| text.contains(words)), "{text}");
+    assert!(!unsaid.iter().any(|words| text.contains(words)), "{text}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn spawned_reader_behind_a_writer_is_told_of_the_writer_and_of_lock_scope() {
+    let store = Store::memory();
+    let client = store.client();
+    for writer in [&client, &store.client()] {
+        let read = || client.on("report").options(SHARED).run(|_| async {});
+        let reading = client.on("report").options(SHARED).run(async |_| {
+            let writing = tokio::spawn(writer.on("report").wait(LONG).run(|_| async {}));
+            sleep(ms(10)).await;
+
+            let error = tokio::spawn(read()).await.unwrap().unwrap_err();
+
+            assert_says(&error, &["behind a writer", "LockScope"], &["stricter"]);
+            tokio::spawn(LockScope::current().instrument(read())).await.unwrap().unwrap().unwrap();
+            Some(writing)
+        });
+        reading.await.unwrap().unwrap().await.unwrap().unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stricter_lock_is_advised_only_to_a_call_that_wants_one() {
+    let client = LockClient::in_memory();
+    let take = |options| client.on("export").options(options).acquire();
+    let _places = [take(TWO).await.unwrap(), take(TWO).await.unwrap()];
+
+    let alike = take(TWO).await.unwrap_err();
+    let stricter = take(LockOptions::new()).await.unwrap_err();
+
+    assert_says(&alike, &["no place is free", "guard.scope"], &["stricter"]);
+    assert_says(&stricter, &["take the stricter lock"], &[]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn assert_holds_says_that_the_lock_is_held_with_others() {
+    let (client, key) = (LockClient::in_memory(), literal("report"));
+    for (options, fault) in [(SHARED, "it is only shared"), (TWO, "only one of 2 places")] {
+        let asserts = async |_| catch_unwind(AssertUnwindSafe(|| client.assert_holds(&key)));
+
+        let panic = client.lock(&key).options(options).run(asserts).await.unwrap().unwrap_err();
+
+        let text = panic.downcast_ref::<String>().unwrap();
+        assert!(text.contains(fault) && text.contains("holds_shared"), "{text}");
+        assert!(text.contains(file!()), "{text}");
+    }
+}
