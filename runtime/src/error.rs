@@ -123,6 +123,13 @@ impl LockError {
         self
     }
 
+    /// Appends `more` to the message.
+    #[must_use]
+    pub(crate) fn continued(mut self, more: &str) -> Self {
+        self.0.message.to_mut().push_str(more);
+        self
+    }
+
     #[must_use]
     pub(crate) fn with_retry_after(mut self, retry_after: Option<Duration>) -> Self {
         self.0.retry_after = retry_after;

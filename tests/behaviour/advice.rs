@@ -65,3 +65,36 @@ async fn assert_holds_says_that_the_lock_is_held_with_others() {
         assert!(text.contains(file!()), "{text}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn calls_that_take_keys_in_opposite_orders_are_told_what_they_hold() {
+    let client = LockClient::in_memory();
+    let take = async |first, second, wait| {
+        let call = client.on(first).run(async |_| {
+            sleep(ms(10)).await;
+            client.on(second).wait(wait).run(|_| async {}).await
+        });
+        call.await.unwrap()
+    };
+
+    let (refused, served) =
+        tokio::join!(take("customer:9", "order:4", ms(100)), take("order:4", "customer:9", LONG));
+
+    assert_says(&refused.unwrap_err(), &["while holding customer:9.", "`keys`"], &[]);
+    served.unwrap();
+}
+
+/// The keys of one call are taken in order, so they are no cause of a deadlock.
+#[tokio::test(start_paused = true)]
+async fn timeout_names_the_keys_around_its_call_once_and_not_its_own() {
+    let store = Store::memory();
+    let (client, other) = (store.client(), store.client());
+    let _in_the_way = other.on("z").acquire().await.unwrap();
+    let both = || client.lock_all([literal("y"), literal("z")]).run(|_| async {});
+
+    assert_says(&both().await.unwrap_err(), &[], &["while holding"]);
+
+    let around = client.lock_all(["a", "b", "c", "d", "e", "f"].map(literal));
+    let nested = around.run(|_| client.on("a").run(|_| both())).await.unwrap().unwrap();
+    assert_says(&nested.unwrap_err(), &["while holding a, b, c, d, e and 1 more."], &[]);
+}

@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::task::coop::consume_budget;
 
 use super::entries::Entries;
+use super::holding::name_held_keys;
 use super::slots::{HeldSlot, Refusal, Slots};
 use crate::backend::BoxFuture;
 use crate::driver::Core;
@@ -179,6 +180,7 @@ impl Acquire {
             begun::note();
             return Ok(unlocked());
         }
+        let error = name_held_keys(error);
         attempt.refused(&error);
         // The body runs without the lock, but only to call its fallback.
         self.slots.refuse(error).map(|()| unlocked())

@@ -6,4 +6,5 @@ pub(crate) mod entries;
 pub(crate) mod future;
 pub(crate) mod guard;
 pub(crate) mod hand_over;
+mod holding;
 pub(crate) mod slots;

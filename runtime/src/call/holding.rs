@@ -1,0 +1,31 @@
+//! Tells a caller that did not get a lock which locks it holds itself: a deadlock of two calls that
+//! take keys in opposite orders looks like any contention.
+
+use std::collections::BTreeSet;
+
+use crate::error::{LockError, LockErrorKind};
+use crate::scope::{self, nearest};
+
+/// Adds the other keys that are held around the running code to a `Timeout`.
+pub(super) fn name_held_keys(error: LockError) -> LockError {
+    let scope = scope::current().filter(|_| error.kind() == LockErrorKind::Timeout);
+    let frames = nearest(scope.as_ref(), usize::MAX).filter(|frame| frame.over().is_none());
+    let keys = frames.map(|frame| &**frame.lease().key());
+    let held: BTreeSet<_> = keys.filter(|key| Some(*key) != error.key()).collect();
+    if held.is_empty() {
+        return error;
+    }
+    let named: Vec<_> = held.iter().take(NAMED).map(|key| key.escape_debug().to_string()).collect();
+    let more = match held.len() - named.len() {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    error.continued(&format!(
+        "; asked for while holding {}{more}. If another call takes these keys in the opposite order, \
+         each blocks the other: take them in one call, with `keys` or lock_all",
+        named.join(", "),
+    ))
+}
+
+/// The most keys that an error lists.
+const NAMED: usize = 5;
