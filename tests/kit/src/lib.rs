@@ -18,6 +18,7 @@ mod resp;
 pub mod scripts;
 mod sentinel;
 mod server_clock;
+mod sharding_proxy;
 pub mod storage;
 mod version;
 
@@ -49,6 +50,7 @@ pub use self::proxy::{Gate, Proxy};
 pub use self::redis_server::{Data, RedisServer};
 pub use self::sentinel::{SentinelOptions, SentinelSetup};
 pub use self::server_clock::ServerClock;
+pub use self::sharding_proxy::{Keyless, ShardingProxy};
 pub use self::version::acquire_command;
 #[cfg(feature = "stores")]
 pub use self::{

@@ -1,0 +1,153 @@
+//! A proxy that spreads keys over several Redis servers, and sends a script or a transaction to the
+//! server of its first key.
+
+use std::io::{self, Read, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::thread;
+
+use super::redis_server::RedisServer;
+use super::resp::{frame_length, words};
+
+/// The proxy and its two servers. Its threads end with their connections, or with the process.
+#[derive(Debug)]
+pub struct ShardingProxy {
+    address: SocketAddr,
+    servers: [RedisServer; 2],
+}
+
+/// What a [`ShardingProxy`] does with a command that has no key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Keyless {
+    /// It hangs up, as twemproxy 0.5 does. `AUTH` with a user name counts as such a command.
+    HangsUp,
+    /// It answers with an error, as Envoy does: `NOAUTH` until the client has signed in.
+    Refuses,
+    /// It sends it to all servers, so it speaks RESP3. It has no subscriptions.
+    PassesOn,
+}
+
+impl ShardingProxy {
+    pub fn start(keyless: Keyless, password: Option<&'static str>) -> Self {
+        let servers = [(); 2].map(|()| RedisServer::start());
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
+        let address = listener.local_addr().expect("it is bound");
+        let upstream = servers.each_ref().map(RedisServer::address);
+        thread::spawn(move || {
+            while let Ok((client, _)) = listener.accept() {
+                // An error means that the client or a server has gone.
+                thread::spawn(move || serve(client, upstream, keyless, password));
+            }
+        });
+        Self { address, servers }
+    }
+
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    pub fn servers(&self) -> &[RedisServer] {
+        &self.servers
+    }
+
+    pub fn server_of(&self, key: &str) -> &RedisServer {
+        &self.servers[shard_of(key)]
+    }
+}
+
+fn serve(
+    client: TcpStream,
+    [first, second]: [SocketAddr; 2],
+    keyless: Keyless,
+    password: Option<&str>,
+) -> io::Result<()> {
+    let mut client = Peer::new(client)?;
+    let mut servers =
+        [Peer::new(TcpStream::connect(first)?)?, Peer::new(TcpStream::connect(second)?)?];
+    let mut is_signed_in = password.is_none();
+    // During a transaction: its server, once a key has chosen one.
+    let mut transaction: Option<Option<usize>> = None;
+    loop {
+        let request = client.frame()?;
+        let words = words(&request);
+        let words: Vec<_> = words.iter().map(String::as_str).collect();
+        let key = key_of(&words);
+        let reply = match (&words[..], key) {
+            (["AUTH", given], _) => {
+                is_signed_in = password == Some(*given);
+                line(if is_signed_in { "+OK" } else { "-ERR invalid password" })
+            }
+            ([name, ..], None) if keyless == Keyless::HangsUp && *name != "PING" => return Ok(()),
+            (["AUTH", ..], _) => line("-ERR wrong number of arguments for 'auth' command"),
+            _ if !is_signed_in => line("-NOAUTH Authentication required."),
+            (["PING"], _) => line("+PONG"),
+            (["MULTI"], _) => {
+                transaction = Some(None);
+                line("+OK")
+            }
+            (["EXEC"], _) => servers[transaction.take().flatten().unwrap_or(0)].ask(&request)?,
+            (_, Some(key)) => {
+                let shard = transaction.flatten().unwrap_or_else(|| shard_of(key));
+                if transaction == Some(None) {
+                    transaction = Some(Some(shard));
+                    servers[shard].ask(b"MULTI\r\n")?;
+                }
+                servers[shard].ask(&request)?
+            }
+            _ if keyless == Keyless::Refuses || words[0].ends_with("SUBSCRIBE") => {
+                line(&format!("-unsupported command '{}'", words[0]))
+            }
+            _ => {
+                servers[1].ask(&request)?;
+                servers[0].ask(&request)?
+            }
+        };
+        client.stream.write_all(&reply)?;
+    }
+}
+
+fn key_of<'a>(words: &[&'a str]) -> Option<&'a str> {
+    match words {
+        ["EVAL" | "EVALSHA", _, count, key, ..] if *count != "0" => Some(key),
+        ["GET" | "SET" | "XADD" | "ZREVRANGE", key, ..] => Some(key),
+        _ => None,
+    }
+}
+
+fn shard_of(key: &str) -> usize {
+    key.bytes().map(usize::from).sum::<usize>() % 2
+}
+
+fn line(text: &str) -> Vec<u8> {
+    format!("{text}\r\n").into_bytes()
+}
+
+/// One end of a connection, read frame by frame.
+struct Peer {
+    stream: TcpStream,
+    buffer: Vec<u8>,
+}
+
+impl Peer {
+    fn new(stream: TcpStream) -> io::Result<Self> {
+        stream.set_nodelay(true)?;
+        Ok(Self { stream, buffer: Vec::new() })
+    }
+
+    fn ask(&mut self, request: &[u8]) -> io::Result<Vec<u8>> {
+        self.stream.write_all(request)?;
+        self.frame()
+    }
+
+    fn frame(&mut self) -> io::Result<Vec<u8>> {
+        loop {
+            if let Some(length) = frame_length(&self.buffer) {
+                return Ok(self.buffer.drain(..length).collect());
+            }
+            let mut more = [0; 16 * 1024];
+            match self.stream.read(&mut more)? {
+                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                length => self.buffer.extend_from_slice(&more[..length]),
+            }
+        }
+    }
+}
