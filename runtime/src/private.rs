@@ -26,11 +26,15 @@ pub use distlock_macros::{distributed_lock, lock_key, lock_template};
 pub use crate::backend::mysql::MysqlSession;
 #[cfg(feature = "postgres")]
 pub use crate::backend::postgres::PostgresProbe;
+#[cfg(feature = "redis")]
+pub use crate::backend::redis::ExaminedServer;
 pub use crate::call::acquire::Acquire;
 pub use crate::call::entries::Entries;
 pub use crate::call::future::{Failure, Locked, Running, RunningUnsent, Stage};
 pub use crate::call::slots::{HeldSlot, Refusal};
 pub use crate::client::default_client;
+#[cfg(feature = "redis")]
+pub use crate::client::examined::redis_servers;
 pub use crate::error::LockError;
 pub use crate::key::{IntoLockKey, KeyBuilder, KeyPart, LockKey, Template};
 pub use crate::options::{LockOptions, OnLost, Release};

@@ -111,6 +111,7 @@ mod postgres;
 mod processes;
 mod program_end;
 mod quorum;
+mod redis_as_run;
 mod reentrancy;
 mod release;
 mod renewal_connection;

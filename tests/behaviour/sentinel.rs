@@ -224,7 +224,7 @@ async fn sentinels_that_do_not_answer_and_services_that_they_do_not_know_are_tol
     let unknown = LockClient::connect(&setup.url_for("odrers")).await.unwrap_err();
     assert_eq!(unknown.kind(), LockErrorKind::Backend);
     let text = unknown.to_string();
-    assert!(text.contains("do not know a service \"odrers\", but: orders"), "{text}");
+    assert!(text.contains("do not know a service \"odrers\"; they monitor: orders"), "{text}");
 
     let sentinel = setup.hosts().split(',').next().unwrap().to_owned();
     let error = LockClient::connect(&format!("redis://{sentinel}/")).await.unwrap_err();
@@ -299,7 +299,7 @@ async fn documented_rights_at_the_sentinels_are_enough() {
 
     let locks = LockClient::connect(&url(SentinelSetup::SERVICE)).await.unwrap();
     let error = LockClient::connect(&url("odrers")).await.unwrap_err();
-    assert!(error.to_string().contains("but: orders"), "{error}");
+    assert!(error.to_string().contains("they monitor: orders"), "{error}");
 
     eventually("all sentinels are listened to", FAILOVER, async || {
         let clients: Vec<String> = setup.run_at_sentinels(&["CLIENT", "LIST"]);

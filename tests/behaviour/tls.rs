@@ -53,9 +53,9 @@ impl Authority {
 }
 
 /// A server with TLS on `port`, and a plaintext port for the test itself.
-struct TlsServer {
-    server: Arc<RedisServer>,
-    port: u16,
+pub(crate) struct TlsServer {
+    pub(crate) server: Arc<RedisServer>,
+    pub(crate) port: u16,
     /// The `redis-server` arguments for its certificates.
     settings: Vec<String>,
     _files: TempDir,
@@ -63,11 +63,11 @@ struct TlsServer {
 
 impl TlsServer {
     /// Starts a server. `clients` says whether clients must present a certificate.
-    fn start(authority: &Authority, identity: &Identity, clients: &str) -> Self {
+    pub(crate) fn start(authority: &Authority, identity: &Identity, clients: &str) -> Self {
         Self::start_with(authority, identity, clients, &[])
     }
 
-    fn start_with(
+    pub(crate) fn start_with(
         authority: &Authority,
         identity: &Identity,
         clients: &str,
@@ -108,7 +108,7 @@ impl TlsServer {
         (RedisServer::sentinel(free_port(), &text, &arguments), port)
     }
 
-    fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         format!("rediss://127.0.0.1:{}/", self.port)
     }
 }

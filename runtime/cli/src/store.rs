@@ -16,7 +16,8 @@ pub(crate) fn builder(arguments: &StoreArguments) -> Result<LockClientBuilder, S
 
 /// Rejects a URL that needs features missing from this build, and names them.
 fn built_in(url: String) -> Result<String, String> {
-    let scheme = url.trim_start_matches("redisson+").split(':').next().unwrap_or_default();
+    let scheme = url.split(':').next().unwrap_or_default().to_ascii_lowercase();
+    let scheme = &*scheme.trim_start_matches("redisson+").replace("valkey", "redis");
     let missing =
         FEATURES.iter().filter(|(_, is_there, schemes)| !is_there && schemes.contains(&scheme));
     let missing: Vec<_> = missing.map(|(name, ..)| *name).collect();

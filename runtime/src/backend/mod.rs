@@ -61,6 +61,8 @@ mod any_host;
 #[cfg(any(feature = "postgres", feature = "redis"))]
 mod batch;
 mod capabilities;
+#[cfg(feature = "tls")]
+pub(crate) mod certificates;
 #[cfg(test)]
 pub(crate) mod contract;
 #[cfg(feature = "etcd")]

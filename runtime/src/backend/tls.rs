@@ -194,7 +194,7 @@ fn machine_roots() -> StoreResult<RootCertStore> {
         let reasons = reasons.join(", ");
         let text = format!(
             "this machine has no certificates to verify a server with ({reasons}): install them (a \
-             package such as ca-certificates), or pass your CA to the builder's tls_root_cert"
+             package such as ca-certificates), or name your CA with tls_root_cert, in the URL or on the builder"
         );
         return Err(StoreError::new(StoreErrorKind::Refused, text));
     }
@@ -224,7 +224,7 @@ pub(crate) fn explain(error: &io::Error, server: &str) -> Option<StoreError> {
     let text = match error.get_ref()?.downcast_ref::<rustls::Error>()? {
         InvalidCertificate(CertificateError::UnknownIssuer) => format!(
             "the certificate of {server} comes from an issuer that is not trusted here: \
-             pass your CA to the builder's tls_root_cert"
+             name your CA with tls_root_cert, in the URL (?tls_root_cert=/file) or on the builder"
         ),
         InvalidCertificate(
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
@@ -252,8 +252,8 @@ pub(crate) fn explain(error: &io::Error, server: &str) -> Option<StoreError> {
             format!("the certificate of {server} cannot be accepted: {error}")
         }
         AlertReceived(AlertDescription::CertificateRequired) => format!(
-            "{server} asks for a client certificate: pass one to the builder's \
-             tls_client_cert"
+            "{server} asks for a client certificate: set tls_client_cert, in the URL \
+             (?tls_client_cert=/file&tls_client_key=/file) or on the builder"
         ),
         AlertReceived(
             AlertDescription::UnknownCA
@@ -264,8 +264,8 @@ pub(crate) fn explain(error: &io::Error, server: &str) -> Option<StoreError> {
             | AlertDescription::CertificateUnknown
             | AlertDescription::AccessDenied,
         ) => format!(
-            "{server} does not accept our client certificate ({error}): see the \
-             builder's tls_client_cert"
+            "{server} does not accept our client certificate ({error}): check \
+             tls_client_cert, in the URL or on the builder"
         ),
         Garbled(InvalidMessage::InvalidContentType) => format!(
             "{server} does not speak TLS on this port: name the port that does, or a URL without TLS"

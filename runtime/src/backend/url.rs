@@ -77,8 +77,9 @@ impl StoreUrl {
         let (address, query) = address.split_once('?').unwrap_or((address, ""));
         let (hosts, path) = address.split_at(address.find('/').unwrap_or(address.len()));
         // Some clients put settings after a comma: `host,password=secret`.
+        let has_settings = hosts.contains('=') || login.is_some_and(|it| it.contains(",password="));
         let is_doubtful = !hosts.is_empty()
-            && (after_login.contains('@') || hosts.contains('=') || !rest.starts_with("//"));
+            && (after_login.contains('@') || has_settings || !rest.starts_with("//"));
         Some(Self {
             rest: rest.to_owned(),
             login: login.map(str::to_owned),
@@ -162,6 +163,13 @@ impl StoreUrl {
             value = Some(parameter.value.clone());
         }
         value
+    }
+
+    /// Has the parameters with these names decoded as a form's are, in which `+` is a space.
+    pub(crate) fn read_plus_as_space(&mut self, names: &[&str]) {
+        for parameter in self.parameters.iter_mut().filter(|it| names.contains(&&*it.name)) {
+            parameter.value = parameter.value.replace('+', "%20");
+        }
     }
 
     /// The names and encoded values of the parameters that nobody has taken.
@@ -381,6 +389,15 @@ mod tests {
             "postgres://h/shop?password=PASSWORD",
             "redis://app:PASSWORD@h/2",
             "redis://h/2?password=PASSWORD",
+            "redis://h:1,password=PASSWORD",
+            "redis+unix:///socket?pass=PASSWORD&db=x",
+            "redis-cluster://app:PASSWORD@h,i",
+            "redis-cluster://h,i?password=PASSWORD",
+            "redis-sentinel://app:PASSWORD@h,i/orders",
+            "redis-sentinel://h,i/orders?sentinel_password=PASSWORD",
+            "redisson+redis://app:PASSWORD@h",
+            "redlock://app:PASSWORD@h,i,j",
+            "unix:///socket?db=x&pass=PASSWORD",
             "zookeeper://app:PASSWORD@h,i/locks",
         ] {
             let config = Config { cases: 1_000, failure_persistence: None, ..Config::default() };

@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::quorum;
-use super::store::{LONGEST_TIMEOUT, Store, StoreSettings};
+use super::store::{LONGEST_TIMEOUT, Store, StoreSettings, is_redis};
 use crate::backend::Backend;
+#[cfg(feature = "tls")]
+use crate::backend::certificates;
 #[cfg(feature = "etcd")]
 use crate::backend::etcd::{EtcdBackend, EtcdConfig};
 #[cfg(all(feature = "file", target_os = "linux"))]
@@ -17,11 +19,10 @@ use crate::backend::mysql::{MysqlBackend, MysqlConfig};
 use crate::backend::postgres::{PostgresBackend, PostgresConfig};
 use crate::backend::quorum::QuorumBackend;
 #[cfg(feature = "cluster")]
-use crate::backend::redis::{ClusterBackend, ClusterConfig, cluster_from_url};
+use crate::backend::redis::{ClusterBackend, ClusterConfig};
 #[cfg(feature = "redis")]
 use crate::backend::redis::{
     LeaveFreeBackend, LockFormat, RedisBackend, RedisConfig, RedissonBackend, ReplicatedBackend,
-    config_from_url,
 };
 use crate::backend::url::StoreUrl;
 #[cfg(feature = "zookeeper")]
@@ -43,16 +44,11 @@ impl StoreSettings {
             Store::Memory(store) => self.memory(store),
             Store::Quorum(nodes) => self.quorum(nodes, ignored),
             #[cfg(feature = "redis")]
-            Store::Redis(client) => {
-                let redis = RedisConfig::new(client.get_connection_info().clone());
-                self.redis(redis.map_err(|error| {
-                    LockError::config(format!("the redis client cannot be used: {error}"))
-                })?)
-            }
+            Store::Redis(client) => self.redis(RedisConfig::new(client.get_connection_info())),
             Store::Url(url) => {
                 // The text is not shown: it may be a password, or a connection string with one.
                 let mut url = StoreUrl::parse(url).ok_or_else(not_a_url)?;
-                let backend = self.for_url(&mut url).at_url(&mut url, ignored)?;
+                let backend = self.for_url(&mut url)?.at_url(&mut url, ignored)?;
                 ignored.extend(url.ignored());
                 Ok(backend)
             }
@@ -60,7 +56,7 @@ impl StoreSettings {
     }
 
     /// These settings, with what a URL may set for every store.
-    fn for_url(&self, url: &mut StoreUrl) -> Self {
+    pub(super) fn for_url(&self, url: &mut StoreUrl) -> Result<Self, LockError> {
         let mut settings = self.clone();
         #[cfg(feature = "redis")]
         if url.strip_scheme_prefix(REDISSON) {
@@ -72,7 +68,12 @@ impl StoreSettings {
             settings.connect_timeout = timeout.min(LONGEST_TIMEOUT);
             url.take_encoded("connect_timeout");
         }
-        settings
+        #[cfg(feature = "tls")]
+        let settings = Self {
+            pem: certificates::of_url(url, settings.pem).map_err(LockError::config)?,
+            ..settings
+        };
+        Ok(settings)
     }
 
     fn at_url(
@@ -110,37 +111,13 @@ impl StoreSettings {
                 "{scheme}: URLs need the feature \"mysql\" of distlock"
             ))),
             "redlock" => {
-                let urls = quorum::node_urls(&url.expose()).ok_or_else(|| {
-                    LockError::config("a redlock: URL names no nodes: write redlock://h1,h2,h3/")
-                })?;
-                let mut nodes = Vec::new();
-                for url in urls {
-                    nodes.push(Store::Url(url));
-                }
-                self.quorum(&nodes, ignored)
+                let urls = quorum::node_urls(url).map_err(LockError::config)?;
+                self.quorum(&urls.into_iter().map(Store::Url).collect::<Vec<_>>(), ignored)
             }
-            #[cfg(feature = "redis")]
-            "redis" | "rediss" | "redis+unix" | "unix" | "redis-sentinel" | "rediss-sentinel" => {
-                let redis = config_from_url(&url.expose())
-                    .map_err(|error| LockError::config(error.to_string()))?;
-                self.redis(redis)
+            _ if is_redis(scheme) => {
+                ignored.extend(url.fragment().map(|_| "#".to_owned()));
+                self.at_redis_url(url)
             }
-            #[cfg(not(feature = "redis"))]
-            "redis" | "rediss" | "redis+unix" | "unix" | "redis-sentinel" | "rediss-sentinel" => {
-                Err(LockError::config(format!(
-                    "{scheme}: URLs need the feature \"redis\" of distlock"
-                )))
-            }
-            #[cfg(feature = "cluster")]
-            "redis-cluster" | "rediss-cluster" => {
-                let cluster = cluster_from_url(&url.expose())
-                    .map_err(|error| LockError::config(error.to_string()))?;
-                self.cluster(cluster)
-            }
-            #[cfg(not(feature = "cluster"))]
-            "redis-cluster" | "rediss-cluster" => Err(LockError::config(format!(
-                "{scheme}: URLs need the feature \"cluster\" of distlock"
-            ))),
             #[cfg(feature = "zookeeper")]
             "zookeeper" => self.zookeeper(url),
             #[cfg(not(feature = "zookeeper"))]
@@ -285,7 +262,7 @@ impl StoreSettings {
     ) -> Result<Arc<dyn Backend>, LockError> {
         quorum::check(nodes).map_err(LockError::config)?;
         #[cfg(feature = "redis")]
-        if nodes.iter().any(|node| matches!(node, Store::Url(url) if url.starts_with(REDISSON))) {
+        if nodes.iter().any(|node| node.scheme().starts_with(REDISSON)) {
             return Err(LockError::config(format!("{REDISSON} {FOR_ONE_REDIS}")));
         }
         // So that a round with silent nodes still ends within one response timeout.
@@ -303,6 +280,24 @@ impl StoreSettings {
             return Ok(());
         }
         Err(LockError::config(format!("LockFormat::Redisson {FOR_ONE_REDIS}")))
+    }
+
+    #[cfg(feature = "redis")]
+    fn at_redis_url(&self, url: &mut StoreUrl) -> Result<Arc<dyn Backend>, LockError> {
+        if !url.scheme().ends_with("-cluster") {
+            return self.redis(RedisConfig::read(url).map_err(LockError::config)?);
+        }
+        #[cfg(feature = "cluster")]
+        return self.cluster(ClusterConfig::read(url).map_err(LockError::config)?);
+        #[cfg(not(feature = "cluster"))]
+        Err(needs_feature(url, "cluster"))
+    }
+
+    #[cfg(not(feature = "redis"))]
+    #[allow(clippy::needless_pass_by_ref_mut, reason = "as with the feature")]
+    fn at_redis_url(&self, url: &mut StoreUrl) -> Result<Arc<dyn Backend>, LockError> {
+        let feature = url.scheme().split_once('-').map_or("redis", |(_, topology)| topology);
+        Err(needs_feature(url, feature))
     }
 
     #[cfg(feature = "redis")]
@@ -335,7 +330,7 @@ impl StoreSettings {
     }
 
     #[cfg(feature = "redis")]
-    fn applied_to(&self, config: RedisConfig) -> Result<RedisConfig, LockError> {
+    pub(super) fn applied_to(&self, config: RedisConfig) -> Result<RedisConfig, LockError> {
         #[cfg(feature = "tls")]
         let config =
             config.secured(&self.pem).map_err(|error| LockError::config(error.to_string()))?;
@@ -356,6 +351,11 @@ fn timeout_of(text: &str) -> Option<Duration> {
     let timeout =
         text.parse().map(Duration::from_secs).or_else(|_| distlock_template::duration(text));
     timeout.ok().filter(|timeout| !timeout.is_zero())
+}
+
+#[cfg(not(feature = "cluster"))]
+fn needs_feature(url: &StoreUrl, feature: &str) -> LockError {
+    LockError::config(format!("{}: URLs need the feature {feature:?} of distlock", url.scheme()))
 }
 
 fn not_a_url() -> LockError {

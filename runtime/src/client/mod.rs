@@ -23,6 +23,8 @@ pub(crate) mod blocking;
 mod builder;
 mod connect;
 mod default;
+#[cfg(feature = "redis")]
+pub(crate) mod examined;
 mod force_unlock;
 mod health;
 mod long_running;

@@ -4,6 +4,7 @@ use std::fmt;
 
 use super::store::Store;
 use crate::backend::memory::MemoryStore;
+use crate::backend::url::StoreUrl;
 
 /// One of the independent stores of a [quorum](crate::LockClientBuilder::quorum): a URL, a
 /// [`MemoryStore`], or a client of the crate `redis`.
@@ -60,45 +61,18 @@ pub(super) fn check(nodes: &[Store]) -> Result<(), String> {
         ));
     }
     for (index, node) in nodes.iter().enumerate() {
-        if matches!(node, Store::Quorum(_))
-            || matches!(node, Store::Url(url) if url.starts_with("redlock:"))
-        {
-            return Err("a node of a quorum is a quorum itself: name all nodes at once".to_owned());
-        }
-        if matches!(node, Store::Url(url) if url.starts_with("file:")) {
-            return Err(
-                "a node of a quorum is a folder: locks in files are for one machine, which would be \
-                 all nodes at once"
-                    .to_owned(),
-            );
-        }
-        if matches!(node, Store::Url(url) if url.starts_with("postgres")) {
-            return Err("a node of a quorum is a PostgreSQL database, which cannot be one: use Redis servers, or let \
-                 PostgreSQL replicate to a synchronous standby"
-                .to_owned());
-        }
-        if matches!(node, Store::Url(url) if url.starts_with("mysql:") || url.starts_with("mariadb:"))
-        {
-            return Err("a node of a quorum is a MariaDB or MySQL database, which has no part in one: use it alone, \
-                        with semi-synchronous replication for the loss of a server"
-                .to_owned());
-        }
-        if matches!(node, Store::Url(url) if url.starts_with("etcd")) {
-            return Err(
-                "a node of a quorum is in etcd, which is a quorum by itself: use its URL alone"
-                    .to_owned(),
-            );
-        }
-        if matches!(node, Store::Url(url) if url.starts_with("zookeeper:")) {
-            return Err(
-                "a node of a quorum is a ZooKeeper, which is a quorum itself: use it alone"
-                    .to_owned(),
-            );
+        let scheme =
+            if matches!(node, Store::Quorum(_)) { "redlock".into() } else { node.scheme() };
+        if let Some(unfit) = unfit(&scheme) {
+            return Err(format!("a node of a quorum is {unfit}"));
         }
         let same = |other: &Store| match (node, other) {
             (Store::Memory(one), Store::Memory(other)) => one.is_same(other),
             // Detects a repeated URL, but not two names for one server.
-            (Store::Url(one), Store::Url(other)) => one == other && one != "memory:",
+            (Store::Url(one), Store::Url(other)) => {
+                let text = |url| StoreUrl::parse(url).map(|url| url.expose());
+                text(one).is_some_and(|one| Some(one) == text(other)) && scheme != "memory"
+            }
             #[cfg(feature = "redis")]
             (Store::Redis(one), Store::Redis(other)) => {
                 one.get_connection_info().addr() == other.get_connection_info().addr()
@@ -115,22 +89,45 @@ pub(super) fn check(nodes: &[Store]) -> Result<(), String> {
     Ok(())
 }
 
-/// The URLs of the nodes that one `redlock://` URL names: user, database and query are the same for
-/// all. `None` if it names none.
-pub(super) fn node_urls(url: &str) -> Option<Vec<String>> {
-    let (_, rest) = url.split_once("://")?;
-    let (rest, query) = rest.split_at(rest.find('?').unwrap_or(rest.len()));
-    // The last `@`, since a password may contain one.
-    let (user, rest) = rest.split_at(rest.rfind('@').map_or(0, |at| at + 1));
-    let (hosts, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    if hosts.is_empty() {
-        return None;
+/// Why a store with this scheme cannot be a node.
+fn unfit(scheme: &str) -> Option<&'static str> {
+    Some(match scheme {
+        "redlock" => "a quorum itself: name all nodes at once",
+        "file" => "a folder: locks in files are for one machine, which would be all nodes at once",
+        "postgres" | "postgresql" => {
+            "a PostgreSQL database, which cannot be one: use Redis servers, or let PostgreSQL \
+             replicate to a synchronous standby"
+        }
+        "mysql" | "mariadb" => {
+            "a MariaDB or MySQL database, which has no part in one: use it alone, with semi-synchronous \
+             replication for the loss of a server"
+        }
+        _ if scheme.starts_with("etcd") => {
+            "in etcd, which is a quorum by itself: use its URL alone"
+        }
+        _ if scheme.starts_with("zookeeper") => {
+            "a ZooKeeper, which is a quorum itself: use it alone"
+        }
+        _ => return None,
+    })
+}
+
+/// The URLs of the nodes that a `redlock://` URL names. Each has its login, its database and its
+/// parameters, which therefore count as taken.
+pub(super) fn node_urls(url: &mut StoreUrl) -> Result<Vec<String>, String> {
+    if !url.has_slashes() || url.encoded_hosts().is_empty() {
+        return Err("a redlock: URL names no nodes: write redlock://h1,h2,h3/".to_owned());
     }
-    let mut urls = Vec::new();
-    for host in hosts.split(',') {
-        urls.push(format!("redis://{user}{}{path}{query}", host.trim()));
+    let form = "redlock://[user:password@]h1[:port],h2,h3[/database], the hosts of redis:// URLs";
+    let hosts = url.hosts(6379).map_err(|reason| url.unusable(&reason, form))?;
+    let login = url.encoded_login().map(|login| format!("{login}@")).unwrap_or_default();
+    let before_path = format!("redlock://{login}{}", url.encoded_hosts()).len();
+    let rest = url.expose().split_off(before_path);
+    let names: Vec<_> = url.untaken().map(|(name, _)| name.to_owned()).collect();
+    for name in names {
+        url.take_encoded(&name);
     }
-    Some(urls)
+    Ok(hosts.iter().map(|host| format!("redis://{login}{host}{rest}")).collect())
 }
 
 const LEAST: usize = 3;
@@ -142,16 +139,17 @@ mod tests {
 
     #[test]
     fn one_url_names_all_nodes_with_one_user_and_database() {
+        let node_urls = |url| node_urls(&mut StoreUrl::parse(url).unwrap()).ok();
         assert_eq!(
             node_urls("redlock://app:p%2Css@a,b:7000,[::1]:7001/2?protocol=resp3").unwrap(),
             [
-                "redis://app:p%2Css@a/2?protocol=resp3",
+                "redis://app:p%2Css@a:6379/2?protocol=resp3",
                 "redis://app:p%2Css@b:7000/2?protocol=resp3",
                 "redis://app:p%2Css@[::1]:7001/2?protocol=resp3",
             ]
         );
-        assert_eq!(node_urls("redlock://a,b,c/").unwrap()[1], "redis://b/");
-        assert_eq!(node_urls("redlock://a,,c").unwrap()[1], "redis://");
+        assert_eq!(node_urls("redlock://a,b,c/").unwrap()[1], "redis://b:6379/");
+        assert_eq!(node_urls("redlock://a,,c"), None);
         assert_eq!(node_urls("redlock://"), None);
         assert_eq!(node_urls("redlock:a,b,c"), None);
     }

@@ -38,11 +38,23 @@ impl Store {
         match self {
             Self::Memory(_) | Self::Quorum(_) => false,
             Self::Redis(_) => true,
-            Self::Url(url) => StoreUrl::parse(url).is_some_and(|url| {
-                ["redis", "unix", "valkey"].iter().any(|start| url.scheme().starts_with(start))
-            }),
+            Self::Url(_) => is_redis(self.scheme().trim_start_matches("redisson+")),
         }
     }
+
+    /// The scheme of its URL, in lower case. Empty if it has none.
+    pub(super) fn scheme(&self) -> String {
+        let Self::Url(url) = self else { return String::new() };
+        StoreUrl::parse(url).map(|url| url.scheme().to_owned()).unwrap_or_default()
+    }
+}
+
+/// Whether `scheme` is that of one Redis or Valkey server, of sentinels or of a cluster.
+pub(super) fn is_redis(scheme: &str) -> bool {
+    let Some(rest) = scheme.strip_prefix("redis").or_else(|| scheme.strip_prefix("valkey")) else {
+        return scheme == "unix";
+    };
+    ["", "s", "+unix", "-sentinel", "s-sentinel", "-cluster", "s-cluster"].contains(&rest)
 }
 
 /// Settings that apply to every server of a store.

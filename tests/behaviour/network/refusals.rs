@@ -35,7 +35,7 @@ async fn refusals_that_pass_are_outwaited() {
         // A single try fails at once, unless the error means that the master has moved.
         scene.proxy.answer_next(acquire_command(), answer);
         let tried = client.on(&scene.key).try_acquire().await;
-        if answer.starts_with("-READONLY") {
+        if ["-LOADING", "-MASTERDOWN", "-READONLY"].iter().any(|code| answer.starts_with(code)) {
             tried.unwrap().expect("it is free").release().await.unwrap();
         } else {
             let error = tried.unwrap_err();

@@ -12,7 +12,6 @@ mod mysql;
 mod postgres;
 mod redis;
 mod rights;
-mod servers;
 
 pub(crate) async fn examine(
     store: &StoreArguments,

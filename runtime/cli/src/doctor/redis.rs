@@ -1,45 +1,56 @@
-//! A Redis server: version, eviction, replicas, clock.
+//! A Redis server: version, rights, eviction, replicas, clock.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use distlock::__private::{ExaminedServer, redis_servers};
 use redis::aio::MultiplexedConnection;
 use redis::cmd;
 
 use super::finding::Finding;
 use super::rights;
-use super::servers::{self, Server};
 use crate::text::time;
 
 /// Checks each Redis server of the store, if it has any.
 pub(super) async fn check(url: &str) -> Vec<Finding> {
-    let servers = match servers::find(url).await {
+    let servers = match redis_servers(url).await {
         Ok(servers) => servers,
         Err(error) => return vec![Finding::wrong("server", format!("not found: {error}"))],
     };
+    let scheme = url.split(':').next().unwrap_or_default().to_ascii_lowercase();
+    let is_in_url = servers.len() == 1 && !scheme.contains('-');
     let mut findings = Vec::new();
     for server in &servers {
-        findings.extend(server.name.as_ref().map(|name| Finding::note("server", name)));
-        findings.extend(check_server(server, url).await);
+        findings.extend((!is_in_url).then(|| Finding::note("server", server.address())));
+        findings.extend(check_server(server, &scheme).await);
     }
     findings
 }
 
 /// Checks one server as the URL's user. Forbidden checks are skipped, and the missing right is
 /// reported.
-async fn check_server(server: &Server, url: &str) -> Vec<Finding> {
+async fn check_server(server: &ExaminedServer, scheme: &str) -> Vec<Finding> {
     let mut connection = match server.connect().await {
         Ok(connection) => connection,
         Err(error) => return vec![Finding::wrong("settings", format!("cannot be read: {error}"))],
     };
     let info = cmd("INFO").query_async(&mut connection).await.map(Info);
+    if info.as_ref().is_err_and(redis::RedisError::is_connection_dropped) {
+        let text = "cannot be read: it hangs up on INFO, as twemproxy does; examine the servers \
+                    behind it one by one";
+        return vec![Finding::note("settings", text)];
+    }
     let mut findings = Vec::new();
     if let Ok(info) = &info {
         findings.extend(info.version());
     }
-    findings.push(rights::check(server, url, &mut connection).await);
+    findings.push(rights::check(server, scheme, &mut connection).await);
     if let Ok(info) = &info {
         findings.push(info.eviction());
         findings.push(info.replicas());
+    }
+    // The replicas of a cluster redirect writes in any case.
+    if !scheme.ends_with("-cluster") {
+        findings.extend(demotion(&mut connection).await);
     }
     findings.extend(clock(&mut connection).await);
     findings
@@ -145,6 +156,17 @@ impl Replica {
             seconds: get("lag")?.parse().ok()?,
         })
     }
+}
+
+/// Reports a server that would take writes as a replica, if the user may read that setting.
+async fn demotion(connection: &mut MultiplexedConnection) -> Option<Finding> {
+    let mut question = cmd("CONFIG");
+    question.arg("GET").arg("replica-read-only");
+    let (_, value): (String, String) = question.query_async(connection).await.ok()?;
+    let text = "replica-read-only is no: after a failover this server would go on granting locks \
+                to clients that may not run CONFIG GET";
+    let mend = "redis-cli CONFIG SET replica-read-only yes";
+    (value == "no").then(|| Finding::wrong("failover", text).mend(mend))
 }
 
 async fn clock(connection: &mut MultiplexedConnection) -> Option<Finding> {

@@ -1,12 +1,12 @@
 //! Checks the user's rights on a Redis server. Each command is tried in a way that leaves no data
 //! behind.
 
+use distlock::__private::ExaminedServer;
 use redis::aio::MultiplexedConnection;
 use redis::{RedisResult, cmd};
 
 use super::finding::Finding;
 use super::locks::KEYS;
-use super::servers::Server;
 
 /// Each right that locks need, and a command that shows whether it is there. `K` stands for a key of our own.
 const RIGHTS: &[(&str, &str)] = &[
@@ -46,13 +46,13 @@ const OPTIONAL: [(&str, &str, &str); 2] = [
 ];
 
 pub(super) async fn check(
-    server: &Server,
-    url: &str,
+    server: &ExaminedServer,
+    scheme: &str,
     connection: &mut MultiplexedConnection,
 ) -> Finding {
     let key = format!("{KEYS}{}", std::process::id());
     let mut missing = Vec::new();
-    for (right, command) in needed(url.split(':').next().unwrap_or_default()) {
+    for (right, command) in needed(scheme) {
         // A connection that has subscribed takes no other commands.
         let mut own = if right.ends_with("subscribe") { server.connect().await.ok() } else { None };
         let connection = own.as_mut().unwrap_or(connection);

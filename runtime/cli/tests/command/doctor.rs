@@ -142,6 +142,17 @@ fn each_node_of_a_quorum_and_the_server_of_redisson_are_looked_at() {
 }
 
 #[test]
+fn redis_that_would_take_writes_as_a_replica_is_mended() {
+    let place = Place::alone();
+    place.server.run::<()>(&["CONFIG", "SET", "replica-read-only", "no"]);
+    let (said, _) = examine(&place, &place.server.url());
+    assert!(said.contains("WRONG  failover"), "{said}");
+    mend(&place, &said);
+    let (said, is_well) = examine(&place, &place.server.url());
+    assert!(is_well, "{said}");
+}
+
+#[test]
 fn names_of_redisson_are_asked_for_and_mended() {
     let place = Place::alone();
     let mut connection = redis::Client::open(place.server.url()).unwrap();
@@ -202,4 +213,7 @@ fn server_behind_tls_is_looked_at() {
     let mut doctor = place.distlock("doctor");
     doctor.env("DISTLOCK_URL", format!("rediss://localhost:{port}/")).env("SSL_CERT_FILE", &cert);
     assert_evicts(&text(&output(&mut doctor).stdout), 1);
+
+    let by_url = format!("Valkey://localhost:{port}?ssl=true&tls_root_cert={cert}");
+    assert_evicts(&examine(&place, &by_url).0, 1);
 }

@@ -69,10 +69,13 @@ impl MysqlConfig {
 
     /// Like `from_url`, with no certificates but those that the URL names.
     pub(crate) fn from_text(url: &str) -> Result<Self, String> {
+        let mut url = StoreUrl::parse(url).ok_or("this is not a URL")?;
+        #[cfg(feature = "tls")]
+        let pem = crate::backend::certificates::of_url(&mut url, Pem::default())?;
         Self::from_url(
-            &mut StoreUrl::parse(url).ok_or("this is not a URL")?,
+            &mut url,
             #[cfg(feature = "tls")]
-            &Pem::default(),
+            &pem,
         )
     }
 

@@ -27,9 +27,12 @@ impl PostgresProbe {
 
     /// The hosts of `url`, and then those of its `direct`.
     pub fn all(url: &str) -> Result<Vec<Self>, String> {
-        let config = PostgresConfig::from_url(&mut StoreUrl::parse(url).ok_or("this is no URL")?)?;
+        let mut url = StoreUrl::parse(url).ok_or("this is no URL")?;
         #[cfg(feature = "tls")]
-        let config = config.secured(&Pem::default())?;
+        let pem = crate::backend::certificates::of_url(&mut url, Pem::default())?;
+        let config = PostgresConfig::from_url(&mut url)?;
+        #[cfg(feature = "tls")]
+        let config = config.secured(&pem)?;
         let config = Arc::new(config);
         let probe = |server: &Server| Self {
             config: Arc::clone(&config),

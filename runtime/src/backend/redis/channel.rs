@@ -12,7 +12,7 @@ use super::batch::group::{self, GroupBatches};
 use super::batch::release::{self, Release};
 use super::batch::renew;
 use super::command::admin_reply;
-use super::command::fence::{CounterReply, FenceKey};
+use super::command::fence::CounterReply;
 use super::command::group::Claim;
 use super::command::messages;
 use super::command::reply;
@@ -20,6 +20,7 @@ use super::command::request::{AcquireMode, Request};
 use super::connection::open::{Opened, open};
 use super::connection::state::Owner;
 use super::connection::{Connection, SendMode};
+use super::draw::{draw_by_script, fence_of};
 use super::list;
 #[cfg(feature = "sentinel")]
 use super::re_release;
@@ -219,7 +220,13 @@ impl Channel for RedisChannel {
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
-        renew::send(&self.connection, batch)
+        let connection = Arc::clone(&self.connection);
+        let renewing = renew::send(&connection, batch);
+        Box::pin(async move {
+            let renewed = renewing.await?;
+            confirm_losses(&connection, &renewed).await?;
+            Ok(renewed)
+        })
     }
 
     fn bring_along(
@@ -228,7 +235,13 @@ impl Channel for RedisChannel {
         others: &[Renewal],
     ) -> BoxFuture<StoreResult<(Renewed, usize)>> {
         let request = Request::bring_along(holder, others, self.connection.server.claim());
-        self.connection.request(request, |reply, address| reply::brought(&reply, address))
+        let connection = Arc::clone(&self.connection);
+        Box::pin(async move {
+            let reply = connection.send(&request, SendMode::Plain).await?;
+            let (renewed, brought) = reply::brought(&reply, connection.address())?;
+            confirm_losses(&connection, &[renewed]).await?;
+            Ok((renewed, brought))
+        })
     }
 
     fn release(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
@@ -371,22 +384,12 @@ impl fmt::Debug for RedisChannel {
     }
 }
 
-fn draw_by_script(
-    connection: &Arc<Connection>,
-    lock: &Lock,
-    take: Option<Duration>,
-) -> BoxFuture<StoreResult<Drawn>> {
-    let request = Request::draw(lock, fence_of(connection, lock), take);
-    connection.request(request, reply::drawn)
-}
-
-/// The counter that the lock's tokens come from.
-fn fence_of(connection: &Connection, lock: &Lock) -> FenceKey {
-    if connection.server.is_clustered() {
-        FenceKey::in_slot_of(&lock.key)
-    } else {
-        FenceKey::Server
+/// The scripts find another holder without a write, so a former master finds one in stale data.
+async fn confirm_losses(connection: &Connection, renewed: &[Renewed]) -> StoreResult<()> {
+    if renewed.iter().any(|it| matches!(it, Renewed::Foreign | Renewed::Taken)) {
+        connection.confirm_master().await?;
     }
+    Ok(())
 }
 
 pub(crate) fn not_listening() -> StoreError {

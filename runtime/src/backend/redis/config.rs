@@ -1,32 +1,36 @@
 //! The address, credentials and timeouts of a Redis server, and parsing them from a URL.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-#[cfg(any(feature = "cluster", feature = "tls"))]
-use redis::ConnectionAddr;
-#[cfg(any(feature = "tls", test))]
-use redis::ConnectionInfo;
-use redis::{IntoConnectionInfo, RedisError};
+use redis::{ConnectionAddr, ConnectionInfo};
 
+#[cfg(feature = "tls")]
+use super::connection::tls::Encryption;
 use super::credentials::AskCredentials;
 use super::endpoint::Endpoint;
 use super::format::LockFormat;
-#[cfg(feature = "tls")]
-use super::url::over_tls;
-use super::url::{reason, unusable, with_our_settings};
+use super::url::{DOUBTFUL, PORT, Reader, address, info};
 #[cfg(feature = "tls")]
 use crate::backend::tls::{Pem, Tls};
+use crate::backend::url::StoreUrl;
+#[cfg(any(feature = "tls", test))]
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 
 /// How to reach a server.
 #[derive(Clone, Debug)]
 pub(crate) struct RedisConfig {
     pub(crate) endpoint: Endpoint,
+    /// Whether the address may be a piece of a password, so that messages must not show it.
+    pub(crate) is_doubtful: bool,
     /// Called for each new connection; overrides the credentials in the URL.
     pub(crate) credentials: Option<AskCredentials>,
     /// Encrypts connections to endpoints that ask for it.
     #[cfg(feature = "tls")]
-    pub(crate) tls: Option<Tls>,
+    pub(crate) encryption: Option<Encryption>,
+    /// The hosts in the URL of a cluster or of sentinels, for which a certificate may be.
+    #[cfg_attr(not(feature = "tls"), allow(dead_code))]
+    pub(crate) names: Arc<[String]>,
     /// Bounds finding the server, connecting, signing in and subscribing together. 1 second unless
     /// set: a second try still fits into the default `wait`.
     pub(crate) connect_timeout: Duration,
@@ -41,17 +45,39 @@ pub(crate) struct RedisConfig {
 }
 
 impl RedisConfig {
-    /// Takes the server from `source`; protocol and socket settings are the library's.
-    pub(crate) fn new(source: impl IntoConnectionInfo) -> Result<Self, RedisError> {
-        source.into_connection_info().map(|info| Self::at(Endpoint::Fixed(with_our_settings(info))))
+    /// Takes the address, the login and the database from `source`.
+    pub(crate) fn new(source: &ConnectionInfo) -> Self {
+        Self::at(Endpoint::Fixed(info(source.addr().clone(), source.redis_settings().clone())))
+    }
+
+    /// Reads the URL of one server, of a Unix socket, or of sentinels.
+    pub(crate) fn read(url: &mut StoreUrl) -> Result<Self, String> {
+        if url.scheme().ends_with("-sentinel") {
+            return under_sentinels(url);
+        }
+        let mut reader = Reader { url, form: FORM };
+        let info = if reader.url.scheme().ends_with("unix") {
+            on_socket(&mut reader)?
+        } else {
+            on_host(&mut reader)?
+        };
+        reader.take_protocol();
+        Ok(Self { is_doubtful: reader.url.is_doubtful(), ..Self::at(Endpoint::Fixed(info)) })
+    }
+
+    /// Names the server in messages, until its address is known.
+    pub(crate) fn name(&self) -> String {
+        if self.is_doubtful { DOUBTFUL.to_owned() } else { self.endpoint.name() }
     }
 
     pub(crate) fn at(endpoint: Endpoint) -> Self {
         Self {
             endpoint,
+            is_doubtful: false,
             credentials: None,
             #[cfg(feature = "tls")]
-            tls: None,
+            encryption: None,
+            names: Arc::default(),
             connect_timeout: DEFAULT_CONNECT_TIMEOUT,
             response_timeout: DEFAULT_RESPONSE_TIMEOUT,
             claim: DEFAULT_CLAIM,
@@ -83,16 +109,6 @@ impl RedisConfig {
         Self { endpoint, ..self.clone() }
     }
 
-    #[cfg(feature = "cluster")]
-    pub(crate) fn host_and_port(&self) -> Option<(String, u16)> {
-        match self.endpoint.infos().next()?.addr() {
-            ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {
-                Some((host.clone(), *port))
-            }
-            _ => None,
-        }
-    }
-
     pub(crate) fn with_timeouts(
         self,
         connect_timeout: Duration,
@@ -108,7 +124,8 @@ impl RedisConfig {
             matches!(info.addr(), ConnectionAddr::TcpTls { insecure: false, tls_params: None, .. })
         };
         if self.endpoint.infos().any(is_ours) {
-            return Ok(Self { tls: Some(Tls::new(pem)?), ..self });
+            let encryption = Some(Encryption::new(Tls::new(pem)?, Arc::clone(&self.names)));
+            return Ok(Self { encryption, ..self });
         }
         if pem.is_empty() {
             return Ok(self);
@@ -119,68 +136,57 @@ impl RedisConfig {
     }
 }
 
-/// Reads `redis://[user:password@]host[:port][/database]`, the same with `rediss://` for TLS,
-/// `unix:///path[?db=..&user=..&pass=..]`, or
-/// `redis-sentinel://[user:password@]host[:port],.../service[/database]`.
-pub(crate) fn config_from_url(url: &str) -> StoreResult<RedisConfig> {
-    let (scheme, rest) = url.split_once("://").unwrap_or_default();
-    match scheme {
-        "redis-sentinel" | "rediss-sentinel" => from_sentinel_url(url, scheme, rest),
-        "rediss" | "valkeys" => from_tls_url(url, rest),
-        _ => RedisConfig::new(url).map_err(|error| {
-            let form = "redis://[user:password@]host[:port][/database]";
-            unusable(url, &reason(&error), form)
-        }),
-    }
+fn on_host(reader: &mut Reader<'_>) -> Result<ConnectionInfo, String> {
+    let Ok([host]) = <[_; 1]>::try_from(reader.hosts(PORT)?) else {
+        let reason = "it has several hosts, as only redis-cluster://, redis-sentinel:// and \
+                      redlock:// may";
+        return Err(reader.unusable(reason));
+    };
+    let path = reader.url.encoded_path().to_owned();
+    let settings = reader.login()?.set_db(reader.database(&path, "host")?);
+    Ok(info(address(host, reader.has_tls()?), settings))
 }
 
-#[cfg(feature = "tls")]
-fn from_tls_url(url: &str, rest: &str) -> StoreResult<RedisConfig> {
-    let form = "rediss://[user:password@]host[:port][/database]";
-    if rest.contains('#') {
-        let reason = "there is no TLS without a check of the server here: name its CA by the \
-                      builder's tls_root_cert, and a # in a password as %23";
-        return Err(unusable(url, reason, form));
+fn on_socket(reader: &mut Reader<'_>) -> Result<ConnectionInfo, String> {
+    let path = reader.url.path().map_err(|reason| reader.unusable(&reason))?;
+    if path.is_empty() || !["", "localhost"].contains(&reader.url.encoded_hosts()) {
+        return Err(reader.unusable("the path of the socket must begin with a /"));
     }
-    // The `redis` crate accepts `rediss://` only if its own TLS feature is on.
-    let info = format!("redis://{rest}").into_connection_info();
-    let info = info.map_err(|error| unusable(url, &reason(&error), form))?;
-    Ok(RedisConfig::at(Endpoint::Fixed(over_tls(with_our_settings(info)))))
-}
-
-#[cfg(not(feature = "tls"))]
-fn from_tls_url(url: &str, _rest: &str) -> StoreResult<RedisConfig> {
-    Err(no_feature(url, "tls"))
+    if reader.has_tls()? {
+        return Err(reader.unusable("it asks for TLS, and a Unix socket has no TLS"));
+    }
+    reader.url.read_plus_as_space(&["user", "pass"]);
+    let database = reader.url.take_encoded("db").unwrap_or_default();
+    let database = reader.number(&database)?;
+    if let Some(other) = reader.other_database(database)? {
+        let reason = format!("its locks are in database {database} unless it has db={other}");
+        return Err(reader.unusable(&reason));
+    }
+    Ok(info(ConnectionAddr::Unix(path.into()), reader.login()?.set_db(database)))
 }
 
 #[cfg(feature = "sentinel")]
-fn from_sentinel_url(url: &str, scheme: &str, rest: &str) -> StoreResult<RedisConfig> {
-    #[cfg(not(feature = "tls"))]
-    if scheme == "rediss-sentinel" {
-        return Err(no_feature(url, "tls"));
-    }
-    let sentinels = super::sentinel::read_url(rest, scheme == "rediss-sentinel");
-    let sentinels = sentinels.map_err(|reason| {
-        let form = format!(
-            "{scheme}://[user:password@]host[:port],.../service[/database]\
-             [?sentinel_user=..&sentinel_password=..&sentinel_tls=yes|no]"
-        );
-        unusable(url, &reason, &form)
-    })?;
-    Ok(RedisConfig::at(Endpoint::Sentinels(sentinels)))
+fn under_sentinels(url: &mut StoreUrl) -> Result<RedisConfig, String> {
+    let sentinels = super::sentinel::read_url(url)?;
+    let names = Arc::clone(&sentinels.names);
+    Ok(RedisConfig { names, ..RedisConfig::at(Endpoint::Sentinels(sentinels)) })
 }
 
 #[cfg(not(feature = "sentinel"))]
-fn from_sentinel_url(url: &str, _scheme: &str, _rest: &str) -> StoreResult<RedisConfig> {
-    Err(no_feature(url, "sentinel"))
+#[allow(clippy::needless_pass_by_ref_mut, reason = "as with the feature")]
+fn under_sentinels(url: &mut StoreUrl) -> Result<RedisConfig, String> {
+    Err(format!("{}: URLs need the feature \"sentinel\" of distlock", url.scheme()))
 }
 
-#[cfg(not(all(feature = "tls", feature = "sentinel")))]
-fn no_feature(url: &str, feature: &str) -> StoreError {
-    let scheme = url.split(':').next().unwrap_or_default();
-    let text = format!("{scheme}: URLs need the feature {feature:?} of distlock");
-    StoreError::new(StoreErrorKind::Refused, text)
+#[cfg(test)]
+pub(crate) fn config_from_url(url: &str) -> StoreResult<RedisConfig> {
+    let url = StoreUrl::parse(url).ok_or_else(|| format!("not a URL: write {FORM}"));
+    let config = url.and_then(|mut url| RedisConfig::read(&mut url));
+    config.map_err(|text| StoreError::new(StoreErrorKind::Refused, text))
 }
+
+const FORM: &str = "redis://[user:password@]host[:port][/database] or \
+                    unix:///path[?db=..&user=..&pass=..]";
 
 const DEFAULT_CLAIM: Duration = Duration::from_millis(500);
 const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -188,12 +194,10 @@ const DEFAULT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
-    use redis::ProtocolVersion;
-
     use super::*;
 
     #[test]
-    fn a_url_gives_user_password_database_and_always_resp3() {
+    fn a_url_gives_user_password_and_database() {
         let config =
             config_from_url("redis://app:p%40ss@db.example:6380/2?protocol=resp2").unwrap();
         let info = only(&config);
@@ -201,17 +205,17 @@ mod tests {
         assert_eq!(info.redis_settings().username(), Some("app"));
         assert_eq!(info.redis_settings().password(), Some("p@ss"));
         assert_eq!(info.redis_settings().db(), 2);
-        assert_eq!(info.redis_settings().protocol(), ProtocolVersion::RESP3);
         assert!(info.tcp_settings().nodelay());
     }
 
     #[cfg(unix)]
     #[test]
     fn a_url_can_name_a_unix_socket() {
-        let config = config_from_url("unix:///run/redis.sock?db=3&pass=secret").unwrap();
+        let config = config_from_url("unix:///run/redis.sock?db=3&pass=se+cret%2B").unwrap();
         let info = only(&config);
         assert_eq!(info.addr().to_string(), "/run/redis.sock");
         assert_eq!(info.redis_settings().db(), 3);
+        assert_eq!(info.redis_settings().password(), Some("se cret+"));
     }
 
     #[cfg(feature = "tls")]
@@ -245,14 +249,12 @@ mod tests {
             "redis://app:sec/ret@host",
             "redis://app:secret@host:99999",
             "redis://:sec@ret@host:x",
-            "app:secret@host",
             "redis://secret@host/abc",
-            ":secret@host://",
             "unix:///run/redis.sock?%70ass=secret&db=x",
             "unix:///run/redis.sock?pass=secret&db=x",
             "redis://host/abc?db=2&password=secret",
             "redis://0.0.0.0",
-            "",
+            "redis:host",
         ] {
             let error = config_from_url(url).unwrap_err();
             assert_eq!(error.kind, StoreErrorKind::Refused);

@@ -22,13 +22,13 @@ impl LockFormat {
             Self::Redisson => Capabilities {
                 shared: Err(
                     "a lock that is shared with Redisson has one holder at a time: for others use a client without \
-                     LockFormat::Redisson",
+                     redisson+ or LockFormat::Redisson",
                 ),
                 min_hold: Err(
-                    "min_hold is not supported for locks shared with Redisson: use a client without LockFormat::Redisson",
+                    "min_hold is not supported for locks shared with Redisson: use a client without redisson+ or LockFormat::Redisson",
                 ),
                 detach: Err(
-                    "a lock that is shared with Redisson cannot be handed over: use a client without LockFormat::Redisson",
+                    "a lock that is shared with Redisson cannot be handed over: use a client without redisson+ or LockFormat::Redisson",
                 ),
                 admin: Ok(()),
                 ..Capabilities::NONE

@@ -44,16 +44,23 @@ pub(super) async fn page(
 /// Finds the locks among `keys`, each with the value under its key as its only holder.
 async fn held(connection: &Arc<Connection>, keys: &[Arc<str>]) -> StoreResult<HeldLocks> {
     let format = connection.server.config.format;
+    let is_sharded = connection.server.is_sharded();
     // Undeclared keys may be in any slots, and the script skips keys that the user may not read.
-    match connection.send(&Request::held(keys, Declared::None, format), SendMode::Plain).await {
-        // Some providers refuse scripts that do not declare their keys.
-        Err(failure) if failure.error.kind == StoreErrorKind::Refused => {}
-        reply => return admin_reply::held(&reply?, keys, connection.address()),
+    if !is_sharded {
+        match connection.send(&Request::held(keys, Declared::None, format), SendMode::Plain).await {
+            // Some providers refuse scripts that do not declare their keys.
+            Err(failure) if failure.error.kind == StoreErrorKind::Refused => {}
+            reply => return admin_reply::held(&reply?, keys, connection.address()),
+        }
     }
     let is_clustered = connection.server.is_clustered();
-    let slot_of = |key: &Arc<str>| if is_clustered { slot(key.as_bytes()).into() } else { 0 };
+    let script_of = |(index, key): (usize, &Arc<str>)| match (is_sharded, is_clustered) {
+        (true, _) => index,
+        (false, true) => slot(key.as_bytes()).into(),
+        (false, false) => 0,
+    };
     let mut scripts: Vec<BoxFuture<_>> = Vec::new();
-    for (_, positions) in &by_group(&mut keys.iter().map(slot_of)) {
+    for (_, positions) in &by_group(&mut keys.iter().enumerate().map(script_of)) {
         let (connection, keys) = (Arc::clone(connection), pick(keys, positions));
         scripts.push(Box::pin(async move {
             match connection

@@ -27,7 +27,9 @@ mod company;
 mod config;
 mod connection;
 mod credentials;
+mod draw;
 mod endpoint;
+mod examined;
 mod format;
 mod found;
 mod leave_free;
@@ -48,10 +50,15 @@ mod url;
 #[cfg(feature = "cluster")]
 pub(crate) use self::cluster::ClusterBackend;
 #[cfg(feature = "cluster")]
-pub(crate) use self::cluster::config::{ClusterConfig, cluster_from_url};
-pub(crate) use self::config::{RedisConfig, config_from_url};
+pub(crate) use self::cluster::config::ClusterConfig;
+#[cfg(all(test, feature = "cluster"))]
+pub(crate) use self::cluster::config::cluster_from_url;
+pub(crate) use self::config::RedisConfig;
+#[cfg(test)]
+pub(crate) use self::config::config_from_url;
 pub(crate) use self::credentials::AskCredentials;
 pub use self::credentials::Credentials;
+pub use self::examined::ExaminedServer;
 pub use self::format::LockFormat;
 pub(crate) use self::leave_free::LeaveFreeBackend;
 pub(crate) use self::redisson::RedissonBackend;

@@ -10,6 +10,7 @@ use super::company::Company;
 use super::config::RedisConfig;
 use super::connection::dial::Dialer;
 use super::connection::greeting::Greeting;
+use super::connection::socket::Sockets;
 use super::endpoint::Endpoint;
 use super::found::FoundServer;
 #[cfg(feature = "sentinel")]
@@ -34,8 +35,12 @@ pub(crate) struct Server {
     says_new: AtomicBool,
     /// Set once the server refused keys of several hash slots, or is known to be a cluster node.
     clustered: OnceLock<()>,
-    /// Set once the server, or a proxy in front of it, refused RESP3.
-    resp2: OnceLock<()>,
+    /// Set once the server refused RESP3, as proxies do.
+    proxied: OnceLock<()>,
+    /// Set once a proxy was seen to spread the keys over several servers.
+    sharded: OnceLock<()>,
+    /// Set once the server said that it would take writes as a replica.
+    writable_as_replica: OnceLock<()>,
     /// Set once the server refused a script that uses keys without declaring them.
     #[cfg(feature = "cluster")]
     declares_keys: OnceLock<()>,
@@ -60,11 +65,11 @@ pub(crate) struct Server {
 
 impl Server {
     pub(crate) fn new(config: RedisConfig) -> Self {
-        let dialer = Dialer {
+        let dialer = Dialer::new(Sockets {
             #[cfg(feature = "tls")]
-            tls: config.tls.clone(),
+            encryption: config.encryption.clone(),
             avoided: Vec::new(),
-        };
+        });
         #[cfg(feature = "sentinel")]
         let master = match &config.endpoint {
             Endpoint::Fixed(_) => None,
@@ -75,7 +80,7 @@ impl Server {
             }
         };
         Self {
-            name: config.endpoint.name().into(),
+            name: config.name().into(),
             dialer,
             config,
             is_routed: false,
@@ -84,7 +89,9 @@ impl Server {
             old: AtomicBool::new(false),
             says_new: AtomicBool::new(false),
             clustered: OnceLock::new(),
-            resp2: OnceLock::new(),
+            proxied: OnceLock::new(),
+            sharded: OnceLock::new(),
+            writable_as_replica: OnceLock::new(),
             #[cfg(feature = "cluster")]
             declares_keys: OnceLock::new(),
             rights_at: Mutex::default(),
@@ -128,7 +135,7 @@ impl Server {
     pub(crate) fn acquire_mode(&self) -> AcquireMode {
         if self.old.load(Ordering::Relaxed) {
             AcquireMode::Script
-        } else if self.says_new.load(Ordering::Relaxed) && !self.is_clustered() {
+        } else if self.says_new.load(Ordering::Relaxed) && self.takes_several_locks() {
             AcquireMode::Together
         } else {
             AcquireMode::Command
@@ -159,13 +166,38 @@ impl Server {
         let _ = self.clustered.set(());
     }
 
-    /// Whether the server is believed to support RESP3, which pushes messages and disconnects.
-    pub(crate) fn speaks_resp3(&self) -> bool {
-        self.resp2.get().is_none()
+    /// Whether one script or transaction may declare the keys of any locks, as far as is known.
+    pub(crate) fn takes_several_locks(&self) -> bool {
+        !self.is_clustered() && !self.may_be_sharded()
     }
 
-    pub(crate) fn mark_resp2(&self) {
-        let _ = self.resp2.set(());
+    /// Whether a script or a transaction may go to the server of its first key, whatever other keys
+    /// it has. It must then be about one lock.
+    ///
+    /// Any proxy counts, since it may get more servers later, or route by the prefix of a key.
+    pub(crate) fn may_be_sharded(&self) -> bool {
+        self.proxied.get().is_some() || self.is_sharded()
+    }
+
+    pub(crate) fn mark_proxied(&self) {
+        let _ = self.proxied.set(());
+    }
+
+    pub(crate) fn is_sharded(&self) -> bool {
+        self.sharded.get().is_some()
+    }
+
+    pub(crate) fn mark_sharded(&self) {
+        let _ = self.sharded.set(());
+    }
+
+    /// Whether the server would go on granting locks after it was made a replica.
+    pub(crate) fn is_writable_as_replica(&self) -> bool {
+        self.writable_as_replica.get().is_some()
+    }
+
+    pub(crate) fn mark_writable_as_replica(&self) {
+        let _ = self.writable_as_replica.set(());
     }
 
     /// Whether scripts must declare all keys that they use, as far as is known.
@@ -193,11 +225,15 @@ impl Server {
     /// Whether a new connection to `address` must check the user's rights. Always true if the
     /// server hides its role, since the check also detects a replica.
     pub(crate) fn wants_rights(&self, address: &Arc<str>) -> bool {
-        self.hides_role.get().is_some() || self.rights_at().as_ref() != Some(address)
+        self.hides_role() || self.rights_at().as_ref() != Some(address)
     }
 
     pub(crate) fn note_rights(&self, address: &Arc<str>) {
         *self.rights_at() = Some(Arc::clone(address));
+    }
+
+    pub(crate) fn hides_role(&self) -> bool {
+        self.hides_role.get().is_some()
     }
 
     pub(crate) fn mark_role_hidden(&self) {

@@ -1,177 +1,185 @@
-//! Helpers for URLs, and the settings that apply to every connection.
+//! The parts that all Redis URLs have in common: hosts, login, database and TLS.
+//!
+//! Other clients take these from parameters too. A parameter that says where the locks are, who
+//! signs in or whether the line is encrypted is honoured or refused, under each of its usual names.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
-#[cfg(any(feature = "sentinel", feature = "tls"))]
-use redis::ConnectionAddr;
 use redis::io::tcp::socket2::TcpKeepalive;
-use redis::{ConnectionInfo, ProtocolVersion, RedisError};
+use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisConnectionInfo};
 
-use crate::backend::{StoreError, StoreErrorKind};
+use crate::backend::url::{Host, StoreUrl};
 
-/// Applies the library's settings, notably RESP3, which pushes disconnects and grants.
-pub(crate) fn with_our_settings(info: ConnectionInfo) -> ConnectionInfo {
-    // Sending the library's name would cost two more commands per connect, and rights for them.
+/// Reads the parts of one URL. Its errors are whole messages.
+pub(super) struct Reader<'a> {
+    pub(super) url: &'a mut StoreUrl,
+    /// What a URL of this kind looks like.
+    pub(super) form: &'static str,
+}
+
+impl Reader<'_> {
+    pub(super) fn unusable(&self, reason: &str) -> String {
+        self.url.unusable(reason, self.form)
+    }
+
+    pub(super) fn hosts(&self, default_port: u16) -> Result<Vec<Host>, String> {
+        if self.url.encoded_hosts().contains('=') {
+            let reason = "settings after a comma are not read (host:6380,password=..,ssl=True is \
+                          rediss://:password@host:6380)";
+            return Err(self.unusable(reason));
+        }
+        let hosts = self.url.hosts(default_port).map_err(|reason| self.unusable(&reason))?;
+        if hosts.iter().any(|host| host.name.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())) {
+            return Err(self.unusable("0.0.0.0 and :: are not the address of a server"));
+        }
+        Ok(hosts)
+    }
+
+    /// The user and the password, from before the `@` or from parameters.
+    pub(super) fn login(&mut self) -> Result<RedisConnectionInfo, String> {
+        let login = self.url.login().map_err(|reason| self.unusable(&reason))?;
+        let (user, password) = login.map(|it| (it.user, it.password)).unwrap_or_default();
+        let mut users: Vec<_> = self.take_all(&["user", "username"])?;
+        users.extend(Some(user).filter(|user| !user.is_empty()));
+        users.dedup();
+        if users.len() > 1 {
+            return Err(self.unusable("it names two users"));
+        }
+        let password = match password.filter(|password| !password.is_empty()) {
+            // A parameter beside it is left for the warning.
+            Some(password) => Some(password),
+            None => self.take_all(&["password", "pass"])?.pop(),
+        };
+        Ok(signing_in(users.pop(), password))
+    }
+
+    /// The number in `text`, which comes after `place` in the URL. Parameters must agree with it.
+    pub(super) fn database(&mut self, text: &str, place: &str) -> Result<i64, String> {
+        let in_use = self.number(text.trim_matches('/'))?;
+        if let Some(other) = self.other_database(in_use)? {
+            return Err(format!(
+                "the {}: URL has a parameter for database {other}, but its locks are in database \
+                 {in_use}: write /{other} after the {place}, or /{in_use} to stay beside running \
+                 instances, and leave the parameter out",
+                self.url.scheme()
+            ));
+        }
+        Ok(in_use)
+    }
+
+    /// A database other than `in_use` that a parameter names.
+    pub(super) fn other_database(&mut self, in_use: i64) -> Result<Option<i64>, String> {
+        for text in self.take_all(&["db", "database"])? {
+            match self.number(&text)? {
+                number if number == in_use => {}
+                _ if self.url.is_doubtful() => return Err(self.unusable("it names two databases")),
+                number => return Ok(Some(number)),
+            }
+        }
+        Ok(None)
+    }
+
+    pub(super) fn number(&self, text: &str) -> Result<i64, String> {
+        let number = if text.is_empty() { Ok(0) } else { text.parse() };
+        number.map_err(|_| self.unusable("the database is not a number"))
+    }
+
+    /// Whether the scheme or a parameter asks for TLS. No parameter turns off that of the scheme.
+    pub(super) fn has_tls(&mut self) -> Result<bool, String> {
+        let by_scheme = ["rediss", "valkeys"].iter().any(|it| self.url.scheme().starts_with(it));
+        let (mut has_tls, mut is_declined) = (by_scheme, false);
+        for (name, value) in self.untaken(|name| SWITCHES.contains(&name)) {
+            if ON.contains(&&*value) {
+                has_tls = true;
+            } else if by_scheme || ["allow", "prefer"].contains(&&*value) {
+                continue;
+            } else if OFF.contains(&&*value) {
+                is_declined = true;
+            } else {
+                return Err(self.unusable("ssl is neither true nor false"));
+            }
+            self.url.take_encoded(&name);
+        }
+        // Such as `ssl_cert_reqs=required`: who writes that believes that the line is encrypted.
+        let is_detail = |name: &str| {
+            (name.starts_with("ssl") || name.starts_with("tls")) && !SWITCHES.contains(&name)
+        };
+        let is_meant = self.untaken(is_detail).iter().any(|(_, value)| !OFF.contains(&&**value));
+        if is_meant && !has_tls && !is_declined {
+            return Err(self.unusable("it has parameters for TLS, which only rediss:// uses"));
+        }
+        if has_tls && self.url.fragment().is_some() {
+            let reason = "it has a #, but the server's certificate is always checked (name its CA \
+                          with ?tls_root_cert=/file)";
+            return Err(self.unusable(reason));
+        }
+        if has_tls && !cfg!(feature = "tls") {
+            let (scheme, how) = (self.url.scheme(), if by_scheme { "" } else { " with ssl=true" });
+            return Err(format!("{scheme}: URLs{how} need the feature \"tls\" of distlock"));
+        }
+        Ok(has_tls)
+    }
+
+    /// RESP3 is used wherever the server has it, so a wish for it needs no warning.
+    pub(super) fn take_protocol(&mut self) {
+        let wishes = self.untaken(|name| name == "protocol");
+        if let Some((name, _)) = wishes.iter().find(|(_, value)| value.ends_with('3')) {
+            self.url.take_encoded(name);
+        }
+    }
+
+    /// The values of the parameters with these names in any case, unless they are empty.
+    pub(super) fn take_all(&mut self, names: &[&str]) -> Result<Vec<String>, String> {
+        let mut values = Vec::new();
+        for (name, _) in self.untaken(|name| names.contains(&name)) {
+            let value = self.url.take(&name).map_err(|reason| self.unusable(&reason))?;
+            values.extend(value.filter(|value| !value.is_empty()));
+        }
+        Ok(values)
+    }
+
+    /// The names that `is_wanted` accepts in lower case, with their values in lower case.
+    pub(super) fn untaken(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<(String, String)> {
+        let wanted = self.url.untaken().filter(|(name, _)| is_wanted(&name.to_ascii_lowercase()));
+        wanted.map(|(name, value)| (name.to_owned(), value.to_ascii_lowercase())).collect()
+    }
+}
+
+pub(super) fn signing_in(user: Option<String>, password: Option<String>) -> RedisConnectionInfo {
     let settings =
-        info.redis_settings().clone().set_protocol(ProtocolVersion::RESP3).set_skip_set_lib_name();
-    let tcp = info
-        .tcp_settings()
-        .clone()
-        .set_nodelay(true)
-        .set_keepalive(TcpKeepalive::new().with_time(KEEPALIVE));
+        user.into_iter().fold(RedisConnectionInfo::default(), |it, user| it.set_username(user));
+    password.into_iter().fold(settings, |it, password| it.set_password(password))
+}
+
+/// The address of `host`, over TLS if `has_tls`.
+pub(super) fn address(Host { name: host, port }: Host, has_tls: bool) -> ConnectionAddr {
+    if has_tls {
+        ConnectionAddr::TcpTls { host, port, insecure: false, tls_params: None }
+    } else {
+        ConnectionAddr::Tcp(host, port)
+    }
+}
+
+/// How to reach `address`, with the library's settings for the socket.
+pub(super) fn info(address: ConnectionAddr, settings: RedisConnectionInfo) -> ConnectionInfo {
+    let info = address.into_connection_info().expect("an address needs no parsing");
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE);
+    let tcp = info.tcp_settings().clone().set_nodelay(true).set_keepalive(keepalive);
     info.set_redis_settings(settings).set_tcp_settings(tcp)
 }
 
-/// Asks for TLS instead of clear text.
-#[cfg(any(feature = "sentinel", feature = "tls"))]
-pub(crate) fn over_tls(info: ConnectionInfo) -> ConnectionInfo {
-    let ConnectionAddr::Tcp(host, port) = info.addr().clone() else { return info };
-    info.set_addr(ConnectionAddr::TcpTls { host, port, insecure: false, tls_params: None })
-}
+pub(super) const PORT: u16 = 6379;
 
-/// The error for a URL that cannot be used, without its password. `reason` must not quote the URL:
-/// an unencoded password can end up in any part of it.
-pub(crate) fn unusable(url: &str, reason: &str, form: &str) -> StoreError {
-    let url = masked(url);
-    StoreError::new(
-        StoreErrorKind::Refused,
-        format!(
-            "cannot use the url {url:?}: {reason}: write {form}, with special characters in user \
-             and password percent-encoded"
-        ),
-    )
-}
+/// Stands for an address that may be a piece of a password.
+pub(super) const DOUBTFUL: &str =
+    "*** (the URL has an @ after its hosts: percent-encode special characters in a password)";
 
-/// The `redis` crate's message, without the error kind, which tells the user nothing, and without
-/// the detail, which quotes the URL.
-pub(crate) fn reason(error: &RedisError) -> String {
-    let reason = error.to_string();
-    let end = reason.find(" - ").unwrap_or(reason.len());
-    reason[..end].to_lowercase()
-}
+/// The parameters by which other clients turn TLS on, and their values.
+const SWITCHES: [&str; 8] =
+    ["ssl", "ssl-mode", "ssl_mode", "sslmode", "tls", "use_ssl", "use_tls", "usessl"];
+const ON: [&str; 9] =
+    ["", "1", "on", "require", "required", "true", "verify-ca", "verify-full", "yes"];
+const OFF: [&str; 8] = ["0", "cert_none", "disable", "disabled", "false", "no", "none", "off"];
 
-/// Masks anything in `url` that may be a password, even if the URL is malformed.
-fn masked(url: &str) -> String {
-    let is_scheme = |at: &usize| {
-        url[..*at].chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '.'))
-    };
-    let scheme = url.find("://").filter(is_scheme).map_or(0, |at| at + 3);
-    let (scheme, rest) = url.split_at(scheme);
-    // Up to the last `@`: an unencoded `@` or `/` in a password is a common reason for this error.
-    let rest = match rest.rsplit_once('@') {
-        None => rest.to_owned(),
-        // The `@` may be inside a password in a setting, so neither side is safe to show.
-        Some((before, _)) if before.contains('?') || before.contains('=') => "***".to_owned(),
-        Some((user, host)) => match user.split_once(':') {
-            // Perhaps a password whose colon was forgotten.
-            None => format!("***@{host}"),
-            Some((user, _)) => format!("{user}:***@{host}"),
-        },
-    };
-    let (path, query) = rest.split_once('?').unwrap_or((&rest, ""));
-    // Some clients put settings after a comma: `host,password=secret`.
-    if let Some((name, _)) = path.split_once('=') {
-        return format!("{scheme}{name}=***");
-    }
-    let (mut shown, mut separator) = (format!("{scheme}{path}"), '?');
-    if query.is_empty() {
-        return shown;
-    }
-    for pair in query.split('&') {
-        shown.push(separator);
-        match pair.split_once('=') {
-            // An allowlist, because `pass` has many spellings.
-            Some((name, _)) if SHOWN.contains(&name) => shown.push_str(pair),
-            // All that follows may be the rest of a password that contains `&`.
-            Some((name, _)) => return format!("{shown}{name}=***"),
-            None => return format!("{shown}***"),
-        }
-        separator = '&';
-    }
-    shown
-}
-
-/// The query parameters that are not secret.
-const SHOWN: [&str; 5] = ["db", "protocol", "sentinel_tls", "sentinel_user", "user"];
 const KEEPALIVE: Duration = Duration::from_secs(10);
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-    use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
-
-    use super::*;
-    use crate::LockClient;
-    use crate::backend::redis::config_from_url;
-
-    #[test]
-    fn no_refusal_shows_a_part_of_a_password() {
-        assert_hidden(
-            &[
-                "redis://app:PASSWORD@h/2",
-                "redis://h:1,password=PASSWORD",
-                "rediss://app:PASSWORD@h/2",
-                "unix:///socket?db=x&pass=PASSWORD",
-                "redis+unix:///socket?pass=PASSWORD&db=x",
-                "redis-sentinel://app:PASSWORD@h,i/orders",
-                "redis-sentinel://h,i/orders?sentinel_password=PASSWORD",
-                "rediss-sentinel://:PASSWORD@h,i/orders?sentinel_password=PASSWORD",
-                "redis-cluster://app:PASSWORD@h,i",
-                "redis-cluster://h,i?password=PASSWORD",
-                "rediss-cluster://app:PASSWORD@h,i",
-                "redlock://app:PASSWORD@h,i,j",
-                "redisson+redis://app:PASSWORD@h",
-            ],
-            |url| {
-                let builder = LockClient::builder().url(url);
-                // Spares each valid URL the loading of the system's certificates.
-                #[cfg(feature = "tls")]
-                let builder = builder.tls_root_cert("no certificate");
-                builder.build().err().map(|error| format!("{error} {error:?}"))
-            },
-        );
-    }
-
-    #[test]
-    fn a_password_that_reads_as_sentinels_and_service_is_not_in_their_name() {
-        assert_hidden(
-            &["redis-sentinel://app:PASSWORD@h/orders", "redis-sentinel://app:1/PASSWORD@h/2"],
-            |url| {
-                let config = config_from_url(url).ok()?;
-                Some(format!("{} {config:?}", config.endpoint.name()))
-            },
-        );
-    }
-
-    #[test]
-    fn what_cannot_be_a_password_is_shown() {
-        for (url, shown) in [
-            ("redis://app:a/b@h:x/2?protocol=4", "redis://app:***@h:x/2?protocol=4"),
-            ("unix:///socket?db=x&user=app&pass=a", "unix:///socket?db=x&user=app&pass=***"),
-            ("redis-sentinel://h,i/s?misspelt=a", "redis-sentinel://h,i/s?misspelt=***"),
-        ] {
-            assert_eq!(masked(url), shown);
-        }
-    }
-
-    /// Puts unencoded passwords, generated from a fixed seed, into each URL form. Asserts that the
-    /// output of `shown` does not reveal them.
-    fn assert_hidden(forms: &[&str], shown: fn(&str) -> Option<String>) {
-        let passwords = "(1|1/)?(zq|zq|zq|[/?=&]|[/?=&]|[@:,]|[#%+;\\[\\] ]|[?&]protocol=){1,8}";
-        // Compiled once: as a strategy, a `&str` compiles its pattern for every case.
-        let passwords = proptest::string::string_regex(passwords).unwrap();
-        let mut failures = Vec::new();
-        for form in forms {
-            let config = Config { cases: 2_000, failure_persistence: None, ..Config::default() };
-            let seeded = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
-            let outcome = TestRunner::new_with_rng(config, seeded).run(&passwords, |password| {
-                let url = form.replace("PASSWORD", &password);
-                let shown = shown(&url).unwrap_or_default();
-                prop_assert!(!shown.contains("zq"), "{}: {}", url, shown);
-                Ok(())
-            });
-            failures.extend(outcome.err().map(|failure| failure.to_string()));
-        }
-        assert!(failures.is_empty(), "{failures:#?}");
-    }
-}

@@ -50,7 +50,8 @@ impl Batched for Acquire {
 
     async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Option<Taken>> {
         if self.fenced {
-            let nothing = || StoreError::new(StoreErrorKind::Unavailable, "no answer to a draw");
+            let nothing =
+                || StoreError::new(StoreErrorKind::Unavailable, "redis sent no fencing token");
             let took = Self::together(vec![self], Arc::clone(connection)).await.pop();
             return took.ok_or_else(nothing)?;
         }

@@ -188,7 +188,7 @@ async fn send(
         return Ok(vec![send_one(connection, &request(holds, Declared::All)).await?]);
     }
     let is_one_key = holds.windows(2).all(|pair| pair[0].lock.key == pair[1].lock.key);
-    if is_one_key || !connection.server.is_clustered() {
+    if is_one_key || connection.server.takes_several_locks() {
         return match connection.send(&request(holds, Declared::All), SendMode::Plain).await {
             Ok(reply) => reply::of_batch(reply, holds.len(), connection.address()),
             // A refusal may be about one of the keys, and comes before the script runs.

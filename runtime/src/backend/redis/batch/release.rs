@@ -25,7 +25,7 @@ impl Batched for Release {
     const OUTLIVES_ITS_CALLER: bool = true;
 
     fn may_join(&self, connection: &Connection) -> bool {
-        !connection.server.is_clustered()
+        connection.server.takes_several_locks()
     }
 
     fn fits(&self, other: &Self) -> bool {

@@ -59,26 +59,31 @@ fn shared(connection: &Arc<Connection>, batch: Vec<Renewal>) -> Renewing {
 }
 
 /// Renews exclusive holds with one script call. A cluster node, or a proxy in front of one, gets
-/// one call for each hash slot.
+/// one call for each hash slot; a proxy that may route by the first key, one for each lock.
 fn exclusive(connection: &Arc<Connection>, batch: Vec<Renewal>) -> Renewing {
     let (connection, is_clustered) = (Arc::clone(connection), connection.server.is_clustered());
     Box::pin(async move {
         if batch.is_empty() {
             return Ok(Vec::new());
         }
-        if !is_clustered {
+        let is_each_alone = connection.server.may_be_sharded();
+        if !is_clustered && !is_each_alone {
             let answer = together(&connection, &batch).await;
             if answer.is_ok() || !connection.server.is_clustered() {
                 return answer;
             }
             // The server just refused keys of several slots.
         }
-        let slots = groups(&batch, &|renewal| slot(renewal.lock.key.as_bytes()).into());
-        let by_slot = in_groups(&connection, &batch, slots, |connection, part| {
+        let parts = if is_each_alone {
+            by_group(&mut (0..batch.len()))
+        } else {
+            groups(&batch, &|renewal| slot(renewal.lock.key.as_bytes()).into())
+        };
+        let in_parts = in_groups(&connection, &batch, parts, |connection, part| {
             let connection = Arc::clone(connection);
             Box::pin(async move { together(&connection, &part).await })
         });
-        by_slot.await
+        in_parts.await
     })
 }
 
@@ -88,7 +93,8 @@ async fn together(connection: &Connection, batch: &[Renewal]) -> StoreResult<Vec
     reply::renewed(&reply, batch.len(), connection.address())
 }
 
-/// Renews all groups concurrently, each with `renew`. Fails if any group fails.
+/// Renews all groups concurrently, each with `renew`. Fails only if all groups fail: behind a
+/// proxy they may be on different servers.
 fn in_groups(
     connection: &Arc<Connection>,
     batch: &[Renewal],
@@ -101,9 +107,16 @@ fn in_groups(
     }
     let mut renewed = vec![Renewed::Unanswered; batch.len()];
     Box::pin(async move {
+        let mut failure = None;
         for ((_, positions), answers) in groups.iter().zip(all(requests).await) {
-            put_back(&mut renewed, positions, answers?);
+            match answers {
+                Ok(answers) => put_back(&mut renewed, positions, answers),
+                Err(error) => failure = Some(error),
+            }
         }
-        Ok(renewed)
+        match failure {
+            Some(error) if renewed.iter().all(|it| *it == Renewed::Unanswered) => Err(error),
+            _ => Ok(renewed),
+        }
     })
 }

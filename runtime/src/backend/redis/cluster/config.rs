@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use super::topology::Address;
-use crate::backend::StoreResult;
-use crate::backend::redis::config::{RedisConfig, config_from_url};
-use crate::backend::redis::url::unusable;
+use crate::backend::redis::config::RedisConfig;
+use crate::backend::redis::endpoint::Endpoint;
+use crate::backend::redis::url::{PORT, Reader, address, info};
+use crate::backend::url::StoreUrl;
 
 /// How to reach a cluster.
 #[derive(Clone, Debug)]
@@ -20,66 +21,40 @@ pub(crate) struct ClusterConfig {
     pub(crate) has_sharded_channels: bool,
 }
 
-/// Reads `redis-cluster://[user:password@]host[:port],host[:port]...`, or the same with
-/// `rediss-cluster://` for TLS.
-pub(crate) fn cluster_from_url(url: &str) -> StoreResult<ClusterConfig> {
-    let (scheme, rest) = url.split_once("://").unwrap_or_default();
-    let single = if scheme.starts_with("rediss") { "rediss" } else { "redis" };
-    let (user, hosts) = rest.rsplit_once('@').map_or(("", rest), |(user, rest)| (user, rest));
-    let at = if rest.len() == hosts.len() { "" } else { "@" };
-    let (hosts, query) = hosts.split_once('?').map_or((hosts, ""), |(hosts, query)| (hosts, query));
-    let (hosts, database) =
-        hosts.split_once('/').map_or((hosts, ""), |(hosts, path)| (hosts, path));
-    let fail = |reason: &str| Err(unusable(url, reason, FORM));
-    if !database.is_empty() && database != "0" {
-        return fail("a cluster has the database 0 and no other");
-    }
-    if !query.is_empty() {
-        return fail("it takes no settings after a ?");
-    }
-    let mut node = None;
-    let mut seeds = Vec::new();
-    for (number, host) in (1..).zip(hosts.split(',')) {
-        if host.is_empty() {
-            return fail("a host is empty");
+impl ClusterConfig {
+    pub(crate) fn read(url: &mut StoreUrl) -> Result<Self, String> {
+        let mut reader = Reader { url, form: FORM };
+        let hosts = reader.hosts(PORT)?;
+        // Messages name the nodes, which would be pieces of a password.
+        if reader.url.is_doubtful() {
+            return Err(reader.unusable("it has an @ after its hosts"));
         }
-        let config = config_from_url(&format!("{single}://{user}{at}{host}"));
-        // Use our own message: the error quotes the URL built above, which the user never wrote.
-        let config = match config {
-            Ok(config) => config,
-            Err(error) if error.message.contains("feature") => return Err(error),
-            Err(_) => {
-                return fail(&format!(
-                    "node {number} is not host[:port], or the login is not user:password"
-                ));
-            }
-        };
-        let Some((host, port)) = config.host_and_port() else {
-            return fail(&format!("node {number} is not host[:port]"));
-        };
-        seeds.push(Address::new(&host, port));
-        node.get_or_insert(config);
-    }
-    match node {
-        Some(node) => Ok(ClusterConfig {
-            node,
-            seeds,
+        let path = reader.url.encoded_path().to_owned();
+        let settings = reader.login()?.set_db(reader.database(&path, "hosts")?);
+        let first = info(address(hosts[0].clone(), reader.has_tls()?), settings);
+        reader.take_protocol();
+        let names = hosts.iter().map(|host| host.name.clone()).collect();
+        Ok(Self {
+            node: RedisConfig { names, ..RedisConfig::at(Endpoint::Fixed(first)) },
+            seeds: hosts.iter().map(|host| Address::new(&host.name, host.port)).collect(),
             subscribed_for: SUBSCRIBED_FOR,
             has_sharded_channels: true,
-        }),
-        None => fail("it names no host"),
+        })
     }
-}
 
-impl ClusterConfig {
     /// How to reach the node at `address`.
     pub(super) fn at(&self, address: &Address) -> RedisConfig {
         self.node.on_host(&address.host, address.port)
     }
 }
 
+#[cfg(test)]
+pub(crate) fn cluster_from_url(url: &str) -> Result<ClusterConfig, String> {
+    ClusterConfig::read(&mut StoreUrl::parse(url).expect("a URL"))
+}
+
 const SUBSCRIBED_FOR: Duration = Duration::from_secs(30);
-const FORM: &str = "redis-cluster://[user:password@]host[:port],host[:port]";
+const FORM: &str = "redis-cluster://[user:password@]host[:port],host[:port][/database]";
 
 #[cfg(test)]
 mod tests {
@@ -103,13 +78,13 @@ mod tests {
         for url in [
             "redis-cluster://",
             "redis-cluster://app:secret@a,,b",
-            "redis-cluster://app:secret@a/1",
+            "redis-cluster://app:secret@a/x",
             "redis-cluster://app:secret@a:x,b",
-            "redis-cluster://app:secret@a?db=1",
+            "redis-cluster://app:7000?secret@a",
         ] {
             let error = cluster_from_url(url).unwrap_err();
-            assert!(error.message.contains("redis-cluster://[user:password@]host"), "{error}");
-            assert!(!error.message.contains("secret"), "{error}");
+            assert!(error.contains("redis-cluster://[user:password@]host"), "{error}");
+            assert!(!error.contains("secret"), "{error}");
         }
     }
 }

@@ -31,6 +31,7 @@ mod channel;
 pub(crate) mod config;
 mod connection_set;
 mod discovery;
+mod examined;
 mod first_success;
 mod groups;
 mod node_connections;

@@ -75,7 +75,7 @@ impl ClusterRouter {
         let mut search = Box::pin(self.follow(address, redirect, request, turn.late()));
         within(limit, search.as_mut()).await.unwrap_or_else(|| {
             let text =
-                format!("the nodes of the cluster did not find slot {slot} within {limit:?}");
+                format!("no node of the cluster took the request for slot {slot} within {limit:?}");
             Err(StoreError::new(StoreErrorKind::Unavailable, text).into())
         })
     }
@@ -250,8 +250,8 @@ fn redirected(to: &str, by: &Address) -> StoreResult<Address> {
 }
 
 fn overtaken() -> StoreError {
-    let text = "the request had to wait for a node of the cluster, and was not sent since a \
-                release had followed it";
+    let text = "the request waited for a node of the cluster, and a release was sent \
+                meanwhile: try again";
     StoreError::new(StoreErrorKind::Unavailable, text)
 }
 

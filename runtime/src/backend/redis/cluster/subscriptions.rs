@@ -253,6 +253,9 @@ impl Node {
     ) -> Result<(), Refusal> {
         let state = self.connection.state();
         state.check().map_err(Refusal::Store)?;
+        if !self.connection.takes_subscriptions() {
+            return Err(Refusal::Forbidden);
+        }
         let (word, confirmation) = match messages {
             Messages::Sharded => ("SSUBSCRIBE", PushKind::SSubscribe),
             Messages::Ordinary | Messages::None => ("SUBSCRIBE", PushKind::Subscribe),

@@ -1,6 +1,6 @@
 //! Classifies Redis errors, and words them for the user.
 
-use redis::{ErrorKind, RedisError, ServerErrorKind};
+use redis::{ErrorKind, RedisError, ServerErrorKind, Value};
 
 use super::fence::FENCE;
 use crate::backend::{StoreError, StoreErrorKind};
@@ -22,7 +22,7 @@ pub(crate) fn explain(error: &RedisError, address: &str) -> StoreError {
             ),
         ),
         ("FENCE", _) => return no_token(address),
-        ("WRONGPASS", _) | (_, ErrorKind::AuthenticationFailed) => (
+        _ if is_wrong_password(error) => (
             Refused,
             format!(
                 "wrong password for redis at {address}: check the user and password in the URL"
@@ -49,14 +49,15 @@ pub(crate) fn explain(error: &RedisError, address: &str) -> StoreError {
             ),
         ),
         (_, ErrorKind::InvalidClientConfig) => {
-            (Refused, format!("cannot use redis at {address}: {}", lower(&error.to_string())))
+            let text = error.to_string().replace(" - InvalidClientConfig", "");
+            (Refused, format!("cannot use redis at {address}: {}", lower(&text)))
         }
-        ("ERR", _) if lacks_something(error) => {
+        _ if is_unknown_command(error) => {
             (Refused, format!("redis at {address} cannot serve locks: {}", detail(error)))
         }
-        ("READONLY", _) => (
+        (code, _) if is_from_replica(error) => (
             Unavailable,
-            format!("redis at {address} is read-only: a replica, or a primary that was replaced"),
+            format!("redis at {address} is a replica, or a master that was replaced ({code})"),
         ),
         (code, _) if !code.is_empty() => {
             (Unavailable, format!("redis at {address} answered {code}: {}", detail(error)))
@@ -93,12 +94,55 @@ pub(crate) fn no_token(address: &str) -> StoreError {
     StoreError::new(StoreErrorKind::Refused, message)
 }
 
+/// The error that `reply` is, if it is one.
+pub(crate) fn in_reply(reply: &Value) -> Option<RedisError> {
+    match reply {
+        Value::ServerError(error) => Some(error.clone().into()),
+        _ => None,
+    }
+}
+
 /// Whether the connection is unusable: it is broken, it leads to a replica, or the server requires
-/// authentication again.
+/// authentication again. A server that loads data on an open connection has become a replica.
 pub(crate) fn ends_connection(error: &RedisError) -> bool {
     error.is_io_error()
         || error.is_unrecoverable_error()
-        || matches!(code(error), "NOAUTH" | "READONLY")
+        || is_from_replica(error)
+        || matches!(code(error), "LOADING" | "NOAUTH")
+}
+
+/// Whether only a replica gives this reply.
+pub(crate) fn is_from_replica(error: &RedisError) -> bool {
+    let says = |text| error.detail().is_some_and(|detail| detail.contains(text));
+    matches!(code(error), "MASTERDOWN" | "READONLY")
+        || says("WAIT cannot be used with replica")
+        || says("instance state changed")
+}
+
+/// Whether the server refuses all writes for the time being.
+pub(crate) fn takes_no_writes(error: &RedisError) -> bool {
+    matches!(code(error), "BUSY" | "MISCONF" | "NOREPLICAS")
+}
+
+/// Whether the server executes next to no command for the time being.
+pub(crate) fn is_not_ready(error: &RedisError) -> bool {
+    matches!(code(error), "BUSY" | "LOADING")
+}
+
+/// Whether the server has refused `AUTH` or `SELECT`, and would do so again.
+pub(crate) fn is_for_good(error: &RedisError) -> bool {
+    let may_pass = is_not_ready(error)
+        || is_from_replica(error)
+        || matches!(code(error), "" | "CLUSTERDOWN" | "TRYAGAIN")
+        || error.to_string().contains("max number of clients");
+    !may_pass
+}
+
+pub(crate) fn is_wrong_password(error: &RedisError) -> bool {
+    let texts = ["invalid password", "invalid username-password"];
+    code(error) == "WRONGPASS"
+        || error.kind() == ErrorKind::AuthenticationFailed
+        || error.detail().is_some_and(|detail| texts.iter().any(|text| detail.starts_with(text)))
 }
 
 /// Whether a cluster node refused a script because its keys are in several slots.
@@ -113,16 +157,20 @@ pub(crate) fn is_forbidden(error: &RedisError) -> bool {
 
 /// Whether the server, or a proxy in front of it, speaks RESP2 only.
 pub(crate) fn lacks_resp3(error: &RedisError) -> bool {
-    let is_unknown = || error.detail().is_some_and(|text| text.to_uppercase().contains("HELLO"));
+    let names_hello = || detail(error).to_uppercase().contains("HELLO");
     error.kind() == ErrorKind::RESP3NotSupported
         || code(error) == "NOPROTO"
-        || code(error) == "ERR" && is_unknown()
+        || is_unknown_command(error)
+        || matches!(code(error), "ERR" | "NOPERM") && names_hello()
 }
 
-/// Whether the server does not know a command.
+/// Whether the server, or a proxy in front of it, does not know a command.
 pub(crate) fn is_unknown_command(error: &RedisError) -> bool {
-    let text = error.to_string();
-    text.contains("unknown command") || text.contains("Unknown Redis command")
+    // Envoy answers `-unsupported command 'HELLO'`, without a code.
+    let text = format!("{} {}", code(error), detail(error)).to_lowercase();
+    ["unknown command", "unknown redis command", "unknown valkey command", "unsupported command"]
+        .iter()
+        .any(|words| text.contains(words))
 }
 
 /// A cluster node's reply that another node must execute the request.
@@ -190,7 +238,8 @@ pub(crate) fn code(error: &RedisError) -> &str {
     }
     if from_script {
         for word in detail.split([' ', '-']) {
-            if matches!(word, "MISCONF" | "NOREPLICAS" | "OOM" | "READONLY" | "WRONGTYPE") {
+            let codes = ["MASTERDOWN", "MISCONF", "NOREPLICAS", "OOM", "READONLY", "WRONGTYPE"];
+            if codes.contains(&word) {
                 return word;
             }
         }
@@ -198,13 +247,10 @@ pub(crate) fn code(error: &RedisError) -> &str {
     code
 }
 
-/// Whether the server lacks a command or a database, so that a retry cannot help.
-fn lacks_something(error: &RedisError) -> bool {
-    is_unknown_command(error) || error.to_string().contains("refused to switch database")
-}
-
-fn detail(error: &RedisError) -> String {
-    error.detail().map_or_else(|| error.to_string(), ToOwned::to_owned)
+/// The server's words, without the arguments that it repeats: one of them may be a password.
+pub(crate) fn detail(error: &RedisError) -> String {
+    let text = error.detail().map_or_else(|| error.to_string(), ToOwned::to_owned);
+    text.split(", with args beginning with").next().unwrap_or_default().to_owned()
 }
 
 fn lower(text: &str) -> String {
@@ -275,7 +321,10 @@ mod tests {
         assert!(ends_connection(&broken));
         assert!(ends_connection(&server_error("READONLY You can't write")));
         assert!(ends_connection(&server_error("NOAUTH Authentication required.")));
-        assert!(!ends_connection(&server_error("LOADING Redis is loading")));
+        assert!(ends_connection(&server_error("MASTERDOWN Link with MASTER is down")));
+        assert!(ends_connection(&server_error("LOADING Redis is loading")));
+        assert!(ends_connection(&server_error("ERR WAIT cannot be used with replica instances.")));
+        assert!(!ends_connection(&server_error("BUSY Redis is busy")));
         assert!(!ends_connection(&server_error("NOPERM no")));
         assert_eq!(explain(&broken, "h:1").kind, StoreErrorKind::Unavailable);
     }
@@ -297,6 +346,13 @@ mod tests {
             assert_eq!(error.kind, StoreErrorKind::Refused, "{answer}");
             assert!(error.message.contains(remedy), "{}", error.message);
         }
+    }
+
+    #[test]
+    fn arguments_that_the_server_repeats_are_not_shown() {
+        let answer = "ERR unknown command 'AUTH', with args beginning with: 'sesame'";
+        let error = explain(&server_error(answer), "h:1");
+        assert!(error.message.ends_with("unknown command 'AUTH'"), "{error}");
     }
 
     #[test]

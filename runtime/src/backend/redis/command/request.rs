@@ -1,5 +1,6 @@
 //! Encodes requests as commands, with fallbacks for a server that lacks a command or script.
 
+use std::ptr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -325,6 +326,24 @@ impl Request {
             }
             _ => None,
         }
+    }
+
+    /// Whether a replica would answer the request from its own, perhaps stale, data.
+    pub(crate) fn only_reads(&self) -> bool {
+        let readers = [
+            &script::HELD,
+            &script::INSPECT,
+            &script::LOOK,
+            &script::REDISSON_HELD,
+            &script::REDISSON_INSPECT,
+        ];
+        matches!(self.form, Form::Script(script) if readers.iter().any(|it| ptr::eq(*it, script)))
+    }
+
+    /// Whether the request has no key by which a proxy could choose a server.
+    pub(crate) fn has_no_key(&self) -> bool {
+        let name = self.command.args_iter().next();
+        matches!(name, Some(Arg::Simple(b"INFO" | b"PUBLISH" | b"SCAN" | b"WAIT")))
     }
 
     /// The command to send instead, if `error` says that the server does not know the original

@@ -72,6 +72,7 @@ script! { REDISSON_HELD = "../lua/redisson/holder.lua" "../lua/redisson/held.lua
 script! { REDISSON_REPLACE = "../lua/redisson/holder.lua" "../lua/redisson/replace.lua" }
 script! { REPLACE = "../lua/now.lua" "../lua/replace.lua" }
 script! { RIGHTS = "../lua/rights.lua" }
+script! { ROUTE = "../lua/route.lua" }
 script! { ROLL = "../lua/roll.lua" }
 #[cfg(feature = "cluster")]
 script! { RELEASE_ALONE = "../lua/release_alone.lua" }
@@ -148,6 +149,7 @@ mod tests {
             &REPLACE,
             &RIGHTS,
             &ROLL,
+            &ROUTE,
         ]);
         #[cfg(feature = "cluster")]
         let all = all.chain([&RELEASE_ALONE, &RELEASE_TOGETHER, &RENEW_TOGETHER]);

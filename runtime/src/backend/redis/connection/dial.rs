@@ -1,114 +1,241 @@
-//! Opens a socket to a server and signs in.
+//! Connects to a server and signs in, in the dialect that it or a proxy in front of it speaks.
 
-use std::io;
+use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use redis::aio::{AsyncStream, MultiplexedConnection};
-use redis::io::tcp::TcpSettings;
-use redis::io::tcp::socket2::SockRef;
+use redis::aio::{AsyncPushSender, MultiplexedConnection};
 use redis::{
-    AsyncConnectionConfig, ConnectionAddr, ConnectionInfo, ErrorKind, RedisError, RedisResult,
+    AsyncConnectionConfig, Cmd, ConnectionInfo, ErrorKind, ProtocolVersion, RedisConnectionInfo,
+    RedisResult, Value,
 };
-#[cfg(unix)]
-use tokio::net::UnixStream;
-use tokio::net::{TcpStream, lookup_host};
 
 use super::in_flight::InFlight;
+use super::io_task::IoTask;
+use super::socket::{Socket, Sockets};
 use super::write_merging::MergingStream;
-#[cfg(feature = "tls")]
-use crate::backend::tls::Tls;
-use crate::util::join::next;
-use crate::util::task::Work;
+use crate::backend::redis::command::error;
 
-/// Opens connections, in clear or encrypted.
+/// Opens connections. Its clones share what they learn about each address.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Dialer {
-    #[cfg(feature = "tls")]
-    pub(crate) tls: Option<Tls>,
-    /// Addresses to use only if the host has no others.
-    pub(crate) avoided: Vec<SocketAddr>,
+    pub(crate) sockets: Sockets,
+    /// The addresses that do not speak RESP3.
+    dialects: Arc<Mutex<HashMap<String, Dialect>>>,
 }
 
-/// A connection that is signed in.
+/// How much of the protocol an address speaks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    /// Messages and replies can share a connection.
+    Resp3,
+    /// `HELLO 3` gets an error.
+    Resp2,
+    /// RESP2, through a proxy that hangs up on `HELLO`. twemproxy does so on every command without
+    /// a key, but for `AUTH` and `PING`.
+    KeysOnly,
+}
+
+/// A connection that is signed in. It is in database 0.
 pub(crate) struct Dialed {
     pub(crate) redis: MultiplexedConnection,
-    /// The future that writes to and reads from the socket. The caller must spawn it.
-    pub(crate) io: Work,
+    /// The connection ends when this is dropped.
+    pub(crate) io_task: IoTask,
     /// The peer's address; `None` for a Unix socket.
     pub(crate) peer: Option<SocketAddr>,
+    pub(crate) dialect: Dialect,
+}
+
+/// Who takes an interest in a connection.
+#[derive(Default)]
+pub(crate) struct Observers {
+    /// Gets the messages, and is dropped when the connection ends.
+    pub(crate) pushes: Option<Arc<dyn AsyncPushSender>>,
+    /// Writes are merged while this counts many requests.
+    pub(crate) in_flight: Option<Arc<InFlight>>,
 }
 
 impl Dialer {
-    /// Connects and signs in. Writes are merged while `in_flight` counts many requests.
+    pub(crate) fn new(sockets: Sockets) -> Self {
+        Self { sockets, dialects: Arc::default() }
+    }
+
+    /// Connects and signs in.
     pub(crate) async fn dial(
         &self,
         info: &ConnectionInfo,
-        options: &AsyncConnectionConfig,
-        in_flight: Option<&Arc<InFlight>>,
+        observers: Observers,
     ) -> RedisResult<Dialed> {
-        let no_way = || {
-            let text = "this kind of address is not supported";
-            RedisError::from((ErrorKind::InvalidClientConfig, text, info.addr().to_string()))
-        };
-        let (mut stream, peer): (Stream, _) = match info.addr() {
-            ConnectionAddr::Tcp(host, port) => {
-                let stream = self.connect(host, *port, info.tcp_settings()).await?;
-                let peer = stream.peer_addr().ok();
-                (Box::pin(stream), peer)
-            }
-            #[cfg(feature = "tls")]
-            ConnectionAddr::TcpTls { host, port, .. } => {
-                let tls = self.tls.as_ref().ok_or_else(no_way)?;
-                let stream = self.connect(host, *port, info.tcp_settings()).await?;
-                let peer = stream.peer_addr().ok();
-                (Box::pin(tls.connect(host, stream).await?), peer)
-            }
-            #[cfg(unix)]
-            ConnectionAddr::Unix(path) => (Box::pin(UnixStream::connect(path).await?), None),
-            _ => return Err(no_way()),
-        };
-        if let Some(in_flight) = in_flight {
-            stream = Box::pin(MergingStream::new(stream, Arc::clone(in_flight)));
+        let mut dialed = self.negotiate(info, observers).await?;
+        // Nothing has shown yet whether a password is needed. A server that needs one hangs up on
+        // a long request, such as a script, and does not say why.
+        if dialed.dialect != Dialect::Resp3
+            && Login::of(info.redis_settings()).is_none()
+            && let Err(error) = ask(&mut dialed.redis, redis::cmd("GET").arg(UNUSED_KEY)).await
+            && (error.is_io_error() || error::code(&error) == "NOAUTH")
+        {
+            return Err(error);
         }
-        let signing_in =
-            MultiplexedConnection::new_with_config(info.redis_settings(), stream, options.clone());
-        let (redis, io) = signing_in.await?;
-        Ok(Dialed { redis, io: Box::pin(io), peer })
+        Ok(dialed)
     }
 
-    /// Connects to all addresses of the host at once and keeps the first connection that succeeds,
-    /// since some addresses may never respond.
-    async fn connect(
-        &self,
-        host: &str,
-        port: u16,
-        settings: &TcpSettings,
-    ) -> io::Result<TcpStream> {
-        let addresses: Vec<_> = lookup_host((host, port)).await?.collect();
-        let is_wanted = |address: &SocketAddr| !self.avoided.contains(address);
-        let has_wanted = addresses.iter().any(is_wanted);
-        let mut attempts = Vec::new();
-        for address in addresses {
-            if is_wanted(&address) || !has_wanted {
-                attempts.push(Box::pin(TcpStream::connect(address)));
+    /// Connects in the best dialect that the address is not known to refuse.
+    async fn negotiate(&self, info: &ConnectionInfo, observers: Observers) -> RedisResult<Dialed> {
+        let address = info.addr().to_string();
+        let known = self.dialects().get(&address).copied().unwrap_or(Dialect::Resp3);
+        let login = Login::of(info.redis_settings());
+        let socket = self.sockets.open(info).await?;
+        let error = match begin(socket, known, login, &observers).await {
+            Err(error) if known == Dialect::Resp3 => error,
+            outcome => return outcome,
+        };
+        // Some proxies want `AUTH` before any other command, even one that carries the password.
+        let wants_auth = login.is_some() && error::code(&error) == "NOAUTH";
+        let dialect = if wants_auth || error::lacks_resp3(&error) {
+            Dialect::Resp2
+        } else if error.is_connection_dropped() && self.hangs_up_on_hello(info).await {
+            Dialect::KeysOnly
+        } else {
+            return Err(error);
+        };
+        let dialed = begin(self.sockets.open(info).await?, dialect, login, &observers).await;
+        let has_user = login.is_some_and(|login| login.user != DEFAULT_USER);
+        let dialed = match dialed {
+            Err(error) if dialect == Dialect::KeysOnly && has_user && error.is_io_error() => {
+                return Err((ErrorKind::InvalidClientConfig, NO_USERS).into());
             }
-        }
-        let mut outcome = Err(io::Error::new(io::ErrorKind::NotFound, "the host has no address"));
-        while outcome.is_err()
-            && let Some(attempt) = next(&mut attempts).await
-        {
-            outcome = attempt;
-        }
-        let stream = outcome?;
-        stream.set_nodelay(settings.nodelay())?;
-        if let Some(keepalive) = settings.keepalive() {
-            SockRef::from(&stream).set_tcp_keepalive(keepalive)?;
-        }
-        Ok(stream)
+            dialed => dialed?,
+        };
+        self.dialects().insert(address, dialect);
+        Ok(dialed)
+    }
+
+    /// Connects and signs in without `HELLO`.
+    pub(crate) async fn dial_resp2(&self, info: &ConnectionInfo) -> RedisResult<Dialed> {
+        let (socket, login) = (self.sockets.open(info).await?, Login::of(info.redis_settings()));
+        begin(socket, Dialect::Resp2, login, &Observers::default()).await
+    }
+
+    /// Whether a connection that works ends at `HELLO`. A server that restarts, or a load balancer
+    /// without one, ends connections too, and must not be taken for such a proxy from then on.
+    async fn hangs_up_on_hello(&self, info: &ConnectionInfo) -> bool {
+        let Ok(socket) = self.sockets.open(info).await else { return false };
+        let Ok(mut dialed) = begin(socket, Dialect::Resp2, None, &Observers::default()).await
+        else {
+            return false;
+        };
+        let works = match ask(&mut dialed.redis, &redis::cmd("PING")).await {
+            Ok(_) => true,
+            Err(error) => error::code(&error) == "NOAUTH",
+        };
+        works
+            && ask(&mut dialed.redis, redis::cmd("HELLO").arg(2))
+                .await
+                .is_err_and(|error| error.is_connection_dropped())
+    }
+
+    fn dialects(&self) -> MutexGuard<'_, HashMap<String, Dialect>> {
+        // Poisoning is harmless: each update is a single insertion.
+        self.dialects.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// One type for all streams, so that the `redis` crate's connection code is compiled only once.
-type Stream = Pin<Box<dyn AsyncStream + Send>>;
+/// Sends `command`, and turns an error reply into `Err`.
+pub(crate) async fn ask(redis: &mut MultiplexedConnection, command: &Cmd) -> RedisResult<Value> {
+    redis.send_packed_command(command).await?.extract_error()
+}
+
+#[derive(Clone, Copy)]
+struct Login<'a> {
+    user: &'a str,
+    password: &'a str,
+}
+
+impl<'a> Login<'a> {
+    /// A user without a password signs in with an empty one, which suits a `nopass` user.
+    fn of(settings: &'a RedisConnectionInfo) -> Option<Self> {
+        match (settings.username().unwrap_or(DEFAULT_USER), settings.password()) {
+            (DEFAULT_USER, None) => None,
+            (user, password) => Some(Self { user, password: password.unwrap_or_default() }),
+        }
+    }
+}
+
+/// Starts the protocol on a new socket. The `redis` crate sends only `HELLO`: it would report any
+/// reply to `AUTH` as a wrong password, and drop the code of a reply to `SELECT`.
+async fn begin(
+    (mut stream, peer): Socket,
+    dialect: Dialect,
+    login: Option<Login<'_>>,
+    observers: &Observers,
+) -> RedisResult<Dialed> {
+    if let Some(in_flight) = &observers.in_flight {
+        stream = Box::pin(MergingStream::new(stream, Arc::clone(in_flight)));
+    }
+    // Sending the library's name would cost two more commands per connect, and rights for them.
+    let mut settings = RedisConnectionInfo::default().set_skip_set_lib_name();
+    // We apply our own timeouts: those of the `redis` crate do not cover every step.
+    let mut options = AsyncConnectionConfig::new()
+        .set_connection_timeout(None)
+        .set_response_timeout(None)
+        .set_pipeline_buffer_size(PIPELINE_BUFFER);
+    let mut pushes = observers.pushes.clone();
+    if dialect == Dialect::Resp3 {
+        settings = settings.set_protocol(ProtocolVersion::RESP3);
+        if let Some(Login { user, password }) = login {
+            settings = settings.set_username(user).set_password(password);
+        }
+        if let Some(pushes) = pushes.take() {
+            options = options.set_push_sender(pushes);
+        }
+    }
+    let (mut redis, io) =
+        MultiplexedConnection::new_with_config(&settings, stream, options).await?;
+    let io_task = IoTask::spawn(Box::pin(async move {
+        io.await;
+        drop(pushes);
+    }));
+    if let Some(login) = login.filter(|_| dialect != Dialect::Resp3) {
+        sign_in(&mut redis, login, dialect).await?;
+    }
+    Ok(Dialed { redis, io_task, peer, dialect })
+}
+
+/// Signs in by `AUTH`.
+async fn sign_in(
+    redis: &mut MultiplexedConnection,
+    Login { user, password }: Login<'_>,
+    dialect: Dialect,
+) -> RedisResult<()> {
+    let is_default = user == DEFAULT_USER;
+    // Proxies without users know only `AUTH password`.
+    let name = (!is_default).then_some(user);
+    let mut reply = ask(redis, redis::cmd("AUTH").arg(name).arg(password)).await;
+    // A server without a password refuses that form, but takes this one as `HELLO` does.
+    if is_default && dialect == Dialect::Resp2 && reply.as_ref().is_err_and(error::is_for_good) {
+        reply = ask(redis, redis::cmd("AUTH").arg(user).arg(password)).await;
+    }
+    match reply {
+        Ok(_) => Ok(()),
+        Err(error) if !is_default && error.to_string().contains("wrong number of arguments") => {
+            Err((ErrorKind::InvalidClientConfig, NO_USERS).into())
+        }
+        // Without the reply's text, which may repeat the password.
+        Err(error) if error::is_for_good(&error) && error::code(&error) != "DENIED" => {
+            Err((ErrorKind::AuthenticationFailed, "AUTH was refused").into())
+        }
+        Err(error) => Err(error),
+    }
+}
+
+pub(super) const DEFAULT_USER: &str = "default";
+
+const UNUSED_KEY: &str = "distlock:rights";
+
+const NO_USERS: &str = "it takes a password but no user name: leave the user out, as in \
+                        redis://:password@host";
+
+/// The capacity of the queue to the I/O task: more requests than are ever sent within a timeout.
+/// With a full queue a request would not be sent at its first poll, and could be overtaken. Unused
+/// capacity takes no memory.
+const PIPELINE_BUFFER: usize = 1 << 24;

@@ -1,4 +1,4 @@
-//! Parses a server's version and role from `HELLO`, and its eviction policy from `INFO`.
+//! Parses a server's version and role from `HELLO`, and its settings from `INFO` and `CONFIG GET`.
 
 use redis::Value;
 
@@ -52,6 +52,11 @@ fn field<'a>(reply: &'a Value, name: &str) -> Option<&'a str> {
 pub(crate) fn evicting_policy(reply: &Value) -> Option<String> {
     let policy = info_field(text(reply)?, "maxmemory_policy:")?;
     (policy.starts_with("allkeys-") || policy.starts_with("volatile-")).then(|| policy.to_owned())
+}
+
+/// Whether the reply to `CONFIG GET replica-read-only` says that a replica takes writes.
+pub(crate) fn has_writable_replicas(reply: &Value) -> bool {
+    field(reply, "replica-read-only") == Some("no")
 }
 
 fn text(value: &Value) -> Option<&str> {

@@ -1,9 +1,19 @@
 //! A connection to a server: it sends requests, and waits for their replies.
+//!
+//! The `redis` crate encodes commands and matches replies to them. Its `ConnectionManager`, cluster
+//! connection and Sentinel client are not used, because a lock needs what they do not promise:
+//!
+//! - Requests go out once and in order. A release that overtook its acquire, or an acquire that was
+//!   sent again after it, would leave a lock that nobody holds. The cluster connection resends.
+//! - Each step has a time limit. The manager reconnects for many seconds outside of its timeout,
+//!   which is longer than a lease may have left.
+//! - A connection that is silent or leads to a former master is given up, and the client is told so
+//!   that it verifies its locks. The manager keeps both kinds, and the Sentinel client asks once.
 
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
 use pin_project_lite::pin_project;
@@ -11,6 +21,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{Cmd, Pipeline, RedisError, RedisResult, Value};
 use tokio::task::unconstrained;
 
+use self::dial::Dialect;
 use self::io_task::IoTask;
 use self::state::{ConnectionState, UnderWay};
 use super::command::error;
@@ -20,14 +31,19 @@ use super::command::request::Request;
 use super::command::role::Role;
 use super::server::Server;
 use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
+use crate::util::clock::{Clock, Timestamp};
 
+mod demotion;
 pub(crate) mod dial;
 pub(crate) mod greeting;
 pub(crate) mod in_flight;
+mod introduction;
 pub(crate) mod io_task;
 pub(crate) mod open;
 pub(crate) mod rights;
+mod sharding;
 pub(crate) mod silence;
+pub(crate) mod socket;
 pub(crate) mod state;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
@@ -38,6 +54,9 @@ pub(crate) mod write_merging;
 pub(crate) struct Connection {
     redis: MultiplexedConnection,
     io_task: IoTask,
+    dialect: Dialect,
+    /// When the server first refused a request because it takes no writes at all.
+    refusing_since: OnceLock<Timestamp>,
     state: Arc<ConnectionState>,
     pub(crate) server: Arc<Server>,
 }
@@ -49,6 +68,8 @@ pub(crate) enum SendMode {
     #[cfg(feature = "cluster")]
     Asking,
     Plain,
+    /// The reply counts only if the server is still a master after it.
+    ToMaster,
 }
 
 /// Why a request got no reply that can be read.
@@ -81,6 +102,12 @@ impl Connection {
         self.redis.clone()
     }
 
+    /// Whether messages can be told from replies.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn takes_subscriptions(&self) -> bool {
+        self.dialect == Dialect::Resp3
+    }
+
     /// Sends `request` at the first poll, and parses its reply with `read`.
     ///
     /// In async code prefer `send`, which is not compiled again for each `T`.
@@ -105,6 +132,11 @@ impl Connection {
     /// Sends `request` at the first poll, and waits for the reply. Redirects are returned in the
     /// `Failure`, not followed.
     pub(crate) async fn send(&self, request: &Request, mode: SendMode) -> Result<Value, Failure> {
+        if self.dialect == Dialect::KeysOnly && request.has_no_key() {
+            return Err(self.needs_keys().into());
+        }
+        let is_doubtful = request.only_reads() || self.server.is_writable_as_replica();
+        let mode = if is_doubtful && self.tells_role() { SendMode::ToMaster } else { mode };
         let under_way = self.state.begin(request.role)?;
         // Pinned here so that the future is not copied into each enclosing future.
         let reply = pin!(self.send_or_resend(request, mode, under_way.sent.endings));
@@ -119,9 +151,25 @@ impl Connection {
     ) -> StoreResult<Vec<Value>> {
         let under_way = self.state.begin(role)?;
         let mut redis = self.redis.clone();
-        let replies = Box::pin(redis.send_packed_commands(pipeline, 0, pipeline.len()));
+        let replies = Box::pin(async {
+            if self.server.is_writable_as_replica() && self.tells_role() {
+                return demotion::send_to_master(&mut redis, pipeline.clone()).await;
+            }
+            redis.send_packed_commands(pipeline, 0, pipeline.len()).await
+        });
         let replies = self.wait_for(under_way, pin!(unconstrained(replies))).await;
         replies.map_err(|failure| failure.error)
+    }
+
+    /// Fails if the server says that it has become a replica.
+    pub(crate) async fn confirm_master(&self) -> StoreResult<()> {
+        if self.tells_role() {
+            let under_way = self.state.begin(Role::Harmless)?;
+            let mut redis = self.redis.clone();
+            let asking = pin!(demotion::send_to_master(&mut redis, redis::pipe()));
+            self.wait_for(under_way, asking).await?;
+        }
+        Ok(())
     }
 
     /// Flushes `request` at its first poll, without waiting for the connection's runtime.
@@ -155,10 +203,28 @@ impl Connection {
             self.server.mark_clustered();
         }
         let explained = error::explain(error, self.address());
-        if error::ends_connection(error) {
+        if error::ends_connection(error) || self.keeps_refusing(error) {
             self.state.close(&explained.message);
         }
         explained
+    }
+
+    /// Whether the server has taken no writes for so long that it may have been replaced, and its
+    /// name may lead to another one. Sentinels and clusters announce a replacement.
+    fn keeps_refusing(&self, error: &RedisError) -> bool {
+        if !error::takes_no_writes(error)
+            || self.server.is_routed
+            || self.server.follows_sentinels()
+        {
+            return false;
+        }
+        let now = Clock::Boot.now();
+        now.since(*self.refusing_since.get_or_init(|| now)) >= self.server.config.response_timeout
+    }
+
+    /// Whether it can and must be asked if it is a master. A cluster's replicas redirect requests.
+    fn tells_role(&self) -> bool {
+        self.dialect == Dialect::Resp3 && !self.server.is_routed && !self.server.hides_role()
     }
 
     async fn wait_for<T>(
@@ -248,6 +314,13 @@ impl Connection {
             // Boxed: this is by far the largest part of a request's future, which is moved several
             // times before its first poll.
             SendMode::Plain => Box::pin(redis.send_packed_command(command)).await?,
+            SendMode::ToMaster => {
+                let mut alone = redis::pipe();
+                alone.add_command(command.clone());
+                let mut replies = Box::pin(demotion::send_to_master(&mut redis, alone)).await?;
+                let nothing = (redis::ErrorKind::UnexpectedReturnType, "only HELLO got a reply");
+                replies.pop().ok_or(nothing)?
+            }
         };
         match reply {
             Value::ServerError(error) => Err(error.into()),
@@ -255,10 +328,19 @@ impl Connection {
         }
     }
 
+    fn needs_keys(&self) -> StoreError {
+        let message = format!(
+            "redis at {} is a proxy that takes only commands with a key, as twemproxy does: to list \
+             locks or wait for replicas, name a server behind it",
+            self.address()
+        );
+        StoreError::new(StoreErrorKind::Refused, message)
+    }
+
     fn overtaken(&self) -> StoreError {
         let message = format!(
-            "redis at {} did not know the script; the request was not sent again, since a release \
-             had followed it",
+            "redis at {} had forgotten the script, and a release was sent before the request could \
+             be repeated: try again",
             self.address()
         );
         StoreError::new(StoreErrorKind::Unavailable, message)

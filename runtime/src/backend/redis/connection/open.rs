@@ -1,24 +1,22 @@
-//! Opening a connection: finding the server, signing in, checking rights, loading the scripts, subscribing.
+//! Opening a connection: finding the master, signing in, the introduction, subscribing.
 
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use redis::ConnectionAddr::{Tcp, TcpTls};
+use redis::RedisError;
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, ProtocolVersion, RedisError, RedisResult, Value};
 use tokio::time::{Instant, sleep};
 
-use super::dial::Dialed;
-use super::greeting::{Greeting, evicting_policy};
+use super::dial::{Dialect, Dialed, Observers};
 use super::in_flight::InFlight;
-use super::io_task::IoTask;
-use super::rights::{self, Rights};
+use super::introduction::{Standing, introduce};
 use super::state::{ConnectionState, Owner, PushReceiver};
 use super::{Connection, silence};
+use crate::backend::redis::command::error;
 use crate::backend::redis::command::role::Role;
-use crate::backend::redis::command::{error, script};
 use crate::backend::redis::found::FoundServer;
 use crate::backend::redis::server::Server;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
@@ -94,135 +92,34 @@ async fn attempt(
     channels: &[&str],
     replicas: &[SocketAddr],
 ) -> Result<Opened, Failed> {
-    let (state, (mut redis, io_task, peer)) = loop {
-        let in_flight = InFlight::new(server.config.response_timeout);
-        let state = Arc::new(ConnectionState::new(found, Arc::clone(owner), in_flight));
-        // Read first: another connection may find out meanwhile that the server lacks RESP3.
-        let tries_resp3 = server.speaks_resp3();
-        match connect(server, found, &state, replicas).await {
-            Ok(connected) => break (state, connected),
-            // The failed attempt has closed its state, so the next one gets a new state.
-            Err(error) if tries_resp3 && error::lacks_resp3(&error) => {
-                server.mark_resp2();
-            }
-            Err(error) => return Err(explain(&error, found).into()),
-        }
+    let in_flight = InFlight::new(server.config.response_timeout);
+    let state = Arc::new(ConnectionState::new(found, Arc::clone(owner), in_flight));
+    let mut dialer = server.dialer.clone();
+    dialer.sockets.avoided = replicas.to_vec();
+    let observers = Observers {
+        pushes: Some(Arc::new(PushReceiver::new(&state))),
+        in_flight: Some(Arc::clone(&state.in_flight)),
     };
+    let dialed = dialer.dial(&found.info, observers).await;
+    let mut dialed = dialed.map_err(|error| explain(&error, found))?;
     // Count the handshake as a request, to get a first round-trip time.
     let sent = state.in_flight.begin(Role::Harmless);
-    let is_replica = introduce(server, &mut redis, &found.address).await?;
+    let standing = introduce(server, &mut dialed, found).await;
     state.in_flight.answered(sent);
-    if is_replica && !server.is_routed {
+    let Dialed { mut redis, io_task, peer, dialect } = dialed;
+    if standing? == Standing::Replica {
         return Err(Failed::Replica(peer));
     }
-    // Only RESP3 allows messages and replies on the same connection.
     let is_subscribed = !channels.is_empty()
-        && server.speaks_resp3()
+        && dialect == Dialect::Resp3
         && subscribe(&mut redis, channels, &found.address).await?;
-    let connection = Arc::new(Connection { redis, io_task, state, server: Arc::clone(server) });
+    let (server, refusing_since) = (Arc::clone(server), OnceLock::new());
+    let connection =
+        Arc::new(Connection { redis, io_task, dialect, refusing_since, state, server });
     if peer.is_some() {
         silence::watch(&connection, found.info.clone());
     }
     Ok(Opened { connection, is_subscribed })
-}
-
-type Connected = (MultiplexedConnection, IoTask, Option<SocketAddr>);
-
-/// Connects, signs in, and has the connection's end reported to `state`.
-async fn connect(
-    server: &Server,
-    found: &FoundServer,
-    state: &Arc<ConnectionState>,
-    replicas: &[SocketAddr],
-) -> RedisResult<Connected> {
-    let receiver = PushReceiver::new(state);
-    let mut dialer = server.dialer.clone();
-    dialer.avoided = replicas.to_vec();
-    // We apply our own timeouts: those of the `redis` crate do not cover every step.
-    let options = AsyncConnectionConfig::new()
-        .set_connection_timeout(None)
-        .set_response_timeout(None)
-        .set_pipeline_buffer_size(PIPELINE_BUFFER);
-    let mut info = found.info.clone();
-    // The reading task has the receiver, and drops it when the connection ends.
-    let (options, receiver) = if server.speaks_resp3() {
-        (options.set_push_sender(receiver), None)
-    } else {
-        let settings = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP2);
-        info = info.set_redis_settings(settings);
-        (options, Some(receiver))
-    };
-    let Dialed { redis, mut io, peer } =
-        dialer.dial(&info, &options, Some(&state.in_flight)).await?;
-    if let Some(receiver) = receiver {
-        io = Box::pin(async move {
-            io.await;
-            drop(receiver);
-        });
-    }
-    Ok((redis, IoTask::spawn(io), peer))
-}
-
-/// Sends `HELLO`, loads the scripts and checks the user's rights, in one round trip. Returns
-/// whether the server is a replica.
-///
-/// A call of an unknown script is resent in full, out of order; loading the scripts now keeps that
-/// rare. A server that refuses `SCRIPT LOAD` gets them in full. The first connection of a client
-/// also asks for the eviction policy.
-async fn introduce(
-    server: &Server,
-    redis: &mut MultiplexedConnection,
-    address: &Arc<str>,
-) -> StoreResult<bool> {
-    let mut introduction = redis::pipe();
-    let hello = introduction.cmd("HELLO");
-    if server.speaks_resp3() {
-        hello.arg(3);
-    }
-    let scripts = script::loaded_for(server.config.format);
-    for script in scripts {
-        introduction.add_command(script.load());
-    }
-    // Once per address: after a failover the new server may grant other rights.
-    let asks_rights = server.wants_rights(address);
-    if asks_rights {
-        let [in_full, by_hash] = rights::questions(server.is_clustered());
-        introduction.add_command(in_full).add_command(by_hash);
-    }
-    if server.wants_eviction() {
-        introduction.cmd("INFO").arg("memory");
-    }
-    let count = introduction.len();
-    let replies = redis.send_packed_commands(&introduction, 0, count).await;
-    let replies = replies.map_err(|error| error::explain(&error, address))?;
-    let greeting = Greeting::read(replies.first().unwrap_or(&Value::Nil));
-    server.greeted(&greeting);
-    if greeting.is_sentinel {
-        let text = format!(
-            "redis at {address} is a sentinel: write redis-sentinel://{address}/service (needs the \
-             feature \"sentinel\")"
-        );
-        return Err(StoreError::new(StoreErrorKind::Refused, text));
-    }
-    if !greeting.has_role {
-        server.mark_role_hidden();
-    }
-    let mut replies = replies.get(1 + scripts.len()..).unwrap_or_default().iter();
-    let mut is_replica = greeting.is_replica;
-    if asks_rights && let (Some(in_full), Some(by_hash)) = (replies.next(), replies.next()) {
-        let rights = if server.config.is_read_only {
-            Rights::read_for_looking(in_full, address)?
-        } else {
-            Rights::read([in_full, by_hash], address)?
-        };
-        server.note_publishing(!rights.denies("publish"), !rights.denies("spublish"));
-        server.note_rights(address);
-        is_replica |= rights.is_read_only;
-    }
-    if let Some(memory) = replies.next() {
-        server.note_eviction(evicting_policy(memory));
-    }
-    Ok(is_replica)
 }
 
 /// Subscribes, and returns whether the server allowed it. A name that ends in `*` is a pattern.
@@ -250,14 +147,20 @@ async fn subscribe(
     }
 }
 
-fn explain(error: &RedisError, found: &FoundServer) -> StoreError {
+/// Explains why connecting or signing in failed.
+pub(crate) fn explain(error: &RedisError, found: &FoundServer) -> StoreError {
     let mut explained = error::explain(error, &found.address);
-    // A TLS port drops a plaintext connection in this way.
+    let login = found.info.redis_settings();
     let is_dropped = error.is_connection_dropped() && !error.is_connection_refusal();
-    if is_dropped && matches!(found.info.addr(), Tcp(..)) {
-        let hint = "does it speak TLS on this port? then write rediss://";
-        explained.message = format!("{}: {hint}", explained.message).into();
-    }
+    let hint = if is_dropped && matches!(found.info.addr(), Tcp(..)) {
+        // A TLS port drops a plaintext connection in this way.
+        "does it speak TLS on this port? then write rediss://"
+    } else if error::is_wrong_password(error) && login.password().is_none() {
+        "it names a user and no password; a password alone is written redis://:password@host"
+    } else {
+        return explained;
+    };
+    explained.message = format!("{}: {hint}", explained.message).into();
     explained
 }
 
@@ -279,8 +182,3 @@ impl From<StoreError> for Failed {
 
 /// The delay before the next attempt, after an attempt reached a replica.
 const NEXT_TRY: Duration = Duration::from_millis(20);
-
-/// The capacity of the queue to the I/O task: more requests than are ever sent within a timeout.
-/// With a full queue a request would not be sent at its first poll, and could be overtaken. Unused
-/// capacity takes no memory.
-const PIPELINE_BUFFER: usize = 1 << 24;

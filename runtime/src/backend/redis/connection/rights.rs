@@ -3,7 +3,7 @@
 //! A user who may take a lock, but not release it, would leave each lock held until its lease
 //! expires. So the rights are checked before any lock is taken.
 
-use redis::{Cmd, RedisError, Value};
+use redis::{Cmd, Value};
 
 use crate::backend::redis::command::error;
 use crate::backend::redis::command::script;
@@ -14,6 +14,8 @@ use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 pub(crate) struct Rights {
     /// Whether the server refuses writes as a replica does.
     pub(crate) is_read_only: bool,
+    /// Whether the user is known to be allowed `CONFIG GET`.
+    pub(crate) reads_settings: bool,
     /// The commands that are denied, in lower case.
     denied: Vec<String>,
 }
@@ -48,13 +50,10 @@ impl Rights {
             return Err(StoreError::new(StoreErrorKind::Refused, text));
         }
         // Check the right to run scripts at all.
-        for reply in [in_full, by_hash] {
-            if let Value::ServerError(refusal) = reply {
-                let refusal = RedisError::from(refusal.clone());
-                if error::is_forbidden(&refusal) {
-                    return Err(error::explain(&refusal, address));
-                }
-            }
+        let mut refusals = [in_full, by_hash].into_iter().filter_map(error::in_reply);
+        let no_scripts = || error::in_reply(by_hash).filter(error::is_unknown_command);
+        if let Some(refusal) = refusals.find(error::is_forbidden).or_else(no_scripts) {
+            return Err(error::explain(&refusal, address));
         }
         Ok(rights)
     }
@@ -79,8 +78,11 @@ impl Rights {
 
     fn found(reply: &Value) -> Option<Self> {
         let Value::Array(parts) = reply else { return None };
-        let [Value::Int(read_only), Value::Array(denied)] = parts.as_slice() else { return None };
-        let mut rights = Self { is_read_only: *read_only == 1, denied: Vec::new() };
+        let [Value::Int(read_only), Value::Array(denied), rest @ ..] = parts.as_slice() else {
+            return None;
+        };
+        let reads_settings = rest == [Value::Int(1)];
+        let mut rights = Self { is_read_only: *read_only == 1, reads_settings, denied: Vec::new() };
         for name in denied {
             if let Value::BulkString(name) = name {
                 rights.denied.push(String::from_utf8_lossy(name).to_lowercase());

@@ -10,8 +10,7 @@ use std::sync::{Arc, Weak};
 use redis::{Cmd, ConnectionInfo};
 
 use super::Connection;
-use super::dial::Dialed;
-use super::io_task::IoTask;
+use super::dial::{Dialect, Dialed, Observers};
 use crate::util::task;
 use crate::util::timeout::{READING_TIME, each_trip_within};
 
@@ -28,13 +27,9 @@ async fn check(connection: Weak<Connection>, info: ConnectionInfo) {
     let in_flight = &connection.state().in_flight;
     let reads = in_flight.reads();
     let asking = async {
-        let options = redis::AsyncConnectionConfig::new()
-            .set_connection_timeout(None)
-            .set_response_timeout(None);
-        let Dialed { mut redis, io, .. } =
-            connection.server.dialer.dial(&info, &options, None).await.ok()?;
-        let _io_task = IoTask::spawn(io);
-        for probe in probes() {
+        let dialed = connection.server.dialer.dial(&info, Observers::default()).await;
+        let Dialed { mut redis, io_task: _io_task, dialect, .. } = dialed.ok()?;
+        for probe in probes(dialect) {
             let reply = redis.send_packed_command(&probe).await;
             // A refusal is an answer, too.
             if reply.is_err_and(|error| error.code().is_none()) {
@@ -57,10 +52,11 @@ async fn check(connection: Weak<Connection>, info: ConnectionInfo) {
 
 /// The commands, one round trip each, that a server cannot all answer while it owes a reply on a
 /// connection that works.
-fn probes() -> [Cmd; 3] {
+fn probes(dialect: Dialect) -> [Cmd; 3] {
     // A pause of writes, as in an orderly failover, lets `PING` through but holds back scripts.
     let mut script = redis::cmd("EVAL");
-    script.arg("return 1").arg(0);
+    let key = (dialect == Dialect::KeysOnly).then_some("distlock:silence");
+    script.arg("return 1").arg(usize::from(key.is_some())).arg(key);
     // A server that was busy or paused answers all who waited, in any order, before it reads the
     // next request. So a `PING` follows both the greeting and the script.
     [redis::cmd("PING"), script, redis::cmd("PING")]

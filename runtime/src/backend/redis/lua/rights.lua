@@ -4,9 +4,10 @@
 --          serve its slot; the check still works, since Redis checks rights before the slot
 -- ARGV[1]  the same key
 --
--- Returns {read_only, denied}
---         read_only  1 if the server refuses writes as a replica does, else 0
---         denied     the names of the commands that are denied
+-- Returns {read_only, denied, reads_settings}
+--         read_only       1 if the server refuses writes as a replica does, else 0
+--         denied          the names of the commands that are denied
+--         reads_settings  1 if the user may run CONFIG GET; 0 if not, or before Redis 7
 
 local key = ARGV[1]
 local read_only = 0
@@ -52,4 +53,8 @@ for _, call in ipairs(calls) do
     denied[#denied + 1] = call[1]
   end
 end
-return {read_only, denied}
+-- This fails if the server lacks the function or the command.
+local is_known, is_allowed = pcall(function()
+  return redis.acl_check_cmd('CONFIG', 'GET', 'replica-read-only')
+end)
+return {read_only, denied, is_known and is_allowed and 1 or 0}

@@ -66,7 +66,7 @@ impl Answers {
             StoreErrorKind::Unavailable
         };
         let reasons: Vec<_> = failures.iter().map(|error| &*error.message).collect();
-        let mut text = format!("no sentinel named the master of {sentinels}");
+        let mut text = format!("cannot find the master of {sentinels}");
         // Each reason names its sentinel.
         if !sentinels.may_show_password {
             text = format!("{text}: {}", reasons.join("; "));
@@ -94,8 +94,8 @@ impl Answers {
         let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
         let service = if sentinels.may_show_password { "***" } else { &sentinels.service };
         let text = format!(
-            "the sentinels do not know a service {service:?}, but: {known} (a service is what a \
-             sentinel's configuration monitors; asked for {sentinels})"
+            "the sentinels do not know a service {service:?}; they monitor: {known} (asked for \
+             {sentinels})"
         );
         Some(StoreError::new(StoreErrorKind::Refused, text))
     }
@@ -143,7 +143,7 @@ mod tests {
         answers.add(Answer::Unknown(vec!["orders".into(), "carts".into()]));
         let error = answers.master(&sentinels()).unwrap_err();
         assert_eq!(error.kind, StoreErrorKind::Refused);
-        assert!(error.message.contains("\"s\", but: orders, carts"), "{error}");
+        assert!(error.message.contains("\"s\"; they monitor: orders, carts"), "{error}");
     }
 
     #[test]
@@ -161,8 +161,7 @@ mod tests {
 
     #[test]
     fn errors_show_no_host_or_service_that_may_be_part_of_a_password() {
-        let url = "app:p@secret/secret?protocol=@h/orders";
-        let sentinels = crate::backend::redis::sentinel::read_url(url, false).unwrap();
+        let sentinels = read("redis-sentinel://app:p@secret/secret@h/2");
         let unreachable = StoreError::new(StoreErrorKind::Unavailable, "secret:26379 is down");
         for answer in [Answer::Failed(unreachable), Answer::Unknown(vec!["orders".into()])] {
             let mut answers = Answers::of(1, 0);
@@ -181,6 +180,11 @@ mod tests {
     }
 
     fn sentinels() -> Sentinels {
-        crate::backend::redis::sentinel::read_url("h/s", false).unwrap()
+        read("redis-sentinel://h/s")
+    }
+
+    fn read(url: &str) -> Sentinels {
+        let mut url = crate::backend::url::StoreUrl::parse(url).unwrap();
+        crate::backend::redis::sentinel::read_url(&mut url).unwrap()
     }
 }

@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, ConnectionInfo, RedisError, RedisResult, Value};
+use redis::{ConnectionInfo, RedisError, RedisResult, Value};
 
 use super::service::Master;
 use crate::backend::redis::command::error;
-use crate::backend::redis::connection::dial::{Dialed, Dialer};
-use crate::backend::redis::connection::io_task::IoTask;
+use crate::backend::redis::connection::dial::{Dialed, Dialer, Observers};
 use crate::backend::{StoreError, StoreErrorKind};
 
 /// The outcome of asking a sentinel.
@@ -31,21 +30,14 @@ impl Answer {
 /// Connects to a sentinel and asks it.
 pub(super) async fn ask_once(dialer: &Dialer, sentinel: &ConnectionInfo, service: &str) -> Answer {
     let answer = async {
-        let Dialed { redis: mut connection, io, .. } =
-            dialer.dial(sentinel, &options(), None).await?;
-        // The connection ends with its task.
-        let _io_task = IoTask::spawn(io);
+        let Dialed { redis: mut connection, io_task: _io_task, .. } =
+            dialer.dial(sentinel, Observers::default()).await?;
         match ask(&mut connection, service).await? {
             Some(master) => Ok(Answer::Master(master)),
             None => Ok(Answer::Unknown(services(&mut connection).await)),
         }
     };
     answer.await.unwrap_or_else(|error| Answer::Failed(explain(&error, sentinel)))
-}
-
-/// Connection options without the `redis` crate's timeouts, which do not cover every step.
-pub(super) fn options() -> AsyncConnectionConfig {
-    AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None)
 }
 
 /// Asks for the master of `service`. `None` if the sentinel does not know the service.
@@ -98,7 +90,13 @@ fn field(master: &Value, name: &str) -> Option<String> {
 fn explain(error: &RedisError, sentinel: &ConnectionInfo) -> StoreError {
     let address = sentinel.addr();
     let remedy = match error::code(error) {
-        "WRONGPASS" => "rejected the password: check sentinel_user and sentinel_password",
+        _ if error::is_wrong_password(error) => {
+            "rejected the password: check sentinel_user and sentinel_password"
+        }
+        _ if error::is_unknown_command(error) => {
+            "is a server of another kind: name the sentinels, whose usual port is 26379, or write \
+             redis:// for a single server"
+        }
         "NOAUTH" => "asks for a password: write it into the URL as ?sentinel_password=..",
         "NOPERM" => {
             "denies this user a right: grant HELLO, SENTINEL GET-MASTER-ADDR-BY-NAME and SENTINEL \

@@ -8,12 +8,15 @@ use std::sync::Arc;
 use redis::{ConnectionAddr, ConnectionInfo};
 
 use crate::backend::redis::found::FoundServer;
+use crate::backend::redis::url::DOUBTFUL;
 
 /// The sentinels of a service.
 #[derive(Clone)]
 pub(crate) struct Sentinels {
     pub(super) service: Arc<str>,
     pub(super) sentinels: Arc<[ConnectionInfo]>,
+    /// The hosts of the sentinels.
+    pub(crate) names: Arc<[String]>,
     /// How to connect to and sign in at the service's servers. The address is a placeholder.
     pub(super) server: Arc<ConnectionInfo>,
     /// Whether the URL has an `@` after the hosts. That is valid, but hosts and service may then be
@@ -49,7 +52,8 @@ impl Sentinels {
             }
             _ => ConnectionAddr::Tcp(host, port),
         };
-        let address = format!("{addr} (the master of {:?})", self.service).into();
+        let service = if self.may_show_password { "***" } else { &self.service };
+        let address = format!("{addr} (the master of {service:?})").into();
         let info = ConnectionInfo::clone(&self.server).set_addr(addr);
         FoundServer { info, address, epoch: master.epoch }
     }
@@ -64,12 +68,10 @@ impl fmt::Debug for Sentinels {
 impl fmt::Display for Sentinels {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.may_show_password {
-            return f.write_str(
-                "*** (the url has an @ after a /: percent-encode special characters in a password)",
-            );
+            return f.write_str(DOUBTFUL);
         }
         let addresses: Vec<_> =
             self.sentinels.iter().map(|sentinel| sentinel.addr().to_string()).collect();
-        write!(f, "{:?} by the sentinels {}", self.service, addresses.join(", "))
+        write!(f, "{:?} at the sentinels {}", self.service, addresses.join(", "))
     }
 }

@@ -1,109 +1,75 @@
-//! URLs of services with sentinels:
-//! `[user:password@]host[:port],.../service[/database][?sentinel_user=..&..]`.
+//! URLs of services with sentinels.
 //!
-//! The credentials before the hosts, and the database, apply to the service's servers. The
-//! sentinels' credentials are in the query.
-
-use redis::{ConnectionInfo, IntoConnectionInfo};
+//! The login before the hosts, and the database, apply to the service's servers. The sentinels'
+//! login is among the parameters.
 
 use super::service::Sentinels;
-use crate::backend::redis::url::{over_tls, reason, with_our_settings};
+use crate::backend::redis::url::{Reader, address, info, signing_in};
+use crate::backend::url::StoreUrl;
 
-/// Parses the part of the URL after the scheme.
-pub(crate) fn read(rest: &str, tls: bool) -> Result<Sentinels, String> {
-    if rest.contains('#') {
-        return Err("a # has no meaning in it".to_owned());
+pub(crate) fn read(url: &mut StoreUrl) -> Result<Sentinels, String> {
+    let mut reader = Reader { url, form: FORM };
+    if reader.url.fragment().is_some() {
+        return Err(reader.unusable("a # has no meaning in it"));
     }
-    let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-    let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-    let may_show_password = path.contains('@') || query.contains('@');
-    let query = Query::read(query)?;
-    let (user, hosts) = match authority.rsplit_once('@') {
-        Some((user, hosts)) => (format!("{user}@"), hosts),
-        None => (String::new(), authority),
-    };
-    if user.matches('@').count() > 1 {
-        return Err("user and password stand once, before the first host".to_owned());
+    if reader.url.encoded_login().is_some_and(|login| login.contains('@')) {
+        return Err(reader.unusable("user and password stand once, before the first host"));
     }
-    let (service, database) = path.split_once('/').unwrap_or((path, ""));
+    // Only the name of a service may have one.
+    if reader.url.untaken().any(|(name, value)| name.contains('@') || value.contains('@')) {
+        return Err(reader.unusable("it has an @ among its parameters"));
+    }
+    let hosts = reader.hosts(PORT)?;
+    let path = reader.url.encoded_path().trim_start_matches('/').to_owned();
+    let (service, database) = path.split_once('/').unwrap_or((&path, ""));
     if service.is_empty() {
-        return Err("the name of the monitored service is missing".to_owned());
+        return Err(reader.unusable("the name of the monitored service is missing"));
     }
-    let server = info(&format!("{user}server/{database}"), tls)?;
-    let sentinels: Result<Vec<_>, _> = hosts
-        .split(',')
-        .map(|host| {
-            let host = host.trim();
-            if host.is_empty() {
-                return Err("a host is missing".to_owned());
-            }
-            let has_port = host.rsplit(']').next().is_some_and(|end| end.contains(':'));
-            let port = if has_port { "" } else { ":26379" };
-            info(&format!("{}{host}{port}", query.user), query.tls.unwrap_or(tls))
-        })
-        .collect();
+    let settings = reader.login()?.set_db(reader.database(database, "service")?);
+    let has_tls = reader.has_tls()?;
+    reader.take_protocol();
+
+    let user = reader.take_all(&["sentinel_user", "sentinel_username"])?.pop();
+    let login = signing_in(user, reader.take_all(&["sentinel_password"])?.pop());
+    let sentinels_have_tls = match reader.take_all(&["sentinel_tls"])?.pop().as_deref() {
+        None => has_tls,
+        Some("no" | "false") => false,
+        Some("yes" | "true") if cfg!(feature = "tls") => true,
+        Some("yes" | "true") => {
+            return Err("sentinel_tls needs the feature \"tls\" of distlock".to_owned());
+        }
+        Some(_) => return Err(reader.unusable("sentinel_tls must be yes or no")),
+    };
+    if !reader.untaken(|name| name.starts_with("sentin")).is_empty() {
+        return Err(reader.unusable("a parameter for the sentinels is unknown"));
+    }
+    let at = |host| info(address(host, sentinels_have_tls), login.clone());
     Ok(Sentinels {
         service: service.into(),
-        sentinels: sentinels?.into(),
-        server: server.into(),
-        may_show_password,
+        names: hosts.iter().map(|host| host.name.clone()).collect(),
+        server: info(address(hosts[0].clone(), has_tls), settings).into(),
+        sentinels: hosts.into_iter().map(at).collect(),
+        may_show_password: reader.url.is_doubtful(),
     })
 }
 
-/// The settings of the sentinels, from the query.
-#[derive(Default)]
-struct Query {
-    /// `user:password@` as in a URL, or empty.
-    user: String,
-    tls: Option<bool>,
-}
-
-impl Query {
-    fn read(query: &str) -> Result<Self, String> {
-        let (mut user, mut password, mut tls) = ("", None, None);
-        for (name, value) in query.split('&').filter_map(|pair| pair.split_once('=')) {
-            match (name, value) {
-                ("sentinel_user", value) => user = value,
-                ("sentinel_password", value) => password = Some(value),
-                ("sentinel_tls", "yes") if cfg!(feature = "tls") => tls = Some(true),
-                ("sentinel_tls", "yes") => {
-                    return Err("sentinel_tls needs the feature \"tls\" of distlock".to_owned());
-                }
-                ("sentinel_tls", "no") => tls = Some(false),
-                ("sentinel_tls", _) => return Err("sentinel_tls must be yes or no".to_owned()),
-                // Ignored: the library chooses the protocol.
-                ("protocol", _) => {}
-                _ => return Err("a setting after the ? is unknown".to_owned()),
-            }
-        }
-        if user.contains(['@', '/', ':']) || password.is_some_and(|text| text.contains(['@', '/']))
-        {
-            return Err("sentinel_user or sentinel_password is not percent-encoded".to_owned());
-        }
-        let user = match password {
-            Some(password) => format!("{user}:{password}@"),
-            None if user.is_empty() => String::new(),
-            None => return Err("sentinel_user has no sentinel_password".to_owned()),
-        };
-        Ok(Self { user, tls })
-    }
-}
-
-/// Parses the URL of one server with the `redis` crate, which decodes user and password.
-fn info(rest: &str, tls: bool) -> Result<ConnectionInfo, String> {
-    let info = format!("redis://{rest}").into_connection_info();
-    let info = with_our_settings(info.map_err(|error| reason(&error))?);
-    Ok(if tls { over_tls(info) } else { info })
-}
+const PORT: u16 = 26379;
+const FORM: &str = "redis-sentinel://[user:password@]host[:port],.../service[/database]\
+                    [?sentinel_user=..&sentinel_password=..&sentinel_tls=yes|no]";
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn sentinels(url: &str) -> Result<Sentinels, String> {
+        read(&mut StoreUrl::parse(url).unwrap())
+    }
+
     #[test]
     fn servers_and_sentinels_have_users_of_their_own() {
-        let url = "app:p%40ss@a,b:1,[::1]/orders/3?sentinel_user=watch&sentinel_password=s%2Fw%2B+";
-        let read = read(url, false).unwrap();
+        let url = "redis-sentinel://app:p%40ss@a,b:1,[::1]/orders/3\
+                   ?sentinel_user=watch&sentinel_password=s%2Fw%2B+";
+        let read = sentinels(url).unwrap();
         assert_eq!(&*read.service, "orders");
         let server = read.server.redis_settings();
         assert_eq!((server.username(), server.password()), (Some("app"), Some("p@ss")));
@@ -121,23 +87,24 @@ mod tests {
 
     #[test]
     fn a_service_may_have_an_at_sign_in_its_name() {
-        assert_eq!(&*read("h:1/orders@eu/2", false).unwrap().service, "orders@eu");
+        assert_eq!(&*sentinels("redis-sentinel://h:1/orders@eu/2").unwrap().service, "orders@eu");
     }
 
     #[cfg(feature = "tls")]
     #[test]
     fn tls_is_for_both_kinds_unless_the_query_says_otherwise() {
-        let is_tls =
-            |info: &ConnectionInfo| matches!(info.addr(), redis::ConnectionAddr::TcpTls { .. });
-        for (query, tls, sentinels) in [
-            ("", true, true),
-            ("", false, false),
-            ("?sentinel_tls=no", true, false),
-            ("?sentinel_tls=yes", false, true),
+        use redis::{ConnectionAddr, ConnectionInfo};
+
+        let is_tls = |info: &ConnectionInfo| matches!(info.addr(), ConnectionAddr::TcpTls { .. });
+        for (url, expected) in [
+            ("rediss-sentinel://h/s", (true, true)),
+            ("redis-sentinel://h/s", (false, false)),
+            ("redis-sentinel://h/s?ssl=true", (true, true)),
+            ("rediss-sentinel://h/s?sentinel_tls=no", (true, false)),
+            ("redis-sentinel://h/s?sentinel_tls=yes", (false, true)),
         ] {
-            let read = read(&format!("h/s{query}"), tls).unwrap();
-            assert_eq!(is_tls(&read.server), tls);
-            assert_eq!(is_tls(&read.sentinels[0]), sentinels);
+            let read = sentinels(url).unwrap();
+            assert_eq!((is_tls(&read.server), is_tls(&read.sentinels[0])), expected, "{url}");
         }
     }
 
@@ -149,15 +116,14 @@ mod tests {
             ("/s", "host is missing"),
             ("h,,i/s", "host is missing"),
             ("u:p@h,u:p@i/s", "stand once"),
-            ("h/s/x", "database"),
-            ("h:99999/s", "parse"),
+            ("h/s/x", "database is not a number"),
+            ("h:99999/s", "port is not a number"),
             ("h/s?sentinel_tls=maybe", "yes or no"),
-            ("h/s?sentinal_user=x", "setting after the ? is unknown"),
-            ("h/s?sentinel_user=x", "no sentinel_password"),
-            ("h/s?sentinel_password=a@b", "percent-encoded"),
+            ("h/s?sentinal_user=x", "for the sentinels is unknown"),
+            ("h/s?sentinel_password=a@b", "an @ among its parameters"),
             ("h/s#insecure", "no meaning"),
         ] {
-            let error = read(rest, false).unwrap_err();
+            let error = sentinels(&format!("redis-sentinel://{rest}")).unwrap_err();
             assert!(error.contains(text), "{rest}: {error}");
         }
     }

@@ -17,12 +17,11 @@ use redis::{ConnectionInfo, PushInfo, RedisError};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::ask::{ask, options};
+use super::ask::ask;
 use super::epochs::Epochs;
 use super::service::Sentinels;
 use crate::backend::StoreResult;
-use crate::backend::redis::connection::dial::{Dialed, Dialer};
-use crate::backend::redis::connection::io_task::IoTask;
+use crate::backend::redis::connection::dial::{Dialect, Dialed, Dialer, Observers};
 use crate::backend::redis::connection::state::ConnectionState;
 use crate::backend::redis::found::FoundServer;
 use crate::util::clock::Clock;
@@ -140,16 +139,18 @@ impl Asking {
         let watch = &self.watch;
         let announced = Arc::new(Notify::new());
         let announce = Arc::clone(&announced);
-        let options = options().set_push_sender(move |_: PushInfo| {
+        let pushes = move |_: PushInfo| {
             announce.notify_one();
             Ok::<_, RedisError>(())
-        });
+        };
+        let observers = Observers { pushes: Some(Arc::new(pushes)), in_flight: None };
         let connecting = async {
-            let Dialed { redis: mut connection, io, .. } =
-                watch.dialer.dial(sentinel, &options, None).await?;
-            let io_task = IoTask::spawn(io);
-            // If subscribing is forbidden, the sentinel is still polled once a second.
-            let _ = connection.subscribe(&ANNOUNCEMENTS[..]).await;
+            let Dialed { redis: mut connection, io_task, dialect, .. } =
+                watch.dialer.dial(sentinel, observers).await?;
+            if dialect == Dialect::Resp3 {
+                // If subscribing is forbidden, the sentinel is still polled once a second.
+                let _ = connection.subscribe(&ANNOUNCEMENTS[..]).await;
+            }
             Ok::<_, RedisError>((connection, io_task))
         };
         let (mut connection, _io_task) =

@@ -1,0 +1,33 @@
+//! The primaries of a cluster, for `distlock doctor`.
+
+use super::config::ClusterConfig;
+use super::topology::{Address, Layout, Topology};
+use crate::backend::redis::command::error;
+use crate::backend::redis::connection::dial::ask;
+use crate::backend::redis::examined::ExaminedServer;
+
+impl ClusterConfig {
+    /// The primaries, as the first node of the URL that answers names them.
+    pub(crate) async fn primaries(&self) -> Result<Vec<ExaminedServer>, String> {
+        let mut outcome = Ok(Vec::new());
+        for seed in &self.seeds {
+            outcome = self.primaries_by(seed).await;
+            if outcome.is_ok() {
+                break;
+            }
+        }
+        outcome
+    }
+
+    async fn primaries_by(&self, seed: &Address) -> Result<Vec<ExaminedServer>, String> {
+        let mut redis = ExaminedServer::find(self.at(seed)).await?.connect().await?;
+        let reply = ask(&mut redis, redis::cmd("CLUSTER").arg("SLOTS")).await;
+        let reply = reply.map_err(|error| error::explain(&error, &seed.to_string()).to_string())?;
+        let layout = Layout::read(&reply, seed).ok_or("the cluster has no slots")?;
+        let mut primaries = Vec::new();
+        for address in Topology::new(layout).primaries() {
+            primaries.push(ExaminedServer::find(self.at(address)).await?);
+        }
+        Ok(primaries)
+    }
+}

@@ -1,0 +1,31 @@
+//! Notices that the server of an open connection is no longer the master.
+//!
+//! A former master keeps its connections. It refuses most requests, and that ends the connection
+//! (see `error::ends_connection`). But it answers reads from stale data, and with
+//! `replica-read-only no` it takes writes too. Such an answer counts only if the server calls
+//! itself a master afterwards.
+
+use redis::aio::MultiplexedConnection;
+use redis::{Cmd, Pipeline, RedisResult, Value};
+
+use super::greeting::Greeting;
+
+/// Sends `pipeline`, and asks for the server's role in the same write. Returns the replies to
+/// `pipeline`, or the error of a read-only replica.
+pub(super) async fn send_to_master(
+    redis: &mut MultiplexedConnection,
+    mut pipeline: Pipeline,
+) -> RedisResult<Vec<Value>> {
+    pipeline.add_command(question());
+    let mut replies = redis.send_packed_commands(&pipeline, 0, pipeline.len()).await?;
+    if replies.pop().is_some_and(|hello| Greeting::read(&hello).is_replica) {
+        return Err(redis::make_extension_error("READONLY".to_owned(), None));
+    }
+    Ok(replies)
+}
+
+fn question() -> Cmd {
+    let mut hello = redis::cmd("HELLO");
+    hello.arg(3);
+    hello
+}

@@ -1,0 +1,176 @@
+//! The first requests on a connection: the database, the server's version and role, the scripts,
+//! the user's rights, and the settings that matter to locks.
+//!
+//! They take one round trip. A reply that says "not now" fails the attempt, so that the questions
+//! are asked again; any other refusal of a question that locks can do without is passed over.
+
+use std::ops::Range;
+
+use redis::{Cmd, Pipeline, RedisError, Value};
+
+use super::dial::{DEFAULT_USER, Dialect, Dialed};
+use super::greeting::{Greeting, evicting_policy, has_writable_replicas};
+use super::rights::{self, Rights};
+use super::sharding;
+use crate::backend::redis::command::{error, script};
+use crate::backend::redis::found::FoundServer;
+use crate::backend::redis::server::Server;
+use crate::backend::{StoreError, StoreErrorKind, StoreResult};
+
+/// The role of a server in replication.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Standing {
+    Master,
+    Replica,
+}
+
+/// The commands, and where the replies to each question are. A question that is not asked has an
+/// empty range.
+struct Questions {
+    pipeline: Pipeline,
+    database: Range<usize>,
+    hello: Range<usize>,
+    rights: Range<usize>,
+    sharding: Range<usize>,
+    replicas: Range<usize>,
+    eviction: Range<usize>,
+}
+
+/// Asks the questions, and records the answers in `server`.
+pub(super) async fn introduce(
+    server: &Server,
+    dialed: &mut Dialed,
+    found: &FoundServer,
+) -> StoreResult<Standing> {
+    let (address, dialect) = (&found.address, dialed.dialect);
+    if dialect != Dialect::Resp3 {
+        server.mark_proxied();
+    }
+    let asked = Questions::new(server, found, dialect);
+    let replies = dialed.redis.send_packed_commands(&asked.pipeline, 0, asked.pipeline.len()).await;
+    let replies = replies.map_err(|error| hung_up(&error, found, dialect))?;
+    let to = |question: &Range<usize>| replies.get(question.clone()).unwrap_or_default();
+
+    let greeting = Greeting::read(to(&asked.hello).first().unwrap_or(&Value::Nil));
+    if greeting.is_sentinel {
+        let text = format!(
+            "redis at {address} is a sentinel: write redis-sentinel://{address}/service (needs the \
+             feature \"sentinel\")"
+        );
+        return Err(StoreError::new(StoreErrorKind::Refused, text));
+    }
+    // Not that of `HELLO`, which proxies refuse in many ways.
+    let others = replies.iter().enumerate().filter(|(index, _)| !asked.hello.contains(index));
+    let refusals: Vec<_> = others.filter_map(|(_, reply)| error::in_reply(reply)).collect();
+    if !server.is_routed && (greeting.is_replica || refusals.iter().any(error::is_from_replica)) {
+        return Ok(Standing::Replica);
+    }
+    let ends_attempt = |it: &&RedisError| error::is_not_ready(it) || error::code(it) == "NOAUTH";
+    if let Some(refusal) = refusals.iter().find(ends_attempt) {
+        return Err(error::explain(refusal, address));
+    }
+    if let Some(refusal) = to(&asked.database).iter().find_map(error::in_reply) {
+        return Err(no_database(&refusal, found));
+    }
+
+    server.greeted(&greeting);
+    if !greeting.has_role {
+        server.mark_role_hidden();
+    }
+    if sharding::is_sharded(to(&asked.sharding)) {
+        server.mark_sharded();
+    }
+    if let [memory] = to(&asked.eviction) {
+        server.note_eviction(evicting_policy(memory));
+    }
+    let [in_full, by_hash] = to(&asked.rights) else { return Ok(Standing::Master) };
+    let rights = if server.config.is_read_only {
+        Rights::read_for_looking(in_full, address)?
+    } else {
+        Rights::read([in_full, by_hash], address)?
+    };
+    if rights.is_read_only && !server.is_routed {
+        return Ok(Standing::Replica);
+    }
+    let mut replicas = to(&asked.replicas).first().cloned();
+    if replicas.is_none() && rights.reads_settings && minds_replicas(server, dialect) {
+        let reply = dialed.redis.send_packed_command(&replicas_question()).await;
+        replicas = Some(reply.map_err(|error| error::explain(&error, address))?);
+    }
+    if replicas.as_ref().is_some_and(has_writable_replicas) {
+        server.mark_writable_as_replica();
+    }
+    server.note_publishing(!rights.denies("publish"), !rights.denies("spublish"));
+    server.note_rights(address);
+    Ok(Standing::Master)
+}
+
+impl Questions {
+    fn new(server: &Server, found: &FoundServer, dialect: Dialect) -> Self {
+        let settings = found.info.redis_settings();
+        let mut pipeline = redis::pipe();
+        let mut ask = |is_wanted: bool, commands: &mut dyn Iterator<Item = Cmd>| {
+            let start = pipeline.len();
+            for command in commands.take_while(|_| is_wanted) {
+                pipeline.add_command(command);
+            }
+            start..pipeline.len()
+        };
+        let one = |name: &str, argument: Option<String>| {
+            let mut command = redis::cmd(name);
+            command.arg(argument);
+            [command].into_iter()
+        };
+        let (takes_any, is_resp3) = (dialect != Dialect::KeysOnly, dialect == Dialect::Resp3);
+        let database = ask(settings.db() != 0, &mut one("SELECT", Some(settings.db().to_string())));
+        let hello = ask(takes_any, &mut one("HELLO", is_resp3.then(|| "3".to_owned())));
+        // A call of an unknown script is resent in full, out of order; loading keeps that rare.
+        ask(takes_any, &mut script::loaded_for(server.config.format).iter().map(|it| it.load()));
+        // Once per address: after a failover the new server may have other rights and settings.
+        let is_first = server.wants_rights(&found.address);
+        let rights = ask(is_first, &mut rights::questions(server.is_clustered()).into_iter());
+        let may_be_proxy = !server.is_routed && !server.follows_sentinels();
+        let sharding = ask(is_first && may_be_proxy, &mut sharding::questions());
+        // Other users are asked once their rights are known, so that `ACL LOG` stays empty.
+        let is_default_user = settings.username().is_none_or(|user| user == DEFAULT_USER);
+        let wants_replicas = is_first && is_default_user && minds_replicas(server, dialect);
+        let replicas = ask(wants_replicas, &mut [replicas_question()].into_iter());
+        let wants_eviction = takes_any && server.wants_eviction();
+        let eviction = ask(wants_eviction, &mut one("INFO", Some("memory".to_owned())));
+        Self { pipeline, database, hello, rights, sharding, replicas, eviction }
+    }
+}
+
+/// Whether it helps to know if the server would take writes as a replica. A cluster's replicas
+/// redirect them in any case, and without `HELLO` nothing could be done about it.
+fn minds_replicas(server: &Server, dialect: Dialect) -> bool {
+    dialect == Dialect::Resp3 && !server.is_routed
+}
+
+fn replicas_question() -> Cmd {
+    let mut command = redis::cmd("CONFIG");
+    command.arg("GET").arg("replica-read-only");
+    command
+}
+
+fn no_database(refusal: &RedisError, found: &FoundServer) -> StoreError {
+    if !error::is_for_good(refusal) || error::is_forbidden(refusal) {
+        return error::explain(refusal, &found.address);
+    }
+    let text = format!(
+        "redis at {} has no database {}: name another one in the URL, or none ({})",
+        found.address,
+        found.info.redis_settings().db(),
+        error::detail(refusal)
+    );
+    StoreError::new(StoreErrorKind::Refused, text)
+}
+
+fn hung_up(error: &RedisError, found: &FoundServer, dialect: Dialect) -> StoreError {
+    let mut explained = error::explain(error, &found.address);
+    if dialect == Dialect::KeysOnly && found.info.redis_settings().db() != 0 {
+        let hint = "a proxy such as twemproxy hangs up on SELECT: name no database in the URL";
+        explained.message = format!("{}: {hint}", explained.message).into();
+    }
+    explained
+}

@@ -1,0 +1,40 @@
+//! Fencing tokens by script, from the counter that suits the server.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::command::fence::FenceKey;
+use super::command::reply;
+use super::command::request::Request;
+use super::connection::Connection;
+use crate::backend::{BoxFuture, Drawn, Lock, StoreErrorKind, StoreResult};
+
+/// Draws a token by one script, which may take the lock first.
+pub(super) fn draw_by_script(
+    connection: &Arc<Connection>,
+    lock: &Lock,
+    take: Option<Duration>,
+) -> BoxFuture<StoreResult<Drawn>> {
+    let (connection, lock) = (Arc::clone(connection), lock.clone());
+    Box::pin(async move {
+        let draw = |fence| connection.request(Request::draw(&lock, fence, take), reply::drawn);
+        let fence = fence_of(&connection, &lock);
+        match draw(fence).await {
+            // The server just refused keys of several slots.
+            Err(error) if error.kind == StoreErrorKind::Refused => {
+                let in_slot = fence_of(&connection, &lock);
+                if in_slot == fence { Err(error) } else { draw(in_slot).await }
+            }
+            drawn => drawn,
+        }
+    })
+}
+
+/// The counter that the lock's tokens come from.
+pub(super) fn fence_of(connection: &Connection, lock: &Lock) -> FenceKey {
+    if connection.server.is_clustered() {
+        FenceKey::in_slot_of(&lock.key)
+    } else {
+        FenceKey::Server
+    }
+}

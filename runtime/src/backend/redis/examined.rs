@@ -1,0 +1,58 @@
+//! The servers of a store, for `distlock doctor`, which sends them commands of its own.
+
+use std::future::pending;
+use std::pin::pin;
+
+use redis::aio::MultiplexedConnection;
+
+use super::config::RedisConfig;
+use super::connection::dial::{Dialed, ask};
+use super::connection::open::explain;
+use super::found::FoundServer;
+use super::server::Server;
+use crate::util::task;
+use crate::util::timeout::each_trip_within;
+
+/// A server, with the login and the certificates that a client would use for it.
+#[derive(Debug)]
+pub struct ExaminedServer {
+    server: Server,
+    found: FoundServer,
+}
+
+impl ExaminedServer {
+    /// Asks the sentinels where the server is, if there are any.
+    pub(crate) async fn find(config: RedisConfig) -> Result<Self, String> {
+        let server = Server::new(config);
+        let found = server.find().await.map_err(|error| error.to_string())?;
+        Ok(Self { server, found })
+    }
+
+    /// Host and port, without secrets.
+    pub fn address(&self) -> &str {
+        &self.found.address
+    }
+
+    /// Opens a RESP2 connection that lasts as long as the runtime. Checks no rights.
+    pub async fn connect(&self) -> Result<MultiplexedConnection, String> {
+        let limit = self.server.config.connect_timeout;
+        let connecting = async {
+            let mut dialed = self.server.dialer.dial_resp2(&self.found.info).await?;
+            let database = self.found.info.redis_settings().db();
+            if database != 0 {
+                ask(&mut dialed.redis, redis::cmd("SELECT").arg(database)).await?;
+            }
+            Ok(dialed)
+        };
+        let dialed = each_trip_within(limit, pin!(connecting)).await;
+        let dialed = dialed.ok_or_else(|| format!("no answer within {limit:?}"))?;
+        let Dialed { mut redis, io_task, .. } =
+            dialed.map_err(|error| explain(&error, &self.found).to_string())?;
+        task::spawn(Box::pin(async move {
+            let _io_task = io_task;
+            pending::<()>().await;
+        }));
+        redis.set_response_timeout(limit);
+        Ok(redis)
+    }
+}

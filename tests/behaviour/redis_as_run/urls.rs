@@ -1,0 +1,169 @@
+//! Each part of a URL is used, or the user is told.
+
+use distlock::LockClient;
+use testkit::{RedisServer, patient};
+
+use super::{assert_locks_at, fault_in, refusal_of, sentinel_of, serve_all_slots, while_held};
+
+fn is_in_database(server: &RedisServer, database: u8, key: &str) -> bool {
+    let mut client = redis::Client::open(format!("{}{database}", server.url())).unwrap();
+    redis::cmd("EXISTS").arg(key).query(&mut client).unwrap()
+}
+
+#[test]
+fn database_among_the_parameters_must_be_the_one_in_use() {
+    for (url, told) in [
+        ("redis://h?db=2", "write /2 after the host, or /0 to stay"),
+        ("redis://h/1?database=2", "write /2 after the host, or /1 to stay"),
+        ("rediss://h?DB=2", "write /2"),
+        ("redisson+redis://h?db=2", "write /2"),
+        ("redlock://a,b,c?db=2", "write /2"),
+        ("redis-cluster://a,b?db=2", "write /2"),
+        ("redis-sentinel://a,b/orders?db=2", "write /2"),
+        ("unix:///run/redis.sock?database=2", "db=2"),
+    ] {
+        let text = fault_in(url);
+        assert!(text.contains(told), "{url}: {text}");
+    }
+    for url in ["redis://h?db=0", "redis://h/2?db=2", "redlock://a,b,c/2?db=2"] {
+        assert!(LockClient::builder().url(url).build().unwrap().__ignored_parameters().is_empty());
+    }
+}
+
+#[test]
+fn parameters_without_a_meaning_here_are_named() {
+    for start in [
+        "redis://h",
+        "unix:///run/redis.sock",
+        "redisson+redis://h",
+        "redlock://a,b,c",
+        "redis-cluster://a,b",
+        "redis-sentinel://a,b/orders",
+    ] {
+        let url = format!("{start}?wait=1s&connect_timeout=5s&protocol=3&ssl=false&family=6");
+        let locks = LockClient::builder().url(&url).build().unwrap();
+        assert_eq!(locks.__ignored_parameters(), ["family", "wait"], "{url}");
+    }
+}
+
+#[test]
+fn what_cannot_be_meant_is_refused_with_the_remedy() {
+    for (url, told) in [
+        ("redis://a,b", "redis-cluster://"),
+        ("redis://h:6380,password=sesame,ssl=True,abortConnect=False", "rediss://:password@"),
+        ("redis://h?ssl=perhaps", "ssl is neither true nor false"),
+        ("redis://h?ssl_cert_reqs=required", "rediss://"),
+        ("unix:///run/redis.sock?ssl=true", "no TLS"),
+        ("redis://app:sesame@h?username=other", "two users"),
+        ("redis-sentinel://h/orders?sentinel_pasword=sesame", "sentinel_password"),
+        ("redis-sentinel://:Ab12?sesame@h/orders", "percent-encoded"),
+        ("redis-cluster://app:7000?sesame@h", "percent-encoded"),
+        ("rediss://h?tls_root_cert=/no/such/file", "tls_root_cert"),
+        ("rediss://h?tls_client_cert=/etc/passwd", "tls_client_key"),
+    ] {
+        let text = fault_in(url);
+        assert!(text.contains(told) && !text.contains("sesame"), "{url}: {text}");
+    }
+}
+
+/// The rest of the password makes a valid URL, of a server that is not there.
+#[tokio::test]
+async fn address_that_may_be_a_piece_of_a_password_is_not_shown() {
+    let port = testkit::free_port();
+    for scheme in ["redis", "redisson+redis"] {
+        let url = format!("{scheme}://app:p@127.0.0.1:{port}?x@h");
+        let locks = patient(&url).build().unwrap();
+        let error = locks.holder(crate::common::literal("k")).await.unwrap_err();
+        let shown = format!("{error} {error:?} {locks:?}");
+        assert!(!shown.contains(&port.to_string()) && shown.contains("percent-encode"), "{shown}");
+    }
+}
+
+#[tokio::test]
+async fn valkey_is_another_name_for_redis() {
+    let folder = testkit::server_folder();
+    let socket = folder.path().join("socket").display().to_string();
+    let server = RedisServer::with_arguments(&["--unixsocket", &socket]);
+    let address = server.address();
+    for url in [
+        format!("valkey://{address}"),
+        format!("redisson+valkey://{address}"),
+        format!("valkey+unix://{socket}"),
+        format!(" REDIS://{address}/0\r\n"),
+        format!("Redisson+Redis://{address}"),
+    ] {
+        assert_locks_at(&url, &server).await;
+    }
+    for url in ["valkeys://h", "valkey-cluster://a,b", "valkeys-sentinel://a,b/orders"] {
+        LockClient::builder().url(url).build().unwrap();
+    }
+}
+
+#[tokio::test]
+async fn user_is_the_one_in_the_url_wherever_it_stands() {
+    let folder = testkit::server_folder();
+    let socket = folder.path().join("socket").display().to_string();
+    let server = RedisServer::with_arguments(&["--unixsocket", &socket]);
+    server.run::<()>(&["ACL", "SETUSER", "app", "on", ">se+same", "~*", "&*", "+@all"]);
+    server.run::<()>(&["ACL", "SETUSER", "open", "on", "nopass", "~*", "&*", "+@all"]);
+    let address = server.address();
+    for (url, user) in [
+        (format!("redis://open@{address}"), "open"),
+        (format!("redis://{address}?username=app&password=se+same"), "app"),
+        (format!("redis://:se+same@{address}?user=app"), "app"),
+        (format!("redis://app@{address}?password=se%2Bsame"), "app"),
+        (format!("unix://{socket}?user=open"), "open"),
+        (format!("unix://{socket}?user=app&pass=se%2Bsame"), "app"),
+        (format!("unix://app:se+same@{socket}"), "app"),
+    ] {
+        server.run::<()>(&["CLIENT", "KILL", "USER", user]);
+        let clients: String = while_held(patient(&url), |_| server.run(&["CLIENT", "LIST"])).await;
+        assert!(clients.contains(&format!("user={user} ")), "{url}: {clients}");
+    }
+
+    let text = refusal_of(&format!("redis://sesame@{address}")).await;
+    assert!(text.contains("redis://:password@host") && !text.contains("sesame"), "{text}");
+}
+
+#[test]
+fn node_of_a_quorum_is_recognised_in_any_case() {
+    for (node, told) in [
+        (" REDLOCK://a,b,c", "a quorum itself"),
+        ("Postgres://h/shop", "PostgreSQL"),
+        ("REDISSON+redis://c", "is for one Redis server"),
+        ("REDIS://a\n", "named before"),
+    ] {
+        let error = LockClient::builder().quorum(["redis://a", "redis://b", node]).build();
+        let error = error.expect_err(node);
+        assert!(error.to_string().contains(told), "{node}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn master_of_sentinels_has_the_user_and_database_of_the_url() {
+    let master = RedisServer::start();
+    master.run::<()>(&["ACL", "SETUSER", "open", "on", "nopass", "~*", "&*", "+@all"]);
+    let sentinel = sentinel_of(&master, "");
+    let url = format!("valkey-sentinel://open@{}/orders/2?db=2", sentinel.address());
+
+    let look = |key: &str| (is_in_database(&master, 2, key), master.run(&["CLIENT", "LIST"]));
+    let (is_there, clients): (_, String) = while_held(patient(url), look).await;
+
+    assert!(is_there && clients.contains("user=open "), "{clients}");
+}
+
+/// Valkey 9 has other databases than 0 in a cluster.
+#[tokio::test]
+async fn database_of_a_cluster_is_used_or_refused_as_the_server_says() {
+    let setting: Vec<String> = RedisServer::shared().run(&["CONFIG", "GET", "cluster-databases"]);
+    let more: &[_] = if setting.is_empty() { &[] } else { &["--cluster-databases", "4"] };
+    let node = RedisServer::with_arguments(&[&["--cluster-enabled", "yes"], more].concat());
+    serve_all_slots(&node).await;
+    let url = |database: u8| format!("redis-cluster://{}/{database}", node.address());
+
+    let (has, lacks) = if setting.is_empty() { (0, 2) } else { (2, 4) };
+
+    assert!(while_held(patient(url(has)), |key| is_in_database(&node, has, key)).await);
+    let text = refusal_of(&url(lacks)).await;
+    assert!(text.contains(&format!("has no database {lacks}")), "{text}");
+}
