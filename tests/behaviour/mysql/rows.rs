@@ -5,6 +5,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts};
 use testkit::{MariadbServer, eventually, mysql_query as query, patient};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -64,6 +65,34 @@ async fn locked_counter_of_tokens_holds_up_no_call_without_a_token() {
     for guard in fenced.join_all().await {
         drop(guard.unwrap());
     }
+}
+
+/// As with slow commits on a busy key: whenever one transaction ends, the next has the row.
+#[tokio::test(flavor = "multi_thread")]
+async fn call_gets_its_turn_at_a_row_that_is_never_idle() {
+    let url = shop(MariadbServer::shared(), "never_idle").await;
+    let client = patient(&url).response_timeout(LONG).wait(Duration::ZERO).build().unwrap();
+    client.on("k").run(|_| async {}).await.unwrap();
+    let (mut writers, (begins, mut begun)) = (JoinSet::new(), mpsc::unbounded_channel());
+    for _ in 0..3 {
+        let mut writer = Conn::new(Opts::from_url(&url).unwrap()).await.unwrap();
+        let turn = "BEGIN; SELECT 1 FROM distlock_locks WHERE name = 'k' FOR UPDATE; DO SLEEP(0.005); COMMIT; ";
+        let begins = begins.clone();
+        writers.spawn(async move {
+            while begins.send(()).is_ok() {
+                writer.query_drop(turn.repeat(20) + "DO 0").await.unwrap();
+            }
+        });
+    }
+    for _ in 0..6 {
+        begun.recv().await.unwrap();
+    }
+
+    for _ in 0..3 {
+        client.on("k").run(|_| async {}).await.unwrap();
+    }
+
+    assert!(writers.try_join_next().is_none(), "a writer has failed");
 }
 
 #[tokio::test]

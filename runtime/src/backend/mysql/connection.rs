@@ -19,10 +19,11 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::answer::Answer;
-use super::config::{MysqlConfig, ROW_WAIT};
+use super::config::MysqlConfig;
 use super::error::{explain, is_conflict, is_demoted, row_stays_locked};
 use super::greeting::Greeted;
 use super::message::exchange;
+use super::probes::Probes;
 use super::queue::{Asked, Queue, Turn};
 use super::reply::Reply;
 use super::step::{Step, Tables};
@@ -56,8 +57,7 @@ struct State {
     is_timed: bool,
     /// When the database last completed a step.
     heard_at: Instant,
-    /// Until when draws do not wait for the counter of tokens, because one has waited in vain.
-    counter_is_stuck_until: Option<Instant>,
+    probes: Probes,
 }
 
 enum Session {
@@ -87,7 +87,7 @@ impl Connection {
             unanswered: Vec::new(),
             is_timed: false,
             heard_at: Instant::now(),
-            counter_is_stuck_until: None,
+            probes: Probes::default(),
         };
         let (life, ended) = oneshot::channel();
         let connection = Arc::new(Self {
@@ -283,7 +283,8 @@ impl Connection {
                 }
                 continue;
             }
-            let (message, sent_at) = (self.message(&batch), Instant::now());
+            let sent_at = Instant::now();
+            let message = self.state().probes.message(batch.iter().map(|it| &*it.step), sent_at);
             let outcome = exchange(&mut conn, message, &mut batch, |asked, answer| {
                 self.deliver(&asked, answer);
             });
@@ -304,20 +305,10 @@ impl Connection {
         }
     }
 
-    fn message(&self, batch: &VecDeque<Asked>) -> String {
-        let is_stuck = self.state().counter_is_stuck_until.is_some_and(|end| Instant::now() < end);
-        let statements = batch.iter().flat_map(|Asked { step, .. }| {
-            step.counter_probe.as_deref().filter(|_| is_stuck).into_iter().chain([&*step.sql])
-        });
-        statements.collect::<Vec<_>>().join("; ")
-    }
-
     fn deliver(&self, asked: &Asked, answer: Answer) {
         let mut state = self.state();
         state.heard_at = Instant::now();
-        if asked.step.counter_probe.is_some() {
-            state.counter_is_stuck_until = None;
-        }
+        state.probes.succeeded(&asked.step);
         drop(state);
         asked.reply.answer(Ok(answer));
     }
@@ -325,15 +316,14 @@ impl Connection {
     /// Handles the `error` of the first step of `batch`, and queues the steps behind it again.
     fn step_failed(&self, mut batch: VecDeque<Asked>, error: ServerError, sent_at: Instant) {
         let (now, is_conflict) = (Instant::now(), is_conflict(&error));
-        let draws = batch.front().is_some_and(|failed| failed.step.counter_probe.is_some());
+        let mut state = self.state();
+        state.heard_at = now;
+        if let Some(failed) = batch.front() {
+            state.probes.failed(&failed.step, &error, sent_at);
+        }
         let is_tried_again =
             is_conflict && batch.front_mut().is_some_and(|failed| failed.pause(now));
         let failed = if is_tried_again { None } else { batch.pop_front() };
-        let mut state = self.state();
-        state.heard_at = now;
-        if is_conflict && draws && now - sent_at >= ROW_WAIT {
-            state.counter_is_stuck_until = Some(now + COUNTER_STAYS_STUCK);
-        }
         state.waiting.put_back(batch);
         drop(state);
         if let Some(failed) = failed {
@@ -393,9 +383,6 @@ impl fmt::Debug for Connection {
 
 /// A bare `ROLLBACK` would obey `completion_type`.
 const ROLLBACK: &str = "ROLLBACK AND NO CHAIN NO RELEASE";
-
-/// Not for long: a draw that does not wait may never get its turn at a busy counter.
-const COUNTER_STAYS_STUCK: Duration = Duration::from_secs(10);
 
 /// How long a connection may be idle. Firewalls drop idle connections after a few minutes.
 const IDLE_AT_MOST: Duration = Duration::from_secs(60);

@@ -98,7 +98,14 @@ pub(super) fn row_stays_locked(config: &MysqlConfig) -> StoreError {
 /// Whether a conflict with another transaction undid the statement, so it can be retried.
 pub(super) fn is_conflict(error: &ServerError) -> bool {
     // Lock wait timeout, deadlock, record has changed, conflict in a group, `NOWAIT`.
-    matches!(error.code, 1205 | 1213 | 1020 | 3101 | 3572) || error.state == "40001"
+    matches!(error.code, 1205 | 1213 | 1020 | 3101 | 3572)
+        || error.state == "40001"
+        || is_out_of_time(error)
+}
+
+/// Whether a statement has reached its time limit, which only a probe has.
+pub(super) fn is_out_of_time(error: &ServerError) -> bool {
+    matches!(error.code, 1969 | 3024)
 }
 
 pub(super) fn is_no_table(error: &ServerError) -> bool {

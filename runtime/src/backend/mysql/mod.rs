@@ -26,6 +26,7 @@ mod examine;
 mod greeting;
 mod message;
 mod migrate;
+mod probes;
 mod queue;
 mod reply;
 mod step;

@@ -81,7 +81,8 @@ impl Queue {
                 _ if is_behind => *asked.held_up_since.get_or_insert(now) + asked.patience,
                 Some(due) => due,
                 None => {
-                    bytes += asked.step.sql.len();
+                    bytes +=
+                        asked.step.sql.len() + asked.step.probe.as_ref().map_or(0, String::len);
                     turn.batch.push_back(asked);
                     continue;
                 }

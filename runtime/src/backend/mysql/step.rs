@@ -26,6 +26,10 @@ pub(super) struct Step {
     pub(super) has_transaction: bool,
     /// For how long locked rows may hold it up, if not for the response timeout.
     pub(super) patience: Option<Duration>,
+    /// If it writes, a statement that fails at once if the server is demoted or a row is locked.
+    pub(super) probe: Option<String>,
+    /// The same, but it waits a moment for the row. For steps on a row that others may be writing.
+    pub(super) waiting_probe: Option<String>,
     /// If it draws a token, a statement that fails at once if the counter is locked. All clients
     /// take turns at that row, so the step usually waits for it instead.
     pub(super) counter_probe: Option<String>,
@@ -99,7 +103,7 @@ impl Tables {
         let take = self.take(lock, lease, request);
         let found =
             format!("SELECT owner, request = {request}, {left} FROM {locks} WHERE name = {key}");
-        self.writing(slice::from_ref(&lock.key), &format!("{take}; {found}"))
+        self.contending(lock, &format!("{take}; {found}"))
     }
 
     /// The statements that take a free lock. A released lock keeps its row, because repeatedly
@@ -139,7 +143,7 @@ impl Tables {
         );
         let probe =
             format!("SET @distlock = (SELECT 1 FROM {tokens} WHERE id = 1 {WITHOUT_WAITING})");
-        Step { counter_probe: Some(probe), ..self.writing(slice::from_ref(&lock.key), &sql) }
+        Step { counter_probe: Some(probe), ..self.contending(lock, &sql) }
     }
 
     /// Renews leases. The reply has the key, owner and time left of each lock that is held.
@@ -185,7 +189,7 @@ impl Tables {
              WHERE name = {key} AND owner = {owner} AND expires > {now}; \
              SELECT ROW_COUNT(), ({holder})"
         );
-        self.writing(slice::from_ref(&lock.key), &sql)
+        self.contending(lock, &sql)
     }
 
     /// Reads the keys of some locks that have been free for an hour.
@@ -260,7 +264,7 @@ impl Tables {
              COMMIT /* distlock */ AND NO CHAIN NO RELEASE; \
              SELECT ({holder})"
         );
-        let step = self.writing(slice::from_ref(&lock.key), &sql);
+        let step = self.contending(lock, &sql);
         Step { results: step.results + 1, has_transaction: true, ..step }
     }
 
@@ -283,9 +287,20 @@ impl Tables {
             )
         });
         // Not a `SELECT`: a proxy may send a message that begins with one to a replica.
-        let sql =
-            format!("SET @distlock = {role_check}{}; {sql}", probes.collect::<Vec<_>>().concat());
-        Step { keys: keys.to_vec(), ..self.reading(&sql) }
+        let probe = format!("SET @distlock = {role_check}{}", probes.collect::<String>());
+        Step { keys: keys.to_vec(), probe: Some(probe), ..self.reading(sql) }
+    }
+
+    /// Like `writing`, for one lock that others may be taking or releasing.
+    fn contending(&self, lock: &Lock, sql: &str) -> Step {
+        let (Self { locks, role_check, .. }, key) = (self, literal(&lock.key));
+        // The servers' own wait for a row is a second at least, and MySQL limits only a `SELECT`.
+        let probe = format!(
+            "SET @distlock = {role_check}; \
+             /*M!100101 SET STATEMENT max_statement_time = 0.05 FOR */ \
+             SELECT /*+ MAX_EXECUTION_TIME(50) */ 1 INTO @distlock FROM {locks} WHERE name = {key} FOR UPDATE"
+        );
+        Step { waiting_probe: Some(probe), ..self.writing(slice::from_ref(&lock.key), sql) }
     }
 
     /// A step of statements that return one result set.
@@ -344,7 +359,8 @@ mod tests {
             tables.list(&lock.key, &lock.key),
             tables.replace(Some(&lock.owner), &lock, Duration::from_secs(1), 7),
         ];
-        for Step { sql, .. } in steps {
+        for Step { sql, probe, waiting_probe, .. } in steps {
+            let sql = [probe, waiting_probe, Some(sql)].into_iter().flatten().collect::<String>();
             assert!(sql.contains("x'273b2044524f50205441424c45'"), "{sql}");
             assert!(sql.contains("`shop``s`.distlock_locks"), "{sql}");
             assert!(!sql.contains("DROP") && !sql.contains('\\'), "{sql}");

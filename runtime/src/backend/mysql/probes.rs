@@ -1,0 +1,56 @@
+//! Decides whether steps wait for their rows in the server.
+//!
+//! Only a step that waits there gets its turn at a row that others commit one after the other. But
+//! it holds up the whole connection. So after a wait in vain, steps do not wait for a while.
+
+use std::time::Duration;
+
+use mysql_async::ServerError;
+use tokio::time::Instant;
+
+use super::config::ROW_WAIT;
+use super::error::{is_conflict, is_out_of_time};
+use super::step::Step;
+
+/// Until when the steps of one connection do not wait.
+#[derive(Default)]
+pub(super) struct Probes {
+    for_locks: Option<Instant>,
+    for_counter: Option<Instant>,
+}
+
+impl Probes {
+    /// The text of `steps`, each after its probes.
+    pub(super) fn message<'a>(
+        &self,
+        steps: impl Iterator<Item = &'a Step>,
+        now: Instant,
+    ) -> String {
+        let may_wait = |until: Option<Instant>| until.is_none_or(|until| until <= now);
+        let statements = steps.flat_map(|step| {
+            let counter = step.counter_probe.as_deref().filter(|_| !may_wait(self.for_counter));
+            let waiting = step.waiting_probe.as_deref().filter(|_| may_wait(self.for_locks));
+            [waiting.or(step.probe.as_deref()), counter, Some(&step.sql)]
+        });
+        statements.flatten().collect::<Vec<_>>().join("; ")
+    }
+
+    pub(super) fn succeeded(&mut self, step: &Step) {
+        if step.counter_probe.is_some() {
+            self.for_counter = None;
+        }
+    }
+
+    pub(super) fn failed(&mut self, step: &Step, error: &ServerError, sent_at: Instant) {
+        let now = Instant::now();
+        if is_out_of_time(error) {
+            self.for_locks = Some(now + AFTER_A_LOCK);
+        } else if is_conflict(error) && step.counter_probe.is_some() && now - sent_at >= ROW_WAIT {
+            self.for_counter = Some(now + AFTER_THE_COUNTER);
+        }
+    }
+}
+
+/// Each is ten times as long as the wait in vain, which so takes a small part of the time.
+const AFTER_A_LOCK: Duration = Duration::from_millis(500);
+const AFTER_THE_COUNTER: Duration = Duration::from_secs(10);
