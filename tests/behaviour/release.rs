@@ -100,6 +100,10 @@ async fn body_dropped_at_any_await_leaves_nothing(store: Store) {
             freed(&store, &key).await;
         }
     }
+    // This try is answered after the dropped calls' own, which a slow store may still be granting.
+    if let Some(guard) = client.on(&key).try_acquire().await.unwrap() {
+        guard.release().await.unwrap();
+    }
     freed(&store, &key).await;
     assert!(client.on(&key).try_acquire().await.unwrap().is_some());
 }
