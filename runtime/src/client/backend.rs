@@ -212,7 +212,8 @@ impl StoreSettings {
             &self.pem,
         );
         let config = config.map_err(LockError::config)?;
-        let config = config.with_timeouts(self.connect_timeout, self.response_timeout);
+        let mut config = config.with_timeouts(self.connect_timeout, self.response_timeout);
+        config.is_read_only = self.is_read_only;
         Ok(Arc::new(MysqlBackend::new(config)))
     }
 

@@ -175,6 +175,26 @@ fn looking_needs_no_right_to_write() {
     assert!(!web.guards[0].is_lost());
 }
 
+#[cfg(feature = "mysql")]
+#[test]
+fn looking_at_mysql_needs_only_select() {
+    let (place, server) = (Place::shared(), testkit::MariadbServer::start());
+    testkit::mysql_query(&server.url("mysql"), "CREATE DATABASE shop");
+    let url = server.url("shop");
+    assert_eq!(code(place.distlock("migrate").env("DISTLOCK_URL", &url)), 0);
+    let grant = "CREATE USER viewer@localhost; GRANT SELECT ON distlock_locks TO viewer@localhost";
+    testkit::mysql_query(&url, grant);
+    let mut web = Service::start(&url, "web-1");
+    web.hold("stock:7", LockOptions::new());
+
+    let listed =
+        output(place.distlock("ls").env("DISTLOCK_URL", url.replacen("root", "viewer", 1)));
+
+    // Neither the waiters nor the age are known here.
+    let row = text(&listed.stdout).lines().nth(1).map(|line| words(line)[..4].join(" "));
+    assert_eq!(row.as_deref(), Some("stock:7 held ? ?"), "{listed:?}");
+}
+
 #[test]
 fn locks_in_the_format_of_redisson_are_listed_and_freed() {
     let place = Place::alone();

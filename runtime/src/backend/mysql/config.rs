@@ -23,6 +23,8 @@ pub(crate) struct MysqlConfig {
     pub(super) name: String,
     pub(super) connect_timeout: Duration,
     pub(super) response_timeout: Duration,
+    /// Whether the client only looks at locks, and so needs no right to write.
+    pub(crate) is_read_only: bool,
     /// Shared by all connections of the client.
     pub(super) abandoned: Abandoned,
 }
@@ -63,6 +65,7 @@ impl MysqlConfig {
             name,
             connect_timeout: timeout,
             response_timeout: timeout,
+            is_read_only: false,
             abandoned: Abandoned::default(),
         })
     }

@@ -75,7 +75,9 @@ impl Connection {
         let opening = async {
             let mut session = Greeted::open(config).await?;
             session.check_for_writing(config).await?;
-            session.check_rights(config).await?;
+            if !config.is_read_only {
+                session.check_rights(config).await?;
+            }
             Ok(session)
         };
         let opened = each_trip_within(config.connect_timeout, Box::pin(opening).as_mut()).await;
