@@ -213,6 +213,7 @@ async fn store_without_a_roll_call_shows_overdue_renewals_and_invents_no_figures
     let _guards = [
         holder.on("renewed").lease(lease).acquire().await.unwrap(),
         holder.on("unrenewed").lease(lease).max_hold(lease).acquire().await.unwrap(),
+        holder.on("within min_hold").lease(lease / 9).min_hold(lease).acquire().await.unwrap(),
     ];
     (0..3).for_each(|_| drop(tokio::spawn(waiter.on("renewed").wait(HALF_AN_HOUR).acquire())));
 
@@ -224,6 +225,7 @@ async fn store_without_a_roll_call_shows_overdue_renewals_and_invents_no_figures
         [
             ("unrenewed", LockState::NotRenewed, None, Count::Exactly(0)),
             ("renewed", LockState::Held, None, Count::AtLeast(1)),
+            ("within min_hold", LockState::Held, None, Count::Exactly(0)),
         ]
     );
 }

@@ -27,6 +27,7 @@ use crate::protocol::releases::{Release, SettledBy};
 use crate::protocol::waiters::{Admission, Ticket, WaitSettings};
 use crate::util::backoff::{self, Chance};
 use crate::util::clock::Timestamp;
+use crate::util::owner_id::{Mark, marked};
 
 /// A caller and its place in the local queue. Its drop leaves the queue.
 ///
@@ -275,6 +276,13 @@ impl Caller {
         let (channel, sent_at) = match open {
             Some((channel, now)) => (Ok(channel), now),
             None => (core.channel().await, core.now()),
+        };
+        // Renewals within `min_hold` do not show in the store, and viewers must not miss them.
+        let is_plain = self.settings.min_hold().is_zero() || !lock.kind.is_exclusive();
+        let lock = if is_plain {
+            lock
+        } else {
+            Lock { owner: marked(&lock.owner, Mark::MinHold), ..lock }
         };
         let found = match &channel {
             Ok(channel) => {
