@@ -15,6 +15,7 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use super::at_exit;
+use super::eventually::eventually;
 use super::folder::server_folder;
 use super::port::free_port;
 use super::process::freeze;
@@ -23,6 +24,10 @@ use super::process::freeze;
 #[derive(Debug)]
 pub struct Etcd {
     members: Vec<Member>,
+    /// `name=URL` for each member.
+    peers: Vec<String>,
+    /// What all members are started with.
+    arguments: Vec<String>,
     folder: TempDir,
 }
 
@@ -67,39 +72,59 @@ impl Etcd {
         crate::needs("etcd");
         let folder = server_folder();
         let ports: Vec<_> = (0..count).map(|_| (free_port(), free_port())).collect();
-        let url = |port| format!("http://{}:{port}", Ipv4Addr::LOCALHOST);
-        let tls = tls.map(|port| format!(",https://{}:{port}", Ipv4Addr::LOCALHOST));
-        let tls = tls.unwrap_or_default();
-        let peers: Vec<_> = ports
-            .iter()
-            .enumerate()
-            .map(|(at, (_, peer))| format!("m{at}={}", url(*peer)))
-            .collect();
-        let members = ports.iter().enumerate().map(|(at, (port, peer))| {
-            let (client, peer) = (url(*port), url(*peer));
-            let data = folder.path().join(format!("m{at}"));
-            let arguments = [
-                ("--name", format!("m{at}")),
-                ("--data-dir", data.display().to_string()),
-                ("--listen-client-urls", format!("{client}{tls}")),
-                ("--advertise-client-urls", client),
-                ("--listen-peer-urls", peer.clone()),
-                ("--initial-advertise-peer-urls", peer),
-                ("--initial-cluster", peers.join(",")),
-            ];
-            let arguments =
-                arguments.into_iter().flat_map(|(name, value)| [name.to_owned(), value]);
-            let arguments = arguments.chain(more.iter().map(ToString::to_string)).collect();
-            let log = folder.path().join(format!("m{at}.log"));
-            let member = Member { port: *port, arguments, log, child: Mutex::default() };
-            member.start();
-            member
-        });
-        let etcd = Self { members: members.collect(), folder };
+        let peers = ports.iter().enumerate().map(|(at, (_, peer))| format!("m{at}={}", url(*peer)));
+        let mut etcd = Self {
+            members: Vec::new(),
+            peers: peers.collect(),
+            arguments: more.iter().map(ToString::to_string).collect(),
+            folder,
+        };
+        for (port, peer) in ports {
+            etcd.launch(port, peer, tls, "new");
+        }
         for at in 0..count {
             etcd.answers(at).await;
         }
         etcd
+    }
+
+    fn launch(&mut self, port: u16, peer: u16, tls: Option<u16>, cluster_state: &str) {
+        let name = format!("m{}", self.members.len());
+        let tls = tls.map(|port| format!(",https://{}:{port}", Ipv4Addr::LOCALHOST));
+        let log = self.folder.path().join(format!("{name}.log"));
+        let arguments = [
+            ("--data-dir", self.folder.path().join(&name).display().to_string()),
+            ("--name", name),
+            ("--listen-client-urls", url(port) + &tls.unwrap_or_default()),
+            ("--advertise-client-urls", url(port)),
+            ("--listen-peer-urls", url(peer)),
+            ("--initial-advertise-peer-urls", url(peer)),
+            ("--initial-cluster", self.peers.join(",")),
+            ("--initial-cluster-state", cluster_state.to_owned()),
+        ];
+        let arguments = arguments.into_iter().flat_map(|(name, value)| [name.to_owned(), value]);
+        let arguments = arguments.chain(self.arguments.iter().cloned()).collect();
+        let member = Member { port, arguments, log, child: Mutex::default() };
+        member.start();
+        self.members.push(member);
+    }
+
+    /// Adds a learner, a member that copies the data and has no vote. Returns its address.
+    pub async fn add_learner(&mut self) -> SocketAddr {
+        let (at, peer) = (self.members.len(), free_port());
+        let member = format!(r#"{{"peerURLs":["{}"],"isLearner":true}}"#, url(peer));
+        self.request("cluster/member/add", &member).await;
+        self.peers.push(format!("m{at}={}", url(peer)));
+        self.launch(free_port(), peer, None, "existing");
+        let answers = async || self.post(at, "maintenance/status", "{}").await.is_some();
+        eventually("the learner answers", PATIENCE, answers).await;
+        self.address(at)
+    }
+
+    /// Takes the majority from a single server, by adding a member that never starts.
+    pub async fn lose_majority(&self) {
+        let member = format!(r#"{{"peerURLs":["{}"]}}"#, url(free_port()));
+        self.request("cluster/member/add", &member).await;
     }
 
     /// The server that the tests of this process share. It runs until the process ends.
@@ -164,7 +189,7 @@ impl Etcd {
         let start = Instant::now();
         while self.post(member, "kv/range", r#"{"key":"AA=="}"#).await.is_none() {
             assert!(
-                start.elapsed() < Duration::from_secs(60),
+                start.elapsed() < PATIENCE,
                 "etcd does not answer: see {}",
                 self.members[member].log.display()
             );
@@ -217,6 +242,37 @@ impl Etcd {
         self.request("kv/put", &put).await;
     }
 
+    /// Writes `value` under the etcd key `name`, without a lease.
+    pub async fn put_for_good(&self, name: &str, value: &str) {
+        let put = format!(r#"{{"key":"{}","value":"{}"}}"#, coded(name), coded(value));
+        self.request("kv/put", &put).await;
+    }
+
+    /// Writes until the first member has reached its quota, which should be small.
+    pub async fn fill(&self) {
+        let put = format!(r#"{{"key":"AQ==","value":"{}"}}"#, coded([0; 50_000]));
+        eventually("etcd is full", PATIENCE, async || {
+            self.post(0, "kv/put", &put).await.is_none()
+                && self.request("maintenance/alarm", "{}").await.contains("NOSPACE")
+        })
+        .await;
+    }
+
+    /// The value of a metric of the first member.
+    pub async fn metric(&self, name: &str) -> f64 {
+        let metrics = self.exchange(0, "GET /metrics HTTP/1.0\r\n\r\n").await.expect("metrics");
+        let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        value.expect("the metric").parse().expect("a number")
+    }
+
+    /// Sends a request to the first member in the name of `user`.
+    pub async fn request_as(&self, user: &str, password: &str, path: &str, body: &str) {
+        let login = format!(r#"{{"name":"{user}","password":"{password}"}}"#);
+        let answer = self.request("auth/authenticate", &login).await;
+        let header = format!("Authorization: {}\r\n", field(&answer, "token").expect("a token"));
+        self.exchange(0, &post(path, &header, body)).await.expect("the request succeeds");
+    }
+
     pub async fn delete(&self, name: &str) {
         self.request("kv/deleterange", &format!(r#"{{"key":"{}"}}"#, coded(name))).await;
     }
@@ -237,17 +293,19 @@ impl Etcd {
                     return answer;
                 }
             }
-            assert!(start.elapsed() < Duration::from_secs(60), "no answer to {path} {body}");
+            assert!(start.elapsed() < PATIENCE, "no answer to {path} {body}");
             sleep(Duration::from_millis(20)).await;
         }
     }
 
-    /// Sends a request to `member` and returns the reply's body, or `None` on a timeout or error.
     async fn post(&self, member: usize, path: &str, body: &str) -> Option<String> {
+        self.exchange(member, &post(path, "", body)).await
+    }
+
+    /// Sends a request to `member` and returns the reply's body, or `None` on a timeout or error.
+    async fn exchange(&self, member: usize, request: &str) -> Option<String> {
         let asking = async {
             let mut stream = TcpStream::connect(self.address(member)).await.ok()?;
-            let request =
-                format!("POST /v3/{path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len());
             stream.write_all(request.as_bytes()).await.ok()?;
             let mut answer = String::new();
             stream.read_to_string(&mut answer).await.ok()?;
@@ -291,6 +349,14 @@ impl Drop for Member {
     }
 }
 
+fn url(port: u16) -> String {
+    format!("http://{}:{port}", Ipv4Addr::LOCALHOST)
+}
+
+fn post(path: &str, headers: &str, body: &str) -> String {
+    format!("POST /v3/{path} HTTP/1.0\r\n{headers}Content-Length: {}\r\n\r\n{body}", body.len())
+}
+
 /// The value of a field, in JSON as etcd writes it.
 fn field<'a>(json: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = json.split_once(&format!(r#""{name}":""#))?;
@@ -300,5 +366,7 @@ fn field<'a>(json: &'a str, name: &str) -> Option<&'a str> {
 pub fn coded(bytes: impl AsRef<[u8]>) -> String {
     BASE64_STANDARD.encode(bytes)
 }
+
+const PATIENCE: Duration = Duration::from_secs(60);
 
 const SPECIAL: &AsciiSet = &CONTROLS.add(b'%').add(b'/');

@@ -18,6 +18,7 @@ pub struct ZookeeperServer {
     process: Mutex<Child>,
     port: u16,
     directory: PathBuf,
+    options: Vec<String>,
 }
 
 impl ZookeeperServer {
@@ -32,8 +33,12 @@ impl ZookeeperServer {
     }
 
     pub fn start() -> Self {
-        let server = Self::launch(free_port(), "", 1);
-        assert!(server.is_ready(), "ZooKeeper did not start");
+        Self::start_with("", &[])
+    }
+
+    /// Starts a server with further lines for `zoo.cfg`, and further options for Java.
+    pub fn start_with(settings: &str, options: &[&str]) -> Self {
+        let [server] = Self::start_together(&[settings.to_owned()], options);
         server
     }
 
@@ -43,12 +48,18 @@ impl ZookeeperServer {
         for number in 1..=3 {
             settings += &format!("server.{number}=127.0.0.1:{}:{}\n", free_port(), free_port());
         }
-        let servers = [1, 2, 3].map(|number| Self::launch(free_port(), &settings, number));
+        Self::start_together(&std::array::from_fn(|_| settings.clone()), &[])
+    }
+
+    /// Starts a server for each of `settings`. Their numbers begin with 1.
+    pub fn start_together<const N: usize>(settings: &[String; N], options: &[&str]) -> [Self; N] {
+        let servers =
+            std::array::from_fn(|at| Self::launch(free_port(), &settings[at], options, at + 1));
         assert!(servers.iter().all(Self::is_ready), "ZooKeeper did not start");
         servers
     }
 
-    fn launch(port: u16, settings: &str, number: usize) -> Self {
+    fn launch(port: u16, settings: &str, options: &[&str], number: usize) -> Self {
         crate::needs("zookeeper");
         assert!(
             Path::new(JAR).exists(),
@@ -64,7 +75,8 @@ impl ZookeeperServer {
         );
         fs::write(directory.join("zoo.cfg"), configuration).unwrap();
         fs::write(directory.join("myid"), number.to_string()).unwrap();
-        Self { process: Mutex::new(launch(&directory)), port, directory }
+        let options: Vec<_> = options.iter().map(ToString::to_string).collect();
+        Self { process: Mutex::new(launch(&directory, &options)), port, directory, options }
     }
 
     pub fn address(&self) -> String {
@@ -74,7 +86,7 @@ impl ZookeeperServer {
     /// Kills the server, and restarts it from its data on disk.
     pub fn restart(&self) {
         self.kill();
-        *self.process() = launch(&self.directory);
+        *self.process() = launch(&self.directory, &self.options);
         assert!(self.is_ready(), "ZooKeeper did not start again");
     }
 
@@ -91,6 +103,13 @@ impl ZookeeperServer {
         // Entries that are not paths are connections.
         let nodes = nodes.lines().filter_map(|line| line.strip_prefix('\t'));
         nodes.filter(|node| node.starts_with('/')).map(str::to_owned).collect()
+    }
+
+    /// A figure from the command `mntr`.
+    pub fn metric(&self, name: &str) -> u64 {
+        let answer = self.ask("mntr").unwrap();
+        let value = answer.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('\t'));
+        value.expect("the figure").parse().unwrap()
     }
 
     /// Whether this server is the ensemble's leader.
@@ -145,13 +164,14 @@ impl Drop for ZookeeperServer {
     }
 }
 
-fn launch(directory: &Path) -> Child {
+fn launch(directory: &Path, options: &[String]) -> Child {
     let log = fs::File::create(directory.join("log")).unwrap();
     Command::new("java")
         // These flags make the JVM start faster and use less CPU.
         .args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto", "-Xmx256m"])
         // Remove unused container nodes every 100 ms instead of every minute.
-        .args(["-Dznode.container.checkIntervalMs=100", "-cp", JAR])
+        .args(["-Dznode.container.checkIntervalMs=100", "-cp", &format!("{JAR}:{FOR_TLS}")])
+        .args(options)
         .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain")
         .arg(directory.join("zoo.cfg"))
         .stdout(log.try_clone().unwrap())
@@ -163,3 +183,6 @@ fn launch(directory: &Path) -> Child {
 
 /// The path in Debian's package.
 const JAR: &str = "/usr/share/java/zookeeper.jar";
+
+/// Debian installs these with it, but leaves them out of its class path.
+const FOR_TLS: &str = "/usr/share/java/netty-codec.jar:/usr/share/java/netty-resolver.jar";

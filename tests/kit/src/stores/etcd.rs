@@ -42,7 +42,7 @@ impl OtherStore for Etcd {
     async fn put_foreign(&self, key: &str, value: &str, ttl: Option<Duration>) {
         let seconds = ttl.expect("etcd has no keys of other programs").as_secs_f64().ceil();
         let first = self.entries(key).await.into_iter().next();
-        let name = first.map_or_else(|| format!("distlock/{key}/theirs"), |first| first.name);
+        let name = first.map_or_else(|| format!("distlock/{key}/{value}"), |first| first.name);
         self.put(&name, value, seconds as u64).await;
     }
 }
