@@ -97,11 +97,7 @@ fn carry(client: &TcpStream, server: &TcpStream, state: &Arc<State>) {
     let (mut from, mut to, requests) = ends();
     thread::spawn(move || {
         while let Some(frame) = read_frame(&mut from) {
-            // The length is followed by the request's id (xid) and opcode.
-            let kind = frame.get(8..12).map(|kind| i32::from_be_bytes(kind.try_into().unwrap()));
-            if kind.is_some_and(|kind| CREATIONS.contains(&kind))
-                && requests.loses_creation.swap(false, Ordering::SeqCst)
-            {
+            if is_creation(&frame) && requests.loses_creation.swap(false, Ordering::SeqCst) {
                 requests.loses_replies.store(true, Ordering::SeqCst);
             }
             if to.write_all(&frame).is_err() {
@@ -121,6 +117,14 @@ fn carry(client: &TcpStream, server: &TcpStream, state: &Arc<State>) {
     });
 }
 
+fn is_creation(frame: &[u8]) -> bool {
+    let opcode = |at: usize| Some(i32::from_be_bytes(frame.get(at..at + 4)?.try_into().unwrap()));
+    // The length is followed by the request's id (xid) and opcode, and in a `multi` by the opcode of
+    // its first part. A renewal is a `multi` too.
+    let kind = if opcode(8) == Some(MULTI) { opcode(12) } else { opcode(8) };
+    kind.is_some_and(|kind| CREATIONS.contains(&kind))
+}
+
 /// A message with its length in front. `None` at the end of the connection.
 fn read_frame(from: &mut TcpStream) -> Option<Vec<u8>> {
     let mut frame = vec![0; 4];
@@ -138,5 +142,7 @@ fn read_frame(from: &mut TcpStream) -> Option<Vec<u8>> {
     }
 }
 
-/// The opcodes of `create`, `multi`, `create2` and `createContainer`.
-const CREATIONS: [i32; 4] = [1, 14, 15, 19];
+const MULTI: i32 = 14;
+
+/// The opcodes of `create`, `create2` and `createContainer`.
+const CREATIONS: [i32; 3] = [1, 15, 19];

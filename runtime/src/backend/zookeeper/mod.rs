@@ -18,6 +18,7 @@ mod error;
 mod node;
 mod nodes;
 mod place;
+mod reads;
 mod requests;
 mod session;
 #[cfg(test)]

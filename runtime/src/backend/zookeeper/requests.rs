@@ -2,6 +2,7 @@
 //!
 //! Operations that do not need each other's replies are pipelined; the servers execute them in
 //! order. A `sync` precedes a read of a queue, because a server may otherwise return stale data.
+//! Where a stale reply would do harm, a [write](Session::reach_majority) does.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -121,16 +122,16 @@ impl Session {
         }
     }
 
-    /// Checks that the owners still hold their locks. There is no lease to extend: the reply proves
-    /// that the session is alive.
+    /// Checks that the owners still hold their locks. There is no lease to extend: a committed
+    /// write proves that the session is alive.
     pub(super) async fn renew(self: &Arc<Self>, batch: &[Renewal]) -> StoreResult<Vec<Renewed>> {
         if batch.is_empty() {
             return Ok(Vec::new());
         }
-        let synced = self.client.sync(&self.config.root);
+        let written = self.reach_majority();
         let looks = batch.iter().map(|renewal| Box::pin(self.renew_one(&renewal.lock)));
         let answers = all(looks.collect()).await;
-        synced.await.map_err(|error| self.failed(&error))?;
+        written.await.map_err(|error| self.failed(&error))?;
         if let [Err(error), rest @ ..] = &answers[..]
             && rest.iter().all(Result::is_err)
         {
@@ -180,7 +181,8 @@ impl Session {
         let (path, is_held) = match held {
             Some(path) => (path, true),
             None => {
-                let queue = self.queue(&lock.key).await?;
+                let queue = self.certain_queue(&lock.key).await;
+                let queue = queue.map_err(|error| self.failed(&error))?;
                 match queue.iter().position(|place| place.is_of(&lock.owner)) {
                     Some(at) => (self.path(&lock.key, &queue[at]).into(), at == 0),
                     None if queue.is_empty() => return Ok(Released::Gone),
@@ -213,24 +215,6 @@ impl Session {
     /// Describes the owner of `place` as a holder. `remaining` assumes that its process dies now.
     pub(super) fn holder(&self, place: &QueueNode) -> Holder {
         Holder { owner: place.owner(), remaining: self.config.session }
-    }
-
-    /// Reads the holder and the waiters.
-    pub(super) async fn queue(&self, key: &str) -> StoreResult<Vec<QueueNode>> {
-        self.look_at_queue(key).await.map(Option::unwrap_or_default)
-    }
-
-    /// Like `queue`, but returns `None` if the key has no node.
-    async fn look_at_queue(&self, key: &str) -> StoreResult<Option<Vec<QueueNode>>> {
-        let directory = self.directory(key);
-        let synced = self.client.sync(&self.config.root);
-        let listed = self.client.list_children(&directory);
-        synced.await.map_err(|error| self.failed(&error))?;
-        match listed.await {
-            Ok(nodes) => Ok(Some(place::queue(nodes))),
-            Err(Error::NoNode) => Ok(None),
-            Err(error) => Err(self.failed(&error)),
-        }
     }
 
     /// Finds the owner's place in `queue`, even if the reply to its creation was lost.
@@ -338,15 +322,8 @@ impl Session {
 
     /// Removes all nodes of the owner.
     pub(super) async fn remove(&self, lock: &Lock) -> Result<(), Error> {
-        let directory = self.directory(&lock.key);
-        let synced = self.client.sync(&self.config.root);
-        let listed = self.client.list_children(&directory);
-        synced.await?;
-        let nodes = match listed.await {
-            Err(Error::NoNode) => return Ok(()),
-            nodes => nodes?,
-        };
-        for place in place::queue(nodes).iter().filter(|place| place.is_of(&lock.owner)) {
+        let queue = self.certain_queue(&lock.key).await?;
+        for place in queue.iter().filter(|place| place.is_of(&lock.owner)) {
             match self.client.delete(&self.path(&lock.key, place), None).await {
                 Ok(()) | Err(Error::NoNode) => {}
                 Err(error) => return Err(error),
