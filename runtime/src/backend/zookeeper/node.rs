@@ -1,8 +1,20 @@
-//! The client's record of one of its own nodes.
+//! The client's record of its own nodes.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use tokio::time::Instant;
+
+use super::error::refused;
+use super::place;
+use crate::backend::{Lock, StoreResult};
+
+/// The nodes that a session has or may have, and the size of their paths.
+pub(super) struct Nodes {
+    by_lock: HashMap<Lock, Node>,
+    root_bytes: usize,
+    bytes: usize,
+}
 
 /// The last known state of an owner's node.
 pub(super) struct Node {
@@ -29,6 +41,60 @@ pub(super) enum NodeState {
     Removing,
 }
 
+impl Nodes {
+    pub(super) fn under(root: &str) -> Self {
+        Self { by_lock: HashMap::new(), root_bytes: root.len(), bytes: 0 }
+    }
+
+    pub(super) fn insert(&mut self, lock: &Lock, node: Node) -> Option<Node> {
+        let former = self.by_lock.insert(lock.clone(), node);
+        if former.is_none() {
+            self.bytes += self.bytes_of(lock);
+        }
+        former
+    }
+
+    pub(super) fn remove(&mut self, lock: &Lock) {
+        if self.by_lock.remove(lock).is_some() {
+            self.bytes -= self.bytes_of(lock);
+        }
+    }
+
+    pub(super) fn get_mut(&mut self, lock: &Lock) -> Option<&mut Node> {
+        self.by_lock.get_mut(lock)
+    }
+
+    pub(super) fn get(&self, lock: &Lock) -> Option<&Node> {
+        self.by_lock.get(lock)
+    }
+
+    /// Fails if a node for `lock` would make a record that is too large for the servers.
+    pub(super) fn check_room(&self, lock: &Lock) -> StoreResult<()> {
+        let bytes = self.bytes_of(lock);
+        // One request has the key, the path of its node, and the path of the owner's.
+        if lock.key.len() + 2 * bytes > LARGEST_RECORD {
+            return Err(refused(format!(
+                "ZooKeeper takes no request of over {LARGEST_RECORD} bytes: use a shorter key, or a \
+                 shorter instance name"
+            )));
+        }
+        if self.bytes + bytes > LARGEST_RECORD && !self.by_lock.contains_key(lock) {
+            return Err(refused(format!(
+                "this client holds or waits for {} locks, and ZooKeeper could not end a session with \
+                 more: release some, spread them over several clients, or shorten the path of the \
+                 URL or the instance name",
+                self.by_lock.len()
+            )));
+        }
+        Ok(())
+    }
+
+    /// What the path of the owner's node takes in a record, with its length in front.
+    fn bytes_of(&self, lock: &Lock) -> usize {
+        size_of::<i32>() + self.root_bytes + place::bytes_below_root(&lock.owner)
+    }
+}
+
 impl NodeState {
     pub(super) fn until(self) -> Option<Instant> {
         match self {
@@ -39,3 +105,8 @@ impl NodeState {
         }
     }
 }
+
+/// Just below the default of the servers' `jute.maxbuffer`. The end of a session is one record with
+/// the paths of all its nodes. A server that reads one of twice that setting stops, and does not
+/// start again.
+const LARGEST_RECORD: usize = 1_000_000;

@@ -40,8 +40,9 @@ impl Session {
         if nodes.get(lock).is_some_and(|node| node.state == NodeState::Removing) {
             return Err(given_up(lock));
         }
+        nodes.check_room(lock)?;
         let state = NodeState::Creating { until: self.lasts_until() };
-        nodes.insert(lock.clone(), Node { path: None, state, token: None });
+        nodes.insert(lock, Node { path: None, state, token: None });
         Ok(CleanupGuard { session: self, lock, is_done: false })
     }
 
@@ -63,7 +64,7 @@ impl Session {
             _ => {}
         }
         let path: Arc<str> = path.into();
-        nodes.insert(lock.clone(), Node { path: Some(Arc::clone(&path)), state, token });
+        nodes.insert(lock, Node { path: Some(Arc::clone(&path)), state, token });
         drop(nodes);
         let watch = watch(Arc::downgrade(self), lock.clone(), path);
         task::spawn_on(&self.home, Box::pin(watch));
@@ -77,7 +78,7 @@ impl Session {
         lock: &'a Lock,
     ) -> (Option<Arc<str>>, CleanupGuard<'a>) {
         let ends = Node { path: None, state: NodeState::Removing, token: None };
-        let known = self.nodes().insert(lock.clone(), ends);
+        let known = self.nodes().insert(lock, ends);
         let held = known.filter(|node| matches!(node.state, NodeState::Holding { .. }));
         (held.and_then(|node| node.path), CleanupGuard { session: self, lock, is_done: false })
     }
@@ -172,5 +173,8 @@ async fn finish(session: Weak<Session>, lock: Lock) {
 }
 
 fn given_up(lock: &Lock) -> StoreError {
-    unavailable(format!("{} has given up {:?}", lock.owner, lock.key))
+    unavailable(format!(
+        "the request for {:?} was cancelled, and its node is being removed",
+        lock.key
+    ))
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use uuid::Uuid;
+use uuid::fmt::Simple;
 
 /// A place in the queue of a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,6 +48,11 @@ pub(super) fn prefix(owner: &str) -> String {
     format!("{}#", utf8_percent_encode(owner, ENCODED))
 }
 
+/// The length of `/<hash>/<owner>#<number>`.
+pub(super) fn bytes_below_root(owner: &str) -> usize {
+    "//".len() + Simple::LENGTH + prefix(owner).len() + NUMBER_DIGITS
+}
+
 /// The name of a key's node.
 pub(super) fn hash(key: &str) -> String {
     Uuid::new_v5(&NAMESPACE, key.as_bytes()).simple().to_string()
@@ -59,6 +65,8 @@ pub(crate) fn owners(root: &str, key: &str, nodes: &[String]) -> Vec<Arc<str>> {
     let names = nodes.iter().filter_map(|node| node.strip_prefix(&directory)).map(str::to_owned);
     queue(names.collect()).iter().map(QueueNode::owner).collect()
 }
+
+const NUMBER_DIGITS: usize = 10;
 
 /// The characters to escape in an owner: all but those in host names, process ids and numbers.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b':').remove(b'_');

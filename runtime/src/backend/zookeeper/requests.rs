@@ -193,6 +193,7 @@ impl Session {
         let directory = self.directory(&lock.key);
         let deleted = self.client.delete(&path, None);
         let listed = self.client.list_children(&directory);
+        self.delete_if_unused(&lock.key);
         let was_there = match deleted.await {
             Ok(()) => true,
             Err(Error::NoNode) => false,
@@ -243,11 +244,12 @@ impl Session {
         let prefix = format!("{directory}/{}", place::prefix(&lock.owner));
         let options = CreateMode::EphemeralSequential.with_acls(self.config.acls());
         let (path, made_by, listed) = loop {
-            // The servers delete a key's container node when it is empty.
+            // A key's node is deleted whenever its queue is empty.
             if is_missing
                 && let Some((path, listed)) = self.enter_first(lock, &directory, &prefix).await?
             {
-                break (path, 0, listed);
+                let made_by = listed.as_ref().map_or(0, |(_, stat)| stat.czxid);
+                break (path, made_by, listed);
             }
             let created = self.client.create(&prefix, b"", &options);
             let listed = self.client.get_children(&directory);
@@ -329,7 +331,14 @@ impl Session {
                 Err(error) => return Err(error),
             }
         }
+        self.delete_if_unused(&lock.key);
         Ok(())
+    }
+
+    /// Sends the deletion of the key's node, which takes effect if its queue is empty by then. The
+    /// servers delete empty nodes too, but only 10 000 a minute. So the reply does not matter.
+    fn delete_if_unused(&self, key: &str) {
+        drop(self.client.delete(&self.directory(key), None));
     }
 
     /// Deletes a node if it still exists.
@@ -358,7 +367,7 @@ impl Session {
 
     fn removed(&self, lock: &Lock) -> StoreError {
         unavailable(format!(
-            "somebody removed the new node of {:?} from {:?}",
+            "the node for {:?} was deleted from {:?} right after its creation",
             lock.key, self.config
         ))
     }

@@ -4,7 +4,6 @@
 //! lost connections. When the servers expire it, all its nodes are deleted, and the next request
 //! opens a new session.
 
-use std::collections::HashMap;
 use std::fmt;
 use std::pin::pin;
 use std::process;
@@ -18,9 +17,9 @@ use zookeeper_client::{Client, Error, SessionState};
 
 use super::config::ZookeeperConfig;
 use super::error::{refused, unavailable};
-use super::node::Node;
+use super::node::Nodes;
 use crate::backend::reporter::Reporter;
-use crate::backend::{Lock, StoreError, StoreResult};
+use crate::backend::{StoreError, StoreResult};
 use crate::util::attempt::{Attempt, Report};
 use crate::util::timeout::each_trip_within;
 
@@ -32,7 +31,7 @@ pub(super) struct Session {
     /// The runtime on the session's thread, which runs the watches.
     pub(super) home: Handle,
     /// This client's nodes, according to the replies so far.
-    nodes: Mutex<HashMap<Lock, Node>>,
+    nodes: Mutex<Nodes>,
     /// Whether a request failed because the session expired or moved; `client` may not know yet.
     /// Relaxed: the flag guards no other data.
     pub(super) has_expired: AtomicBool,
@@ -180,10 +179,10 @@ impl Session {
         check_session(&config, client.session_timeout())?;
         Ok(Arc::new(Self {
             client,
+            nodes: Mutex::new(Nodes::under(&config.root)),
             config,
             reporter,
             home: Handle::current(),
-            nodes: Mutex::default(),
             has_expired: AtomicBool::new(false),
             process: process::id(),
         }))
@@ -195,7 +194,7 @@ impl Session {
         !has_ended && self.process == process::id()
     }
 
-    pub(super) fn nodes(&self) -> MutexGuard<'_, HashMap<Lock, Node>> {
+    pub(super) fn nodes(&self) -> MutexGuard<'_, Nodes> {
         // Poisoning is harmless: each change is a single insertion or removal.
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -10,7 +10,7 @@ use super::session::Session;
 use super::{ZookeeperBackend, ZookeeperConfig};
 use crate::backend::contract::zookeeper::Path;
 use crate::backend::contract::{CLAIM, Contender, LEASE, TestStore, eventually, lock};
-use crate::backend::{Acquired, Backend, Lock, Released, Renewal, Renewed, StoreErrorKind};
+use crate::backend::{Acquired, Backend, Released, Renewal, Renewed, StoreErrorKind};
 use crate::{LockClient, LockError, LockErrorKind, LockKey};
 
 const KEY: &str = "stock:lock:7";
@@ -145,26 +145,34 @@ async fn nothing_stays_of_an_owner_that_is_never_heard_of_again() {
 async fn a_queue_whose_numbers_are_used_up_ends_and_begins_anew() {
     let path = Path::new();
     let config = ZookeeperConfig { last_number: 1, ..path.config() };
-    let channel = ZookeeperBackend::new(config).open().await.unwrap();
-    let owner = |number: u32| lock(KEY, &format!("owner {number}"));
-    let take = async |lock: &Lock| channel.acquire(lock, LEASE).await;
-    let mut refused = 0;
-    for number in 0..9 {
-        let ours = owner(number);
-        match take(&ours).await {
-            Ok(acquired) => {
-                assert_eq!(acquired, Acquired::Granted);
-                assert_eq!(channel.release(&ours, CLAIM).await.unwrap(), Released::Freed);
-            }
-            Err(error) => {
-                assert_eq!(error.kind, StoreErrorKind::Unavailable, "{error}");
-                refused += 1;
-            }
-        }
-    }
-    // Every third acquire fails, unless the server deleted the empty container first.
-    assert!(refused <= 3, "{refused}");
+    let contender = Contender::on(Arc::new(ZookeeperBackend::new(config))).await;
+    let channel = contender.channel();
+    let [holder, waiter, late] = ["holder", "waiter", "late"].map(|owner| lock(KEY, owner));
+    assert_eq!(channel.acquire(&holder, LEASE).await.unwrap(), Acquired::Granted);
+    channel.contend(&waiter, LEASE, LEASE).await.unwrap();
+
+    let error = channel.contend(&late, LEASE, LEASE).await.unwrap_err();
+    assert_eq!(error.kind, StoreErrorKind::Unavailable, "{error}");
+
+    channel.release(&holder, CLAIM).await.unwrap();
+    assert_eq!(channel.release(&waiter, CLAIM).await.unwrap(), Released::Freed);
+    let next = lock(KEY, "next");
+    assert_eq!(channel.acquire(&next, LEASE).await.unwrap(), Acquired::Granted);
+    assert_eq!(channel.release(&next, CLAIM).await.unwrap(), Released::Freed);
     assert!(path.is_empty());
+}
+
+/// Each free lock needs a new node for its key, and that write is its token.
+#[tokio::test]
+async fn the_token_of_a_free_lock_costs_no_further_write() {
+    let path = Path::new();
+    let (client, stranger) = (client(&path), stranger(path.config()).await);
+
+    let held = client.lock(LockKey::literal(KEY)).wait(SOON).fencing().acquire().await.unwrap();
+    held.fencing_token().await.unwrap();
+
+    let node = stranger.path(KEY, &stranger.queue(KEY).await.unwrap()[0]);
+    assert_eq!(stranger.client.check_stat(&node).await.unwrap().unwrap().version, 0);
 }
 
 #[tokio::test]
