@@ -83,6 +83,8 @@ pub(crate) mod quorum;
 pub(crate) mod redis;
 mod reporter;
 pub(crate) mod roll_call;
+#[cfg(any(feature = "etcd", feature = "zookeeper"))]
+pub(crate) mod servers;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
 pub(crate) mod url;

@@ -24,6 +24,8 @@ use crate::backend::redis::{ClusterBackend, ClusterConfig};
 use crate::backend::redis::{
     LeaveFreeBackend, LockFormat, RedisBackend, RedisConfig, RedissonBackend, ReplicatedBackend,
 };
+#[cfg(any(feature = "etcd", feature = "zookeeper"))]
+use crate::backend::servers::Servers;
 use crate::backend::url::StoreUrl;
 #[cfg(feature = "zookeeper")]
 use crate::backend::zookeeper::{ZookeeperBackend, ZookeeperConfig};
@@ -87,7 +89,7 @@ impl StoreSettings {
         match scheme {
             "memory" => self.memory(&MemoryStore::new()),
             #[cfg(feature = "etcd")]
-            "etcd" | "etcds" => self.etcd(url, scheme == "etcds"),
+            "etcd" | "etcds" => self.etcd(url),
             #[cfg(not(feature = "etcd"))]
             "etcd" | "etcds" => Err(LockError::config(format!(
                 "{scheme}: URLs need the feature \"etcd\" of distlock"
@@ -147,31 +149,18 @@ impl StoreSettings {
     }
 
     #[cfg(feature = "etcd")]
-    fn etcd(&self, url: &mut StoreUrl, is_secure: bool) -> Result<Arc<dyn Backend>, LockError> {
+    fn etcd(&self, url: &StoreUrl) -> Result<Arc<dyn Backend>, LockError> {
         if self.min_replicas > 0 {
             let text =
-                "min_replicas: etcd has every lock on most of its members, without being asked";
+                "min_replicas is not needed: a majority of etcd's members always store a lock";
             return Err(LockError::config(text));
         }
         #[cfg(feature = "redis")]
         self.refuse_credentials("etcd")?;
-        let config = EtcdConfig::from_url(&url.expose()).map_err(LockError::config)?;
+        let mut config = EtcdConfig::read(url).map_err(LockError::config)?;
+        self.secure(&mut config.servers, url, "etcds")?;
         #[cfg(feature = "tls")]
-        let config = match (is_secure, self.pem.is_empty()) {
-            (true, _) => {
-                config.secured(&self.pem).map_err(|error| LockError::config(error.to_string()))?
-            }
-            (false, true) => config,
-            (false, false) => {
-                let text =
-                    "certificates are set, but the store is not asked for TLS: write etcds://";
-                return Err(LockError::config(text));
-            }
-        };
-        #[cfg(not(feature = "tls"))]
-        if is_secure {
-            return Err(LockError::config("etcds: URLs need the feature \"tls\" of distlock"));
-        }
+        config.servers.offer_http2();
         let config = config.with_timeouts(self.connect_timeout, self.response_timeout);
         Ok(Arc::new(EtcdBackend::new(config)))
     }
@@ -232,6 +221,27 @@ impl StoreSettings {
         config.connect_timeout = self.connect_timeout;
         config.response_timeout = self.response_timeout;
         Ok(Arc::new(ZookeeperBackend::new(config)))
+    }
+
+    /// Encrypts the connections to `servers` if `url` has the scheme `secure`.
+    #[cfg(any(feature = "etcd", feature = "zookeeper"))]
+    #[cfg_attr(not(feature = "tls"), expect(unused_variables))]
+    fn secure(&self, servers: &mut Servers, url: &StoreUrl, secure: &str) -> Result<(), LockError> {
+        if url.scheme() == secure {
+            #[cfg(feature = "tls")]
+            return servers.encrypt(&self.pem).map_err(|it| LockError::config(it.to_string()));
+            #[cfg(not(feature = "tls"))]
+            return Err(LockError::config(format!(
+                "{secure}: URLs need the feature \"tls\" of distlock"
+            )));
+        }
+        #[cfg(feature = "tls")]
+        if !self.pem.is_empty() {
+            return Err(LockError::config(format!(
+                "certificates are set, but the URL does not ask for TLS: write {secure}://"
+            )));
+        }
+        Ok(())
     }
 
     #[cfg(feature = "redis")]

@@ -8,7 +8,8 @@ use super::requests::Requests;
 use super::rpc::messages::request_op::Request;
 use super::rpc::messages::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 use crate::backend::{
-    Holder, ListPage, Lock, Occupancy, Renewal, Replaced, StoreResult, contender_of,
+    Holder, ListPage, Lock, Occupancy, Renewal, Replaced, StoreError, StoreErrorKind, StoreResult,
+    contender_of,
 };
 use crate::util::instance::is_owner;
 use crate::util::join::all;
@@ -79,6 +80,10 @@ impl Requests {
             }
             if former.is_some_and(|former| *former != *first.owner) {
                 return Ok(Replaced::HeldBy(first.owner));
+            }
+            if first.is_foreign {
+                let text = format!("the lock is held by {}", first.owner);
+                return Err(StoreError::new(StoreErrorKind::Foreign, text));
             }
             let Some(remaining) = self.remaining(&first).await? else { continue };
             if self.rename(&first, lock, lease).await? {

@@ -212,6 +212,6 @@ impl Drop for EtcdChannel {
 }
 
 fn closed(address: &str) -> StoreError {
-    let text = format!("the connection to etcd at {address} has ended");
+    let text = format!("the connection to etcd at {address} is closed");
     StoreError::new(StoreErrorKind::Unavailable, text)
 }

@@ -1,75 +1,36 @@
 //! The settings of an etcd client: members, login, key prefix and timeouts.
 
-use std::fmt;
 use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 
 use super::names::Names;
-#[cfg(feature = "tls")]
-use crate::backend::StoreResult;
-#[cfg(feature = "tls")]
-use crate::backend::tls::{Pem, Tls};
+use crate::backend::servers::{Servers, refuse_parameters};
+use crate::backend::url::{Login, StoreUrl};
 
 /// How to reach the members of a cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct EtcdConfig {
-    pub(super) members: Vec<Member>,
+    pub(crate) servers: Servers,
     pub(super) login: Option<Login>,
     pub(super) names: Names,
-    /// Encrypts connections, if the URL asks for it.
-    #[cfg(feature = "tls")]
-    pub(super) tls: Option<Tls>,
-    /// The total timeout for finding a member, connecting to it and signing in.
+    /// The timeout of each round trip in finding a member, connecting to it and signing in.
     pub(super) connect_timeout: Duration,
     /// The timeout of each request.
     pub(super) response_timeout: Duration,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Member {
-    pub(super) host: String,
-    pub(super) port: u16,
-}
-
-#[derive(Clone, PartialEq, Eq)]
-pub(super) struct Login {
-    pub(super) user: String,
-    pub(super) password: String,
+    /// The interval of HTTP/2 pings.
+    pub(super) ping_every: Duration,
 }
 
 impl EtcdConfig {
     /// Reads `etcd://[user:password@]host[:port],…[/prefix]`, or the same with `etcds://`.
-    ///
-    /// # Errors
-    ///
-    /// Returns a message that says how to fix the URL. It does not quote the URL, which may contain
-    /// a password.
+    pub(crate) fn read(url: &StoreUrl) -> Result<Self, String> {
+        Self::of_parts(url).map_err(|reason| url.unusable(&reason, FORM))
+    }
+
+    #[cfg(test)]
     pub(crate) fn from_url(url: &str) -> Result<Self, String> {
-        let rest = url.strip_prefix("etcd://").or_else(|| url.strip_prefix("etcds://"));
-        let rest = rest.ok_or_else(|| wrong("there is no // after etcd:"))?;
-        if rest.contains(['?', '#']) {
-            return Err(wrong(
-                "nothing can be set after a ? or # (in a password they are %3F and %23)",
-            ));
-        }
-        let (login, rest) = match rest.rsplit_once('@') {
-            None => (None, rest),
-            Some((login, rest)) => (Some(Login::read(login)?), rest),
-        };
-        let (hosts, path) = rest.split_once('/').unwrap_or((rest, ""));
-        let members = hosts.split(',').map(Member::read).collect::<Result<_, _>>()?;
-        let path = decoded(path.trim_end_matches('/'), "the prefix")?;
-        let path = if path.is_empty() { DEFAULT_PREFIX } else { &path };
-        Ok(Self {
-            members,
-            login,
-            names: Names::under(path),
-            #[cfg(feature = "tls")]
-            tls: None,
-            connect_timeout: Duration::from_secs(1),
-            response_timeout: Duration::from_secs(1),
-        })
+        Self::read(&StoreUrl::parse(url).unwrap())
     }
 
     pub(crate) fn with_timeouts(
@@ -80,69 +41,37 @@ impl EtcdConfig {
         Self { connect_timeout, response_timeout, ..self }
     }
 
-    /// Encrypts all connections.
-    #[cfg(feature = "tls")]
-    pub(crate) fn secured(self, pem: &Pem) -> StoreResult<Self> {
-        Ok(Self { tls: Some(Tls::new(pem)?.for_http2()), ..self })
-    }
-}
-
-impl Member {
-    fn read(text: &str) -> Result<Self, String> {
-        let (host, port) = match text.rsplit_once(':') {
-            // An IPv6 address without a port.
-            Some((_, port)) if port.ends_with(']') => (text, None),
-            Some((host, port)) => (host, Some(port)),
-            None => (text, None),
-        };
-        let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-        if host.is_empty() {
-            return Err(wrong("a host is missing"));
+    fn of_parts(url: &StoreUrl) -> Result<Self, String> {
+        let servers = Servers::read(url, "etcd", DEFAULT_PORT)?;
+        refuse_parameters(url)?;
+        if url.fragment().is_some() {
+            return Err("it has a #".to_owned());
         }
-        let port = port.map_or(Ok(DEFAULT_PORT), |port| {
-            port.parse().map_err(|_| wrong(&format!("{port:?} is not a port")))
-        })?;
-        Ok(Self { host: host.to_owned(), port })
+        let login = url.login()?;
+        if login.as_ref().is_some_and(|it| it.user.is_empty() || it.password.is_none()) {
+            return Err("the @ must follow a user and a password, with a colon between them".into());
+        }
+        // Only the first slash is a delimiter: `//locks` names the prefix `/locks/`.
+        let path = url.encoded_path().strip_prefix('/').unwrap_or_default().trim_end_matches('/');
+        let path = percent_decode_str(path).decode_utf8();
+        let path = path.map_err(|_| "the prefix is not valid UTF-8")?;
+        Ok(Self {
+            servers,
+            login,
+            names: Names::under(if path.is_empty() { DEFAULT_PREFIX } else { &path }),
+            connect_timeout: Duration::from_secs(1),
+            response_timeout: Duration::from_secs(1),
+            ping_every: PING_EVERY,
+        })
     }
 }
 
-impl fmt::Display for Member {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { host, port } = self;
-        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
-    }
-}
-
-impl Login {
-    fn read(text: &str) -> Result<Self, String> {
-        let (user, password) =
-            text.split_once(':').filter(|(user, _)| !user.is_empty()).ok_or_else(|| {
-                wrong("the @ must follow a user and a password, with a colon between them")
-            })?;
-        Ok(Self { user: decoded(user, "the user")?, password: decoded(password, "the password")? })
-    }
-}
-
-impl fmt::Debug for Login {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Login").field("user", &self.user).finish_non_exhaustive()
-    }
-}
-
-fn decoded(text: &str, what: &str) -> Result<String, String> {
-    let decoded = percent_decode_str(text).decode_utf8();
-    decoded.map(Into::into).map_err(|_| wrong(&format!("{what} is not valid UTF-8")))
-}
-
-fn wrong(reason: &str) -> String {
-    format!(
-        "the etcd: URL cannot be used: {reason}: write etcd://host:2379,host:2379/prefix or \
-         etcd://user:password@host/, with special characters percent-encoded"
-    )
-}
-
+const FORM: &str = "etcd://[user:password@]host:2379,host:2379/prefix, or etcds:// for TLS";
 const DEFAULT_PORT: u16 = 2379;
 const DEFAULT_PREFIX: &str = "distlock";
+
+/// By default, etcd closes connections that ping more often than every 5 seconds.
+const PING_EVERY: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {
@@ -152,28 +81,40 @@ mod tests {
     fn a_url_names_members_login_and_prefix() {
         let config =
             EtcdConfig::from_url("etcd://app:p%40ss%2F@h1,h2:22,[::1],[::2]:7/app/locks/").unwrap();
-        let members: Vec<_> = config.members.iter().map(ToString::to_string).collect();
-        assert_eq!(members, ["h1:2379", "h2:22", "[::1]:2379", "[::2]:7"]);
-        assert_eq!(config.login, Some(Login { user: "app".into(), password: "p@ss/".into() }));
+        assert_eq!(config.servers.to_string(), "h1:2379,h2:22,[::1]:2379,[::2]:7");
+        let login = Login { user: "app".into(), password: Some("p@ss/".into()) };
+        assert_eq!(config.login, Some(login));
         assert_eq!(config.names.prefix(), "app/locks/");
         assert!(!format!("{config:?}").contains("p@ss"));
 
-        let config = EtcdConfig::from_url("etcd://h1").unwrap();
+        let config = EtcdConfig::from_url(" ETCD://h1\n").unwrap();
         assert_eq!((config.names.prefix(), config.login), ("distlock/", None));
+    }
+
+    #[test]
+    fn slashes_in_a_prefix_keep_their_meaning() {
+        for (path, prefix) in [("//", "distlock/"), ("//locks", "/locks/"), ("/a%2F", "a//")] {
+            let config = EtcdConfig::from_url(&format!("etcd://h1{path}")).unwrap();
+            assert_eq!(config.names.prefix(), prefix, "{path}");
+        }
     }
 
     #[test]
     fn other_urls_are_refused_with_the_reason_and_without_the_password() {
         for (url, reason) in [
-            ("etcd:h1", "//"),
+            ("etcd:h1", "no //"),
             ("etcd://", "host is missing"),
             ("etcd://h1,,h2", "host is missing"),
-            ("etcd://h1:x", "not a port"),
-            ("etcd://h1:70000", "not a port"),
+            ("etcd://h1:secret", "a port is not"),
+            ("etcd://h1:70000", "a port is not"),
+            ("etcd://https://h1:2379,https://h2:2379", "a scheme of its own"),
             ("etcd://secret@h1", "a user and a password"),
             ("etcd://:secret@h1", "a user and a password"),
-            ("etcd://u:secret?@h1", "%3F"),
-            ("etcd://h1/?timeout=3", "nothing can be set"),
+            ("etcd://u:secret?@h1", "stray @"),
+            ("etcd://u:1?secret@h1", "stray @"),
+            ("etcd://h1/?ssl=true", "\"ssl\" is unknown"),
+            ("etcd://h1/?password=secret", "\"password\" is unknown"),
+            ("etcd://h1/a#secret", "a #"),
             ("etcd://u:secret%ff@h1", "UTF-8"),
         ] {
             let error = EtcdConfig::from_url(url).unwrap_err();

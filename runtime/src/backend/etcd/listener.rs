@@ -28,6 +28,8 @@ pub(super) struct Listener {
     orders: UnboundedReceiver<Order>,
     watch_requests: UnboundedSender<WatchRequest>,
     changes: Streaming<WatchResponse>,
+    /// The earliest time at which the stream may be replaced.
+    next_connect: Instant,
     last_id: i64,
     watches: HashMap<i64, Watch>,
     /// The held locks, each with the id of its watch once that has started.
@@ -69,6 +71,7 @@ impl Listener {
             orders,
             watch_requests,
             changes,
+            next_connect: Instant::now(),
             last_id: ANNOUNCEMENTS_ID,
             watches: HashMap::new(),
             holds: HashMap::new(),
@@ -166,22 +169,16 @@ impl Listener {
     /// Handles a message from the watch stream. Returns `false` if the stream is no longer usable.
     async fn on_change(&mut self, change: WatchResponse) -> bool {
         if change.canceled {
-            return match self.watches.remove(&change.watch_id) {
-                // `stop` cancelled this watch.
-                None => true,
+            return match self.watches.get(&change.watch_id).cloned() {
+                // Compaction discarded some changes, possibly the change we are waiting for.
                 Some(watch) if change.compact_revision > 0 => {
-                    // Compaction discarded some changes, possibly the change we are waiting for.
-                    self.tell(&watch);
-                    let watch = Watch { revision: change.compact_revision, ..watch };
-                    self.send(watch.request(change.watch_id));
-                    self.watches.insert(change.watch_id, watch);
+                    self.finish(change.watch_id, &watch);
                     true
                 }
-                Some(watch) => {
-                    // The stream's auth token has expired.
-                    self.watches.insert(change.watch_id, watch);
-                    self.connect_again().await
-                }
+                // `stop` cancelled this watch.
+                None if !change.created && change.watch_id != ANNOUNCEMENTS_ID => true,
+                // The stream's auth token has expired. Newer servers do not name the refused watch.
+                _ => self.connect_again().await,
             };
         }
         for event in change.events {
@@ -190,14 +187,19 @@ impl Listener {
             } else if let Some(watch) = self.watches.get(&change.watch_id).cloned()
                 && self.concerns(&watch, &event)
             {
-                self.stop(change.watch_id);
-                if let Some(kept) = watch.lock.as_ref().and_then(|it| self.places.get_mut(it)) {
-                    kept.watch = None;
-                }
-                self.tell(&watch);
+                self.finish(change.watch_id, &watch);
             }
         }
         true
+    }
+
+    /// Ends a watch whose key has changed. The client's next request starts another, if need be.
+    fn finish(&mut self, id: i64, watch: &Watch) {
+        self.stop(id);
+        if let Some(kept) = watch.lock.as_ref().and_then(|it| self.places.get_mut(it)) {
+            kept.watch = None;
+        }
+        self.tell(watch);
     }
 
     /// Whether `event` deletes the entry or replaces our holder. Writes that only change the lease
@@ -240,7 +242,10 @@ impl Listener {
     }
 
     async fn connect_again(&mut self) -> bool {
-        if self.requests.session.renew_login().await.is_err() {
+        // A watch may also be refused for good, by a change of the user's rights.
+        sleep_until(self.next_connect).await;
+        self.next_connect = Instant::now() + RECONNECT_PAUSE;
+        if self.requests.session.check_login().await.is_err() {
             return false;
         }
         let Ok((watch_requests, changes)) = connect(&self.requests).await else { return false };
@@ -328,6 +333,8 @@ async fn connect(requests: &Requests) -> StoreResult<Stream> {
 
 /// The id of the watch on announcements of replaced owners.
 const ANNOUNCEMENTS_ID: i64 = 1;
+
+const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 
 /// How long a lock is held before it is watched. The watch then replays the changes since the
 /// grant.

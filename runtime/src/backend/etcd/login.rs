@@ -11,9 +11,9 @@ use tokio::sync::oneshot;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Request, Status};
 
-use super::config::Login;
 use super::rpc::messages::{AuthenticateRequest, AuthenticateResponse};
 use super::wire::Wire;
+use crate::backend::url::Login;
 use crate::util::task;
 
 /// The auth token that etcd returns for a login.
@@ -44,8 +44,8 @@ impl LoggedIn {
             return Ok(());
         }
         let (this, wire) = (Arc::clone(self), wire.clone());
-        let request =
-            AuthenticateRequest { name: login.user.clone(), password: login.password.clone() };
+        let password = login.password.clone().unwrap_or_default();
+        let request = AuthenticateRequest { name: login.user.clone(), password };
         let (sender, outcome) = oneshot::channel();
         task::spawn(Box::pin(async move {
             let token = sign_in(&wire, request).await;

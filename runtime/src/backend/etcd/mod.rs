@@ -65,7 +65,7 @@ impl Backend for EtcdBackend {
     fn capabilities(&self) -> Capabilities {
         Capabilities {
             shared: Err(
-                "locks in etcd have one holder: use redis:// for locks that several hold at once",
+                "locks in etcd have one holder: use Redis or PostgreSQL for shared and limited locks",
             ),
             min_hold: Ok(()),
             detach: Ok(()),

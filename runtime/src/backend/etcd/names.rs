@@ -52,6 +52,12 @@ impl Names {
         Some(percent_decode_str(escaped).decode_utf8().ok()?.into_owned())
     }
 
+    /// The end of an entry's name, which is the owner that created it.
+    pub(super) fn first_owner<'a>(&self, entry: &'a [u8]) -> &'a [u8] {
+        let below = entry.get(self.prefix.len()..).unwrap_or_default();
+        below.splitn(2, |byte| *byte == b'/').nth(1).unwrap_or_default()
+    }
+
     /// The etcd key that announces replaced owners. No escaped lock key can collide with it.
     pub(super) fn announcement(&self) -> Vec<u8> {
         format!("{}%replaced", self.prefix).into()
@@ -102,6 +108,7 @@ mod tests {
                         "{key:?} {other:?}"
                     );
                     assert_eq!(names.lock_of(&entry).as_deref(), Some(other));
+                    assert_eq!(names.first_owner(&entry), owner.as_bytes());
                     let starts = other.starts_with(key);
                     assert_eq!(
                         holds(&names.entries_under(key), &entry),

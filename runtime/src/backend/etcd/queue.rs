@@ -22,7 +22,11 @@ pub(super) struct Queue(pub(super) Vec<Entry>);
 pub(super) struct Entry {
     /// The etcd key. It stays the same when the owner is replaced.
     pub(super) name: Vec<u8>,
+    /// Of a foreign entry, a description for messages. Its value may be a secret.
     pub(super) owner: Arc<str>,
+    /// Whether another program has written it, or a client whose prefix is nested in ours. It holds
+    /// the lock like any other entry: to pass one of our own over would make two holders.
+    pub(super) is_foreign: bool,
     /// The id of the entry's lease, or zero if it has none.
     pub(super) lease: i64,
     /// The revision of the last write.
@@ -43,15 +47,15 @@ impl Queue {
         }
     }
 
-    pub(super) fn of(answer: RangeResponse) -> Self {
+    pub(super) fn of(answer: RangeResponse, names: &Names) -> Self {
         let seen = answer.header.unwrap_or_default().revision;
-        Self(answer.kvs.into_iter().map(|found| Entry::of(found, seen)).collect())
+        Self(answer.kvs.into_iter().map(|found| Entry::of(found, seen, names)).collect())
     }
 
     /// Reads the queue from the last range reply of a transaction.
-    pub(super) fn last_of(answers: Vec<ResponseOp>) -> Self {
+    pub(super) fn last_of(answers: Vec<ResponseOp>, names: &Names) -> Self {
         let ranges = answers.into_iter().rev().filter_map(|answer| match answer.response {
-            Some(Response::ResponseRange(range)) => Some(Self::of(range)),
+            Some(Response::ResponseRange(range)) => Some(Self::of(range, names)),
             _ => None,
         });
         ranges.take(1).next().unwrap_or_default()
@@ -67,14 +71,26 @@ impl Queue {
 }
 
 impl Entry {
-    fn of(found: KeyValue, seen: i64) -> Self {
-        Self {
-            name: found.key,
-            owner: String::from_utf8_lossy(&found.value).into(),
-            lease: found.lease,
-            written: found.mod_revision,
-            seen,
-        }
+    fn of(found: KeyValue, seen: i64, names: &Names) -> Self {
+        let is_foreign = is_foreign(&found, names);
+        let owner = if is_foreign {
+            let name = String::from_utf8_lossy(&found.key);
+            format!("the etcd key {name} (of another program, or of a nested prefix)").into()
+        } else {
+            String::from_utf8_lossy(&found.value).into()
+        };
+        let (lease, written) = (found.lease, found.mod_revision);
+        Self { name: found.key, owner, is_foreign, lease, written, seen }
+    }
+}
+
+/// An entry of ours is named after its value, until its owner is replaced.
+fn is_foreign(found: &KeyValue, names: &Names) -> bool {
+    match names.first_owner(&found.key).strip_suffix(&*found.value) {
+        Some([]) => false,
+        // `<key>/<owner>` under a nested prefix.
+        Some([.., b'/']) => true,
+        _ => found.version == 1 || found.lease == 0,
     }
 }
 
@@ -123,14 +139,20 @@ pub(super) fn look_at(requests: Vec<RangeRequest>) -> TxnRequest {
     TxnRequest { success: looks.collect(), ..TxnRequest::default() }
 }
 
-/// A condition that no key meets.
-pub(super) fn never(name: Vec<u8>) -> Compare {
-    Compare {
+/// Builds a transaction that writes nothing, but needs the same rights and majority as a lock.
+pub(super) fn check_writing(names: &Names) -> TxnRequest {
+    let never = Compare {
         result: CompareResult::Less.into(),
         target: CompareTarget::Create.into(),
-        key: name,
+        key: names.announcement(),
         range_end: Vec::new(),
         target_union: Some(TargetUnion::CreateRevision(0)),
+    };
+    let put = PutRequest { key: names.announcement(), ..PutRequest::default() };
+    TxnRequest {
+        compare: vec![never],
+        success: vec![op(Request::RequestPut(put))],
+        failure: Vec::new(),
     }
 }
 

@@ -7,13 +7,11 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use tokio_stream::iter;
-
 use super::grants::{Grant, Lease};
 use super::queue::{Entry, Queue, look_at, rewrite};
 use super::requests::Requests;
-use super::rpc::messages::{LeaseKeepAliveRequest, PutRequest};
-use crate::backend::{Renewal, Renewed, StoreError, StoreErrorKind, StoreResult};
+use super::rpc::messages::PutRequest;
+use crate::backend::{Renewal, Renewed, StoreResult};
 use crate::util::clock::Timestamp;
 
 /// The remaining seconds of live leases by id, and the Raft term in which etcd reported them.
@@ -41,18 +39,28 @@ impl LeaseTtls {
 
 impl Requests {
     pub(super) async fn renew(&self, batch: &[Renewal]) -> StoreResult<Vec<Renewed>> {
-        let mut answers = vec![None; batch.len()];
+        let (mut answers, mut failure) = (vec![None; batch.len()], None);
         loop {
             let open: Vec<_> = (0..batch.len()).filter(|at| answers[*at].is_none()).collect();
             if open.is_empty() {
-                return Ok(answers.into_iter().flatten().collect());
+                let answers: Vec<_> = answers.into_iter().flatten().collect();
+                let is_unanswered = answers.iter().all(|answer| *answer == Renewed::Unanswered);
+                return failure.filter(|_| is_unanswered).map_or(Ok(answers), Err);
             }
             let ttls = self.lengthen(open.iter().map(|at| &batch[*at])).await?;
             let (firsts, term) = self.firsts(open.iter().map(|at| &*batch[*at].lock.key)).await?;
             for (at, first) in open.into_iter().zip(firsts) {
                 let seconds = first.as_ref().and_then(|first| ttls.seconds.get(&first.lease));
                 let seconds = seconds.copied().filter(|_| ttls.term == term);
-                answers[at] = self.renewed(&batch[at], first, seconds).await?;
+                answers[at] = match self.renewed(&batch[at], first, seconds).await {
+                    Ok(answer) => answer,
+                    // A full etcd refuses a new lease, but keeps the others alive.
+                    Err(error) if self.session.is_open() => {
+                        failure = Some(error);
+                        Some(Renewed::Unanswered)
+                    }
+                    Err(error) => return Err(error),
+                };
             }
         }
     }
@@ -137,13 +145,7 @@ impl Requests {
         if leases.is_empty() {
             return Ok(ttls);
         }
-        let count = leases.len();
-        let requests = leases.into_iter().map(|lease| LeaseKeepAliveRequest { id: lease });
-        // Use a new stream: an older stream may be stuck waiting for a leader that is gone.
-        let mut answers = self.session.keep_alive(iter(requests)).await?;
-        for _ in 0..count {
-            let answer = answers.message().await.map_err(|status| self.session.failed(&status))?;
-            let answer = answer.ok_or_else(|| self.cut_short())?;
+        for answer in self.session.keep_alive(leases).await? {
             let term = answer.header.unwrap_or_default().raft_term;
             if answer.ttl > 0 {
                 ttls.add(answer.id, answer.ttl, term);
@@ -163,18 +165,13 @@ impl Requests {
         for looks in looks.chunks(READS_PER_TXN) {
             let answer = self.session.txn(look_at(looks.to_vec())).await?;
             terms.push(answer.header.unwrap_or_default().raft_term);
-            let queues = answer.responses.into_iter().map(|answer| Queue::last_of(vec![answer]));
+            let queues =
+                answer.responses.into_iter().map(|answer| Queue::last_of(vec![answer], names));
             firsts.extend(queues.map(|queue| queue.0.into_iter().next()));
         }
         let term = terms.first().copied().filter(|first| terms.iter().all(|term| term == first));
         // Replies from different terms confirm nothing: return term 0, which matches no keep-alive.
         Ok((firsts, term.unwrap_or_default()))
-    }
-
-    fn cut_short(&self) -> StoreError {
-        self.session.close();
-        let text = format!("etcd at {} renewed only some leases", self.session.address());
-        StoreError::new(StoreErrorKind::Unavailable, text)
     }
 }
 

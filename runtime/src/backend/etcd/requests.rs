@@ -138,15 +138,17 @@ impl Requests {
 
     /// Reads the holder and all waiters.
     pub(super) async fn look(&self, key: &str) -> StoreResult<Queue> {
-        let range = self.session.config().names.entries(key);
-        Ok(Queue::of(self.session.range(Queue::request(range, 0)).await?))
+        self.read(key, 0).await
     }
 
     /// Reads the holder's entry.
     pub(super) async fn first(&self, key: &str) -> StoreResult<Option<Entry>> {
-        let range = self.session.config().names.entries(key);
-        let queue = Queue::of(self.session.range(Queue::request(range, 1)).await?);
-        Ok(queue.0.into_iter().next())
+        Ok(self.read(key, 1).await?.0.into_iter().next())
+    }
+
+    async fn read(&self, key: &str, most: i64) -> StoreResult<Queue> {
+        let names = &self.session.config().names;
+        Ok(Queue::of(self.session.range(Queue::request(names.entries(key), most)).await?, names))
     }
 
     /// How long an entry lasts unless it is renewed, in whole seconds. `None` if it has ended.
@@ -205,7 +207,7 @@ impl Requests {
         let (lease, _) = self.grant(lease).await?;
         let names = &self.session.config().names;
         let answer = self.session.txn(enter(names, &lock.key, &lock.owner, lease, alone)).await?;
-        let queue = Queue::last_of(answer.responses);
+        let queue = Queue::last_of(answer.responses, names);
         if answer.succeeded {
             return Ok(EnterResult::New(answer.header.unwrap_or_default().revision, queue));
         }

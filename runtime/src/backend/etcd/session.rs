@@ -5,20 +5,22 @@ use std::sync::Arc;
 
 use hyper::Uri;
 use prost::Message;
-use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio_stream::Stream;
-use tonic::{Request, Status, Streaming};
+use tokio_stream::{Stream, iter};
+use tonic::metadata::MetadataValue;
+use tonic::{Code, Request, Status, Streaming};
 
-use super::config::{EtcdConfig, Member};
+use super::config::EtcdConfig;
 use super::login::{LoggedIn, Token};
+use super::queue::check_writing;
 use super::rpc::messages::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseRevokeRequest, LeaseRevokeResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
     RangeRequest, RangeResponse, TxnRequest, TxnResponse, WatchRequest, WatchResponse,
 };
-use super::status::{explain, is_lease_gone, is_login_lapsed};
+use super::status::{explain, is_broken, is_full, is_lease_gone, is_login_lapsed};
 use super::wire::Wire;
+use crate::backend::servers::Server;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 
 pub(super) struct Session {
@@ -47,44 +49,29 @@ impl Closed {
 }
 
 impl Session {
-    /// Connects to `member` and signs in.
+    /// Connects to `server` and signs in. Fails unless that member reaches a majority.
     pub(super) async fn open(
-        config: &Arc<EtcdConfig>,
-        member: &Member,
+        config: Arc<EtcdConfig>,
+        server: Server,
         logged_in: Arc<LoggedIn>,
     ) -> StoreResult<Self> {
-        let address = member.to_string();
-        let unavailable = |error: &dyn fmt::Display| {
-            let text = format!("no connection to etcd at {address}: {error}");
-            StoreError::new(StoreErrorKind::Unavailable, text)
-        };
-        let stream = TcpStream::connect((member.host.as_str(), member.port)).await;
-        let stream = stream.map_err(|error| unavailable(&error))?;
-        stream.set_nodelay(true).map_err(|error| unavailable(&error))?;
-        let closed = Closed(Arc::new(watch::Sender::new(false)));
-        let ended = closed.clone();
+        let address = server.host.to_string();
         let origin = Uri::try_from(format!("http://{address}")).map_err(|error| {
             let text = format!("{address:?} is not a valid etcd address: {error}");
             StoreError::new(StoreErrorKind::Refused, text)
         })?;
-        let (limit, ended) = (config.response_timeout, move || ended.close());
-        #[cfg(feature = "tls")]
-        let wire = match &config.tls {
-            Some(tls) => {
-                let stream = tls.connect(&member.host, stream).await;
-                let stream = stream.map_err(|error| tls_error(&error, &address))?;
-                Wire::open(stream, origin, limit, ended).await
-            }
-            None => Wire::open(stream, origin, limit, ended).await,
+        let stream = config.servers.connect(&server).await?;
+        let closed = Closed(Arc::new(watch::Sender::new(false)));
+        let ended = closed.clone();
+        let Ok(wire) = Wire::open(stream, origin, &config, move || ended.close()).await else {
+            return Err(hung_up(&config, &server).await);
         };
-        #[cfg(not(feature = "tls"))]
-        let wire = Wire::open(stream, origin, limit, ended).await;
-        let wire = wire.map_err(|error| unavailable(&error))?;
-        let session = Self { config: Arc::clone(config), address, wire, logged_in, closed };
-        if session.logged_in.token().is_none() {
-            session.sign_in(None).await.map_err(|status| session.explain(&status))?;
+        let session = Self { config, address, wire, logged_in, closed };
+        match session.greet().await {
+            Ok(()) => Ok(session),
+            Err(status) if is_broken(&status) => Err(hung_up(&session.config, &server).await),
+            Err(status) => Err(session.explain(&status)),
         }
-        Ok(session)
     }
 
     pub(super) fn config(&self) -> &EtcdConfig {
@@ -109,11 +96,11 @@ impl Session {
     }
 
     pub(super) async fn range(&self, request: RangeRequest) -> StoreResult<RangeResponse> {
-        self.ask("/etcdserverpb.KV/Range", request).await
+        self.ask(RANGE, request).await
     }
 
     pub(super) async fn txn(&self, request: TxnRequest) -> StoreResult<TxnResponse> {
-        self.ask("/etcdserverpb.KV/Txn", request).await
+        self.ask(TXN, request).await
     }
 
     /// Creates a lease with a TTL of `seconds`.
@@ -140,14 +127,13 @@ impl Session {
         Ok((answer.ttl, answer.header.unwrap_or_default().raft_term))
     }
 
-    /// Opens a keep-alive stream, which restarts each lease in `requests`.
+    /// Restarts each of `leases`, and returns one reply for each.
     pub(super) async fn keep_alive(
         &self,
-        requests: impl Stream<Item = LeaseKeepAliveRequest> + Send + 'static,
-    ) -> StoreResult<Streaming<LeaseKeepAliveResponse>> {
-        let begun =
-            self.wire.stream("/etcdserverpb.Lease/LeaseKeepAlive", self.signed(requests)).await;
-        begun.map_err(|status| self.failed(&status))
+        leases: Vec<i64>,
+    ) -> StoreResult<Vec<LeaseKeepAliveResponse>> {
+        let answers = self.signed_in(|token| self.send_keep_alives(leases.clone(), token)).await;
+        answers.map_err(|status| self.failed(&status))
     }
 
     /// Opens a watch stream. etcd does not reply until `requests` has yielded its first request.
@@ -155,23 +141,67 @@ impl Session {
         &self,
         requests: impl Stream<Item = WatchRequest> + Send + 'static,
     ) -> StoreResult<Streaming<WatchResponse>> {
-        let begun = self.wire.stream("/etcdserverpb.Watch/Watch", self.signed(requests)).await;
+        let mut request = signed(requests, self.logged_in.token());
+        // A member that is cut off hears of no changes. With this, it ends the stream instead.
+        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+        let begun = self.wire.stream("/etcdserverpb.Watch/Watch", request).await;
         begun.map_err(|status| self.failed(&status))
     }
 
-    /// Signs in again in case the token has expired: etcd refuses streams without saying why.
-    pub(super) async fn renew_login(&self) -> StoreResult<()> {
-        let lapsed = self.logged_in.token();
-        self.sign_in(lapsed.as_ref()).await.map_err(|status| self.failed(&status))
+    /// Signs in again if the token has expired, which a watch stream does not tell reliably.
+    pub(super) async fn check_login(&self) -> StoreResult<()> {
+        self.range(self.small_read()).await.map(drop)
     }
 
-    /// Converts `status` to an error, and closes the session if the request's outcome is unknown.
+    /// Converts `status` to an error, and closes the session if another member may do better, or
+    /// if the request may still take effect.
     pub(super) fn failed(&self, status: &Status) -> StoreError {
         let error = self.explain(status);
-        if error.kind == StoreErrorKind::Unavailable {
+        if error.kind == StoreErrorKind::Unavailable && !is_full(status) {
             self.close();
         }
         error
+    }
+
+    async fn greet(&self) -> Result<(), Status> {
+        if self.config.login.is_some() && self.logged_in.token().is_none() {
+            // All members share one sign-in, so it must not hang at one that is silent or cut off.
+            // A member that refuses this read has reached a majority for it, too.
+            match self.wire.send::<_, RangeResponse>(RANGE, Request::new(self.small_read())).await {
+                Err(status) if is_login_lapsed(&status) => {}
+                Err(status) if status.code() != Code::PermissionDenied => return Err(status),
+                _ => {}
+            }
+            self.sign_in(None).await?;
+        }
+        match self.unary::<_, TxnResponse>(TXN, check_writing(&self.config.names)).await {
+            Err(status) if is_full(&status) => {
+                self.unary::<_, RangeResponse>(RANGE, self.small_read()).await.map(drop)
+            }
+            outcome => outcome.map(drop),
+        }
+    }
+
+    fn small_read(&self) -> RangeRequest {
+        RangeRequest { key: self.config.names.announcement(), ..RangeRequest::default() }
+    }
+
+    async fn send_keep_alives(
+        &self,
+        leases: Vec<i64>,
+        token: Option<Token>,
+    ) -> Result<Vec<LeaseKeepAliveResponse>, Status> {
+        let count = leases.len();
+        let requests: Vec<_> = leases.into_iter().map(|id| LeaseKeepAliveRequest { id }).collect();
+        // Use a new stream: an older stream may be stuck waiting for a leader that is gone.
+        let path = "/etcdserverpb.Lease/LeaseKeepAlive";
+        let mut stream = self.wire.stream(path, signed(iter(requests), token)).await?;
+        let mut answers = Vec::with_capacity(count);
+        while answers.len() < count {
+            let answer = stream.message().await?;
+            answers.push(answer.ok_or_else(|| Status::unavailable("it renewed only some leases"))?);
+        }
+        Ok(answers)
     }
 
     async fn ask<Q, A>(&self, path: &'static str, request: Q) -> StoreResult<A>
@@ -182,21 +212,26 @@ impl Session {
         self.unary(path, request).await.map_err(|status| self.failed(&status))
     }
 
-    /// Sends a request. If the token has expired, signs in and retries once.
     async fn unary<Q, A>(&self, path: &'static str, request: Q) -> Result<A, Status>
     where
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,
     {
+        self.signed_in(|token| self.wire.send(path, signed(request.clone(), token))).await
+    }
+
+    /// Calls `send` with the token. If that has expired, signs in and calls it once more.
+    async fn signed_in<T, F>(&self, send: impl Fn(Option<Token>) -> F) -> Result<T, Status>
+    where
+        F: Future<Output = Result<T, Status>>,
+    {
         let token = self.logged_in.token();
-        match self.wire.send(path, signed(request.clone(), token.as_ref())).await {
-            Err(status) if self.config.login.is_some() && is_login_lapsed(&status) => {
-                self.sign_in(token.as_ref()).await?;
-                let token = self.logged_in.token();
-                self.wire.send(path, signed(request, token.as_ref())).await
-            }
-            outcome => outcome,
+        match send(token.clone()).await {
+            Err(status) if self.config.login.is_some() && is_login_lapsed(&status) => {}
+            outcome => return outcome,
         }
+        self.sign_in(token.as_ref()).await?;
+        send(self.logged_in.token()).await
     }
 
     async fn sign_in(&self, lapsed: Option<&Token>) -> Result<(), Status> {
@@ -204,10 +239,6 @@ impl Session {
             Some(login) => self.logged_in.renew(login, lapsed, &self.wire).await,
             None => Ok(()),
         }
-    }
-
-    fn signed<T>(&self, message: T) -> Request<T> {
-        signed(message, self.logged_in.token().as_ref())
     }
 
     fn explain(&self, status: &Status) -> StoreError {
@@ -221,25 +252,41 @@ impl fmt::Debug for Session {
     }
 }
 
-fn signed<T>(message: T, token: Option<&Token>) -> Request<T> {
+fn signed<T>(message: T, token: Option<Token>) -> Request<T> {
     let mut request = Request::new(message);
     if let Some(token) = token {
-        request.metadata_mut().insert("token", token.clone());
+        request.metadata_mut().insert("token", token);
     }
     request
 }
 
-/// The error for a failed TLS handshake with a member.
-#[cfg(feature = "tls")]
-fn tls_error(error: &std::io::Error, address: &str) -> StoreError {
-    if let Some(explained) = crate::backend::tls::explain(error, &format!("etcd at {address}")) {
-        return explained;
+/// The error for a connection that broke before its first reply.
+#[cfg_attr(not(feature = "tls"), expect(clippy::unused_async))]
+async fn hung_up(config: &EtcdConfig, server: &Server) -> StoreError {
+    #[cfg(feature = "tls")]
+    if config.servers.is_encrypted()
+        && let Ok(Some(refusal)) =
+            tokio::time::timeout(config.response_timeout / 2, tls_refusal(config, server)).await
+    {
+        return refusal;
     }
-    // Certificate errors are permanent; network errors are transient.
-    let is_refused = error.get_ref().is_some();
-    let kind = if is_refused { StoreErrorKind::Refused } else { StoreErrorKind::Unavailable };
-    let text = format!(
-        "no TLS with etcd at {address}: {error}: see the builder's tls_root_cert and tls_client_cert"
-    );
-    StoreError::new(kind, text)
+    let advice = if config.servers.is_encrypted() {
+        "check that this is its port for clients"
+    } else {
+        "check that this is its port for clients, and write etcds:// if it needs TLS"
+    };
+    let text = format!("etcd at {} closed the connection without an answer: {advice}", server.host);
+    StoreError::new(StoreErrorKind::Unavailable, text)
 }
+
+/// Connects once more and only reads, since HTTP/2 does not pass on why TLS has failed.
+#[cfg(feature = "tls")]
+async fn tls_refusal(config: &EtcdConfig, server: &Server) -> Option<StoreError> {
+    use tokio::io::AsyncReadExt;
+
+    let mut stream = config.servers.connect(server).await.ok()?;
+    config.servers.tls_refusal(server, &stream.read_u8().await.err()?)
+}
+
+const RANGE: &str = "/etcdserverpb.KV/Range";
+const TXN: &str = "/etcdserverpb.KV/Txn";

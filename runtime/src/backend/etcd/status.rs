@@ -1,13 +1,22 @@
 //! Classifies and explains the errors of etcd.
 
+use std::error::Error;
+
 use tonic::{Code, Status};
 
-use crate::backend::{StoreError, StoreErrorKind};
+use crate::backend::StoreError;
+use crate::backend::StoreErrorKind::{Refused, Unavailable};
 
 /// Whether signing in again would help. etcd forgets tokens after a few minutes and on restart, and
 /// authentication may have been enabled since the client connected.
 pub(super) fn is_login_lapsed(status: &Status) -> bool {
-    let reasons = ["invalid auth token", "revision of auth store is old", "user name is empty"];
+    let reasons = [
+        "invalid auth token",
+        "revision of auth store is old",
+        // The same, before 3.4.19.
+        "revision in header is old",
+        "user name is empty",
+    ];
     status.code() == Code::Unauthenticated
         || reasons.iter().any(|reason| status.message().contains(reason))
 }
@@ -17,42 +26,82 @@ pub(super) fn is_lease_gone(status: &Status) -> bool {
     status.code() == Code::NotFound && status.message().contains("lease")
 }
 
+/// Whether etcd has reached its quota. It then still reads, keeps leases alive and revokes them.
+pub(super) fn is_full(status: &Status) -> bool {
+    status.code() == Code::ResourceExhausted && status.message().contains("space exceeded")
+}
+
+/// Whether the connection failed, rather than etcd reporting an error.
+pub(super) fn is_broken(status: &Status) -> bool {
+    status.source().is_some()
+}
+
 /// The error of a request at the member `address`, for locks under `prefix`.
 pub(super) fn explain(status: &Status, address: &str, prefix: &str) -> StoreError {
     let message = status.message().trim_start_matches("etcdserver: ");
+    let says = |words: &str| message.contains(words);
     let (kind, text) = match status.code() {
+        _ if is_broken(status) => (Unavailable, format!("broke off the connection: {message}")),
+        // The code of this one depends on the version.
+        _ if says("not supported for learner") => {
+            (Unavailable, "is a learner, which serves no locks: name voting members".to_owned())
+        }
+        _ if is_full(status) => (
+            Unavailable,
+            "is full, and grants no locks: run etcdctl compact, defrag and alarm disarm".to_owned(),
+        ),
         Code::PermissionDenied => (
-            StoreErrorKind::Refused,
+            Refused,
             format!(
-                "the user may not read and write the locks in etcd at {address}: etcdctl role grant-permission \
+                "does not let this user read and write the locks: run etcdctl role grant-permission \
                  <role> readwrite --prefix=true {prefix}"
             ),
         ),
-        Code::InvalidArgument if message.contains("user name is empty") => (
-            StoreErrorKind::Refused,
-            format!("etcd at {address} asks for a login: write etcd://user:password@host/"),
-        ),
-        Code::InvalidArgument if message.contains("authentication failed") => (
-            StoreErrorKind::Refused,
-            format!("etcd at {address} rejected the user name or password"),
-        ),
-        Code::Unimplemented => (
-            StoreErrorKind::Refused,
-            format!(
-                "etcd at {address} does not know this request ({message}): 3.4 or newer is needed"
-            ),
-        ),
-        Code::InvalidArgument | Code::FailedPrecondition => {
-            (StoreErrorKind::Refused, format!("etcd at {address} refuses a request: {message}"))
+        Code::InvalidArgument if says("user name is empty") => {
+            (Refused, "needs a login: write etcd://user:password@host/".to_owned())
         }
-        Code::ResourceExhausted => (
-            StoreErrorKind::Unavailable,
-            format!("etcd at {address} is out of resources ({message}): compact and defragment it"),
-        ),
-        _ => (
-            StoreErrorKind::Unavailable,
-            format!("etcd at {address} failed to handle a request: {message}"),
-        ),
+        Code::InvalidArgument if says("authentication failed") => {
+            (Refused, "rejected the user name or password".to_owned())
+        }
+        Code::Unimplemented => {
+            (Refused, format!("does not support a request ({message}): use etcd 3.4 or later"))
+        }
+        // These pass with an election, an upgrade or the next sign-in.
+        _ if says("not leader") || says("not capable") || is_login_lapsed(status) => {
+            (Unavailable, format!("cannot serve a request now: {message}"))
+        }
+        Code::InvalidArgument | Code::FailedPrecondition => {
+            (Refused, format!("refused a request: {message}"))
+        }
+        Code::ResourceExhausted if says("larger than max") => {
+            (Refused, format!("refused a request: {message}"))
+        }
+        _ => (Unavailable, format!("cannot serve a request now: {message}")),
     };
-    StoreError::new(kind, text)
+    StoreError::new(kind, format!("etcd at {address} {text}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_no_member_would_ever_do_is_refused() {
+        for (code, message, kind) in [
+            (Code::FailedPrecondition, "rpc not supported for learner", Unavailable),
+            (Code::Unavailable, "rpc not supported for learner", Unavailable),
+            (Code::FailedPrecondition, "not leader", Unavailable),
+            (Code::FailedPrecondition, "not capable", Unavailable),
+            (Code::InvalidArgument, "revision of auth store is old", Unavailable),
+            (Code::ResourceExhausted, "too many requests", Unavailable),
+            (Code::DataLoss, "corrupt cluster", Unavailable),
+            (Code::InvalidArgument, "request is too large", Refused),
+            (Code::InvalidArgument, "user name is empty", Refused),
+            (Code::ResourceExhausted, "received message larger than max (3 vs. 2)", Refused),
+        ] {
+            let error = explain(&Status::new(code, format!("etcdserver: {message}")), "h:1", "p/");
+            assert_eq!(error.kind, kind, "{error}");
+            assert!(!error.message.contains("defrag"), "{error}");
+        }
+    }
 }

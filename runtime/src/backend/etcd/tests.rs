@@ -1,4 +1,4 @@
-//! Test helpers that read etcd directly.
+//! Test helpers that read etcd directly, and tests that need private settings.
 
 use std::sync::Arc;
 use std::thread;
@@ -74,4 +74,19 @@ impl Drop for Probe {
         // A plain drop waits for the runtime's threads, which is not allowed in an async task.
         self.runtime.take().unwrap().shutdown_background();
     }
+}
+
+/// etcd hangs up at the fourth ping on a connection without a stream.
+#[tokio::test]
+async fn an_idle_connection_stays_open() {
+    let patience = Duration::from_secs(30);
+    let config = EtcdConfig::from_url(&testkit::Etcd::shared().url()).unwrap();
+    let config = config.with_timeouts(patience, patience);
+    let config = EtcdConfig { ping_every: Duration::from_millis(200), ..config };
+    let session = Members::new(config).connect().await.unwrap();
+
+    let closed = tokio::time::timeout(Duration::from_secs(3), session.closed().wait()).await;
+
+    assert!(closed.is_err());
+    session.check_login().await.unwrap();
 }

@@ -5,7 +5,6 @@
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
@@ -21,6 +20,7 @@ use tonic::{Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 use tower_service::Service;
 
+use super::config::EtcdConfig;
 use crate::util::task;
 
 #[derive(Clone, Debug)]
@@ -35,14 +35,15 @@ impl Wire {
     pub(super) async fn open(
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         origin: Uri,
-        answers_within: Duration,
+        config: &EtcdConfig,
         lost: impl FnOnce() + Send + 'static,
     ) -> hyper::Result<Self> {
         let (requests, connection) = Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
-            .keep_alive_interval(PING_EVERY)
-            .keep_alive_timeout(answers_within)
-            .keep_alive_while_idle(true)
+            .keep_alive_interval(config.ping_every)
+            .keep_alive_timeout(config.response_timeout)
+            // etcd closes a connection that pings while it has no stream.
+            .keep_alive_while_idle(false)
             .handshake(TokioIo::new(stream))
             .await?;
         task::spawn(Box::pin(async move {
@@ -101,6 +102,3 @@ impl Service<http::Request<Body>> for Wire {
         Box::pin(self.connection.send_request(request))
     }
 }
-
-/// The HTTP/2 ping interval. etcd closes connections that ping more often than every 5 seconds.
-const PING_EVERY: Duration = Duration::from_secs(10);

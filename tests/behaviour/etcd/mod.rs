@@ -15,6 +15,10 @@ use tokio::time::{Instant, sleep};
 
 use crate::common::{LONG, LockText, SOON, WOKEN, ms, unpolled};
 
+mod login;
+mod members;
+mod neighbours;
+
 /// Longer than any member takes to notice that the leader is gone, on a busy machine.
 const FAILOVER: Duration = Duration::from_secs(30);
 
@@ -260,7 +264,7 @@ fn client_that_cannot_work_is_not_built() {
     let nodes = ["etcd://a", "etcd://b", "etcd://c"];
     for (built, reason) in [
         (build("etcd://"), "a host is missing"),
-        (build("etcd://h/?a=b"), "nothing can be set"),
+        (build("etcd://h/?a=b"), "the parameter \"a\" is unknown"),
         (LockClient::builder().url("etcd://h").min_replicas(1).build().map(drop), "min_replicas"),
         (LockClient::builder().quorum(nodes).build().map(drop), "a quorum by itself"),
     ] {

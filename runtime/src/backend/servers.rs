@@ -1,0 +1,215 @@
+//! The servers of a store in which any server will do, as in etcd and ZooKeeper: how the URL names
+//! them, and how to reach the first that answers.
+
+use std::fmt;
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::sleep;
+
+#[cfg(feature = "tls")]
+use super::tls::{self, Pem, Tls};
+use super::url::{Host, StoreUrl};
+use super::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
+use crate::util::join::next;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Servers {
+    /// The name of the store, for messages.
+    store: &'static str,
+    /// At least one.
+    pub(super) hosts: Vec<Host>,
+    #[cfg(feature = "tls")]
+    tls: Option<Tls>,
+}
+
+/// One of the addresses of a host.
+#[derive(Clone, Debug)]
+pub(super) struct Server {
+    pub(super) host: Host,
+    address: SocketAddr,
+}
+
+/// A connection, which may be encrypted.
+pub(super) type Stream = Box<dyn Duplex>;
+
+pub(super) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
+
+impl Servers {
+    /// Reads the hosts of `url`. If this succeeds, no other part of it is a piece of a password.
+    pub(super) fn read(url: &StoreUrl, store: &'static str, port: u16) -> Result<Self, String> {
+        if url.has_slashes() && url.is_doubtful() {
+            return Err("it has a stray @ or =".to_owned());
+        }
+        // As in a pasted list of endpoints: `https://h1:2379,https://h2:2379`.
+        if url.encoded_hosts().split(',').any(|host| host.ends_with(':')) {
+            return Err("a host has a scheme of its own, or a colon without a port".to_owned());
+        }
+        Ok(Self {
+            store,
+            hosts: url.hosts(port)?,
+            #[cfg(feature = "tls")]
+            tls: None,
+        })
+    }
+
+    #[cfg(feature = "tls")]
+    pub(crate) fn encrypt(&mut self, pem: &Pem) -> StoreResult<()> {
+        self.tls = Some(Tls::new(pem)?);
+        Ok(())
+    }
+
+    /// Names HTTP/2 in the handshake of encrypted connections.
+    #[cfg(all(feature = "etcd", feature = "tls"))]
+    pub(crate) fn offer_http2(&mut self) {
+        self.tls = self.tls.take().map(Tls::for_http2);
+    }
+
+    pub(super) fn is_encrypted(&self) -> bool {
+        #[cfg(feature = "tls")]
+        return self.tls.is_some();
+        #[cfg(not(feature = "tls"))]
+        false
+    }
+
+    /// Makes an `attempt` at each address of each host, beginning with the host at `first`, and
+    /// returns the first success.
+    pub(super) fn first_to_answer<T: Send + 'static>(
+        &self,
+        first: usize,
+        attempt: impl Fn(Server) -> BoxFuture<StoreResult<T>> + Clone + Send + 'static,
+    ) -> BoxFuture<StoreResult<T>> {
+        let (store, count) = (self.store, self.hosts.len());
+        let hosts = self.hosts.iter().cycle().skip(first % count).take(count).cloned();
+        let attempts = hosts.map(|host| -> BoxFuture<_> {
+            let attempt = attempt.clone();
+            Box::pin(async move {
+                let addresses = lookup_host((host.name.clone(), host.port)).await;
+                let addresses = addresses.map_err(|error| unreachable(store, &host, &error))?;
+                let servers = addresses.map(|address| Server { host: host.clone(), address });
+                let attempts = servers.map(attempt).collect();
+                race(attempts).await
+            })
+        });
+        Box::pin(race(attempts.collect()))
+    }
+
+    pub(super) async fn connect(&self, server: &Server) -> StoreResult<Stream> {
+        let stream = dial(server.address).await;
+        let stream = stream.map_err(|error| unreachable(self.store, &server.host, &error))?;
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &self.tls {
+            return match tls.connect(&server.host.name, stream).await {
+                Ok(stream) => Ok(Box::new(stream)),
+                Err(error) => Err(self.no_handshake(server, &error)),
+            };
+        }
+        Ok(Box::new(stream))
+    }
+
+    /// The reason why `server` and we do not agree on TLS, if `error` is one. From TLS 1.3 on, a
+    /// server rejects a client's certificate only after the handshake.
+    #[cfg_attr(not(feature = "tls"), allow(dead_code, unused_variables))]
+    pub(super) fn tls_refusal(&self, server: &Server, error: &io::Error) -> Option<StoreError> {
+        #[cfg(feature = "tls")]
+        return tls::explain(error, &format!("{} at {}", self.store, server.host));
+        #[cfg(not(feature = "tls"))]
+        None
+    }
+
+    #[cfg(feature = "tls")]
+    fn no_handshake(&self, server: &Server, error: &io::Error) -> StoreError {
+        self.tls_refusal(server, error).unwrap_or_else(|| {
+            let (kind, advice) = match error.kind() {
+                // These come from our own side: the host's name, or the client's certificate.
+                io::ErrorKind::InvalidInput | io::ErrorKind::Other => (StoreErrorKind::Refused, ""),
+                _ => (
+                    StoreErrorKind::Unavailable,
+                    ": check that this port is for TLS, and whether it needs tls_client_cert",
+                ),
+            };
+            let (store, host) = (self.store, &server.host);
+            let text = format!("the TLS handshake with {store} at {host} failed: {error}{advice}");
+            StoreError::new(kind, text)
+        })
+    }
+}
+
+/// `host:port,host:port`
+impl fmt::Display for Servers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.hosts.iter().map(Host::to_string).collect::<Vec<_>>().join(","))
+    }
+}
+
+/// Fails if `url` has a parameter that nothing has taken. None is ignored, since it may be meant to
+/// ask for TLS, or be a misspelt one.
+pub(super) fn refuse_parameters(url: &StoreUrl) -> Result<(), String> {
+    url.ignored().first().map_or(Ok(()), |name| Err(format!("the parameter {name:?} is unknown")))
+}
+
+/// Starts the attempts in turn: the next one after a failure or after `NEXT_ATTEMPT_DELAY`, while
+/// earlier ones go on. A refusal ends them all, since the other servers would refuse too.
+async fn race<T>(attempts: Vec<BoxFuture<StoreResult<T>>>) -> StoreResult<T> {
+    let (mut waiting, mut running) = (attempts.into_iter(), Vec::new());
+    let mut failure = StoreError::new(StoreErrorKind::Unavailable, "a host has no address");
+    loop {
+        running.extend(waiting.next());
+        tokio::select! {
+            done = next(&mut running) => match done {
+                Some(Err(error)) if error.kind == StoreErrorKind::Unavailable => failure = error,
+                Some(outcome) => return outcome,
+                None => return Err(failure),
+            },
+            () = sleep(NEXT_ATTEMPT_DELAY), if waiting.len() > 0 => {}
+        }
+    }
+}
+
+async fn dial(address: SocketAddr) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+fn unreachable(store: &str, host: &Host, error: &io::Error) -> StoreError {
+    let text = format!("cannot connect to {store} at {host}: {error}");
+    StoreError::new(StoreErrorKind::Unavailable, text)
+}
+
+/// How long to wait for a server before the next one is asked, too.
+const NEXT_ATTEMPT_DELAY: Duration = Duration::from_millis(200);
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use tokio::time::Instant;
+
+    use super::*;
+
+    fn fails(kind: StoreErrorKind) -> BoxFuture<StoreResult<u8>> {
+        Box::pin(ready(Err(StoreError::new(kind, "no"))))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silence_costs_a_short_delay_and_a_failure_none() {
+        let start = Instant::now();
+        let attempts: Vec<BoxFuture<StoreResult<u8>>> =
+            vec![fails(StoreErrorKind::Unavailable), Box::pin(pending()), Box::pin(ready(Ok(3)))];
+        assert_eq!(race(attempts).await.unwrap(), 3);
+        assert_eq!(start.elapsed(), NEXT_ATTEMPT_DELAY);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refusal_ends_the_search() {
+        let attempts: Vec<BoxFuture<StoreResult<u8>>> =
+            vec![fails(StoreErrorKind::Refused), Box::pin(ready(Ok(2)))];
+        assert_eq!(race(attempts).await.unwrap_err().kind, StoreErrorKind::Refused);
+    }
+}
