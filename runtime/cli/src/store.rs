@@ -61,6 +61,10 @@ const FEATURES: [(&str, bool, &[&str]); 6] = [
     ("cluster", cfg!(feature = "cluster"), &["redis-cluster", "rediss-cluster"]),
     ("mysql", cfg!(feature = "mysql"), &["mysql", "mariadb"]),
     ("etcd", cfg!(feature = "etcd"), &["etcd", "etcds"]),
-    ("zookeeper", cfg!(feature = "zookeeper"), &["zookeeper"]),
-    ("tls", cfg!(feature = "tls"), &["rediss", "rediss-sentinel", "rediss-cluster", "etcds"]),
+    ("zookeeper", cfg!(feature = "zookeeper"), &["zookeeper", "zookeepers"]),
+    (
+        "tls",
+        cfg!(feature = "tls"),
+        &["rediss", "rediss-sentinel", "rediss-cluster", "etcds", "zookeepers"],
+    ),
 ];

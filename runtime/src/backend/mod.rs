@@ -69,8 +69,6 @@ pub(crate) mod contract;
 pub(crate) mod etcd;
 #[cfg(all(feature = "file", target_os = "linux"))]
 pub(crate) mod file;
-#[cfg(any(feature = "mysql", feature = "zookeeper"))]
-mod login;
 pub(crate) mod memory;
 #[cfg(feature = "mysql")]
 pub(crate) mod mysql;

@@ -67,11 +67,10 @@ impl StoreUrl {
             },
             None => (None, rest),
         };
-        // For PostgreSQL's own clients a `#` is ordinary text.
+        // For PostgreSQL's own clients, and in the name of a node, a `#` is ordinary text.
+        let has_fragment = !scheme.starts_with("postgres") && !scheme.starts_with("zookeeper");
         let (address, fragment) = match after_login.split_once('#') {
-            Some((address, fragment)) if !scheme.starts_with("postgres") => {
-                (address, Some(fragment))
-            }
+            Some((address, fragment)) if has_fragment => (address, Some(fragment)),
             _ => (after_login, None),
         };
         let (address, query) = address.split_once('?').unwrap_or((address, ""));
@@ -278,12 +277,13 @@ fn is_scheme(text: &str) -> bool {
 }
 
 /// The position of the `@` that ends the login. By RFC 3986 it comes before the first `/`, `?` or
-/// `#`, but URLs of etcd and PostgreSQL have always been allowed some of these in a password.
+/// `#`, but some stores have always allowed some of these in a password.
 fn end_of_login(scheme: &str, rest: &str) -> Option<usize> {
     let last_before = |ends: &[char]| rest.split(ends).next()?.rfind('@');
     let is_in_query = |at: &usize| rest[..*at].contains('?') && rest[..*at].contains('=');
     match scheme {
         "etcd" | "etcds" => last_before(&['?', '#']),
+        "zookeeper" | "zookeepers" => last_before(&['/', '?']),
         "postgres" | "postgresql" => {
             last_before(&['/', '?', '#']).or_else(|| rest.find('@').filter(|at| !is_in_query(at)))
         }
@@ -399,6 +399,7 @@ mod tests {
             "redlock://app:PASSWORD@h,i,j",
             "unix:///socket?db=x&pass=PASSWORD",
             "zookeeper://app:PASSWORD@h,i/locks",
+            "zookeeper://h/locks?password=PASSWORD",
         ] {
             let config = Config { cases: 1_000, failure_persistence: None, ..Config::default() };
             let seeded = TestRng::deterministic_rng(RngAlgorithm::ChaCha);

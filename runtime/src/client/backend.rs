@@ -121,11 +121,11 @@ impl StoreSettings {
                 self.at_redis_url(url)
             }
             #[cfg(feature = "zookeeper")]
-            "zookeeper" => self.zookeeper(url),
+            "zookeeper" | "zookeepers" => self.zookeeper(url),
             #[cfg(not(feature = "zookeeper"))]
-            "zookeeper" => {
-                Err(LockError::config("zookeeper: URLs need the feature \"zookeeper\" of distlock"))
-            }
+            "zookeeper" | "zookeepers" => Err(LockError::config(format!(
+                "{scheme}: URLs need the feature \"zookeeper\" of distlock"
+            ))),
             _ if url.has_slashes() => {
                 Err(LockError::config(format!("{scheme:?} is not a known store: {SCHEMES}")))
             }
@@ -210,14 +210,13 @@ impl StoreSettings {
     fn zookeeper(&self, url: &mut StoreUrl) -> Result<Arc<dyn Backend>, LockError> {
         if self.min_replicas > 0 {
             return Err(LockError::config(
-                "min_replicas: in ZooKeeper most of the servers have a lock before it is granted, always",
+                "min_replicas is not needed: a majority of ZooKeeper's servers always store a lock",
             ));
         }
         #[cfg(feature = "redis")]
         self.refuse_credentials("zookeeper")?;
-        #[cfg(feature = "tls")]
-        self.refuse_certificates("zookeeper")?;
-        let mut config = ZookeeperConfig::from_url(&url.expose()).map_err(LockError::config)?;
+        let mut config = ZookeeperConfig::read(url).map_err(LockError::config)?;
+        self.secure(&mut config.servers, url, "zookeepers")?;
         config.connect_timeout = self.connect_timeout;
         config.response_timeout = self.response_timeout;
         Ok(Arc::new(ZookeeperBackend::new(config)))
@@ -252,17 +251,6 @@ impl StoreSettings {
         }
         Err(LockError::config(format!(
             "credentials are for Redis: write user and password into the {scheme}: URL"
-        )))
-    }
-
-    #[cfg(all(feature = "tls", feature = "zookeeper"))]
-    fn refuse_certificates(&self, scheme: &str) -> Result<(), LockError> {
-        if self.pem.is_empty() {
-            return Ok(());
-        }
-        Err(LockError::config(format!(
-            "certificates are set, but distlock has no TLS for {scheme}: URLs: leave them out, and reach \
-             the store by a private network or a tunnel"
         )))
     }
 

@@ -11,6 +11,10 @@ use testkit::{Orders, Process, ZookeeperServer, eventually, server_folder};
 use self::cable::Cable;
 
 mod cable;
+mod hosts;
+mod limits;
+mod roles;
+mod tls;
 
 /// Far longer than anything takes here.
 const SOON: Duration = Duration::from_secs(90);
@@ -279,7 +283,7 @@ async fn what_zookeeper_cannot_do_is_refused_when_the_client_is_built() {
     let url = "zookeeper://127.0.0.1/locks";
     let replicas = LockClient::builder().url(url).min_replicas(1).build();
     let node = LockClient::builder().quorum([url, "memory:", "memory:"]).build();
-    for (error, reason) in [(replicas, "most of the servers"), (node, "a quorum itself")] {
+    for (error, reason) in [(replicas, "a majority"), (node, "a quorum itself")] {
         let error = error.unwrap_err();
         assert_eq!(error.kind(), LockErrorKind::Config);
         assert!(error.to_string().contains(reason), "{error}");

@@ -6,13 +6,13 @@ use std::time::Duration;
 use percent_encoding::percent_decode_str;
 use zookeeper_client::Acls;
 
-use crate::backend::login::check_after_login;
+use crate::backend::servers::{Servers, refuse_parameters};
+use crate::backend::url::StoreUrl;
 
 /// How to reach the servers, and where the locks are.
 #[derive(Clone)]
 pub(crate) struct ZookeeperConfig {
-    /// `host:port,host:port`, for the client and for messages.
-    pub(super) hosts: String,
+    pub(crate) servers: Servers,
     /// The parent of all keys' nodes, for example `/distlock`.
     pub(super) root: String,
     /// `user:password`.
@@ -26,29 +26,29 @@ pub(crate) struct ZookeeperConfig {
 }
 
 impl ZookeeperConfig {
-    /// Reads `zookeeper://[user:password@]host[:port],host[:port].../path[?session=10s]`.
-    ///
-    /// # Errors
-    ///
-    /// Returns a message that says how to fix the URL, without the password.
+    /// Reads `zookeeper://[user:password@]host[:port],.../path[?session=10s]`, or the same with
+    /// `zookeepers://`.
+    pub(crate) fn read(url: &mut StoreUrl) -> Result<Self, String> {
+        Self::of_parts(url).map_err(|reason| url.unusable(&reason, FORM))
+    }
+
+    #[cfg(test)]
     pub(crate) fn from_url(url: &str) -> Result<Self, String> {
-        let rest = url.strip_prefix("zookeeper://").unwrap_or_default();
-        check_after_login("zookeeper", rest.split_once(['/', '?']).unwrap_or_default().1)?;
-        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-        let (server, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        let (digest, hosts) = match server.rsplit_once('@') {
-            None => (None, server),
-            Some((credentials, hosts)) => (Some(digest(credentials)?), hosts),
-        };
-        if let Some(host) = hosts.split(',').find(|host| !is_host(host)) {
-            return Err(format!("a zookeeper: URL names the host {host:?}: {EXAMPLE}"));
-        }
+        Self::read(&mut StoreUrl::parse(url).unwrap())
+    }
+
+    fn of_parts(url: &mut StoreUrl) -> Result<Self, String> {
+        let port = if url.scheme() == "zookeepers" { DEFAULT_TLS_PORT } else { DEFAULT_PORT };
+        let servers = Servers::read(url, "ZooKeeper", port)?;
+        let session_text = url.take("session")?;
+        // First, since what looks like `session` may be a piece of another parameter's secret.
+        refuse_parameters(url)?;
         let timeout = Duration::from_secs(1);
         Ok(Self {
-            hosts: hosts.to_owned(),
-            root: root(path)?,
-            digest,
-            session: session(query)?,
+            servers,
+            root: root(url.encoded_path())?,
+            digest: url.encoded_login().map(digest).transpose()?,
+            session: session_text.map_or(Ok(DEFAULT_SESSION), |text| session(&text))?,
             last_number: LAST_NUMBER,
             connect_timeout: timeout,
             response_timeout: timeout,
@@ -75,28 +75,13 @@ fn digest(credentials: &str) -> Result<String, String> {
     let decoded = percent_decode_str(credentials).decode_utf8().ok();
     let decoded =
         decoded.filter(|text| text.split_once(':').is_some_and(|(user, _)| !user.is_empty()));
-    decoded.map(Into::into).ok_or_else(|| {
-        "a zookeeper: URL has something before the @ that is not a user and password: write \
-         zookeeper://user:password@h1,h2/path"
-            .to_owned()
-    })
-}
-
-fn is_host(host: &str) -> bool {
-    // The colons in brackets are those of an IPv6 address.
-    let port_from = host.rfind(']').map_or(0, |end| end + 1);
-    let (name, port) = match host[port_from..].find(':') {
-        None => (host, None),
-        Some(at) => (&host[..port_from + at], Some(&host[port_from + at + 1..])),
-    };
-    !name.is_empty()
-        && !name.contains(char::is_whitespace)
-        && port.is_none_or(|port| port.parse::<u16>().is_ok_and(|port| port > 0))
+    let reason = "the @ must follow a user and a password, with a colon between them";
+    decoded.map(Into::into).ok_or_else(|| reason.to_owned())
 }
 
 fn root(path: &str) -> Result<String, String> {
     let decoded = percent_decode_str(path.trim_end_matches('/')).decode_utf8();
-    let decoded = decoded.map_err(|_| format!("the path {path:?} is not UTF-8: {EXAMPLE}"))?;
+    let decoded = decoded.map_err(|_| "the path is not valid UTF-8")?;
     let Some(names) = decoded.strip_prefix('/') else { return Ok(DEFAULT_ROOT.to_owned()) };
     let is_name = |name: &str| {
         !matches!(name, "" | "." | "..")
@@ -106,26 +91,20 @@ fn root(path: &str) -> Result<String, String> {
             && !name.contains(|sign| ('\u{fff0}'..='\u{ffff}').contains(&sign))
     };
     if !names.split('/').all(is_name) {
-        return Err(format!("ZooKeeper has no node {decoded:?}: {EXAMPLE}"));
+        return Err(
+            "a part of the path is empty, is . or .., or has a character that ZooKeeper forbids"
+                .into(),
+        );
     }
     Ok(decoded.into_owned())
 }
 
-fn session(query: &str) -> Result<Duration, String> {
-    if query.is_empty() {
-        return Ok(DEFAULT_SESSION);
-    }
-    let text =
-        query.strip_prefix("session=").filter(|text| !text.contains('&')).ok_or_else(|| {
-            format!(
-                "{query:?} is not a setting of a zookeeper: URL: the only setting is ?session=10s"
-            )
-        })?;
-    let session = distlock_template::duration(text)
-        .map_err(|error| format!("session of a zookeeper: URL: {error}"))?;
+fn session(text: &str) -> Result<Duration, String> {
+    let session = distlock_template::duration(text).map_err(|error| format!("session: {error}"))?;
     if session < SHORTEST_SESSION {
         return Err(format!(
-            "a session of {text} is too short to tell a busy process from a dead one: write ?session=1s or more"
+            "a session of {text} cannot tell a busy process from a dead one (the shortest is \
+             ?session=1s)"
         ));
     }
     Ok(session)
@@ -133,11 +112,16 @@ fn session(query: &str) -> Result<Duration, String> {
 
 impl fmt::Debug for ZookeeperConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "zookeeper://{}{}", self.hosts, self.root)
+        let secure = if self.servers.is_encrypted() { "s" } else { "" };
+        write!(f, "zookeeper{secure}://{}{}", self.servers, self.root)
     }
 }
 
-const EXAMPLE: &str = "write zookeeper://h1:2181,h2:2181,h3:2181/path";
+const FORM: &str =
+    "zookeeper://[user:password@]h1:2181,h2:2181/path?session=10s, or zookeepers:// for TLS";
+const DEFAULT_PORT: u16 = 2181;
+/// The `secureClientPort` in ZooKeeper's own manual.
+const DEFAULT_TLS_PORT: u16 = 2281;
 const DEFAULT_ROOT: &str = "/distlock";
 
 /// Matches the default lease of the other stores.
@@ -155,11 +139,23 @@ mod tests {
     fn a_url_names_servers_path_user_and_session() {
         let url = "zookeeper://app:s%40:cret@h1,h2:2182,[::1]:2183/shop/locks?session=6s";
         let config = ZookeeperConfig::from_url(url).unwrap();
-        assert_eq!(config.hosts, "h1,h2:2182,[::1]:2183");
+        assert_eq!(config.servers.to_string(), "h1:2181,h2:2182,[::1]:2183");
         assert_eq!(config.root, "/shop/locks");
         assert_eq!(config.digest.as_deref(), Some("app:s@:cret"));
         assert_eq!(config.session, Duration::from_secs(6));
         assert!(!format!("{config:?}").contains("cret"));
+    }
+
+    #[test]
+    fn a_number_sign_is_ordinary_text() {
+        let config = ZookeeperConfig::from_url(" ZooKeeper://app:a#b@h1/c#d\n").unwrap();
+        assert_eq!((config.digest.as_deref(), &*config.root), (Some("app:a#b"), "/c#d"));
+    }
+
+    #[test]
+    fn tls_has_a_port_of_its_own() {
+        let config = ZookeeperConfig::from_url("zookeepers://h1").unwrap();
+        assert_eq!(config.servers.to_string(), "h1:2281");
     }
 
     #[test]
@@ -173,17 +169,20 @@ mod tests {
     #[test]
     fn a_url_that_cannot_be_used_is_refused_with_the_reason_and_without_its_password() {
         for (url, reason) in [
-            ("zookeeper://", "the host \"\""),
-            ("zookeeper:h1", "the host \"\""),
-            ("zookeeper://h1,,h2/", "the host \"\""),
-            ("zookeeper://h1:port/", "the host \"h1:port\""),
-            ("zookeeper://h1:0/", "the host \"h1:0\""),
-            ("zookeeper://secret@h1/", "user:password@"),
-            ("zookeeper://h1//a", "no node"),
-            ("zookeeper://h1/a/../b", "no node"),
-            ("zookeeper://h1/a%00", "no node"),
-            ("zookeeper://h1/a%ff", "not UTF-8"),
-            ("zookeeper://h1/a?timeout=3s", "?session=10s"),
+            ("zookeeper://", "a host is missing"),
+            ("zookeeper:h1", "no //"),
+            ("zookeeper://h1,,h2/", "a host is missing"),
+            ("zookeeper://h1:secret/", "a port is not"),
+            ("zookeeper://h1:0/", "a port is not"),
+            ("zookeeper://secret@h1/", "a user and a password"),
+            ("zookeeper://app:1/secret@h1/", "stray @"),
+            ("zookeeper://h1//a", "a part of the path"),
+            ("zookeeper://h1/a/../b", "a part of the path"),
+            ("zookeeper://h1/a%00", "a part of the path"),
+            ("zookeeper://h1/a%ff", "not valid UTF-8"),
+            ("zookeeper://h1/a?timeout=3s", "\"timeout\" is unknown"),
+            ("zookeeper://h1/a?secure=true", "\"secure\" is unknown"),
+            ("zookeeper://h1/a?password=a&session=secret", "\"password\" is unknown"),
             ("zookeeper://h1/a?session=3", "`3` has no unit"),
             ("zookeeper://h1/a?session=300ms", "?session=1s"),
         ] {

@@ -7,20 +7,29 @@ use crate::backend::{StoreError, StoreErrorKind};
 
 /// The error for a request that the servers did not carry out, or may not have.
 pub(super) fn of_request(error: &Error, config: &ZookeeperConfig) -> StoreError {
-    let (kind, help) = match error {
-        Error::NoAuth => (
-            StoreErrorKind::Refused,
-            ": the nodes there belong to another user, or this one lacks a right: all clients need the same user, with \
-             the rights to create, read, write and delete",
-        ),
-        Error::AuthFailed | Error::InvalidAcl => {
-            (StoreErrorKind::Refused, ": check the user and password of the zookeeper: URL")
+    let reason = match error {
+        Error::NoAuth => {
+            "the nodes belong to another user, or this one lacks a right: all clients need the same \
+             user, with the rights to create, read, write and delete"
         }
-        Error::Unimplemented => (StoreErrorKind::Refused, ": ZooKeeper 3.5.3 or newer is needed"),
-        Error::QuotaExceeded => (StoreErrorKind::Refused, ": raise the quota of this path"),
-        _ => (StoreErrorKind::Unavailable, ""),
+        Error::AuthFailed | Error::InvalidAcl => "the login is not valid: check user and password",
+        Error::Unimplemented => "it does not support container nodes: use ZooKeeper 3.5.3 or later",
+        Error::QuotaExceeded => "the path has reached its quota: raise it",
+        Error::NoChildrenForEphemerals => {
+            "the path is or lies below an ephemeral node: use another"
+        }
+        Error::UnexpectedErrorCode(EPHEMERAL_ON_LOCAL_SESSION) => {
+            "its sessions are local, and cannot own nodes: set localSessionsUpgradingEnabled=true"
+        }
+        Error::SessionExpired | Error::SessionMoved | Error::ClientClosed => {
+            return unavailable(format!("the session with {config:?} has ended"));
+        }
+        Error::ConnectionLoss => {
+            return unavailable(format!("the connection to {config:?} was lost"));
+        }
+        _ => return unavailable(format!("a request to {config:?} failed: {error}")),
     };
-    StoreError::new(kind, format!("{config:?} answered: {error}{help}"))
+    refused(format!("{config:?} refused a request: {reason}"))
 }
 
 pub(super) fn unavailable(text: String) -> StoreError {
@@ -36,3 +45,6 @@ pub(super) fn refused(text: impl Into<String>) -> StoreError {
 pub(super) fn is_connection_error(error: &Error) -> bool {
     matches!(error, Error::ConnectionLoss | Error::Custom(_) | Error::UnexpectedError(_))
 }
+
+/// A code of the servers for which the client has no name.
+const EPHEMERAL_ON_LOCAL_SESSION: i32 = -120;

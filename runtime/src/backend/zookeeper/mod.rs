@@ -14,11 +14,13 @@ use super::{Backend, BoxFuture, Capabilities, Channel, Events, HoldsEnd, StoreRe
 mod admin;
 mod channel;
 mod config;
+mod connect;
 mod error;
 mod node;
 mod nodes;
 mod place;
 mod reads;
+mod relay;
 mod requests;
 mod session;
 #[cfg(test)]
@@ -43,13 +45,13 @@ impl Backend for ZookeeperBackend {
     fn capabilities(&self) -> Capabilities {
         Capabilities {
             shared: Err(
-                "locks in ZooKeeper have one holder: use Redis for locks that several hold at once",
+                "locks in ZooKeeper have one holder: use Redis or PostgreSQL for shared and limited locks",
             ),
             min_hold: Err(
                 "a lock in ZooKeeper ends with its process, so min_hold is not supported: use Redis for this",
             ),
             detach: Err(
-                "a lock in ZooKeeper ends with its process, so it cannot be left to another one: use Redis for this",
+                "a lock in ZooKeeper ends with its process, so it cannot be detached: use a store with leases, such as Redis",
             ),
             admin: Ok(()),
             has_queue: true,

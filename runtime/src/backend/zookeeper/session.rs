@@ -5,23 +5,21 @@
 //! opens a new session.
 
 use std::fmt;
-use std::pin::pin;
 use std::process;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
-use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle};
-use zookeeper_client::{Client, Error, SessionState};
+use zookeeper_client::{Client, SessionState};
 
 use super::config::ZookeeperConfig;
+use super::connect::connect;
 use super::error::{refused, unavailable};
 use super::node::Nodes;
+use crate::backend::StoreResult;
 use crate::backend::reporter::Reporter;
-use crate::backend::{StoreError, StoreResult};
 use crate::util::attempt::{Attempt, Report};
-use crate::util::timeout::each_trip_within;
 
 /// The session of one client.
 pub(super) struct Session {
@@ -149,34 +147,7 @@ impl Sessions {
 impl Session {
     /// Opens a session. Must be called on the session's thread.
     async fn open(config: Arc<ZookeeperConfig>, reporter: Reporter) -> StoreResult<Arc<Self>> {
-        let mut connector = Client::connector()
-            .with_session_timeout(config.session)
-            .with_connection_timeout(config.session / IDLE_PART)
-            .with_fail_eagerly();
-        if let Some(digest) = &config.digest {
-            connector = connector.with_auth("digest", digest.as_bytes());
-        }
-        let connected =
-            each_trip_within(config.connect_timeout, pin!(connector.connect(&config.hosts))).await;
-        let client = match connected {
-            Some(Ok(client)) => client,
-            Some(Err(Error::AuthFailed)) => {
-                let text = "ZooKeeper refused the user and password of the zookeeper: URL";
-                return Err(refused(text));
-            }
-            Some(Err(Error::NoHosts)) => {
-                return Err(unavailable(format!("no server of {config:?} can be reached")));
-            }
-            Some(Err(error)) => {
-                return Err(unavailable(format!("cannot connect to {config:?}: {error}")));
-            }
-            None => {
-                let limit = config.connect_timeout;
-                let text = format!("no server of {config:?} began a session within {limit:?}");
-                return Err(unavailable(text));
-            }
-        };
-        check_session(&config, client.session_timeout())?;
+        let client = connect(&config).await?;
         Ok(Arc::new(Self {
             client,
             nodes: Mutex::new(Nodes::under(&config.root)),
@@ -198,20 +169,6 @@ impl Session {
         // Poisoning is harmless: each change is a single insertion or removal.
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// Fails if the servers clamped the session timeout. Otherwise locks would silently stay longer
-/// after a crash, or end sooner, than configured.
-fn check_session(config: &ZookeeperConfig, given: Duration) -> Result<(), StoreError> {
-    if given == config.session {
-        return Ok(());
-    }
-    let (asked, setting) = (config.session, if given < config.session { "max" } else { "min" });
-    Err(refused(format!(
-        "{config:?} does not allow a session timeout of {asked:?}: write ?session={}ms in the URL, or change {setting}SessionTimeout of \
-         the servers",
-        given.as_millis()
-    )))
 }
 
 /// Fails if the process forked after using ZooKeeper. One thread serves the connections of all
@@ -240,7 +197,3 @@ impl fmt::Debug for Session {
         f.debug_tuple("Session").field(&self.client.session_id()).field(&self.config).finish()
     }
 }
-
-/// A connection is dropped after `session / IDLE_PART` of silence, which leaves time to try other
-/// servers. An idle connection is pinged at half that interval.
-const IDLE_PART: u32 = 4;

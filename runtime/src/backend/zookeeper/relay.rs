@@ -1,0 +1,188 @@
+//! Carries the connections of a session to a server that answers, over TLS if the URL asks for it.
+//!
+//! The crate `zookeeper-client` opens its sockets itself. It tries the hosts in random order, and
+//! waits a quarter of the session at a silent one, even at the one that it has just left. Its TLS
+//! forces `aws-lc-rs` on rustls, and in a program that also has `ring`, every default configuration
+//! of rustls then panics. So the crate connects to a port on the loopback interface instead, which
+//! the session's thread serves.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, split};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{sleep, timeout};
+use uuid::Uuid;
+use zookeeper_client::Connector;
+
+use super::config::ZookeeperConfig;
+use super::error::unavailable;
+use crate::backend::servers::{Server, Stream};
+use crate::backend::{BoxFuture, StoreResult};
+use crate::util::task;
+
+pub(super) struct Relay {
+    listener: TcpListener,
+    address: SocketAddr,
+    route: Arc<Route>,
+}
+
+/// What the connections of one session share.
+struct Route {
+    config: Arc<ZookeeperConfig>,
+    /// Proves that a connection is ours. Other local programs must not use our certificate.
+    secret: String,
+    /// The host to ask first. Relaxed: only the session's thread uses it.
+    next_host: AtomicUsize,
+    /// The connection that `start` has opened, until it is used.
+    first: Mutex<Option<Stream>>,
+}
+
+impl Relay {
+    pub(super) async fn bind(config: &Arc<ZookeeperConfig>) -> io::Result<Self> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        let route = Route {
+            config: Arc::clone(config),
+            secret: Uuid::new_v4().simple().to_string(),
+            // Random, to spread the clients over the servers.
+            next_host: AtomicUsize::new(Uuid::new_v4().as_bytes()[0].into()),
+            first: Mutex::default(),
+        };
+        Ok(Self { address: listener.local_addr()?, listener, route: Arc::new(route) })
+    }
+
+    pub(super) fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Makes `connector` send the secret with its greeting, as a login that has no effect: for the
+    /// scheme `ip`, a server looks only at the address of the connection.
+    pub(super) fn admit(&self, connector: Connector) -> Connector {
+        connector.with_auth("ip", self.route.secret.as_bytes())
+    }
+
+    /// Connects to a server, so that the caller learns why that fails. Then serves the port until
+    /// the runtime ends, which it does with the session.
+    pub(super) async fn start(self) -> StoreResult<()> {
+        let Self { listener, route, .. } = self;
+        let first = route.connect().await?;
+        *route.first.lock().unwrap_or_else(PoisonError::into_inner) = Some(first);
+        task::spawn(Box::pin(async move {
+            loop {
+                let Ok((local, _)) = listener.accept().await else {
+                    // The process has run out of file descriptors.
+                    sleep(ACCEPT_PAUSE).await;
+                    continue;
+                };
+                let route = Arc::clone(&route);
+                // However a connection ends, the session sees it closed, and opens another.
+                task::spawn(Box::pin(async move { drop(route.carry(local).await) }));
+            }
+        }));
+        Ok(())
+    }
+}
+
+impl Route {
+    async fn carry(&self, mut local: TcpStream) -> io::Result<()> {
+        local.set_nodelay(true)?;
+        let mut greeting = Vec::new();
+        timeout(self.config.session, self.await_secret(&mut local, &mut greeting)).await??;
+        let first = self.first.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let server = match first {
+            Some(server) => server,
+            None => tokio::select! {
+                // A greeting that the session has given up would take it from its next server.
+                biased;
+                ended = read_until_closed(&mut local, &mut greeting) => return ended,
+                server = self.connect() => server.map_err(io::Error::other)?,
+            },
+        };
+        let (from_local, mut to_local) = local.split();
+        let (mut from_server, mut to_server) = split(server);
+        let mut from_local = greeting.as_slice().chain(from_local);
+        // Either end closes both: a silent server would never close its own.
+        tokio::select! {
+            sent = copy(&mut from_local, &mut to_server) => sent.map(drop),
+            received = copy(&mut from_server, &mut to_local) => received.map(drop),
+        }
+    }
+
+    async fn await_secret(&self, local: &mut TcpStream, greeting: &mut Vec<u8>) -> io::Result<()> {
+        let secret = self.secret.as_bytes();
+        while !greeting.windows(secret.len()).any(|bytes| bytes == secret) {
+            if greeting.len() > LONGEST_GREETING || local.read_buf(greeting).await? == 0 {
+                return Err(io::ErrorKind::PermissionDenied.into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Connects to the first server that is in service. The one used last is asked last.
+    async fn connect(&self) -> StoreResult<Stream> {
+        let (servers, config) = (&self.config.servers, Arc::clone(&self.config));
+        let ask = move |server| -> BoxFuture<_> { Box::pin(ask_role(Arc::clone(&config), server)) };
+        let server = servers.first_to_answer(self.next_host.fetch_add(1, Relaxed), ask).await?;
+        if let Some(at) = servers.hosts.iter().position(|host| *host == server.host) {
+            self.next_host.store(at + 1, Relaxed);
+        }
+        servers.connect(&server).await
+    }
+}
+
+/// Returns `server` unless it says that it has no quorum. It asks by `srvr`, the one command that
+/// is always allowed, since greeting several servers at once would open a session on each.
+async fn ask_role(config: Arc<ZookeeperConfig>, server: Server) -> StoreResult<Server> {
+    let mut stream = config.servers.connect(&server).await?;
+    // What arrived before an error counts, and a proxy that hangs up may still carry a session.
+    let mut answer = Vec::new();
+    let sent = async {
+        stream.write_all(b"srvr").await?;
+        stream.flush().await
+    };
+    let sent = sent.await;
+    let received = stream.take(LONGEST_ANSWER).read_to_end(&mut answer).await;
+    let mut errors = [received.err(), sent.err()].into_iter().flatten();
+    if let Some(refusal) = errors.find_map(|error| config.servers.tls_refusal(&server, &error)) {
+        return Err(refusal);
+    }
+    let answer = String::from_utf8_lossy(&answer);
+    if answer.contains("not currently serving") || answer.contains("Mode: read-only") {
+        return Err(unavailable(format!("ZooKeeper at {} has no quorum", server.host)));
+    }
+    Ok(server)
+}
+
+async fn read_until_closed(local: &mut TcpStream, bytes: &mut Vec<u8>) -> io::Result<()> {
+    while local.read_buf(bytes).await? > 0 {}
+    Ok(())
+}
+
+/// The secret ends within the first 120 bytes.
+const LONGEST_GREETING: usize = 1024;
+const LONGEST_ANSWER: u64 = 4096;
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+#[cfg(test)]
+mod tests {
+    use zookeeper_client::Client;
+
+    use super::*;
+    use crate::backend::contract::zookeeper::Path;
+
+    #[tokio::test]
+    async fn only_a_client_with_the_secret_is_carried() {
+        let relay = Relay::bind(&Arc::new(Path::new().config())).await.unwrap();
+        let (address, ours) = (relay.address().to_string(), relay.admit(Client::connector()));
+        relay.start().await.unwrap();
+
+        let other = Client::connector().with_auth("ip", &[b'0'; 2 * LONGEST_GREETING]);
+        assert!(other.with_fail_eagerly().connect(&address).await.is_err());
+
+        let ours = ours.with_session_timeout(Duration::from_secs(300));
+        ours.connect(&address).await.unwrap().sync("/").await.unwrap();
+    }
+}
