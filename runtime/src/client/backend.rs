@@ -161,6 +161,7 @@ impl StoreSettings {
         self.secure(&mut config.servers, url, "etcds")?;
         #[cfg(feature = "tls")]
         config.servers.offer_http2();
+        config.is_read_only = self.is_read_only;
         let config = config.with_timeouts(self.connect_timeout, self.response_timeout);
         Ok(Arc::new(EtcdBackend::new(config)))
     }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use testkit::{Etcd, eventually, patient, server_folder};
+use testkit::{Etcd, coded, eventually, patient, server_folder};
 use tokio::time::{Instant, sleep};
 
 use super::{client, with_users};
@@ -52,6 +52,26 @@ async fn hold_outlasts_a_change_of_the_users() {
 
     assert!(!guard.is_lost());
     guard.release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn client_that_only_looks_needs_no_right_to_write() {
+    let etcd = with_users(&[]).await;
+    let range = format!(r#""key":"{}","range_end":"{}""#, coded("distlock/"), coded("distlock0"));
+    for (path, body) in [
+        ("role/add", r#"{"name":"views"}"#.to_owned()),
+        ("role/grant", format!(r#"{{"name":"views","perm":{{"permType":"READ",{range}}}}}"#)),
+        ("user/grant", r#"{"user":"guest","role":"views"}"#.to_owned()),
+    ] {
+        etcd.request_as("root", "r", &format!("auth/{path}"), &body).await;
+    }
+    let holder = client(format!("etcd://app:p%40ss@{}", etcd.address(0)));
+    let guard = holder.on("k").lease(LONG).wait(LONG).acquire().await.unwrap();
+
+    let viewer = patient(format!("etcd://guest:g@{}", etcd.address(0))).read_only().wait(LONG);
+    let (owner, _) = viewer.connect().await.unwrap().holder(literal("k")).await.unwrap().unwrap();
+
+    assert_eq!(owner, guard.owner());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

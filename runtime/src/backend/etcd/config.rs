@@ -14,6 +14,8 @@ pub(crate) struct EtcdConfig {
     pub(crate) servers: Servers,
     pub(super) login: Option<Login>,
     pub(super) names: Names,
+    /// Whether the client only looks at locks, and so needs no right to write.
+    pub(crate) is_read_only: bool,
     /// The timeout of each round trip in finding a member, connecting to it and signing in.
     pub(super) connect_timeout: Duration,
     /// The timeout of each request.
@@ -59,6 +61,7 @@ impl EtcdConfig {
             servers,
             login,
             names: Names::under(if path.is_empty() { DEFAULT_PREFIX } else { &path }),
+            is_read_only: false,
             connect_timeout: Duration::from_secs(1),
             response_timeout: Duration::from_secs(1),
             ping_every: PING_EVERY,

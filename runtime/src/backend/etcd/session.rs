@@ -174,12 +174,13 @@ impl Session {
             }
             self.sign_in(None).await?;
         }
-        match self.unary::<_, TxnResponse>(TXN, check_writing(&self.config.names)).await {
-            Err(status) if is_full(&status) => {
-                self.unary::<_, RangeResponse>(RANGE, self.small_read()).await.map(drop)
+        if !self.config.is_read_only {
+            match self.unary::<_, TxnResponse>(TXN, check_writing(&self.config.names)).await {
+                Err(status) if is_full(&status) => {}
+                outcome => return outcome.map(drop),
             }
-            outcome => outcome.map(drop),
         }
+        self.unary::<_, RangeResponse>(RANGE, self.small_read()).await.map(drop)
     }
 
     fn small_read(&self) -> RangeRequest {
