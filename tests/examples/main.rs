@@ -5,6 +5,7 @@
 #[path = "../../examples/grpc_stock/stock.rs"]
 mod stock;
 
+mod actix;
 mod duties;
 mod instance;
 mod instance_killed;
