@@ -226,8 +226,8 @@ Examples:
       waits until nobody else makes a backup
   distlock run -n deploy -- ./deploy.sh || echo busy
       runs it only if nobody else is at it
-  distlock run --min-hold 30s nightly -- ./tidy
-      from cron on all machines at once: one of them runs it
+  distlock run --min-hold 1h tidy:$(date -u +%F) -- ./tidy
+      started on all machines at about the same time: one of them runs it
 
 The command finds the key in DISTLOCK_KEY, its owner in DISTLOCK_OWNER, and the
 fencing number in DISTLOCK_TOKEN. A \"distlock run\" of the same key inside of it
