@@ -3,6 +3,12 @@
 
 CREATE SCHEMA IF NOT EXISTS distlock;
 
+-- The functions run as their owner, so what an update adds must belong to that role, whoever runs the update.
+DO $$ BEGIN
+  PERFORM pg_catalog.set_config('role', pg_catalog.pg_get_userbyid(proowner), true)
+  FROM pg_catalog.pg_proc WHERE oid = pg_catalog.to_regproc('distlock.acquire');
+END $$;
+
 -- A lock is held if it has a row that has not expired. Keys are bytes, since a collation may treat
 -- two texts as equal. `expires` has no index, which each renewal would have to update.
 CREATE TABLE IF NOT EXISTS distlock.locks (

@@ -80,3 +80,21 @@ async fn a_user_who_may_not_update_older_tables_is_warned_and_goes_on() {
     assert!(warnings.contains("run migrate as their owner"), "{warnings}");
     assert_eq!(backend.shared.version(), migrate::VERSION);
 }
+
+#[tokio::test]
+async fn an_administrator_may_update_what_the_application_has_made() {
+    let database = Database::new();
+    let made_by_the_application = "DROP SCHEMA distlock CASCADE; CREATE ROLE maker LOGIN; \
+        DO $$ BEGIN EXECUTE format('GRANT CREATE ON DATABASE %I TO maker', current_database()); END $$";
+    query(&database.url, made_by_the_application);
+    let maker = PostgresBackend::new(patient(&database.url.replace("postgres@", "maker@")));
+    maker.migrate().await.unwrap();
+    query(&database.url, "DROP TABLE distlock.groups CASCADE");
+
+    query(&database.url, &migrate::statements());
+
+    let channel = maker.open().await.unwrap();
+    for id in ["d", "e"] {
+        hold(&*channel, &lock("k", &format!("host:1/{}+3", id.repeat(32)))).await;
+    }
+}
