@@ -1,13 +1,17 @@
 //! Acquires and releases of shared and limited locks. Those of one moment go in one transaction, so
 //! they take a busy key's turn once, and wait for the disk once.
 
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::call::{Answer, Call, by_position, duration, millis, number, owner, text};
 use super::connection::Connection;
 use crate::backend::batch::{Batched, Batcher, Link, fail_all};
-use crate::backend::{BoxFuture, Contended, Lock, Released, StoreResult};
+use crate::backend::{
+    BoxFuture, Contended, Lock, Released, StoreError, StoreErrorKind, StoreResult,
+};
+use crate::util::timeout::within;
 
 /// The pending batches of one connection.
 #[derive(Default)]
@@ -29,10 +33,17 @@ impl GroupBatches {
         lock: &Lock,
         lease: Duration,
     ) -> StoreResult<Contended> {
-        match self.enters.request(connection, Enter(lock.clone(), lease)).await? {
-            Some(answer) => Ok(answer),
-            None => enter(connection, lock, lease, None).await,
+        let start = Instant::now();
+        if let Some(answer) = self.enters.request(connection, Enter(lock.clone(), lease)).await? {
+            return Ok(answer);
         }
+        // Both calls together have the time of one request.
+        let timeout = connection.config().response_timeout;
+        let alone = enter(connection, lock, lease, None);
+        within(timeout.saturating_sub(start.elapsed()), pin!(alone)).await.unwrap_or_else(|| {
+            let text = format!("postgres did not answer within {timeout:?}");
+            Err(StoreError::new(StoreErrorKind::Unavailable, text))
+        })
     }
 
     pub(super) async fn leave(
@@ -176,8 +187,9 @@ async fn send<T>(
 ) -> Vec<StoreResult<Option<T>>> {
     match connection.request_together(call, |answer| by_position(answer, count, read)).await {
         Ok(Some(answers)) => answers.into_iter().map(|answer| Ok(Some(answer))).collect(),
-        Ok(None) => (0..count).map(|_| Ok(None)).collect(),
-        Err(error) => fail_all(&error, count),
+        Err(error) if error.kind == StoreErrorKind::Unavailable => fail_all(&error, count),
+        // The transaction was rolled back, perhaps for the sake of one key: each asks alone.
+        Ok(None) | Err(_) => (0..count).map(|_| Ok(None)).collect(),
     }
 }
 
