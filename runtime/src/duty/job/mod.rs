@@ -102,6 +102,9 @@ impl Job {
     /// Sets how long after its tick a run may still begin. Within this time an instance retries a
     /// store that is away, and waits for the run before. From 10 ms to 30 days.
     ///
+    /// Raise it by less than five minutes in one deploy, or while no tick lies within the new bound:
+    /// a tick whose claim has expired would run again.
+    ///
     /// Defaults to half the time until the next tick, and at most a minute.
     pub fn max_lateness(self, max_lateness: Duration) -> Self {
         Self { max_lateness: Some(max_lateness), ..self }
