@@ -31,7 +31,6 @@ use crate::backend::url::StoreUrl;
 use crate::backend::zookeeper::{ZookeeperBackend, ZookeeperConfig};
 use crate::error::LockError;
 
-#[allow(clippy::needless_pass_by_ref_mut)]
 impl StoreSettings {
     /// The backend for `store`, with these settings. It connects when it is first used. Adds the
     /// parameters of URLs that nothing uses to `ignored`.
