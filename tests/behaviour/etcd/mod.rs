@@ -7,13 +7,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind, LockOptions};
+use futures_util::future::try_join_all;
 use tempfile::TempDir;
 use testkit::{Etcd, Orders, Process, coded, eventually, free_port, patient, unique_key};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep};
 
-use crate::common::{LONG, LockText, SOON, WOKEN, ms, unpolled};
+use crate::common::{LONG, LockText, RENEWED, SOON, WOKEN, ms, unpolled};
 
 mod login;
 mod members;
@@ -94,6 +95,29 @@ async fn lock_that_is_older_than_the_history_is_handed_over_at_once() {
     let next = waiting.await.unwrap().unwrap();
     assert!(released.elapsed() < WOKEN, "{:?}", released.elapsed());
     next.release().await.unwrap();
+}
+
+/// Within `min_hold`, each renewal moves the entries to new leases, one after the other.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn release_beside_a_renewal_that_changes_the_lease_leaves_nothing() {
+    let (etcd, start) = (Etcd::shared(), unique_key("moving"));
+    let keys: Vec<_> = (0..30).map(|number| format!("{start}:{number}")).collect();
+    let client = client(etcd.url());
+    let acquire = |key: &String| client.on(key).lease(RENEWED).min_hold(LONG).wait(LONG).acquire();
+    let guards = try_join_all(keys.iter().map(acquire)).await.unwrap();
+    let lease = async || etcd.entries(&keys[0]).await.remove(0).lease;
+    let first = lease().await;
+    eventually("the renewals have begun", LONG, async || lease().await != first).await;
+
+    let releases = guards.into_iter().map(|guard| {
+        guard.give_up_min_hold();
+        guard.release()
+    });
+    try_join_all(releases).await.unwrap();
+
+    for key in &keys {
+        assert!(etcd.entries(key).await.is_empty(), "{key}");
+    }
 }
 
 /// Starts a proxy that withholds the first reply after `key` was written.

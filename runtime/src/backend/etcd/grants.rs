@@ -28,6 +28,9 @@ struct State {
     /// The leases of places in queues.
     waiting: HashMap<Lock, Lease>,
     listener: Option<UnboundedSender<Order>>,
+    /// How many moves of an entry to another lease have begun, and how many have had their reply.
+    moves_begun: u64,
+    moves_ended: u64,
 }
 
 /// The etcd lease that an entry is attached to. The entry is deleted when the lease ends.
@@ -114,6 +117,20 @@ impl Grants {
             let _ = listener.send(Order::Hold(lock.clone(), grant.clone()));
         }
         state.listener = Some(listener);
+    }
+
+    pub(super) fn begin_move(&self) {
+        self.state().moves_begun += 1;
+    }
+
+    pub(super) fn end_move(&self) {
+        self.state().moves_ended += 1;
+    }
+
+    /// Returns a function that tells whether an entry may have moved to another lease since now.
+    pub(super) fn watch_moves(&self) -> impl Fn() -> bool {
+        let ended = self.state().moves_ended;
+        move || self.state().moves_begun != ended
     }
 
     /// Returns the TTL to request for `lease`. Rounds up: a lease in etcd may be longer than the

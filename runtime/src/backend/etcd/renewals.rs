@@ -106,7 +106,10 @@ impl Requests {
     async fn change_lease(&self, renewal: &Renewal, first: Entry) -> StoreResult<Option<Renewed>> {
         let (id, seconds) = self.grant(renewal.lease).await?;
         let put = PutRequest { lease: id, ignore_value: true, ..PutRequest::default() };
-        let answer = self.session.txn(rewrite(&first, put)).await?;
+        self.grants.begin_move();
+        let answer = self.session.txn(rewrite(&first, put)).await;
+        self.grants.end_move();
+        let answer = answer?;
         if !answer.succeeded {
             self.revoke_in_background(id);
             return Ok(None);

@@ -106,14 +106,23 @@ impl Requests {
     pub(super) async fn release(&self, lock: &Lock) -> StoreResult<Released> {
         let known = self.grants.lease_of(lock);
         self.grants.forget(lock);
-        let queue = self.look(&lock.key).await?;
-        let place = queue.place_of(&lock.owner);
-        let known = known.map(|lease| lease.id);
-        let lease = place.map(|at| queue.0[at].lease).or(known);
-        // Revoking the lease deletes the entry, and no request still in flight can recreate it.
-        let was_there = match lease {
-            Some(lease) => self.session.revoke(lease).await?,
-            None => false,
+        let may_have_moved = self.grants.watch_moves();
+        let mut queue = self.look(&lock.key).await?;
+        let (place, was_there) = loop {
+            let place = queue.place_of(&lock.owner);
+            let lease = place.map(|at| queue.0[at].lease).or_else(|| Some(known?.id));
+            let Some(lease) = lease else { break (place, false) };
+            // Revoking the lease deletes the entry, and no request still in flight can recreate it.
+            let was_there = self.session.revoke(lease).await?;
+            if !may_have_moved() {
+                break (place, was_there);
+            }
+            // A renewal on another connection may have given the entry a new lease meanwhile.
+            let now = self.look(&lock.key).await?;
+            if now.place_of(&lock.owner).is_none_or(|at| now.0[at].lease == lease) {
+                break (place, was_there);
+            }
+            queue = now;
         };
         Ok(match (place, queue.0.get(1)) {
             (Some(0), Some(next)) if was_there => {
