@@ -6,6 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::sleep;
@@ -174,6 +175,7 @@ async fn race<T>(attempts: Vec<BoxFuture<StoreResult<T>>>) -> StoreResult<T> {
 async fn dial(address: SocketAddr) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
+    SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE_IDLE_AFTER))?;
     Ok(stream)
 }
 
@@ -184,6 +186,9 @@ fn unreachable(store: &str, host: &Host, error: &io::Error) -> StoreError {
 
 /// How long to wait for a server before the next one is asked, too.
 const NEXT_ATTEMPT_DELAY: Duration = Duration::from_millis(200);
+
+/// TCP's own probes keep firewalls and load balancers from forgetting an idle connection.
+const PROBE_IDLE_AFTER: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
 mod tests {
