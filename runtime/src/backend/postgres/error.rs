@@ -25,7 +25,8 @@ pub(super) fn explain_sign_in(error: &Error, name: &str) -> StoreError {
     } else if says(&["no encryption", "ssl required", "connection is insecure"]) {
         "refuses this client without TLS: add sslmode=require to the URL"
     } else if class == Some("28") && says(&["client certificate"]) {
-        "asks for a client certificate: name one as sslcert and sslkey in the URL"
+        "asks for a client certificate: name one as sslcert and sslkey in the URL, or set \
+         tls_client_cert"
     } else if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) {
         "denies this user a right: it needs GRANT CONNECT ON DATABASE, and may set only its own \
          settings in options"
