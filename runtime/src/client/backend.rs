@@ -224,7 +224,7 @@ impl StoreSettings {
 
     /// Encrypts the connections to `servers` if `url` has the scheme `secure`.
     #[cfg(any(feature = "etcd", feature = "zookeeper"))]
-    #[cfg_attr(not(feature = "tls"), expect(unused_variables))]
+    #[cfg_attr(not(feature = "tls"), expect(unused_variables, clippy::needless_pass_by_ref_mut))]
     fn secure(&self, servers: &mut Servers, url: &StoreUrl, secure: &str) -> Result<(), LockError> {
         if url.scheme() == secure {
             #[cfg(feature = "tls")]
