@@ -87,7 +87,7 @@ async fn what_the_format_lacks_is_refused_also_where_replicas_are_waited_for() {
         let client = builder(&cluster).min_replicas(replicas).wait(SOON).build().unwrap();
         let error = client.on("lacking").shared().acquire().await.unwrap_err();
         assert_eq!(error.kind(), LockErrorKind::Config, "{error}");
-        let error = client.locks("").next().await.unwrap_err();
+        let error = client.on("lacking").min_hold(SOON).acquire().await.unwrap_err();
         assert!(error.to_string().contains("Redisson"), "{error}");
     }
 }
