@@ -59,8 +59,9 @@ async fn holder_at_a_leader_that_is_cut_off_loses_its_lock_before_anybody_gets_i
             let port = if at == server { own } else { link };
             format!("server.{}=127.0.0.1:{port}:{election}\n", at + 1)
         });
-        // The leader gives up after 100 seconds.
-        format!("initLimit=200\nsyncLimit=200\n{}", lines.collect::<String>())
+        // The leader gives up after 100 seconds. It still answers in elections, which can spoil one:
+        // the next begins after `initLimit`, 10 seconds.
+        format!("initLimit=20\nsyncLimit=200\n{}", lines.collect::<String>())
     });
     let servers =
         spawn_blocking(move || ZookeeperServer::start_together(&settings, &[])).await.unwrap();
