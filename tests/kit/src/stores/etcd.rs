@@ -35,8 +35,18 @@ impl OtherStore for Etcd {
     }
 
     async fn remaining(&self, key: &str) -> Option<Duration> {
-        let entries = self.entries(key).await;
-        self.time_to_live(&entries.first()?.lease).await
+        let mut lease = self.entries(key).await.into_iter().next()?.lease;
+        loop {
+            if let Some(left) = self.time_to_live(&lease).await {
+                return Some(left);
+            }
+            // Between the two reads, a renewal may have moved the entry and revoked its former lease.
+            let now = self.entries(key).await.into_iter().next()?.lease;
+            if now == lease {
+                return None;
+            }
+            lease = now;
+        }
     }
 
     async fn put_foreign(&self, key: &str, value: &str, ttl: Option<Duration>) {
