@@ -73,9 +73,9 @@ impl Contended {
     }
 }
 
-/// The answer to [`Channel::draw`](super::Channel::draw).
+/// The answer to [`Channel::issue_token`](super::Channel::issue_token).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Drawn {
+pub(crate) enum Issued {
     /// Nobody holds the lock.
     Gone,
     /// Another owner holds it.

@@ -90,7 +90,7 @@ pub(crate) mod url;
 pub(crate) mod zookeeper;
 
 pub(crate) use self::answers::{
-    Acquired, BoxFuture, Contended, Drawn, Freed, Holder, ListPage, Lock, Occupancy, Released,
+    Acquired, BoxFuture, Contended, Freed, Holder, Issued, ListPage, Lock, Occupancy, Released,
     Renewal, Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
 };
 pub(crate) use self::capabilities::{Capabilities, HoldsEnd};
@@ -189,7 +189,7 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
 
     /// Draws the next fencing token for `lock` if its owner holds it. With `take`, a free lock is
     /// taken for that lease in the same step.
-    fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>>;
+    fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>>;
 
     /// Extends leases that their owners still hold. Shortens a lease only if its renewal says so.
     /// Returns one result per renewal, in order: a failure on one key does not affect the others.
@@ -284,7 +284,7 @@ pub(crate) trait NodeChannel: Channel {
 
     /// Raises the last fencing token of `lock` to `token` at least, if its owner holds it: the quorum
     /// hands out the highest of the tokens that its nodes drew.
-    fn raise(&self, lock: &Lock, token: u64) -> BoxFuture<StoreResult<Drawn>>;
+    fn raise(&self, lock: &Lock, token: u64) -> BoxFuture<StoreResult<Issued>>;
 }
 
 /// Strips the `~<round>` suffix that a quorum adds to an owner. Returns other owners unchanged.

@@ -19,7 +19,7 @@ use super::state::{DriverConnection, DriverLocation, Phase, State};
 use super::thread::Thread;
 use crate::backend::roll_call::{RollCall, Roster};
 use crate::backend::{
-    Backend, Capabilities, Channel, Drawn, DriverHome, Events, HoldsEnd, Lock, StoreError,
+    Backend, Capabilities, Channel, DriverHome, Events, HoldsEnd, Issued, Lock, StoreError,
     StoreErrorKind, StoreResult,
 };
 use crate::error::LockError;
@@ -234,11 +234,11 @@ impl Core {
     }
 
     /// Draws a fencing token for a lock that is ours. `None` if the store says that it is not.
-    pub(crate) async fn draw(&self, lock: &Lock) -> StoreResult<Option<u64>> {
+    pub(crate) async fn issue_token(&self, lock: &Lock) -> StoreResult<Option<u64>> {
         let channel = self.channel().await?;
-        Ok(match channel.draw(lock, None).await? {
-            Drawn::Token(token) => Some(token),
-            Drawn::Gone | Drawn::HeldBy(_) => None,
+        Ok(match channel.issue_token(lock, None).await? {
+            Issued::Token(token) => Some(token),
+            Issued::Gone | Issued::HeldBy(_) => None,
         })
     }
 

@@ -130,7 +130,7 @@ impl Attach<'_> {
         let Self { core, settings, .. } = self;
         let mut token = None;
         if settings.fencing {
-            token = Some(core.draw(&lock).await?.ok_or(Refusal::GrantGone)?);
+            token = Some(core.issue_token(&lock).await?.ok_or(Refusal::GrantGone)?);
         }
         let (now, lease) = (core.now(), settings.first_lease());
         if !granted.is_fresh(lease, now) {

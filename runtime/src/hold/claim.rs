@@ -98,7 +98,7 @@ impl Claim {
     pub(crate) async fn confirm(&mut self, settings: &Settings) -> Result<(), Refusal> {
         self.core.change(|state| self.stage.note_grant(&self.lock, state, self.core.now()));
         if settings.fencing && self.token.is_none() {
-            self.token = Some(self.core.draw(&self.lock).await?.ok_or(Refusal::GrantGone)?);
+            self.token = Some(self.core.issue_token(&self.lock).await?.ok_or(Refusal::GrantGone)?);
         }
         // Last, since nothing may be awaited between this and the first poll of the body.
         if !self.granted.is_fresh(settings.first_lease(), self.core.now()) {

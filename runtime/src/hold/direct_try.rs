@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::claim::{Claim, Sent};
 use super::refusal::Refusal;
-use crate::backend::{Acquired, Channel, Drawn, Lock, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{Acquired, Channel, Issued, Lock, StoreError, StoreErrorKind, StoreResult};
 use crate::driver::Core;
 use crate::protocol::hold::Granted;
 use crate::util::clock::Timestamp;
@@ -109,10 +109,10 @@ impl DirectTry<'_> {
     /// Takes the lock if it is free. With `fencing` draws the token in the same step.
     async fn ask(&self) -> StoreResult<Answer> {
         if self.fencing {
-            return Ok(match self.channel.draw(self.lock, Some(self.lease)).await? {
-                Drawn::Gone => Answer::HeldBy(None),
-                Drawn::HeldBy(owner) => Answer::HeldBy(Some(owner)),
-                Drawn::Token(token) => Answer::Granted(Some(token)),
+            return Ok(match self.channel.issue_token(self.lock, Some(self.lease)).await? {
+                Issued::Gone => Answer::HeldBy(None),
+                Issued::HeldBy(owner) => Answer::HeldBy(Some(owner)),
+                Issued::Token(token) => Answer::Granted(Some(token)),
             });
         }
         Ok(match self.channel.acquire(self.lock, self.lease).await? {

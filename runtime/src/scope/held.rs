@@ -326,7 +326,7 @@ impl Frame {
             return Ok(token);
         }
         let core = self.core().ok_or_else(|| self.error(Ended::Released))?;
-        let drawn = core.draw(self.lease().lock()).await;
+        let drawn = core.issue_token(self.lease().lock()).await;
         // A token that arrives after the end of the hold must not be used: the lock may have been passed on
         // under the same owner, and the next holder's token may be lower.
         self.check()?;

@@ -1,7 +1,7 @@
 //! Fencing tokens.
 
 use super::*;
-use crate::backend::Drawn;
+use crate::backend::Issued;
 
 on_every_store! {
     a_draw_may_take_a_free_lock,
@@ -11,8 +11,8 @@ on_every_store! {
 }
 
 async fn token(channel: &dyn Channel, lock: &Lock) -> u64 {
-    match channel.draw(lock, Some(LEASE)).await.unwrap() {
-        Drawn::Token(token) => token,
+    match channel.issue_token(lock, Some(LEASE)).await.unwrap() {
+        Issued::Token(token) => token,
         other => panic!("no token for {lock:?}: {other:?}"),
     }
 }
@@ -36,11 +36,11 @@ async fn tokens_grow_from_hold_to_hold(store: &dyn TestStore) {
 async fn only_the_owner_draws(store: &dyn TestStore) {
     let channel = store.channel().await;
     let (ours, theirs) = (lock("k", "ours"), lock("k", "theirs"));
-    assert_eq!(channel.draw(&ours, None).await.unwrap(), Drawn::Gone);
+    assert_eq!(channel.issue_token(&ours, None).await.unwrap(), Issued::Gone);
     hold(&*channel, &theirs).await;
     for take in [None, Some(LEASE)] {
-        let drawn = channel.draw(&ours, take).await.unwrap();
-        assert_eq!(drawn, Drawn::HeldBy("theirs".into()));
+        let drawn = channel.issue_token(&ours, take).await.unwrap();
+        assert_eq!(drawn, Issued::HeldBy("theirs".into()));
     }
 }
 

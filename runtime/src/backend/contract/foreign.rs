@@ -55,5 +55,5 @@ async fn what_is_no_lock_is_neither_renewed_nor_released(store: &dyn TestStore) 
         assert_eq!(channel.release(lock, CLAIM).await.unwrap(), Released::Foreign);
     }
     assert_eq!(kind_of(channel.inspect(&text.key).await), StoreErrorKind::Foreign);
-    assert_eq!(kind_of(channel.draw(&list, Some(LEASE)).await), StoreErrorKind::Foreign);
+    assert_eq!(kind_of(channel.issue_token(&list, Some(LEASE)).await), StoreErrorKind::Foreign);
 }

@@ -1,7 +1,7 @@
 //! The contract of a store as a node of a quorum.
 
 use super::*;
-use crate::backend::{Drawn, Freed};
+use crate::backend::{Freed, Issued};
 
 on_every_store! {
     a_counter_is_raised_by_the_owner_only_and_never_lowered: Node,
@@ -82,17 +82,17 @@ async fn a_contender_out_of_reach_is_not_told_of_a_free_lock(store: &dyn TestSto
 async fn a_counter_is_raised_by_the_owner_only_and_never_lowered(store: &dyn TestStore) {
     let channel = store.channel().await.into_node().unwrap();
     let [ours, theirs] = ["ours", "theirs"].map(|owner| lock("k", owner));
-    assert_eq!(channel.raise(&ours, 7).await.unwrap(), Drawn::Gone);
-    let Drawn::Token(drawn) = channel.draw(&ours, Some(LEASE)).await.unwrap() else {
+    assert_eq!(channel.raise(&ours, 7).await.unwrap(), Issued::Gone);
+    let Issued::Token(drawn) = channel.issue_token(&ours, Some(LEASE)).await.unwrap() else {
         panic!("no token");
     };
     let far = drawn + 1_000_000_000_000;
     let raise = async |lock, token| channel.raise(lock, token).await.unwrap();
-    assert_eq!(raise(&theirs, far).await, Drawn::HeldBy("ours".into()));
-    assert_eq!(raise(&ours, far).await, Drawn::Token(far));
-    assert_eq!(raise(&ours, drawn).await, Drawn::Token(drawn));
-    let next = channel.draw(&ours, None).await.unwrap();
-    assert_eq!(next, Drawn::Token(far + 1));
+    assert_eq!(raise(&theirs, far).await, Issued::HeldBy("ours".into()));
+    assert_eq!(raise(&ours, far).await, Issued::Token(far));
+    assert_eq!(raise(&ours, drawn).await, Issued::Token(drawn));
+    let next = channel.issue_token(&ours, None).await.unwrap();
+    assert_eq!(next, Issued::Token(far + 1));
 }
 
 /// The result of a successful `free`.

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::requests::Requests;
 use super::turns::Turns;
 use crate::backend::{
-    Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Holder, ListPage, Lock,
+    Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
     Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
 };
 use crate::util::task;
@@ -137,8 +137,8 @@ impl Channel for EtcdChannel {
         self.request_for(lock, move |to, lock| async move { to.contend(&lock, lease, keep).await })
     }
 
-    fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>> {
-        self.request_for(lock, move |to, lock| async move { to.draw(&lock, take).await })
+    fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
+        self.request_for(lock, move |to, lock| async move { to.issue_token(&lock, take).await })
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {

@@ -7,7 +7,7 @@ use super::grants::{Grant, Grants, Lease, QueuePlace};
 use super::queue::{Entry, Queue, enter, rewrite};
 use super::rpc::messages::PutRequest;
 use super::session::Session;
-use crate::backend::{Acquired, Contended, Drawn, Holder, Lock, Released, StoreResult};
+use crate::backend::{Acquired, Contended, Holder, Issued, Lock, Released, StoreResult};
 use crate::util::task;
 
 /// Requests on one connection.
@@ -33,19 +33,23 @@ impl Requests {
         })
     }
 
-    pub(super) async fn draw(&self, lock: &Lock, take: Option<Duration>) -> StoreResult<Drawn> {
+    pub(super) async fn issue_token(
+        &self,
+        lock: &Lock,
+        take: Option<Duration>,
+    ) -> StoreResult<Issued> {
         loop {
             let Some(first) = self.first(&lock.key).await? else {
-                let Some(lease) = take else { return Ok(Drawn::Gone) };
+                let Some(lease) = take else { return Ok(Issued::Gone) };
                 match self.take(lock, lease).await? {
                     // Revisions only increase, so they can serve as fencing tokens.
-                    Ok(revision) => return Ok(Drawn::Token(revision.cast_unsigned())),
+                    Ok(revision) => return Ok(Issued::Token(revision.cast_unsigned())),
                     Err(holder) if holder == lock.owner => continue,
-                    Err(holder) => return Ok(Drawn::HeldBy(holder)),
+                    Err(holder) => return Ok(Issued::HeldBy(holder)),
                 }
             };
             if first.owner != lock.owner {
-                return Ok(Drawn::HeldBy(first.owner));
+                return Ok(Issued::HeldBy(first.owner));
             }
             // Rewrite the entry for a new revision. This fails if the lock is no longer ours.
             let same =
@@ -53,7 +57,7 @@ impl Requests {
             let written = self.session.txn(rewrite(&first, same)).await?;
             if written.succeeded {
                 let revision = written.header.unwrap_or_default().revision;
-                return Ok(Drawn::Token(revision.cast_unsigned()));
+                return Ok(Issued::Token(revision.cast_unsigned()));
             }
         }
     }

@@ -46,7 +46,7 @@ impl Counter {
     }
 
     /// Returns a token greater than all tokens drawn before this call.
-    pub(super) fn draw(&self) -> io::Result<u64> {
+    pub(super) fn issue_token(&self) -> io::Result<u64> {
         let mut counter = self.open(None)?;
         loop {
             (&counter.file).write_all(b"\n")?;
@@ -216,7 +216,7 @@ mod tests {
                 fs::remove_file(&path).unwrap();
             }
             for counter in &counters {
-                let token = counter.draw().unwrap();
+                let token = counter.issue_token().unwrap();
                 assert!(token > last && token < 1 << 53, "{token} after {last}");
                 last = token;
             }
@@ -234,7 +234,7 @@ mod tests {
                     let counter = Counter::new(path.clone());
                     let mut last = 0;
                     for _ in 0..2_000 {
-                        let token = counter.draw().unwrap();
+                        let token = counter.issue_token().unwrap();
                         assert!(token > last, "{token} after {last}");
                         last = token;
                     }
@@ -247,11 +247,11 @@ mod tests {
     fn the_counter_goes_on_above_what_a_crash_of_the_machine_forgot() {
         let folder = TestFolder::new();
         let path = folder.path().join("counter");
-        let last = Counter::new(path.clone()).draw().unwrap();
+        let last = Counter::new(path.clone()).issue_token().unwrap();
         let file = File::options().write(true).open(&path).unwrap();
         file.set_modified(std::time::UNIX_EPOCH).unwrap();
 
-        let next = Counter::new(path).draw().unwrap();
+        let next = Counter::new(path).issue_token().unwrap();
 
         assert!(next > last + MAX_LOST_DRAWS, "{next} after {last}");
     }
@@ -266,12 +266,12 @@ mod tests {
         *running.opened.lock().unwrap() = Some(Arc::new(Opened::open(&path).unwrap()));
         // A backup made of hard links keeps the file alive.
         fs::hard_link(&path, folder.path().join("backup")).unwrap();
-        let (start, before) = (by_clock(), running.draw().unwrap());
+        let (start, before) = (by_clock(), running.issue_token().unwrap());
 
-        let caught_up = Counter::new(path.clone()).draw().unwrap();
-        let after = running.draw().unwrap();
+        let caught_up = Counter::new(path.clone()).issue_token().unwrap();
+        let after = running.issue_token().unwrap();
         fs::rename(folder.path().join("backup"), &path).unwrap();
-        let restored = running.draw().unwrap();
+        let restored = running.issue_token().unwrap();
 
         let tokens = [before, start, caught_up, after, restored];
         assert!(tokens.is_sorted_by(|one, next| one < next), "{tokens:?}");
@@ -285,7 +285,7 @@ mod tests {
         fs::write(&path, "0000000000000100\n").unwrap();
         let frozen = File::open(&path).unwrap();
         flock(&frozen, FlockOperation::NonBlockingLockExclusive).unwrap();
-        assert_eq!(Counter::new(path).draw().unwrap(), 118);
+        assert_eq!(Counter::new(path).issue_token().unwrap(), 118);
     }
 
     #[test]
@@ -293,7 +293,7 @@ mod tests {
         let folder = TestFolder::new();
         let path = folder.path().join("counter");
         fs::write(&path, "notes of somebody else's").unwrap();
-        let error = Counter::new(path).draw().unwrap_err();
+        let error = Counter::new(path).issue_token().unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidData);
     }
 }

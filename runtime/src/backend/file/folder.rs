@@ -23,7 +23,7 @@ use super::counter::Counter;
 use super::lock_file::{self, Attempt, Holder, LockFile};
 use super::{mount, rights};
 use crate::backend::{
-    Acquired, Contended, Drawn, Lock, Released, Renewed, StoreError, StoreErrorKind, StoreResult,
+    Acquired, Contended, Issued, Lock, Released, Renewed, StoreError, StoreErrorKind, StoreResult,
 };
 
 #[derive(Debug)]
@@ -109,22 +109,22 @@ impl Folder {
     }
 
     /// Draws a fencing token if the owner holds the lock. With `take`, first takes a free lock.
-    pub(super) fn draw(&self, lock: &Lock, take: bool) -> StoreResult<Drawn> {
+    pub(super) fn issue_token(&self, lock: &Lock, take: bool) -> StoreResult<Issued> {
         let mut is_new = false;
         match self.owner_here(&lock.key) {
             Some(owner) if owner == lock.owner => {}
-            Some(owner) => return Ok(Drawn::HeldBy(owner)),
+            Some(owner) => return Ok(Issued::HeldBy(owner)),
             None if take => match self.acquire(lock)? {
                 Acquired::Granted => is_new = true,
-                Acquired::HeldBy(owner) => return Ok(Drawn::HeldBy(owner)),
+                Acquired::HeldBy(owner) => return Ok(Issued::HeldBy(owner)),
             },
             None => {
                 let holder = self.find(&self.lock_file(&lock.key))?;
-                return Ok(holder.map_or(Drawn::Gone, |holder| Drawn::HeldBy(holder.owner())));
+                return Ok(holder.map_or(Issued::Gone, |holder| Issued::HeldBy(holder.owner())));
             }
         }
-        match self.counter.draw() {
-            Ok(token) => Ok(Drawn::Token(token)),
+        match self.counter.issue_token() {
+            Ok(token) => Ok(Issued::Token(token)),
             Err(error) => {
                 if is_new {
                     self.release(lock)?;

@@ -17,8 +17,8 @@ use self::folder::Folder;
 pub(crate) use self::url::folder_of;
 use self::watch::Watch;
 use super::{
-    Acquired, Backend, BoxFuture, Capabilities, Channel, Contended, Drawn, Events, Holder,
-    HoldsEnd, Lock, Released, Renewal, Renewed, StoreError, StoreErrorKind, StoreResult,
+    Acquired, Backend, BoxFuture, Capabilities, Channel, Contended, Events, Holder, HoldsEnd,
+    Issued, Lock, Released, Renewal, Renewed, StoreError, StoreErrorKind, StoreResult,
 };
 
 mod counter;
@@ -205,9 +205,9 @@ impl Channel for FileChannel {
         })
     }
 
-    fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>> {
+    fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
         let lock = lock.clone();
-        self.request(move |folder| folder.draw(&lock, take.is_some()))
+        self.request(move |folder| folder.issue_token(&lock, take.is_some()))
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {

@@ -12,8 +12,8 @@ use uuid::Uuid;
 use self::faults::Faults;
 use self::state::{State, Value};
 use super::{
-    Acquired, AdminChannel, Backend, BoxFuture, Capabilities, Channel, Contended, Drawn,
-    DriverHome, Events, Freed, Holder, ListPage, Lock, NodeChannel, Occupancy, Released, Renewal,
+    Acquired, AdminChannel, Backend, BoxFuture, Capabilities, Channel, Contended, DriverHome,
+    Events, Freed, Holder, Issued, ListPage, Lock, NodeChannel, Occupancy, Released, Renewal,
     Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
 };
 use crate::util::clock::{Clock, Timestamp, unix_micros};
@@ -296,9 +296,9 @@ impl Channel for MemoryChannel {
         })
     }
 
-    fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>> {
+    fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
         let lock = lock.clone();
-        self.request(move |state, now| state.draw(&lock, take, now))
+        self.request(move |state, now| state.issue_token(&lock, take, now))
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
@@ -388,7 +388,7 @@ impl NodeChannel for MemoryChannel {
         self.request(move |state, now| Ok(state.free(&lock, now)))
     }
 
-    fn raise(&self, lock: &Lock, token: u64) -> BoxFuture<StoreResult<Drawn>> {
+    fn raise(&self, lock: &Lock, token: u64) -> BoxFuture<StoreResult<Issued>> {
         let lock = lock.clone();
         self.request(move |state, now| state.raise(&lock, token, now))
     }

@@ -11,7 +11,7 @@ use super::group::Group;
 use super::message::Message;
 use super::place::{Place, forget_ended};
 use crate::backend::{
-    Acquired, Contended, Drawn, Events, Freed, Holder, Lock, Released, Renewal, Renewed,
+    Acquired, Contended, Events, Freed, Holder, Issued, Lock, Released, Renewal, Renewed,
     StoreError, StoreErrorKind, StoreResult, contender_of,
 };
 use crate::util::clock::Timestamp;
@@ -187,35 +187,35 @@ impl State {
         Ok(Contended::Queued { holder, remaining: remaining(expires, now), ahead })
     }
 
-    pub(crate) fn draw(
+    pub(crate) fn issue_token(
         &mut self,
         lock: &Lock,
         take: Option<Duration>,
         now: Timestamp,
-    ) -> StoreResult<Drawn> {
+    ) -> StoreResult<Issued> {
         match (self.value(&lock.key, now), take) {
-            (None, None) => return Ok(Drawn::Gone),
+            (None, None) => return Ok(Issued::Gone),
             (None, Some(lease)) => self.hold(lock, now + lease, now),
             (Some((Value::Text(holder), _)), _) if holder == lock.owner => {}
-            (Some((Value::Text(holder), _)), _) => return Ok(Drawn::HeldBy(holder)),
-            (Some((Value::Group(group), _)), _) => return Ok(Drawn::HeldBy(group.holder())),
+            (Some((Value::Text(holder), _)), _) => return Ok(Issued::HeldBy(holder)),
+            (Some((Value::Group(group), _)), _) => return Ok(Issued::HeldBy(group.holder())),
             (Some((Value::OtherType, _)), _) => return Err(foreign("a value that is no string")),
         }
         let clock = self.epoch_micros + now.as_nanos() / 1_000;
         self.last_token = clock.max(self.last_token + 1);
-        Ok(Drawn::Token(self.last_token))
+        Ok(Issued::Token(self.last_token))
     }
 
-    pub(crate) fn raise(&mut self, lock: &Lock, token: u64, now: Timestamp) -> StoreResult<Drawn> {
+    pub(crate) fn raise(&mut self, lock: &Lock, token: u64, now: Timestamp) -> StoreResult<Issued> {
         match self.value(&lock.key, now) {
-            None => return Ok(Drawn::Gone),
+            None => return Ok(Issued::Gone),
             Some((Value::Text(holder), _)) if holder == lock.owner => {}
-            Some((Value::Text(holder), _)) => return Ok(Drawn::HeldBy(holder)),
-            Some((Value::Group(group), _)) => return Ok(Drawn::HeldBy(group.holder())),
+            Some((Value::Text(holder), _)) => return Ok(Issued::HeldBy(holder)),
+            Some((Value::Group(group), _)) => return Ok(Issued::HeldBy(group.holder())),
             Some((Value::OtherType, _)) => return Err(foreign("a value that is no string")),
         }
         self.last_token = token.max(self.last_token);
-        Ok(Drawn::Token(token))
+        Ok(Issued::Token(token))
     }
 
     /// If this request also admits queued contenders to a group, they must confirm within `claim`.

@@ -13,7 +13,7 @@ use super::step::{PAGE, Step, Tables};
 use crate::backend::answers::SURPLUS;
 use crate::backend::reporter::Reporter;
 use crate::backend::{
-    Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Holder, ListPage, Lock,
+    Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
     Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
 };
 use crate::util::join::all;
@@ -165,20 +165,20 @@ impl Channel for MysqlChannel {
         self.take(lock, lease)
     }
 
-    fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>> {
-        let step = self.tables().draw(lock, take.map(|lease| (lease, new_request_id())));
+    fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
+        let step = self.tables().issue_token(lock, take.map(|lease| (lease, new_request_id())));
         let (owner, takes) = (Arc::clone(&lock.owner), take.is_some());
         self.connection.request(step, move |answer| {
             let row = answer.row().ok_or_else(malformed)?;
             match (row.number(0).ok_or_else(malformed)?, row.text(1)) {
                 (0, None) if takes => Ok(None),
-                (0, None) => Ok(Some(Drawn::Gone)),
+                (0, None) => Ok(Some(Issued::Gone)),
                 (0, Some(holder)) if holder == owner => Err(StoreError::new(
                     StoreErrorKind::Refused,
                     "the table distlock_tokens has lost its row: call the client's migrate()",
                 )),
-                (0, Some(holder)) => Ok(Some(Drawn::HeldBy(holder))),
-                (token, _) => Ok(Some(Drawn::Token(token))),
+                (0, Some(holder)) => Ok(Some(Issued::HeldBy(holder))),
+                (token, _) => Ok(Some(Issued::Token(token))),
             }
         })
     }

@@ -127,7 +127,7 @@ impl Tables {
     ///
     /// A token is at least the clock on the scale of Redis, so it grows though a failover has lost
     /// the last ones, and when a service moves here.
-    pub(super) fn draw(&self, lock: &Lock, take: Option<(Duration, u64)>) -> Step {
+    pub(super) fn issue_token(&self, lock: &Lock, take: Option<(Duration, u64)>) -> Step {
         let Self { tokens, now, .. } = self;
         let (key, owner) = (literal(&lock.key), literal(&lock.owner));
         let take = take.map_or_else(String::new, |(lease, request)| {
@@ -351,7 +351,7 @@ mod tests {
         let tables = Tables::new("shop`s", Now::AtRow, ["read_only"].into_iter());
         let steps = [
             tables.acquire(&lock, Duration::from_secs(1), 7),
-            tables.draw(&lock, Some((Duration::from_secs(1), 7))),
+            tables.issue_token(&lock, Some((Duration::from_secs(1), 7))),
             tables.renew(&[Renewal::new(lock.clone(), Duration::from_secs(1))]),
             tables.release(&lock),
             tables.delete_old(slice::from_ref(&lock.key)),

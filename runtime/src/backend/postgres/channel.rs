@@ -9,7 +9,7 @@ use super::groups::{self, GroupBatches, contended};
 use super::renewals::{self, lease_millis, renewed};
 use crate::backend::batch::SENT_WITHIN;
 use crate::backend::{
-    Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Holder, Lock, Released, Renewal,
+    Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, Lock, Released, Renewal,
     Renewed, StoreError, StoreErrorKind, StoreResult,
 };
 use crate::util::timeout::READING_TIME;
@@ -84,14 +84,14 @@ impl Channel for PostgresChannel {
         self.connection.request(call.owner(self.connection.listens_to()), contended)
     }
 
-    fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>> {
+    fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
         let call = Call::of("draw", lock).number(take.map_or(0, millis));
         self.connection.request(call, |answer| {
             let row = answer.first()?;
             Some(match (row.get(0), row.get(1)) {
-                (Some(token), _) => Drawn::Token(token.parse().ok()?),
-                (None, Some(holder)) => Drawn::HeldBy(owner(holder).into()),
-                (None, None) => Drawn::Gone,
+                (Some(token), _) => Issued::Token(token.parse().ok()?),
+                (None, Some(holder)) => Issued::HeldBy(owner(holder).into()),
+                (None, None) => Issued::Gone,
             })
         })
     }

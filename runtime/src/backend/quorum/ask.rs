@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::backend::{Acquired, BoxFuture, Contended, Drawn, Lock, NodeChannel, StoreResult};
+use crate::backend::{Acquired, BoxFuture, Contended, Issued, Lock, NodeChannel, StoreResult};
 
 /// The request with which a round takes the lock.
 #[derive(Clone, Copy)]
@@ -43,11 +43,11 @@ pub(super) fn send(
                 // The node did not queue the contender.
                 Contended::Held { holder, .. } => Answer::HeldBy(holder),
             },
-            Ask::Draw => match channel.draw(&lock, Some(lease)).await? {
-                Drawn::Token(token) => Answer::Granted(Some(token)),
-                Drawn::HeldBy(holder) => Answer::HeldBy(holder),
+            Ask::Draw => match channel.issue_token(&lock, Some(lease)).await? {
+                Issued::Token(token) => Answer::Granted(Some(token)),
+                Issued::HeldBy(holder) => Answer::HeldBy(holder),
                 // Cannot happen: a free lock is taken by this request.
-                Drawn::Gone => Answer::HeldBy("".into()),
+                Issued::Gone => Answer::HeldBy("".into()),
             },
         })
     })

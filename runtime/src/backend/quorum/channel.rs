@@ -8,7 +8,7 @@ use super::connection::NodeConnection;
 use super::round::{Quorum, Round};
 use super::{draw, inspect, release, renew, take};
 use crate::backend::{
-    Acquired, BoxFuture, Channel, Contended, Drawn, Holder, Lock, NodeChannel, Released, Renewal,
+    Acquired, BoxFuture, Channel, Contended, Holder, Issued, Lock, NodeChannel, Released, Renewal,
     Renewed, StoreError, StoreErrorKind, StoreResult,
 };
 
@@ -82,10 +82,10 @@ impl Channel for QuorumChannel {
         take::contend(self.round(), lock.clone(), lease, keep)
     }
 
-    fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>> {
+    fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
         match take {
             Some(lease) => take::draw(self.round(), lock.clone(), lease),
-            None => draw::draw(self.round(), lock.clone()),
+            None => draw::issue_token(self.round(), lock.clone()),
         }
     }
 

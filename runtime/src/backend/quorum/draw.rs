@@ -9,17 +9,17 @@ use super::requests::{Decide, Requests, early};
 use super::round::Round;
 use super::tally::majority;
 use crate::backend::{
-    BoxFuture, Drawn, Lock, NodeChannel, StoreErrorKind, StoreResult, contender_of,
+    BoxFuture, Issued, Lock, NodeChannel, StoreErrorKind, StoreResult, contender_of,
 };
 
 /// Draws a token for a lock that the owner has.
-pub(super) fn draw(round: Round, lock: Lock) -> BoxFuture<StoreResult<Drawn>> {
-    early(move |mut decide: Decide<Drawn>| async move {
+pub(super) fn issue_token(round: Round, lock: Lock) -> BoxFuture<StoreResult<Issued>> {
+    early(move |mut decide: Decide<Issued>| async move {
         let ballot = round.quorum.ballots().live(&lock);
         let at_nodes = ballot.map_or(lock, |ballot| ballot.lock.clone());
-        let mut drawing = Drawing::begin(&round, &|channel| channel.draw(&at_nodes, None));
+        let mut drawing = Drawing::begin(&round, &|channel| channel.issue_token(&at_nodes, None));
         decide.decide(match drawing.outcome().await {
-            Ok(Drawn::Token(highest)) => settle(&round, &at_nodes, highest).await,
+            Ok(Issued::Token(highest)) => settle(&round, &at_nodes, highest).await,
             other => other,
         });
         while drawing.requests.next().await.is_some() {}
@@ -27,11 +27,11 @@ pub(super) fn draw(round: Round, lock: Lock) -> BoxFuture<StoreResult<Drawn>> {
 }
 
 /// Raises the counters of a majority of the nodes to `token`, so that no later token is lower.
-pub(super) async fn settle(round: &Round, at_nodes: &Lock, token: u64) -> StoreResult<Drawn> {
+pub(super) async fn settle(round: &Round, at_nodes: &Lock, token: u64) -> StoreResult<Issued> {
     let mut raising = Drawing::begin(round, &|channel| channel.raise(at_nodes, token));
     // A node that answers late may still raise its counter, which does no harm.
     match raising.outcome().await {
-        Ok(Drawn::Token(_)) => Ok(Drawn::Token(token)),
+        Ok(Issued::Token(_)) => Ok(Issued::Token(token)),
         other => other,
     }
 }
@@ -39,14 +39,14 @@ pub(super) async fn settle(round: &Round, at_nodes: &Lock, token: u64) -> StoreR
 /// A round of `draw` or `raise` requests.
 struct Drawing {
     nodes: usize,
-    requests: Requests<StoreResult<Drawn>>,
+    requests: Requests<StoreResult<Issued>>,
     failures: Failures,
 }
 
 impl Drawing {
     fn begin(
         round: &Round,
-        request: &dyn Fn(&dyn NodeChannel) -> BoxFuture<StoreResult<Drawn>>,
+        request: &dyn Fn(&dyn NodeChannel) -> BoxFuture<StoreResult<Issued>>,
     ) -> Self {
         let nodes = round.connections.len();
         let mut failures = Failures::new(nodes);
@@ -55,24 +55,24 @@ impl Drawing {
 
     /// Reads replies until the outcome is certain. If a majority replies with tokens, the outcome
     /// is the highest of them.
-    async fn outcome(&mut self) -> StoreResult<Drawn> {
+    async fn outcome(&mut self) -> StoreResult<Issued> {
         let majority = majority(self.nodes);
         let (mut tokens, mut highest) = (0, 0);
         // How many nodes deny that the owner holds the lock, and the first holder that they name.
-        let (mut denials, mut denial) = (0, Drawn::Gone);
+        let (mut denials, mut denial) = (0, Issued::Gone);
         while tokens < majority {
             if denials + majority > self.nodes {
                 return Ok(denial);
             }
             match self.requests.next().await {
-                Some((_, Ok(Drawn::Token(token)))) => {
+                Some((_, Ok(Issued::Token(token)))) => {
                     tokens += 1;
                     highest = token.max(highest);
                 }
                 Some((_, Ok(other))) => {
                     denials += 1;
-                    if let (Drawn::Gone, Drawn::HeldBy(holder)) = (&denial, &other) {
-                        denial = Drawn::HeldBy(contender_of(holder).into());
+                    if let (Issued::Gone, Issued::HeldBy(holder)) = (&denial, &other) {
+                        denial = Issued::HeldBy(contender_of(holder).into());
                     }
                 }
                 Some((_, Err(error))) => self.failures.add(error),
@@ -80,6 +80,6 @@ impl Drawing {
                 None => return Err(self.failures.error(StoreErrorKind::Unavailable)),
             }
         }
-        Ok(Drawn::Token(highest))
+        Ok(Issued::Token(highest))
     }
 }

@@ -13,7 +13,7 @@ use super::requests::{Decide, Requests, early};
 use super::round::{Quorum, Round};
 use super::tally::{Verdict, Vote, Votes, had_by_majority};
 use crate::backend::{
-    Acquired, BoxFuture, Contended, Drawn, Freed, Holder, Lock, NodeChannel, StoreErrorKind,
+    Acquired, BoxFuture, Contended, Freed, Holder, Issued, Lock, NodeChannel, StoreErrorKind,
     StoreResult, contender_of,
 };
 use crate::util::backoff::{self, Chance};
@@ -80,17 +80,21 @@ pub(super) fn contend(
 }
 
 /// Takes the lock with a fencing token.
-pub(super) fn draw(round: Round, lock: Lock, lease: Duration) -> BoxFuture<StoreResult<Drawn>> {
-    early(move |mut decide: Decide<Drawn>| async move {
+pub(super) fn issue_token(
+    round: Round,
+    lock: Lock,
+    lease: Duration,
+) -> BoxFuture<StoreResult<Issued>> {
+    early(move |mut decide: Decide<Issued>| async move {
         let mut taking = Taking::begin(&round, &lock, lease, Ask::Draw);
         let outcome = match taking.verdict().await {
             Verdict::Granted | Verdict::Mine => match taking.highest_token {
                 Some(token) => settle(&round, &taking.ballot.lock, token).await,
-                None => Ok(Drawn::Gone),
+                None => Ok(Issued::Gone),
             },
             Verdict::HeldBy { owner, .. } => {
                 taking.give_up();
-                Ok(Drawn::HeldBy(owner))
+                Ok(Issued::HeldBy(owner))
             }
             Verdict::Failed(kind) => {
                 taking.give_up();

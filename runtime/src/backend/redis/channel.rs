@@ -28,7 +28,7 @@ use super::server::Server;
 use crate::backend::batch::{Batcher, SENT_WITHIN};
 use crate::backend::roll_call::{Line, RollCall, RollCallChannel, Traffic};
 use crate::backend::{
-    Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Freed, Holder, ListPage, Lock,
+    Acquired, AdminChannel, BoxFuture, Channel, Contended, Freed, Holder, Issued, ListPage, Lock,
     NodeChannel, Occupancy, PrimaryChannel, Released, Renewal, Renewed, Replaced, StoreError,
     StoreErrorKind, StoreResult,
 };
@@ -187,7 +187,7 @@ impl Channel for RedisChannel {
         self.connection.request(request, reply::contended)
     }
 
-    fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>> {
+    fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
         let (connection, lock) = (Arc::clone(&self.connection), lock.clone());
         let mode = connection.server.acquire_mode();
         let Some(lease) = take.filter(|_| mode == AcquireMode::Together) else {
@@ -206,10 +206,10 @@ impl Channel for RedisChannel {
             let take = match taken {
                 None => take,
                 Some(Taken { acquired: Acquired::HeldBy(owner), .. }) if owner != lock.owner => {
-                    return Ok(Drawn::HeldBy(owner));
+                    return Ok(Issued::HeldBy(owner));
                 }
                 Some(Taken { token: Some(CounterReply::Token(token)), .. }) => {
-                    return Ok(Drawn::Token(token));
+                    return Ok(Issued::Token(token));
                 }
                 // The lock is ours; only the token is missing.
                 Some(_) => None,
@@ -355,7 +355,7 @@ impl NodeChannel for RedisChannel {
         self.remembered(lock, Duration::ZERO, freeing, |freed| &freed.released)
     }
 
-    fn raise(&self, lock: &Lock, token: u64) -> BoxFuture<StoreResult<Drawn>> {
+    fn raise(&self, lock: &Lock, token: u64) -> BoxFuture<StoreResult<Issued>> {
         let request = Request::raise(lock, fence_of(&self.connection, lock), token);
         self.connection.request(request, reply::drawn)
     }

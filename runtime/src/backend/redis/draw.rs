@@ -7,14 +7,14 @@ use super::command::fence::FenceKey;
 use super::command::reply;
 use super::command::request::Request;
 use super::connection::Connection;
-use crate::backend::{BoxFuture, Drawn, Lock, StoreErrorKind, StoreResult};
+use crate::backend::{BoxFuture, Issued, Lock, StoreErrorKind, StoreResult};
 
 /// Draws a token by one script, which may take the lock first.
 pub(super) fn draw_by_script(
     connection: &Arc<Connection>,
     lock: &Lock,
     take: Option<Duration>,
-) -> BoxFuture<StoreResult<Drawn>> {
+) -> BoxFuture<StoreResult<Issued>> {
     let (connection, lock) = (Arc::clone(connection), lock.clone());
     Box::pin(async move {
         let draw = |fence| connection.request(Request::draw(&lock, fence, take), reply::drawn);

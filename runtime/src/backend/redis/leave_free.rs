@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use crate::backend::{
-    Acquired, AdminChannel, Backend, BoxFuture, Capabilities, Channel, Contended, Drawn, Events,
-    Holder, Lock, Released, Renewal, Renewed, StoreResult, StoreWarning,
+    Acquired, AdminChannel, Backend, BoxFuture, Capabilities, Channel, Contended, Events, Holder,
+    Issued, Lock, Released, Renewal, Renewed, StoreResult, StoreWarning,
 };
 use crate::util::clock::{Clock, Timestamp};
 
@@ -165,10 +165,10 @@ impl Channel for LeaveFreeChannel {
         }
     }
 
-    fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>> {
+    fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
         match take.and_then(|_| self.pauses.holder(lock)) {
-            Some(holder) => Box::pin(async { Ok(Drawn::HeldBy(holder.owner)) }),
-            None => self.store.draw(lock, take),
+            Some(holder) => Box::pin(async { Ok(Issued::HeldBy(holder.owner)) }),
+            None => self.store.issue_token(lock, take),
         }
     }
 

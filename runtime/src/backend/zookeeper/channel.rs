@@ -12,7 +12,7 @@ use super::config::ZookeeperConfig;
 use super::error::{refused, unavailable};
 use super::session::{Session, Sessions};
 use crate::backend::{
-    Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Holder, ListPage, Lock,
+    Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
     Occupancy, Released, Renewal, Renewed, Replaced, StoreResult,
 };
 
@@ -113,9 +113,9 @@ impl Channel for ZookeeperChannel {
         self.request(async move |session| session.contend(&lock, keep).await)
     }
 
-    fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>> {
+    fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
         let lock = lock.clone();
-        self.request(async move |session| session.draw(&lock, take.is_some()).await)
+        self.request(async move |session| session.issue_token(&lock, take.is_some()).await)
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {

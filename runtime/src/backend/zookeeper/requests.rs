@@ -16,7 +16,7 @@ use super::node::NodeState;
 use super::place::{self, QueueNode};
 use super::session::Session;
 use crate::backend::{
-    Acquired, Contended, Drawn, Holder, Lock, Released, Renewal, Renewed, StoreError, StoreResult,
+    Acquired, Contended, Holder, Issued, Lock, Released, Renewal, Renewed, StoreError, StoreResult,
 };
 use crate::util::join::all;
 
@@ -93,15 +93,19 @@ impl Session {
 
     /// Draws a fencing token: the id of a write (zxid), since the servers order all writes. Where
     /// possible, the first token of a hold is the zxid that created its node.
-    pub(super) async fn draw(self: &Arc<Self>, lock: &Lock, take: bool) -> StoreResult<Drawn> {
+    pub(super) async fn issue_token(
+        self: &Arc<Self>,
+        lock: &Lock,
+        take: bool,
+    ) -> StoreResult<Issued> {
         if self.held(lock).is_none() && take {
             match self.acquire(lock).await? {
-                Acquired::HeldBy(owner) if owner != lock.owner => return Ok(Drawn::HeldBy(owner)),
+                Acquired::HeldBy(owner) if owner != lock.owner => return Ok(Issued::HeldBy(owner)),
                 _ => {}
             }
         }
         if let Some(token) = self.nodes().get_mut(lock).and_then(|node| node.token.take()) {
-            return Ok(Drawn::Token(token));
+            return Ok(Issued::Token(token));
         }
         let path = match self.held(lock) {
             Some(path) => path,
@@ -116,7 +120,7 @@ impl Session {
             }
         };
         match self.client.set_data(&path, b"", None).await {
-            Ok(stat) => Ok(Drawn::Token(stat.mzxid.unsigned_abs())),
+            Ok(stat) => Ok(Issued::Token(stat.mzxid.unsigned_abs())),
             Err(Error::NoNode) => Ok(not_held(self.queue(&lock.key).await?.first())),
             Err(error) => Err(self.failed(&error)),
         }
@@ -373,6 +377,6 @@ impl Session {
     }
 }
 
-fn not_held(head: Option<&QueueNode>) -> Drawn {
-    head.map_or(Drawn::Gone, |head| Drawn::HeldBy(head.owner()))
+fn not_held(head: Option<&QueueNode>) -> Issued {
+    head.map_or(Issued::Gone, |head| Issued::HeldBy(head.owner()))
 }

@@ -7,7 +7,7 @@ use mysql_async::prelude::Queryable;
 
 use super::Database;
 use crate::backend::contract::{CLAIM, LEASE, TestStore, lock};
-use crate::backend::{Drawn, Released, StoreResult};
+use crate::backend::{Issued, Released, StoreResult};
 use crate::util::join::all;
 
 /// Several clients compete for one lock and draw fencing tokens, while another connection keeps
@@ -21,9 +21,9 @@ async fn fight(database: &Database) {
             for round in 0..ROUNDS {
                 let ours = lock("k", &format!("{client}/{round}"));
                 let token = loop {
-                    match channel.draw(&ours, Some(LEASE)).await? {
-                        Drawn::Token(token) => break token,
-                        Drawn::HeldBy(_) | Drawn::Gone => {}
+                    match channel.issue_token(&ours, Some(LEASE)).await? {
+                        Issued::Token(token) => break token,
+                        Issued::HeldBy(_) | Issued::Gone => {}
                     }
                 };
                 let before = last.swap(token, Ordering::SeqCst);

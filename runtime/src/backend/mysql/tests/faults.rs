@@ -15,7 +15,7 @@ use crate::backend::contract::{
 };
 use crate::backend::mysql::{MysqlBackend, MysqlConfig};
 use crate::backend::{
-    Acquired, Backend, BoxFuture, Channel, Contended, Drawn, Lock, Released, Renewal, Renewed,
+    Acquired, Backend, BoxFuture, Channel, Contended, Issued, Lock, Released, Renewal, Renewed,
     StoreErrorKind, StoreResult,
 };
 
@@ -55,7 +55,7 @@ async fn the_next_caller_is_in_when_the_lease_of_a_frozen_one_ends() {
     }
     let _frozen = [
         freeze_after(&database, move |it| it.acquire(&ours("taken"), lease)),
-        freeze_after(&database, move |it| it.draw(&ours("drawn"), Some(lease))),
+        freeze_after(&database, move |it| it.issue_token(&ours("drawn"), Some(lease))),
         freeze_after(&database, move |it| it.renew(&[Renewal::new(ours("renewed"), lease)])),
         freeze_after(&database, move |it| it.release(&ours("released"), CLAIM)),
         freeze_after(&database, move |it| {
@@ -110,7 +110,7 @@ async fn locks_and_tokens_outlast_a_restart_of_the_server() {
     let backend = database.backend();
     let channel = backend.open().await.unwrap();
     let (ours, theirs) = (lock("k", "ours"), lock("k", "theirs"));
-    let Drawn::Token(first) = channel.draw(&ours, Some(LEASE)).await.unwrap() else {
+    let Issued::Token(first) = channel.issue_token(&ours, Some(LEASE)).await.unwrap() else {
         panic!("no token")
     };
 
@@ -125,7 +125,7 @@ async fn locks_and_tokens_outlast_a_restart_of_the_server() {
     let renewal = Renewal::new(ours.clone(), LEASE);
     assert_eq!(channel.renew(&[renewal]).await.unwrap(), [Renewed::Renewed]);
     channel.release(&ours, CLAIM).await.unwrap();
-    let Drawn::Token(second) = channel.draw(&theirs, Some(LEASE)).await.unwrap() else {
+    let Issued::Token(second) = channel.issue_token(&theirs, Some(LEASE)).await.unwrap() else {
         panic!("no token")
     };
     assert!(second > first, "{second} after {first}");

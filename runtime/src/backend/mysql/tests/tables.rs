@@ -5,7 +5,7 @@ use testkit::MariadbServer;
 use super::Database;
 use crate::backend::contract::{CLAIM, LEASE, TestStore, hold, lock};
 use crate::backend::mysql::{MysqlBackend, MysqlConfig};
-use crate::backend::{Backend, Drawn, Released, Renewal, Renewed, Replaced, StoreErrorKind};
+use crate::backend::{Backend, Issued, Released, Renewal, Renewed, Replaced, StoreErrorKind};
 use crate::util::join::all;
 
 #[tokio::test]
@@ -20,8 +20,8 @@ async fn many_instances_make_the_tables_at_once() {
             outcome.unwrap().unwrap();
         }
         let channel = database.backend().open().await.unwrap();
-        let drawn = channel.draw(&lock("k", "ours"), Some(LEASE)).await.unwrap();
-        assert!(matches!(drawn, Drawn::Token(_)), "{drawn:?}");
+        let drawn = channel.issue_token(&lock("k", "ours"), Some(LEASE)).await.unwrap();
+        assert!(matches!(drawn, Issued::Token(_)), "{drawn:?}");
     }
 }
 
@@ -69,7 +69,7 @@ async fn use_everything(database: &Database) -> Result<(), String> {
     let admin = backend.open().await.map_err(text)?.into_admin().unwrap();
     let [ours, theirs] = ["ours", "theirs"].map(|owner| lock("k", owner));
     admin.acquire(&ours, LEASE).await.map_err(text)?;
-    admin.draw(&ours, None).await.map_err(text)?;
+    admin.issue_token(&ours, None).await.map_err(text)?;
     let renewed = admin.renew(&[Renewal::new(ours.clone(), LEASE)]).await.map_err(text)?;
     assert_eq!(renewed, [Renewed::Renewed]);
     assert_eq!(admin.look(&ours.key, 9).await.map_err(text)?.holders.len(), 1);

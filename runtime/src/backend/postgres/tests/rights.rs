@@ -36,7 +36,7 @@ async fn a_user_needs_the_documented_right_alone() {
     }
     let renewals = [Renewal::new(ours.clone(), LEASE)];
     assert_eq!(contender.channel().renew(&renewals).await.unwrap(), [Renewed::Renewed]);
-    contender.channel().draw(&ours, None).await.unwrap();
+    contender.channel().issue_token(&ours, None).await.unwrap();
     contender.channel().wake(&ours.key, CLAIM).await.unwrap();
     let admin = as_user("app", &database).open().await.unwrap().into_admin().unwrap();
     admin.look(&ours.key, 9).await.unwrap();

@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 
 use super::*;
 use crate::backend::contract::{LEASE, eventually, hold, lock};
-use crate::backend::{Acquired, Drawn, Released};
+use crate::backend::{Acquired, Issued, Released};
 use crate::util::join::all;
 
 /// Distinct keys stay distinct, whatever the database's collation and encoding.
@@ -97,8 +97,8 @@ async fn fencing_tokens_are_in_the_order_of_the_grants() {
             for number in 0..20 {
                 let ours = lock("k", &format!("{taker}:{number}"));
                 let token = loop {
-                    match channel.draw(&ours, Some(LEASE)).await.unwrap() {
-                        Drawn::Token(token) => break token,
+                    match channel.issue_token(&ours, Some(LEASE)).await.unwrap() {
+                        Issued::Token(token) => break token,
                         _ => tokio::task::yield_now().await,
                     }
                 };
@@ -126,7 +126,9 @@ async fn fencing_tokens_grow_though_the_last_ones_are_forgotten() {
     let ours = lock("k", "ours");
     let mut last = 0;
     for _ in 0..3 {
-        let Drawn::Token(token) = channel.draw(&ours, Some(LEASE)).await.unwrap() else { panic!() };
+        let Issued::Token(token) = channel.issue_token(&ours, Some(LEASE)).await.unwrap() else {
+            panic!()
+        };
         assert!(token > last.max(now_millis() * 2048 - 10_000 * 2048), "{token} after {last}");
         last = token;
         query(&database.url, "SELECT setval('distlock.tokens', 1)");

@@ -10,8 +10,8 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::backend::memory::{MemoryBackend, MemoryStore};
 use crate::backend::{
-    Acquired, Backend, BoxFuture, Capabilities, Channel, Contended, Drawn, DriverHome, Events,
-    Freed, Holder, Lock, NodeChannel, Released, Renewal, Renewed, StoreError, StoreErrorKind,
+    Acquired, Backend, BoxFuture, Capabilities, Channel, Contended, DriverHome, Events, Freed,
+    Holder, Issued, Lock, NodeChannel, Released, Renewal, Renewed, StoreError, StoreErrorKind,
     StoreResult,
 };
 use crate::util::clock::Clock;
@@ -264,8 +264,8 @@ impl Channel for FaultyChannel {
         self.through(What::Take, self.inner.contend(lock, lease, keep))
     }
 
-    fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>> {
-        self.through(What::Take, self.inner.draw(lock, take))
+    fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
+        self.through(What::Take, self.inner.issue_token(lock, take))
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
@@ -298,7 +298,7 @@ impl NodeChannel for FaultyChannel {
         self.through(What::Release, self.inner.free(lock))
     }
 
-    fn raise(&self, lock: &Lock, token: u64) -> BoxFuture<StoreResult<Drawn>> {
+    fn raise(&self, lock: &Lock, token: u64) -> BoxFuture<StoreResult<Issued>> {
         self.through(What::Other, self.inner.raise(lock, token))
     }
 }

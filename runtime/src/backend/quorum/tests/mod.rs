@@ -10,8 +10,8 @@ use self::faulty::{Fate, Faulty, What};
 use super::QuorumBackend;
 use crate::backend::contract::{CLAIM, Contender, LEASE, lock};
 use crate::backend::{
-    Acquired, Backend, Channel, Contended, Drawn, Lock, Released, Renewal, Renewed, StoreErrorKind,
-    contender_of,
+    Acquired, Backend, Channel, Contended, Issued, Lock, Released, Renewal, Renewed,
+    StoreErrorKind, contender_of,
 };
 
 mod client;
@@ -359,7 +359,7 @@ async fn assert_tokens_grow(take: Option<Duration>) {
     // Simulate a node whose clock, and thus its token counter, is far ahead.
     let far = lock("k", "far");
     let alone = nodes[0].backend().open().await.unwrap().into_node().unwrap();
-    let Drawn::Token(drawn) = alone.draw(&far, Some(LEASE)).await.unwrap() else {
+    let Issued::Token(drawn) = alone.issue_token(&far, Some(LEASE)).await.unwrap() else {
         panic!("no token");
     };
     let ahead = drawn + 1_000_000_000;
@@ -372,11 +372,11 @@ async fn assert_tokens_grow(take: Option<Duration>) {
         if take.is_none() {
             assert_eq!(channel.acquire(&ours, LEASE).await.unwrap(), Acquired::Granted);
         }
-        let Drawn::Token(token) = channel.draw(&ours, take).await.unwrap() else {
+        let Issued::Token(token) = channel.issue_token(&ours, take).await.unwrap() else {
             panic!("no token");
         };
         assert!(token > ahead && token > last, "{token} after {last}");
-        let Drawn::Token(again) = channel.draw(&ours, None).await.unwrap() else {
+        let Issued::Token(again) = channel.issue_token(&ours, None).await.unwrap() else {
             panic!("no token");
         };
         assert!(again > token);
@@ -393,7 +393,7 @@ async fn a_token_that_no_majority_noted_is_not_handed_out() {
     nodes[..2].iter().for_each(|node| {
         node.fates(|what| if what == What::Other { Fate::LOST } else { Fate::PROMPT });
     });
-    let drawn = channel.draw(&lock("k", "a"), Some(LEASE)).await;
+    let drawn = channel.issue_token(&lock("k", "a"), Some(LEASE)).await;
     assert_eq!(drawn.unwrap_err().kind, StoreErrorKind::Unavailable);
 }
 

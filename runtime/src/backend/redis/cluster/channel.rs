@@ -19,7 +19,7 @@ use crate::backend::redis::command::slot::slot;
 use crate::backend::redis::connection::Connection;
 use crate::backend::roll_call::{Line, RollCall, RollCallChannel, Traffic};
 use crate::backend::{
-    Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Freed, Holder, ListPage, Lock,
+    Acquired, AdminChannel, BoxFuture, Channel, Contended, Freed, Holder, Issued, ListPage, Lock,
     NodeChannel, Occupancy, PrimaryChannel, Released, Renewal, Renewed, Replaced, StoreResult,
 };
 
@@ -93,9 +93,9 @@ impl Channel for ClusterChannel {
         Box::pin(async move { Ok(router.contend(&lock, lease, keep).await?) })
     }
 
-    fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>> {
+    fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
         let (router, lock) = (self.0.clone(), lock.clone());
-        Box::pin(async move { Ok(router.draw(&lock, take).await?) })
+        Box::pin(async move { Ok(router.issue_token(&lock, take).await?) })
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
@@ -223,7 +223,7 @@ impl NodeChannel for ClusterChannel {
         self.at_once(&lock.key, self.free(lock))
     }
 
-    fn raise(&self, lock: &Lock, token: u64) -> BoxFuture<StoreResult<Drawn>> {
+    fn raise(&self, lock: &Lock, token: u64) -> BoxFuture<StoreResult<Issued>> {
         let (router, request) =
             (self.0.clone(), Request::raise(lock, FenceKey::in_slot_of(&lock.key), token));
         let slot = slot(lock.key.as_bytes());

@@ -18,7 +18,7 @@ use crate::backend::redis::redisson::names::{channel_of, token_of};
 use crate::backend::redis::redisson::reply;
 use crate::backend::roll_call::RollCallChannel;
 use crate::backend::{
-    Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Holder, ListPage, Lock,
+    Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
     Occupancy, PrimaryChannel, Released, Renewal, Renewed, Replaced, StoreError, StoreErrorKind,
     StoreResult,
 };
@@ -98,7 +98,7 @@ impl Channel for RedissonClusterChannel {
         })
     }
 
-    fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>> {
+    fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
         let (router, lock) = (self.router().clone(), lock.clone());
         Box::pin(async move {
             check_slot(&lock.key)?;
@@ -192,21 +192,21 @@ async fn draw_in_steps(
     lock: &Lock,
     take: Option<Duration>,
     turn: SendPosition<'_>,
-) -> Result<Drawn, RouteError> {
+) -> Result<Issued, RouteError> {
     let key = &lock.key;
     if let Some(lease) = take {
         let (reply, node) =
             send(router, key, &Request::redisson_acquire(lock, lease), turn).await?;
         if let Some(other) = reply::holder(reply, &node)?.filter(|it| it.owner != lock.owner) {
-            return Ok(Drawn::HeldBy(other.owner));
+            return Ok(Issued::HeldBy(other.owner));
         }
     }
     let (token, _) = send(router, key, &Request::redisson_draw_alone(&token_of(key)), turn).await?;
     let (reply, node) = send(router, key, &Request::redisson_inspect(key), turn).await?;
     Ok(match reply::holder(reply, &node)? {
-        None => Drawn::Gone,
+        None => Issued::Gone,
         Some(holder) if holder.owner == lock.owner => drawn(token, &node)?,
-        Some(other) => Drawn::HeldBy(other.owner),
+        Some(other) => Issued::HeldBy(other.owner),
     })
 }
 

@@ -13,7 +13,7 @@ use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::slot::slot;
 use crate::backend::redis::connection::Connection;
-use crate::backend::{Acquired, Contended, Drawn, Freed, Holder, Lock, Released};
+use crate::backend::{Acquired, Contended, Freed, Holder, Issued, Lock, Released};
 use crate::util::timeout::within;
 
 impl ClusterRouter {
@@ -127,11 +127,11 @@ impl ClusterRouter {
         }
     }
 
-    pub(super) async fn draw(
+    pub(super) async fn issue_token(
         &self,
         lock: &Lock,
         take: Option<Duration>,
-    ) -> Result<Drawn, RouteError> {
+    ) -> Result<Issued, RouteError> {
         let request = Request::draw(lock, FenceKey::in_slot_of(&lock.key), take);
         let turn = self.nodes.order.turn(&lock.owner, request.role);
         match self.request(slot(lock.key.as_bytes()), &request, turn).await {
@@ -152,21 +152,21 @@ impl ClusterRouter {
         lock: &Lock,
         take: Option<Duration>,
         turn: SendPosition<'_>,
-    ) -> Result<Drawn, RouteError> {
+    ) -> Result<Issued, RouteError> {
         if let Some(lease) = take
             && let Acquired::HeldBy(owner) = self.acquire(lock, lease, turn).await?
             && owner != lock.owner
         {
-            return Ok(Drawn::HeldBy(owner));
+            return Ok(Issued::HeldBy(owner));
         }
         let slot = slot(lock.key.as_bytes());
         let request = Request::draw_alone(FenceKey::Slot(slot));
         let (reply, address) = self.request(slot, &request, turn).await?;
-        let drawn = Drawn::Token(reply::drawn_alone(&reply, &address)?);
+        let drawn = Issued::Token(reply::drawn_alone(&reply, &address)?);
         Ok(match self.inspect(&lock.key).await? {
-            None => Drawn::Gone,
+            None => Issued::Gone,
             Some(holder) if holder.owner == lock.owner => drawn,
-            Some(holder) => Drawn::HeldBy(holder.owner),
+            Some(holder) => Issued::HeldBy(holder.owner),
         })
     }
 

@@ -15,7 +15,7 @@ use crate::backend::contract::{
 use crate::backend::redis::command::side_keys::SideKey;
 use crate::backend::redis::command::slot::{shard_channel, slot};
 use crate::backend::redis::{RedisBackend, cluster_from_url, config_from_url};
-use crate::backend::{Contended, Drawn, Released, Renewal, Renewed};
+use crate::backend::{Contended, Issued, Released, Renewal, Renewed};
 
 /// A lock for `owner` whose key is served by the node at `index`.
 fn lock_at(index: usize, owner: &str) -> crate::backend::Lock {
@@ -250,8 +250,8 @@ async fn the_documented_rights_are_enough() {
             contender.hears(Heard::granted(&second)).await;
             let batch = [Renewal::new(second.clone(), LEASE)];
             assert_eq!(contender.channel().renew(&batch).await.unwrap(), [Renewed::Renewed]);
-            let drawn = contender.channel().draw(&second, None).await.unwrap();
-            assert!(matches!(drawn, Drawn::Token(_)), "{drawn:?}");
+            let drawn = contender.channel().issue_token(&second, None).await.unwrap();
+            assert!(matches!(drawn, Issued::Token(_)), "{drawn:?}");
             contender.channel().release(&second, CLAIM).await.unwrap();
         }
         if std::mem::take(&mut is_first) {

@@ -53,7 +53,7 @@ impl ToRedisArgs for FenceKey {
 }
 
 /// Draws a token from an existing counter, without checking who holds the lock.
-pub(crate) fn draw(fence: FenceKey) -> Cmd {
+pub(crate) fn issue_token(fence: FenceKey) -> Cmd {
     let mut command = Cmd::with_capacity(8, 64);
     command.arg("XADD").arg(fence).arg("NOMKSTREAM");
     command.arg("MAXLEN").arg(0).arg("*").arg("").arg("");

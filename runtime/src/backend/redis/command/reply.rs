@@ -8,8 +8,8 @@ use redis::Value;
 #[cfg(feature = "cluster")]
 use super::fence::{self, CounterReply};
 use crate::backend::{
-    Acquired, Contended, Drawn, Freed, Holder, Lock, Released, Renewed, StoreError, StoreErrorKind,
-    StoreResult, contender_of,
+    Acquired, Contended, Freed, Holder, Issued, Lock, Released, Renewed, StoreError,
+    StoreErrorKind, StoreResult, contender_of,
 };
 use crate::util::instance::is_owner;
 
@@ -79,11 +79,11 @@ pub(crate) fn of_batch(
     }
 }
 
-pub(crate) fn drawn(reply: Value, address: &str) -> StoreResult<Drawn> {
+pub(crate) fn drawn(reply: Value, address: &str) -> StoreResult<Issued> {
     match reply {
-        Value::BulkString(holder) => Ok(Drawn::HeldBy(text(&holder))),
-        Value::Int(token) if token > 0 => Ok(Drawn::Token(token.unsigned_abs())),
-        Value::Nil => Ok(Drawn::Gone),
+        Value::BulkString(holder) => Ok(Issued::HeldBy(text(&holder))),
+        Value::Int(token) if token > 0 => Ok(Issued::Token(token.unsigned_abs())),
+        Value::Nil => Ok(Issued::Gone),
         other => Err(unexpected(&other, address)),
     }
 }

@@ -83,7 +83,7 @@ impl Request {
         Self { command, role: Role::Takes, form: Form::Script(&script::CONTEND) }
     }
 
-    pub(crate) fn draw(lock: &Lock, fence: FenceKey, take: Option<Duration>) -> Self {
+    pub(crate) fn issue_token(lock: &Lock, fence: FenceKey, take: Option<Duration>) -> Self {
         let mut command = script::DRAW.call(2);
         command.arg(&*lock.key).arg(fence).arg(&*lock.owner).arg(take.map_or(0, millis));
         let role = if take.is_some() { Role::Takes } else { Role::Harmless };

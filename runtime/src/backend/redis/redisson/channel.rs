@@ -15,7 +15,7 @@ use crate::backend::redis::command::request::Request;
 use crate::backend::redis::connection::SendMode;
 use crate::backend::roll_call::RollCallChannel;
 use crate::backend::{
-    Acquired, AdminChannel, BoxFuture, Channel, Contended, Drawn, Holder, ListPage, Lock,
+    Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
     Occupancy, PrimaryChannel, Released, Renewal, Renewed, Replaced, StoreResult,
 };
 
@@ -86,7 +86,7 @@ impl Channel for RedissonChannel {
         })
     }
 
-    fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>> {
+    fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
         let request = Request::redisson_draw(lock, &token_of(&lock.key), take);
         self.request(request, redis_reply::drawn)
     }

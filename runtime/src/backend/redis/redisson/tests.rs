@@ -11,7 +11,7 @@ use crate::backend::contract::server::RedisServer;
 use crate::backend::contract::{CLAIM, Contender, Heard, KEEP, LEASE, TestStore, hold, lock};
 #[cfg(feature = "cluster")]
 use crate::backend::redis::{ClusterBackend, cluster_from_url};
-use crate::backend::{Acquired, Contended, Drawn, Released, Renewal, Renewed};
+use crate::backend::{Acquired, Contended, Issued, Released, Renewal, Renewed};
 
 /// A server whose locks are those of Redisson.
 pub(crate) struct RedissonServer(RedisServer);
@@ -121,5 +121,8 @@ async fn tokens_come_from_the_counter_of_redisson() {
     let server = RedissonServer::start();
     let channel = server.backend().open().await.unwrap();
     server.0.run::<()>(&["SET", "redisson_lock_token:{k}", "41"]);
-    assert_eq!(channel.draw(&lock("k", "ours"), Some(LEASE)).await.unwrap(), Drawn::Token(42));
+    assert_eq!(
+        channel.issue_token(&lock("k", "ours"), Some(LEASE)).await.unwrap(),
+        Issued::Token(42)
+    );
 }

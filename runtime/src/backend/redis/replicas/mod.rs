@@ -18,8 +18,8 @@ use std::time::Duration;
 use self::rounds::{Requirement, WaitConnection, WaitConnections};
 use crate::backend::roll_call::RollCallChannel;
 use crate::backend::{
-    Acquired, AdminChannel, Backend, BoxFuture, Capabilities, Channel, Contended, Drawn, Events,
-    Freed, Holder, ListPage, Lock, NodeChannel, Occupancy, Released, Renewal, Renewed, Replaced,
+    Acquired, AdminChannel, Backend, BoxFuture, Capabilities, Channel, Contended, Events, Freed,
+    Holder, Issued, ListPage, Lock, NodeChannel, Occupancy, Released, Renewal, Renewed, Replaced,
     StoreResult, StoreWarning,
 };
 
@@ -126,10 +126,10 @@ impl<C: Channel + ?Sized + 'static> Channel for ReplicatedChannel<C> {
         self.connection.and_replicas(self.main.contend(lock, lease, keep), lock, lease, took)
     }
 
-    fn draw(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Drawn>> {
+    fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
         // A zero lease is safe: this renewal never shortens a TTL. The replicas need the token too.
         let lease = take.unwrap_or(Duration::ZERO);
-        self.connection.and_replicas(self.main.draw(lock, take), lock, lease, is_token)
+        self.connection.and_replicas(self.main.issue_token(lock, take), lock, lease, is_token)
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
@@ -216,7 +216,7 @@ impl NodeChannel for ReplicatedChannel<dyn NodeChannel> {
         self.main.free_in_order(lock)
     }
 
-    fn raise(&self, lock: &Lock, token: u64) -> BoxFuture<StoreResult<Drawn>> {
+    fn raise(&self, lock: &Lock, token: u64) -> BoxFuture<StoreResult<Issued>> {
         self.connection.and_replicas(self.main.raise(lock, token), lock, Duration::ZERO, is_token)
     }
 }
@@ -233,6 +233,6 @@ impl<C: fmt::Debug + ?Sized> fmt::Debug for ReplicatedChannel<C> {
     }
 }
 
-fn is_token(answer: &Drawn) -> bool {
-    matches!(answer, Drawn::Token(_))
+fn is_token(answer: &Issued) -> bool {
+    matches!(answer, Issued::Token(_))
 }

@@ -80,7 +80,7 @@ async fn requests_are_small() {
     let ours = lock("k", "ours");
     for size in [
         size_of_val(&*channel.acquire(&ours, LEASE)),
-        size_of_val(&*channel.draw(&ours, Some(LEASE))),
+        size_of_val(&*channel.issue_token(&ours, Some(LEASE))),
         size_of_val(&*channel.release(&ours, CLAIM)),
     ] {
         assert!(size <= 1000, "{size} bytes");
@@ -162,13 +162,14 @@ async fn a_key_without_rights_spoils_no_other_draw() {
     let keys = ["mine:0", "mine:1", "theirs", "mine:2"];
     let locks = keys.map(|key| lock(key, "ours"));
 
-    let drawn = all(locks.iter().map(|lock| channel.draw(lock, Some(LEASE))).collect()).await;
+    let drawn =
+        all(locks.iter().map(|lock| channel.issue_token(lock, Some(LEASE))).collect()).await;
 
     for (key, drawn) in keys.into_iter().zip(drawn) {
         if key == "theirs" {
             assert_eq!(kind_of(drawn), StoreErrorKind::Refused);
         } else {
-            assert!(matches!(drawn, Ok(Drawn::Token(_))), "{key}: {drawn:?}");
+            assert!(matches!(drawn, Ok(Issued::Token(_))), "{key}: {drawn:?}");
         }
     }
 }

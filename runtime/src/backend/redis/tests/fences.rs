@@ -6,8 +6,8 @@ use crate::backend::{Channel, Lock};
 use crate::util::join::all;
 
 async fn token(channel: &dyn Channel, lock: &Lock) -> u64 {
-    match channel.draw(lock, Some(LEASE)).await.unwrap() {
-        Drawn::Token(token) => token,
+    match channel.issue_token(lock, Some(LEASE)).await.unwrap() {
+        Issued::Token(token) => token,
         other => panic!("no token for {lock:?}: {other:?}"),
     }
 }
@@ -57,7 +57,7 @@ async fn tokens_grow_while_the_clock_is_behind_however_many_are_drawn() {
     for draw in 0..40 {
         // Draw both by transaction and by script.
         let take = (draw % 3 != 0).then_some(LEASE);
-        let Drawn::Token(next) = channel.draw(&ours, take).await.unwrap() else {
+        let Issued::Token(next) = channel.issue_token(&ours, take).await.unwrap() else {
             panic!("no token");
         };
         assert!(next > last && next < 1 << 53, "{next} after {last}");
@@ -92,14 +92,15 @@ async fn draws_of_one_moment_are_one() {
     server.run::<()>(&["CONFIG", "RESETSTAT"]);
     let locks: Vec<_> = (0..20).map(|i| lock(&format!("stock:{i}"), "ours")).collect();
 
-    let drawn = all(locks.iter().map(|lock| channel.draw(lock, Some(LEASE))).collect()).await;
+    let drawn =
+        all(locks.iter().map(|lock| channel.issue_token(lock, Some(LEASE))).collect()).await;
 
     let mut tokens = Vec::new();
     for (index, drawn) in drawn.into_iter().enumerate() {
         match (index, drawn) {
-            (7, drawn) => assert_eq!(drawn.unwrap(), Drawn::HeldBy("theirs".into())),
+            (7, drawn) => assert_eq!(drawn.unwrap(), Issued::HeldBy("theirs".into())),
             (8, drawn) => assert_eq!(kind_of(drawn), StoreErrorKind::Foreign),
-            (_, Ok(Drawn::Token(token))) => tokens.push(token),
+            (_, Ok(Issued::Token(token))) => tokens.push(token),
             (_, drawn) => panic!("{drawn:?}"),
         }
     }
@@ -120,8 +121,8 @@ async fn another_type_where_the_counter_should_be_is_named() {
     server.run::<()>(&["LPUSH", FENCE, "a list"]);
     let channel = channel.into_node().unwrap();
     let ours = lock("k", "ours");
-    let drawn = channel.draw(&ours, Some(LEASE)).await;
-    for drawn in [drawn, channel.draw(&ours, None).await, channel.raise(&ours, 1).await] {
+    let drawn = channel.issue_token(&ours, Some(LEASE)).await;
+    for drawn in [drawn, channel.issue_token(&ours, None).await, channel.raise(&ours, 1).await] {
         let error = drawn.unwrap_err();
         assert_eq!(error.kind, StoreErrorKind::Refused);
         assert!(error.message.contains(FENCE), "{error}");
@@ -134,7 +135,7 @@ async fn without_the_right_to_draw_nothing_is_taken() {
     let server = RedisServer::start();
     let rules = ["+@all", "-xadd", "~*", "&*"];
     let channel = server.backend_as("app", &rules).open().await.unwrap();
-    let error = channel.draw(&lock("k", "ours"), Some(LEASE)).await.unwrap_err();
+    let error = channel.issue_token(&lock("k", "ours"), Some(LEASE)).await.unwrap_err();
     assert_eq!(error.kind, StoreErrorKind::Refused);
     assert!(error.message.contains("xadd"), "{error}");
     assert!(!server.run::<bool>(&["EXISTS", "k"]));
@@ -157,7 +158,7 @@ async fn a_draw_in_two_steps_takes_no_longer_than_one() {
     server.pause();
     let begun = std::time::Instant::now();
     let ours = lock("k", "ours");
-    let drawing = channel.draw(&ours, Some(LEASE));
+    let drawing = channel.issue_token(&ours, Some(LEASE));
     let meanwhile = async {
         tokio::time::sleep(Duration::from_millis(500)).await;
         // The server reads this between the draw's two steps.
