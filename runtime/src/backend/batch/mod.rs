@@ -34,7 +34,7 @@ pub(crate) trait Link: Send + Sync + 'static {
 /// A request that can be sent with others like it.
 pub(crate) trait Batched: Sized + Send + 'static {
     type Link: Link;
-    type Answer: Send + 'static;
+    type Reply: Send + 'static;
 
     /// Whether the request is sent even if its caller was cancelled first.
     const OUTLIVES_ITS_CALLER: bool;
@@ -49,13 +49,13 @@ pub(crate) trait Batched: Sized + Send + 'static {
     fn alone(
         self,
         connection: &Arc<Self::Link>,
-    ) -> impl Future<Output = StoreResult<Self::Answer>> + Send;
+    ) -> impl Future<Output = StoreResult<Self::Reply>> + Send;
 
     /// Sends a batch at the first poll. Returns one answer for each request, in order.
     fn together(
         requests: Vec<Self>,
         connection: Arc<Self::Link>,
-    ) -> impl Future<Output = Vec<StoreResult<Self::Answer>>> + Send + 'static;
+    ) -> impl Future<Output = Vec<StoreResult<Self::Reply>>> + Send + 'static;
 }
 
 /// The requests of one kind on one connection.
@@ -75,19 +75,19 @@ struct State<R: Batched> {
     /// Whether there is a [`BackupSender`].
     has_backup: bool,
     /// The next batch.
-    waiting: Vec<(R, Caller<R>)>,
+    waiting: Vec<(R, ReplySender<R>)>,
 }
 
-type Caller<R> = oneshot::Sender<StoreResult<<R as Batched>::Answer>>;
-type Answer<R> = oneshot::Receiver<StoreResult<<R as Batched>::Answer>>;
+type ReplySender<R> = oneshot::Sender<StoreResult<<R as Batched>::Reply>>;
+type ReplyReceiver<R> = oneshot::Receiver<StoreResult<<R as Batched>::Reply>>;
 
 /// How a request is sent.
 enum Joined<R: Batched> {
     Alone(R),
     /// In a batch that already has a sender.
-    Batch(Answer<R>),
+    Batch(ReplyReceiver<R>),
     /// In a new batch, whose sender this caller must start.
-    First(Answer<R>),
+    First(ReplyReceiver<R>),
 }
 
 /// Counts this number of requests as in flight until dropped.
@@ -100,9 +100,9 @@ struct Leaving<'a, R: Batched>(&'a Batcher<R>);
 
 /// A batch that was sent.
 struct SentBatch<R: Batched> {
-    callers: Vec<Caller<R>>,
-    first_poll: Poll<Vec<StoreResult<R::Answer>>>,
-    answers: BoxFuture<Vec<StoreResult<R::Answer>>>,
+    callers: Vec<ReplySender<R>>,
+    first_poll: Poll<Vec<StoreResult<R::Reply>>>,
+    answers: BoxFuture<Vec<StoreResult<R::Reply>>>,
     _under_way: UnderWay<R>,
 }
 
@@ -145,7 +145,7 @@ impl<R: Batched> Batcher<R> {
         self: &Arc<Self>,
         connection: &Arc<R::Link>,
         request: R,
-        read: impl FnOnce(R::Answer, &R::Link) -> StoreResult<T> + Send + 'static,
+        read: impl FnOnce(R::Reply, &R::Link) -> StoreResult<T> + Send + 'static,
     ) -> BoxFuture<StoreResult<T>> {
         let (batcher, connection) = (Arc::clone(self), Arc::clone(connection));
         Box::pin(async move { read(batcher.request(&connection, request).await?, &connection) })
@@ -156,7 +156,7 @@ impl<R: Batched> Batcher<R> {
         self: &Arc<Self>,
         connection: &Arc<R::Link>,
         request: R,
-    ) -> StoreResult<R::Answer> {
+    ) -> StoreResult<R::Reply> {
         let may_join = request.may_join(connection);
         let answer = match self.join(request, may_join) {
             Joined::Alone(request) => {

@@ -20,7 +20,7 @@ impl Link for Silent {
 
 impl Batched for Silent {
     type Link = Self;
-    type Answer = ();
+    type Reply = ();
 
     const OUTLIVES_ITS_CALLER: bool = false;
 

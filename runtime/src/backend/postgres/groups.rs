@@ -112,7 +112,7 @@ impl Batched for Enter {
     type Link = Connection;
     /// `None` if the batch met a locked row and did nothing. Only the caller can send its acquire again:
     /// it may have given up and released the lock.
-    type Answer = Option<Contended>;
+    type Reply = Option<Contended>;
 
     const OUTLIVES_ITS_CALLER: bool = false;
 
@@ -124,14 +124,14 @@ impl Batched for Enter {
         true
     }
 
-    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Answer> {
+    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Reply> {
         enter(connection, &self.0, self.1, None).await.map(Some)
     }
 
     async fn together(
         enters: Vec<Self>,
         connection: Arc<Connection>,
-    ) -> Vec<StoreResult<Self::Answer>> {
+    ) -> Vec<StoreResult<Self::Reply>> {
         let call = Call::new("enter_all")
             .keys(enters.iter().map(|Self(lock, _)| &*lock.key))
             .owners(enters.iter().map(|Self(lock, _)| &*lock.owner))
@@ -144,7 +144,7 @@ impl Batched for Enter {
 impl Batched for Leave {
     type Link = Connection;
     /// `None` if the batch met a locked row and did nothing.
-    type Answer = Option<Released>;
+    type Reply = Option<Released>;
 
     const OUTLIVES_ITS_CALLER: bool = true;
 
@@ -156,14 +156,14 @@ impl Batched for Leave {
         self.1 == other.1
     }
 
-    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Answer> {
+    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Reply> {
         release(connection, &self.0, self.1).await.map(Some)
     }
 
     async fn together(
         leaves: Vec<Self>,
         connection: Arc<Connection>,
-    ) -> Vec<StoreResult<Self::Answer>> {
+    ) -> Vec<StoreResult<Self::Reply>> {
         // `fits` ensures that all have the same claim.
         let claim = leaves.first().map_or(Duration::ZERO, |Self(_, claim)| *claim);
         let call = Call::new("leave_all")

@@ -36,7 +36,7 @@ pub(crate) struct Taken {
 impl Batched for Acquire {
     type Link = Connection;
     /// `None` if the transaction did nothing because of another acquire in it.
-    type Answer = Option<Taken>;
+    type Reply = Option<Taken>;
 
     const OUTLIVES_ITS_CALLER: bool = false;
 

@@ -60,7 +60,7 @@ impl GroupBatches {
 
 impl Batched for Enter {
     type Link = Connection;
-    type Answer = Option<Acquired>;
+    type Reply = Option<Acquired>;
 
     const OUTLIVES_ITS_CALLER: bool = false;
 
@@ -73,7 +73,7 @@ impl Batched for Enter {
     }
 
     /// Takes a free lock as an exclusive acquire does, and leaves joining others to the second request.
-    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Answer> {
+    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Reply> {
         let (Renewal { lock, lease, .. }, server) = (&self.0, &connection.server);
         let mode = server.acquire_mode();
         if mode == AcquireMode::Script || server.company.is_expected() {
@@ -95,7 +95,7 @@ impl Batched for Enter {
     async fn together(
         enters: Vec<Self>,
         connection: Arc<Connection>,
-    ) -> Vec<StoreResult<Self::Answer>> {
+    ) -> Vec<StoreResult<Self::Reply>> {
         let holds: Vec<_> = enters.into_iter().map(|Self(hold)| hold).collect();
         let claim = connection.server.claim();
         let read = |(reply, hold): (Option<Value>, &Renewal)| {
@@ -110,7 +110,7 @@ impl Batched for Enter {
 
 impl Batched for Leave {
     type Link = Connection;
-    type Answer = Option<Released>;
+    type Reply = Option<Released>;
 
     const OUTLIVES_ITS_CALLER: bool = true;
 
@@ -122,7 +122,7 @@ impl Batched for Leave {
         self.claim == other.claim
     }
 
-    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Answer> {
+    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Reply> {
         let claim = Claim { claim: self.claim, ..connection.server.claim() };
         let reply = send_one(connection, &Request::leave(&self.lock, claim)).await?;
         reply.map(|it| reply::left(&it, connection.address())).transpose()
@@ -131,7 +131,7 @@ impl Batched for Leave {
     async fn together(
         leaves: Vec<Self>,
         connection: Arc<Connection>,
-    ) -> Vec<StoreResult<Self::Answer>> {
+    ) -> Vec<StoreResult<Self::Reply>> {
         // `fits` ensures that all have the same claim.
         let claim = leaves.first().map_or(Duration::ZERO, |leave| leave.claim);
         let claim = Claim { claim, ..connection.server.claim() };

@@ -20,7 +20,7 @@ pub(crate) struct Release {
 
 impl Batched for Release {
     type Link = Connection;
-    type Answer = Freed;
+    type Reply = Freed;
 
     const OUTLIVES_ITS_CALLER: bool = true;
 

@@ -41,7 +41,7 @@ pub(super) struct NodeRelease {
 impl Batched for NodeAcquire {
     type Link = Connection;
     /// `None` if the caller must resend the request individually.
-    type Answer = Option<Acquired>;
+    type Reply = Option<Acquired>;
 
     const OUTLIVES_ITS_CALLER: bool = false;
 
@@ -53,7 +53,7 @@ impl Batched for NodeAcquire {
         true
     }
 
-    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Answer> {
+    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Reply> {
         let request = Request::acquire(&self.lock, self.lease, connection.server.acquire_mode());
         let reply = if_executed(connection.send(&request, SendMode::Plain).await)?;
         reply.map(|reply| reply::acquired(reply, connection.address())).transpose()
@@ -62,7 +62,7 @@ impl Batched for NodeAcquire {
     async fn together(
         acquires: Vec<Self>,
         connection: Arc<Connection>,
-    ) -> Vec<StoreResult<Self::Answer>> {
+    ) -> Vec<StoreResult<Self::Reply>> {
         let mut pipeline = Pipeline::with_capacity(acquires.len());
         for Self { lock, lease } in &acquires {
             pipeline.add_command(Request::set(lock, *lease));
@@ -86,7 +86,7 @@ impl Batched for NodeAcquire {
 impl Batched for NodeRelease {
     type Link = Connection;
     /// `None` if the caller must resend the request individually.
-    type Answer = Option<Freed>;
+    type Reply = Option<Freed>;
 
     const OUTLIVES_ITS_CALLER: bool = true;
 
@@ -98,7 +98,7 @@ impl Batched for NodeRelease {
         self.claim == other.claim
     }
 
-    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Answer> {
+    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Reply> {
         let request = Request::release(slice::from_ref(&self.lock), self.claim);
         let reply = if_executed(connection.send(&request, SendMode::Plain).await)?;
         reply.map(|reply| reply::released_one(&reply, connection.address())).transpose()
@@ -107,7 +107,7 @@ impl Batched for NodeRelease {
     async fn together(
         releases: Vec<Self>,
         connection: Arc<Connection>,
-    ) -> Vec<StoreResult<Self::Answer>> {
+    ) -> Vec<StoreResult<Self::Reply>> {
         // `fits` ensures that all releases have the same claim.
         let claim = releases.first().map_or(Duration::ZERO, |release| release.claim);
         let locks: Vec<_> = releases.into_iter().map(|release| release.lock).collect();
