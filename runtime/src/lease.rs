@@ -68,7 +68,7 @@ impl Lease {
             state: AtomicU8::new(HELD),
             token: AtomicU64::new(token.unwrap_or(0)),
             limit: hold.limit(),
-            stays_until: AtomicU64::new(hold.first_end().as_nanos()),
+            stays_until: AtomicU64::new(hold.min_hold_end().as_nanos()),
             ended: OnceLock::new(),
             renewal_failure: Mutex::new(None),
         }

@@ -247,7 +247,7 @@ impl SentRelease {
     fn answered(&mut self, reply: &StoreResult<Released>) {
         self.answered = true;
         let now = self.core.now();
-        let is_first = self.core.edit().releases.answered_there(self.id, reply, now);
+        let is_first = self.core.edit().releases.answered_directly(self.id, reply, now);
         // If the driver has sent the release too, `Gone` does not prove that the lock was lost.
         let valid_until = self.valid_until.map(|at| if is_first { at } else { Timestamp::ZERO });
         self.core.note_background_release(&self.lock, valid_until, reply);
@@ -261,7 +261,7 @@ impl Drop for SentRelease {
             let text = "the runtime that sent it has ended";
             let silence = Err(StoreError::new(StoreErrorKind::Unavailable, text));
             let now = self.core.now();
-            self.core.edit().releases.answered_there(self.id, &silence, now);
+            self.core.edit().releases.answered_directly(self.id, &silence, now);
         }
     }
 }

@@ -136,7 +136,7 @@ impl Core {
         result
     }
 
-    /// Like `change`, for a single statement: `core.edit().waiters.tried(..);`. It takes no
+    /// Like `change`, for a single statement: `core.edit().waiters.try_failed(..);`. It takes no
     /// closure, so it is compiled only once.
     pub(crate) fn edit(&self) -> StateGuard<'_> {
         let location = self.location();
@@ -284,10 +284,10 @@ impl Core {
     /// The keys that keep a client from being [quiet](Self::quiet): first the held locks, then the
     /// locks that may be left in the store. Both lists are sorted, and each key appears once.
     pub(crate) fn unsettled(&self) -> [Vec<Arc<str>>; 2] {
-        let (mut held, mut left) = (Vec::new(), Vec::new());
         let state = self.lock();
-        state.waiters.unsettled(&mut held, &mut left);
-        state.releases.unsettled(&mut left);
+        let mut held: Vec<_> = state.waiters.held_keys().cloned().collect();
+        let left = state.waiters.unsettled_keys().chain(state.releases.unsettled_keys());
+        let mut left: Vec<_> = left.cloned().collect();
         drop(state);
         for keys in [&mut held, &mut left] {
             sort_by(keys, Ord::cmp);

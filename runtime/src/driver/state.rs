@@ -98,7 +98,7 @@ impl State {
     ) -> HoldId {
         self.holds += 1;
         if self.watches_holds
-            || !(now + CONNECTS_WITHIN..now + LISTENS_WITHIN).contains(&hold.next_look())
+            || !(now + CONNECTS_WITHIN..now + LISTENS_WITHIN).contains(&hold.next_step())
         {
             self.want_connection(now);
         }

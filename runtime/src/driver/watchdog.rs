@@ -157,7 +157,7 @@ impl Watchdog {
         let mut batch = Batch::new();
         for id in ids {
             let Some(watched) = self.holds.get_mut(&id) else { continue };
-            if let Some((lease, shortens)) = watched.hold.wanted(now) {
+            if let Some((lease, shortens)) = watched.hold.next_renewal(now) {
                 let renewal = Renewal { lock: watched.lease.lock().clone(), lease, shortens };
                 batch.add(id, renewal, watched.hold.deadline());
                 batch.is_retry |= watched.lease.renewal_failure().is_some();
@@ -237,7 +237,7 @@ impl Watchdog {
     pub(crate) fn keep_until(&mut self, id: HoldId, end: Timestamp) {
         let Some(watched) = self.holds.get_mut(&id) else { return };
         watched.lease.stay_until(end);
-        watched.hold.keep_until(end);
+        watched.hold.extend_min_hold(end);
         watched.schedule(id, &mut self.due);
     }
 
@@ -298,7 +298,7 @@ impl Watchdog {
 impl Watched {
     /// Schedules the next check of this hold in `due`.
     fn schedule(&mut self, id: HoldId, due: &mut Schedule<HoldId>) {
-        due.set(&mut self.due, id, self.hold.next_look().min(self.overlong_at));
+        due.set(&mut self.due, id, self.hold.next_step().min(self.overlong_at));
     }
 }
 

@@ -140,7 +140,7 @@ impl Attach<'_> {
             if state.is_shut_down() {
                 return Err(Refusal::ShutDown);
             }
-            state.waiters.taken_over(&lock);
+            state.waiters.attached(&lock);
             Ok(Hold::begin(core, state, lock, (granted, token), (settings, &Name::UNNAMED, now)))
         })?;
         // This renewal finds the longer TTL, and has it cut to the lease.

@@ -24,7 +24,7 @@ use crate::error::LockError;
 use crate::observe::name::Name;
 use crate::options::Settings;
 use crate::protocol::releases::{Release, SettledBy};
-use crate::protocol::waiters::{Admission, Ticket, WaitSettings};
+use crate::protocol::waiters::{Admission, FailedTry, Ticket, WaitSettings};
 use crate::util::backoff::{self, Chance};
 use crate::util::clock::Timestamp;
 use crate::util::owner_id::{Mark, marked};
@@ -332,12 +332,8 @@ impl Caller {
                 return Err(Refusal::QueueFull);
             }
             state.watchdog.by_name.begins_to_wait(&self.name, self.begun_at);
-            Ok(state.waiters.queue_up(
-                &lock,
-                ticket,
-                settings,
-                (holder, uncertain_until.zip(silence)),
-            ))
+            let failed = silence.map_or(FailedTry::Held(holder), FailedTry::Unanswered);
+            Ok(state.waiters.queue_up(&lock, ticket, settings, failed))
         });
         if adopted.is_ok() {
             self.place = QueuePlace::Waiting(ticket);
@@ -355,7 +351,7 @@ impl Caller {
         match mem::replace(&mut self.place, QueuePlace::None) {
             QueuePlace::None => {}
             QueuePlace::Trying(_) => {
-                self.core.edit().waiters.tried(&self.key, None);
+                self.core.edit().waiters.try_failed(&self.key);
             }
             QueuePlace::Joined(ticket) | QueuePlace::Waiting(ticket) => {
                 self.core.change(|state| {

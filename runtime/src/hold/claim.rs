@@ -74,7 +74,7 @@ impl Stage {
     /// Tells the local queue, once, that this process has the lock.
     fn note_grant(&mut self, lock: &Lock, state: &mut State, now: Timestamp) {
         if *self == Self::Trying {
-            state.waiters.tried(&lock.key, Some((lock, now)));
+            state.waiters.try_granted(lock, now);
             *self = Self::Known;
         }
     }
@@ -156,7 +156,7 @@ impl Drop for Claim {
             let lock = self.lock.clone();
             self.core.send_release(Release::of_grant(lock, self.granted, self.core.now()));
             self.core.change(|state| match self.stage {
-                Stage::Trying => state.waiters.tried(&self.lock.key, None),
+                Stage::Trying => state.waiters.try_failed(&self.lock.key),
                 Stage::Known | Stage::Taken => state.waiters.hold_ended(&self.lock),
             });
         }

@@ -95,13 +95,13 @@ impl Hold {
     ) -> Self {
         let mut hold = HoldState::new(granted, now, settings.max_hold());
         if !settings.min_hold().is_zero() {
-            hold = hold.keep(settings.min_hold(), settings.lease(), now);
+            hold = hold.with_min_hold(settings.min_hold(), settings.lease(), now);
         }
         if !lock.kind.is_exclusive() && core.capabilities.groups_by_renewal {
             hold = hold.renewing_soon(now);
         }
         if core.capabilities.holds_end == HoldsEnd::WithProcess {
-            hold = hold.by_our_clock_alone();
+            hold = hold.without_drift_margin();
         }
         let lease = Arc::new(Lease::new(lock, (core.clock, now), &hold, token));
         let id = state.hold_begins(hold, Arc::clone(&lease), name, now);

@@ -146,7 +146,7 @@ impl Contender {
 
     /// A contender that reuses the owner of an unanswered acquire. If that acquire took effect, its
     /// lock expires at `until`.
-    pub(crate) fn after_unknown(
+    pub(crate) fn after_unanswered(
         lock: Lock,
         until: Timestamp,
         pace: Pace,

@@ -72,12 +72,12 @@ pub(crate) struct HoldState {
     /// The lease that the next renewal asks for, in nanoseconds.
     lease: u64,
     /// When `max_hold` ends. No renewal reaches past it.
-    last_end: Timestamp,
+    max_hold_end: Timestamp,
     /// When `min_hold` ends. Every renewal lasts at least until then.
-    first_end: Timestamp,
+    min_hold_end: Timestamp,
     /// Whether no renewal has asked for a `min_hold` that was added to the hold.
-    owes_minimum: bool,
-    /// When the body is stopped for `max_hold`: `last_end` less the clocks' drift, so that the TTL
+    owes_min_hold: bool,
+    /// When the body is stopped for `max_hold`: `max_hold_end` less the clocks' drift, so that the TTL
     /// in the store ends later.
     limit: Timestamp,
     renew_at: Timestamp,
@@ -117,7 +117,7 @@ pub(crate) enum End {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     End(End),
-    /// Send a renewal to [`HoldState::wanted`], then call [`HoldState::renewed`] or
+    /// Send a renewal to [`HoldState::next_renewal`], then call [`HoldState::renewed`] or
     /// [`HoldState::failed`].
     Renew,
     /// Do nothing until this time.
@@ -127,14 +127,14 @@ pub(crate) enum Step {
 impl HoldState {
     /// A hold that begins at `now` under `granted`.
     pub(crate) fn new(granted: Granted, now: Timestamp, max_hold: Option<Duration>) -> Self {
-        let last_end = max_hold.map_or(Timestamp::NEVER, |max_hold| now + max_hold);
+        let max_hold_end = max_hold.map_or(Timestamp::NEVER, |max_hold| now + max_hold);
         let mut hold = Self {
             granted,
             lease: granted.lease,
-            last_end,
-            first_end: Timestamp::ZERO,
-            owes_minimum: false,
-            limit: last_end - Duration::from_nanos(drift(granted.lease)),
+            max_hold_end,
+            min_hold_end: Timestamp::ZERO,
+            owes_min_hold: false,
+            limit: max_hold_end - Duration::from_nanos(drift(granted.lease)),
             renew_at: now,
             failures: 0,
             renewing: false,
@@ -158,10 +158,15 @@ impl HoldState {
     /// Makes the key stay for `min_hold` from `now`. The grant already lasts that long; afterwards
     /// renewals ask for `lease`.
     #[must_use]
-    pub(crate) fn keep(mut self, min_hold: Duration, lease: Duration, now: Timestamp) -> Self {
-        self.first_end = now + min_hold;
+    pub(crate) fn with_min_hold(
+        mut self,
+        min_hold: Duration,
+        lease: Duration,
+        now: Timestamp,
+    ) -> Self {
+        self.min_hold_end = now + min_hold;
         self.set_lease(lease);
-        self.limit = self.last_end - Duration::from_nanos(drift(self.lease));
+        self.limit = self.max_hold_end - Duration::from_nanos(drift(self.lease));
         self.renew_at = self.renew_at.min(self.granted.sent_at + lease / RENEWALS_PER_LEASE);
         self
     }
@@ -174,11 +179,11 @@ impl HoldState {
 
     /// Makes the key stay until `end` at least. If the grant does not last that long, the next
     /// renewal is due at once.
-    pub(crate) fn keep_until(&mut self, end: Timestamp) {
-        self.first_end = self.first_end.max(end);
+    pub(crate) fn extend_min_hold(&mut self, end: Timestamp) {
+        self.min_hold_end = self.min_hold_end.max(end);
         // A renewal that is under way may shorten the TTL.
         if self.granted.sent_at + self.granted.lease() < end || self.shortening {
-            self.owes_minimum = true;
+            self.owes_min_hold = true;
             self.renew_at = Timestamp::ZERO;
         }
     }
@@ -186,8 +191,8 @@ impl HoldState {
     /// Lets the hold last for the whole of `max_hold`, without a margin for clock drift. For stores
     /// in which locks do not expire.
     #[must_use]
-    pub(crate) fn by_our_clock_alone(self) -> Self {
-        Self { limit: self.last_end, ..self }
+    pub(crate) fn without_drift_margin(self) -> Self {
+        Self { limit: self.max_hold_end, ..self }
     }
 
     /// The store confirmed a renewal to `lease` that was sent at `sent_at`.
@@ -207,7 +212,7 @@ impl HoldState {
 
     /// Sets the time of the renewal that follows the `last` one.
     fn plan_renewal(&mut self, last: Granted) {
-        self.renew_at = if self.owes_minimum {
+        self.renew_at = if self.owes_min_hold {
             Timestamp::ZERO
         } else if self.deadline() >= self.limit {
             Timestamp::NEVER
@@ -284,7 +289,7 @@ impl HoldState {
         } else if now >= self.deadline() {
             Step::End(End::Expired)
         } else if self.renewing || now < self.renew_at {
-            Step::Wait(self.next_look())
+            Step::Wait(self.next_step())
         } else {
             self.renewing = true;
             Step::Renew
@@ -293,13 +298,13 @@ impl HoldState {
 
     /// The lease that a renewal sent at `now` asks for, and whether it may shorten the TTL. `None`
     /// once the hold is over.
-    pub(crate) fn wanted(&mut self, now: Timestamp) -> Option<(Duration, bool)> {
+    pub(crate) fn next_renewal(&mut self, now: Timestamp) -> Option<(Duration, bool)> {
         if now >= self.deadline().min(self.limit) {
             return None;
         }
-        let lease = Duration::from_nanos(self.lease).min(self.last_end.since(now));
-        let lease = lease.max(self.first_end.since(now));
-        self.owes_minimum = false;
+        let lease = Duration::from_nanos(self.lease).min(self.max_hold_end.since(now));
+        let lease = lease.max(self.min_hold_end.since(now));
+        self.owes_min_hold = false;
         // Never shorten below the confirmed deadline, or while an extension is in flight.
         let covers_all = self.deadline() <= local_deadline(now, nanos(lease));
         let shortens = self.lasts_too_long && self.extensions == 0 && covers_all;
@@ -312,7 +317,7 @@ impl HoldState {
     }
 
     /// When [`step`](Self::step) has something to do next. May be past.
-    pub(crate) fn next_look(&self) -> Timestamp {
+    pub(crate) fn next_step(&self) -> Timestamp {
         let next = if self.renewing { self.deadline() } else { self.renew_at };
         next.min(self.deadline()).min(self.limit)
     }
@@ -335,8 +340,8 @@ impl HoldState {
     }
 
     /// When `min_hold` ends.
-    pub(crate) fn first_end(&self) -> Timestamp {
-        self.first_end
+    pub(crate) fn min_hold_end(&self) -> Timestamp {
+        self.min_hold_end
     }
 }
 
@@ -380,24 +385,24 @@ mod tests {
         let Step::Wait(next) = hold.step(at(0)) else { panic!("nothing is due yet") };
         assert_eq!(next.since(at(0)), LEASE / 3);
         assert_eq!(hold.step(next), Step::Renew);
-        assert_eq!(hold.wanted(next), Some((LEASE, false)));
+        assert_eq!(hold.next_renewal(next), Some((LEASE, false)));
     }
 
     #[test]
     fn lock_that_was_passed_on_is_confirmed_soon_however_young_and_only_once() {
         let mut hold = HoldState::new(Granted::new(at(0), LEASE).passed_on(), at(3), None);
-        assert_eq!(hold.next_look(), at(103));
+        assert_eq!(hold.next_step(), at(103));
 
         hold.renewed(at(103), LEASE);
 
-        assert_eq!(hold.next_look(), at(103) + LEASE / 3);
+        assert_eq!(hold.next_step(), at(103) + LEASE / 3);
     }
 
     #[test]
     fn old_grant_is_confirmed_soon() {
         let hold = HoldState::new(Granted::new(at(0), LEASE), at(1_000), None);
 
-        assert_eq!(hold.next_look(), at(1_100));
+        assert_eq!(hold.next_step(), at(1_100));
     }
 
     #[test]
@@ -466,7 +471,7 @@ mod tests {
             }
         }
 
-        assert!(hold.next_look() < at(9_200), "{:?}", hold.next_look());
+        assert!(hold.next_step() < at(9_200), "{:?}", hold.next_step());
     }
 
     /// A renewal of 10 s and an extension to 60 s go by different connections, and either may be
@@ -476,21 +481,21 @@ mod tests {
         let mut hold = hold_from(at(0), None);
         hold.lasts_too_long(LEASE, at(0));
         hold.extension_begins();
-        assert_eq!(hold.wanted(at(1)), Some((LEASE, false)));
+        assert_eq!(hold.next_renewal(at(1)), Some((LEASE, false)));
 
         hold.renewed(at(1), 6 * LEASE);
         hold.extension_ended();
-        assert_eq!(hold.wanted(at(2)), Some((LEASE, false)));
+        assert_eq!(hold.next_renewal(at(2)), Some((LEASE, false)));
 
         hold.set_lease(6 * LEASE);
-        assert_eq!(hold.wanted(at(3)), Some((6 * LEASE, true)));
+        assert_eq!(hold.next_renewal(at(3)), Some((6 * LEASE, true)));
     }
 
     #[test]
     fn extension_beside_a_renewal_that_shortens_counts_for_no_more_than_that_one() {
         let mut hold = hold_from(at(0), None);
         hold.lasts_too_long(LEASE, at(0));
-        assert_eq!(hold.wanted(at(0)), Some((LEASE, true)));
+        assert_eq!(hold.next_renewal(at(0)), Some((LEASE, true)));
 
         hold.renewed(at(10), 6 * LEASE);
         assert_eq!(hold.deadline(), at(10 + 10_000 - 100 - 2));
@@ -504,9 +509,9 @@ mod tests {
     fn unanswered_renewal_that_shortens_may_still_come_after_the_next_one() {
         let mut hold = hold_from(at(0), None);
         hold.lasts_too_long(LEASE, at(0));
-        assert_eq!(hold.wanted(at(0)), Some((LEASE, true)));
+        assert_eq!(hold.next_renewal(at(0)), Some((LEASE, true)));
         hold.failed(at(10));
-        assert_eq!(hold.wanted(at(20)), Some((LEASE, true)));
+        assert_eq!(hold.next_renewal(at(20)), Some((LEASE, true)));
         hold.answered(at(30));
 
         hold.renewed(at(40), 6 * LEASE);
@@ -530,30 +535,30 @@ mod tests {
     fn key_stays_for_its_minimum_and_then_for_the_lease() {
         let min_hold = millis(60_000);
         let granted = Granted::new(at(0), min_hold);
-        let mut hold = HoldState::new(granted, at(0), None).keep(min_hold, LEASE, at(0));
+        let mut hold = HoldState::new(granted, at(0), None).with_min_hold(min_hold, LEASE, at(0));
 
-        assert!(hold.next_look() <= at(0) + LEASE / 3, "a loss is found as soon as of any lock");
-        assert_eq!(hold.wanted(at(4_000)), Some((millis(56_000), false)));
+        assert!(hold.next_step() <= at(0) + LEASE / 3, "a loss is found as soon as of any lock");
+        assert_eq!(hold.next_renewal(at(4_000)), Some((millis(56_000), false)));
         hold.lasts_too_long(LEASE, at(4_000));
-        assert_eq!(hold.wanted(at(5_000)).map(|(lease, _)| lease), Some(millis(55_000)));
+        assert_eq!(hold.next_renewal(at(5_000)).map(|(lease, _)| lease), Some(millis(55_000)));
         hold.answered(at(55_000));
         hold.renewed(at(55_000), LEASE);
-        assert_eq!(hold.wanted(at(60_000)), Some((LEASE, false)));
+        assert_eq!(hold.next_renewal(at(60_000)), Some((LEASE, false)));
     }
 
     #[test]
     fn minimum_that_is_added_during_a_renewal_is_asked_for_right_after_it_and_once() {
         let mut hold = hold_from(at(0), None);
         assert_eq!(hold.step(at(4_000)), Step::Renew);
-        assert_eq!(hold.wanted(at(4_000)), Some((LEASE, false)));
+        assert_eq!(hold.next_renewal(at(4_000)), Some((LEASE, false)));
 
-        hold.keep_until(at(64_001));
+        hold.extend_min_hold(at(64_001));
         hold.renewed(at(4_000), LEASE);
 
         assert_eq!(hold.step(at(4_001)), Step::Renew);
-        assert_eq!(hold.wanted(at(4_001)), Some((millis(60_000), false)));
+        assert_eq!(hold.next_renewal(at(4_001)), Some((millis(60_000), false)));
         hold.renewed(at(4_001), millis(60_000));
-        assert_eq!(hold.next_look(), at(4_001) + LEASE / 3);
+        assert_eq!(hold.next_step(), at(4_001) + LEASE / 3);
     }
 
     #[test]
@@ -565,7 +570,7 @@ mod tests {
             match hold.step(now) {
                 Step::Wait(next) => now = next,
                 Step::Renew => {
-                    let (lease, _) = hold.wanted(now).expect("it is not over");
+                    let (lease, _) = hold.next_renewal(now).expect("it is not over");
                     assert!(now + lease <= limit, "renewed to {lease:?} past the limit");
                     hold.renewed(now, lease);
                 }

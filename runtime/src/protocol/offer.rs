@@ -3,7 +3,7 @@
 //! It comes from the store, or from a hold of this process that ended while others waited. The
 //! next waiter must take it by a poll while the offer stands, since a future that is no longer
 //! polled must not own the lock. A lock that goes from one waiter to the next costs no command, but
-//! other processes wait meanwhile, so a process's [`Turn`] is bounded in number and in time. Each
+//! other processes wait meanwhile, so a process's [`ProcessTurn`] is bounded in number and in time. Each
 //! place of a shared or limited lock has a turn of its own.
 
 use std::time::Duration;
@@ -17,19 +17,19 @@ use crate::util::clock::Timestamp;
 pub(crate) struct Offer {
     pub(crate) lock: Lock,
     pub(crate) granted: Granted,
-    pub(crate) turn: Turn,
+    pub(crate) turn: ProcessTurn,
     until: Timestamp,
 }
 
 /// The period during which a process keeps a lock and passes it among its own waiters.
 #[derive(Clone, Copy, Debug, Hash)]
-pub(crate) struct Turn {
+pub(crate) struct ProcessTurn {
     began_at: Timestamp,
     passes: u32,
     was_awaited: bool,
 }
 
-/// The bounds of a [`Turn`].
+/// The bounds of a [`ProcessTurn`].
 #[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct HandOff {
     pub(crate) passes: u32,
@@ -41,7 +41,7 @@ impl Offer {
     pub(crate) fn new(
         lock: Lock,
         granted: Granted,
-        turn: Turn,
+        turn: ProcessTurn,
         now: Timestamp,
         claim: Duration,
     ) -> Self {
@@ -65,7 +65,7 @@ impl Offer {
     }
 }
 
-impl Turn {
+impl ProcessTurn {
     /// Begins a turn with a lock that was free.
     pub(crate) const fn begin(now: Timestamp) -> Self {
         Self { began_at: now, passes: 0, was_awaited: false }
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn turn_ends_after_so_many_passes() {
-        let mut turn = Turn::begin(at(0));
+        let mut turn = ProcessTurn::begin(at(0));
         for _ in 0..BOUNDS.passes {
             turn = turn.pass(at(1), BOUNDS).unwrap();
         }
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn turn_ends_after_its_time() {
-        let turn = Turn::begin(at(0));
+        let turn = ProcessTurn::begin(at(0));
 
         assert!(turn.pass(at(19), BOUNDS).is_some());
         assert!(turn.pass(at(20), BOUNDS).is_none());
@@ -122,7 +122,7 @@ mod tests {
         let granted = Granted::new(at(0), Duration::from_secs(1));
         let claim = Duration::from_secs(5);
         let lock = Lock::new("k".into(), "a".into());
-        let mut offer = Offer::new(lock, granted, Turn::begin(at(0)), at(0), claim);
+        let mut offer = Offer::new(lock, granted, ProcessTurn::begin(at(0)), at(0), claim);
 
         assert_eq!(offer.until(), granted.deadline());
         offer.renew(granted.deadline(), claim);

@@ -11,7 +11,7 @@ use crate::backend::{Acquired, Lock, Released};
 use crate::options::Release as ReleaseMode;
 use crate::protocol::hold::{Granted, HoldState};
 use crate::protocol::releases::{Release, ReleaseProgress, SettledBy};
-use crate::protocol::waiters::{Admission, Ticket, WaitSettings};
+use crate::protocol::waiters::{Admission, FailedTry, Ticket, WaitSettings};
 use crate::util::clock::Timestamp;
 
 /// The state of a caller.
@@ -189,17 +189,16 @@ impl Process {
             _ => None,
         };
         if let Some(granted) = granted {
-            self.waiters.tried(&key(), Some((&lock, self.now())));
+            self.waiters.try_granted(&lock, self.now());
             return self.settle(at, lock, granted);
         }
-        let holder = match reply {
-            Some(Reply::Acquired(Acquired::HeldBy(owner))) => Some(owner.clone()),
-            _ => None,
+        let failed = match reply {
+            Some(Reply::Acquired(Acquired::HeldBy(owner))) => FailedTry::Held(Some(owner.clone())),
+            _ => FailedTry::Unanswered(super::silence()),
         };
         let until = self.now() + LEASE;
-        let unknown = reply.is_none().then(|| (until, super::silence()));
         let settings = self.settings(at, wait_until);
-        let adopted = self.waiters.queue_up(&lock, ticket, settings, (holder, unknown));
+        let adopted = self.waiters.queue_up(&lock, ticket, settings, failed);
         if reply.is_none() && !adopted {
             self.give_up(&lock);
             self.releases.add(Release::new(lock, SettledBy::AnswerOn(channel), until));
@@ -342,7 +341,7 @@ impl Process {
                 self.give_up(&lock);
                 let until = self.now() + LEASE;
                 self.releases.add(Release::new(lock, SettledBy::AnswerOn(channel), until));
-                self.waiters.tried(&key(), None);
+                self.waiters.try_failed(&key());
                 self.callers[at] = Caller::Gone;
             }
             Caller::Waiting { ticket, .. } => {
@@ -366,7 +365,7 @@ impl Process {
             self.begin(at, lock, granted);
             if is_passed_on
                 && let Caller::Holding(Holding { hold, .. }) = &self.callers[at]
-                && hold.next_look() > self.now() + LEASE / 100
+                && hold.next_step() > self.now() + LEASE / 100
             {
                 self.breach = Some(Breach::PassedOnUnchecked);
             }

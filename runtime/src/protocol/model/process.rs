@@ -155,14 +155,14 @@ impl Process {
                 self.note_release(reply.as_ref());
                 self.try_again();
             }
-            Sender::Contender => self.contender_answered(&lock, (kind, companions), sent_at, reply),
+            Sender::Contender => self.contender_answered(&lock, kind, companions, sent_at, reply),
             Sender::Direct(caller) => self.tried(caller, reply.as_ref()),
             Sender::Background(id) => {
                 let released = match &reply {
                     Some(Reply::Released(released)) => Ok(released.clone()),
                     _ => Err(silence()),
                 };
-                self.releases.answered_there(id, &released, self.now());
+                self.releases.answered_directly(id, &released, self.now());
                 self.note_release(reply.as_ref());
                 self.try_again();
             }
@@ -254,7 +254,7 @@ impl Process {
                     self.waiters.hold_ended(&lock);
                 }
                 Step::Renew => {
-                    let kind = match holding.hold.wanted(now) {
+                    let kind = match holding.hold.next_renewal(now) {
                         None => continue,
                         Some((lease, false)) => RequestKind::Renew(lease),
                         Some((lease, true)) => RequestKind::Shorten(lease),
@@ -300,7 +300,8 @@ impl Process {
     fn contender_answered(
         &mut self,
         lock: &Lock,
-        (kind, companions): (RequestKind, Vec<Renewal>),
+        kind: RequestKind,
+        companions: Vec<Renewal>,
         sent_at: Timestamp,
         reply: Option<Reply>,
     ) {

@@ -4,15 +4,15 @@
 //! A release stays pending until a reply settles it or its lease expires. So their number is
 //! bounded by the attempts begun within one lease.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
+
+use foldhash::HashMap;
 
 use super::schedule::Schedule;
 use crate::backend::{Channel, Lock, Released, StoreResult};
 use crate::util::backoff::{self, Chance};
 use crate::util::clock::Timestamp;
-use crate::util::ids::{IdMap, NumbersByText};
 
 mod release;
 #[cfg(test)]
@@ -25,11 +25,11 @@ pub(crate) type ReleaseId = u64;
 /// The releases in the background, on channels of the kind `C`.
 #[derive(Clone, Debug)]
 pub(crate) struct Releases<C = Arc<dyn Channel>> {
-    pending: IdMap<ReleaseId, Pending<C>>,
+    pending: HashMap<ReleaseId, Pending<C>>,
     due: Schedule<ReleaseId>,
     next_id: ReleaseId,
     /// By key, the releases that were [postponed](Self::postpone) and not sent yet.
-    postponed: NumbersByText,
+    postponed: HashMap<Arc<str>, ReleaseId>,
     /// When a reply last settled a release.
     settled_at: Timestamp,
 }
@@ -71,7 +71,7 @@ pub(crate) struct DueRelease<C = Arc<dyn Channel>> {
 impl<C: Clone> Releases<C> {
     pub(crate) fn new() -> Self {
         Self {
-            pending: IdMap::default(),
+            pending: HashMap::default(),
             due: Schedule::new(),
             next_id: 0,
             postponed: HashMap::default(),
@@ -109,9 +109,9 @@ impl<C: Clone> Releases<C> {
     }
 
     /// Adds a release that its caller sent at `now` on its own channel. If no
-    /// [reply](Self::answered_there) comes in time, the driver sends it too.
+    /// [reply](Self::answered_directly) comes in time, the driver sends it too.
     pub(crate) fn add_sent(&mut self, release: Release<C>, now: Timestamp) -> ReleaseId {
-        self.insert(release, now, now + ANSWERED_THERE_WITHIN)
+        self.insert(release, now, now + DIRECT_REPLY_WITHIN)
     }
 
     fn insert(&mut self, release: Release<C>, sent_at: Timestamp, due: Timestamp) -> ReleaseId {
@@ -185,7 +185,7 @@ impl<C: Clone> Releases<C> {
     /// Records the outcome of a release that its caller sent. If that does not settle it, the
     /// driver resends it at once. Returns whether the driver has not sent it yet: only then does
     /// the reply show whether the lock was still ours.
-    pub(crate) fn answered_there(
+    pub(crate) fn answered_directly(
         &mut self,
         id: ReleaseId,
         reply: &StoreResult<Released>,
@@ -248,13 +248,10 @@ impl<C: Clone> Releases<C> {
         self.pending.values().all(|pending| pending.nothing_left)
     }
 
-    /// Adds the keys of the locks that may be left in the store to `left`.
-    pub(crate) fn unsettled(&self, left: &mut Vec<Arc<str>>) {
-        for pending in self.pending.values() {
-            if !pending.nothing_left {
-                left.push(Arc::clone(&pending.release.lock.key));
-            }
-        }
+    /// The keys of the locks that may be left in the store.
+    pub(crate) fn unsettled_keys(&self) -> impl Iterator<Item = &Arc<str>> {
+        let unsettled = self.pending.values().filter(|pending| !pending.nothing_left);
+        unsettled.map(|pending| &pending.release.lock.key)
     }
 
     /// Whether a release of `owner` is owed.
@@ -279,7 +276,7 @@ impl<C: std::hash::Hash> std::hash::Hash for Releases<C> {
 
 /// How long a caller's own channel has for the answer to a release. After that the driver sends it,
 /// too: the runtime of that channel may be blocked, or not be polled any more.
-const ANSWERED_THERE_WITHIN: Duration = Duration::from_millis(100);
+const DIRECT_REPLY_WITHIN: Duration = Duration::from_millis(100);
 
 /// A release is postponed for one to two times this: long enough for a busy process to batch
 /// several, and short enough for other processes that want the lock.

@@ -43,13 +43,13 @@ fn release_sent_by_its_caller_is_sent_from_here_only_if_no_answer_comes() {
     let silent = releases.add_sent(release(), Timestamp::ZERO);
     assert_eq!(sent(&mut releases, Timestamp::ZERO), None);
 
-    assert!(releases.answered_there(answered, &Ok(Released::Freed), Timestamp::ZERO));
-    assert!(releases.answered_there(cut, &silence, Timestamp::ZERO));
+    assert!(releases.answered_directly(answered, &Ok(Released::Freed), Timestamp::ZERO));
+    assert!(releases.answered_directly(cut, &silence, Timestamp::ZERO));
 
     assert_eq!(sent(&mut releases, Timestamp::ZERO), Some(cut));
     assert_eq!(releases.progress(&lock.owner, Timestamp::ZERO), ReleaseProgress::UnderWay);
-    assert_eq!(sent(&mut releases, Timestamp::ZERO + ANSWERED_THERE_WITHIN), Some(silent));
-    let late = releases.answered_there(silent, &Ok(Released::Gone), Timestamp::ZERO);
+    assert_eq!(sent(&mut releases, Timestamp::ZERO + DIRECT_REPLY_WITHIN), Some(silent));
+    let late = releases.answered_directly(silent, &Ok(Released::Gone), Timestamp::ZERO);
     assert!(!late, "what it found may be the doing of the one that was sent from here");
     assert_eq!(releases.pending.len(), 1);
 }

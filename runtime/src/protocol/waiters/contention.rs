@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::waiter_queue::{Ticket, Waiter, WaiterQueue};
 use crate::options::LockKind;
 use crate::protocol::contender::{BETWEEN_REQUESTS, Contender};
-use crate::protocol::offer::{Offer, Turn};
+use crate::protocol::offer::{Offer, ProcessTurn};
 use crate::util::clock::Timestamp;
 
 /// The waiters of a key, and how this process gets the lock for them.
@@ -31,7 +31,7 @@ pub(super) struct Contention {
     plans_at: Timestamp,
     /// By owner, the holds besides the one in the `KeyState`: the other places of a shared or
     /// limited lock, and lost holds whose loss is not noticed yet.
-    pub(super) other_holds: BTreeMap<Arc<str>, (LockKind, Turn)>,
+    pub(super) other_holds: BTreeMap<Arc<str>, (LockKind, ProcessTurn)>,
     /// The owner that was last seen to hold the lock, and when. Errors name it when a caller's time
     /// runs out before the contender has an answer.
     pub(super) last_seen: Option<(Arc<str>, Timestamp)>,

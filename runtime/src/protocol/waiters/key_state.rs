@@ -6,14 +6,14 @@ use super::contention::Contention;
 use crate::backend::{Lock, StoreError};
 use crate::options::LockKind;
 use crate::protocol::contender::Contender;
-use crate::protocol::offer::Turn;
+use crate::protocol::offer::ProcessTurn;
 use crate::util::clock::Timestamp;
 
 /// A key that some caller of this process tries, holds or awaits.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct KeyState {
     /// One of this process's holds, with its owner. `None` only if it has none.
-    hold: Option<(Arc<str>, (LockKind, Turn))>,
+    hold: Option<(Arc<str>, (LockKind, ProcessTurn))>,
     /// How many direct tries are in progress. A new contender waits briefly for their outcome.
     pub(super) trying: u32,
     /// The state needed beyond a single hold or direct try. Boxed, since a process may hold very
@@ -60,7 +60,16 @@ impl KeyState {
         });
     }
 
-    pub(super) fn add_hold(&mut self, lock: &Lock, turn: Turn) {
+    /// Ends a direct try.
+    pub(super) fn end_try(&mut self) {
+        self.trying -= 1;
+        // Drop a contender that was waiting for the tries. `settle` creates a new one if needed.
+        if let (0, Some(contention)) = (self.trying, &mut self.contention) {
+            contention.contender.take_if(|contender| contender.has_sent_nothing());
+        }
+    }
+
+    pub(super) fn add_hold(&mut self, lock: &Lock, turn: ProcessTurn) {
         let hold = (Arc::clone(&lock.owner), (lock.kind, turn));
         if let Some((owner, earlier)) = self.hold.replace(hold) {
             self.contention().other_holds.insert(owner, earlier);
@@ -78,7 +87,7 @@ impl KeyState {
     }
 
     /// The turn of a hold.
-    pub(super) fn turn_of(&self, owner: &str) -> Option<Turn> {
+    pub(super) fn turn_of(&self, owner: &str) -> Option<ProcessTurn> {
         match &self.hold {
             Some((known, (_, turn))) if is_same_text(known, owner) => Some(*turn),
             _ => self.contention.as_ref()?.other_holds.get(owner).map(|(_, turn)| *turn),

@@ -5,17 +5,19 @@
 //! whichever kind of lock they want, and one contender asks the store for the first of them. This
 //! file is the callers' side; `store_side` is the driver's.
 
-use std::collections::{HashMap, hash_map};
+use std::collections::hash_map;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
+
+use foldhash::HashMap;
 
 use self::context::QueueContext;
 use self::key_state::KeyState;
 use self::waiter_queue::{Waiter, WaiterState};
 use super::contender::{Contender, Pace};
 use super::hold::Granted;
-use super::offer::{HandOff, Offer, Turn};
+use super::offer::{HandOff, Offer, ProcessTurn};
 use crate::backend::{Lock, StoreError};
 use crate::options::LockKind;
 use crate::util::clock::Timestamp;
@@ -43,7 +45,7 @@ pub(crate) use self::wakers::Wakers;
 pub(crate) struct Waiters<E = Process> {
     /// A call looks up its key several times, so the hasher is a fast one. Its seed is random, so
     /// that outsiders who choose keys cannot make them collide.
-    keys: HashMap<Arc<str>, KeyState, foldhash::fast::RandomState>,
+    keys: HashMap<Arc<str>, KeyState>,
     context: QueueContext<E>,
     next_ticket: Ticket,
 }
@@ -70,6 +72,15 @@ pub(crate) enum Admission {
     Try(Ticket),
     /// The caller waits. It keeps this copy of the key, so that all waiters share one.
     Wait(Ticket, Arc<str>),
+}
+
+/// Why a caller's direct try did not get the lock.
+#[derive(Debug)]
+pub(crate) enum FailedTry {
+    /// The lock is held. Contains the owner, if known.
+    Held(Option<Arc<str>>),
+    /// The store did not reply, so the request may still take effect within a lease.
+    Unanswered(StoreError),
 }
 
 impl<E: Environment> Waiters<E> {
@@ -114,9 +125,7 @@ impl<E: Environment> Waiters<E> {
         Admission::Wait(ticket, known)
     }
 
-    /// Turns a caller into a waiter after its direct try for `lock`. `holder` is the owner that the
-    /// try found. If the try got no reply, `unknown` has the time until which it may take effect,
-    /// and the error.
+    /// Turns a caller into a waiter after its direct try for `lock`.
     ///
     /// Returns whether the contender adopts the owner of `lock`. If not, it works for other
     /// waiters, and the caller must release any lock that this owner may have.
@@ -126,22 +135,27 @@ impl<E: Environment> Waiters<E> {
         lock: &Lock,
         ticket: Ticket,
         settings: WaitSettings,
-        (holder, unknown): (Option<Arc<str>>, Option<(Timestamp, StoreError)>),
+        failed: FailedTry,
     ) -> bool {
         let adopted = self.change(&lock.key, |state, context| {
             state.trying -= 1;
             let contention = state.contention();
-            if let Some(holder) = holder {
-                contention.note_owner(&holder, settings.now);
+            if let FailedTry::Held(Some(holder)) = &failed {
+                contention.note_owner(holder, settings.now);
             }
             contention.join(settings.waiter(ticket, None));
             contention.contender.take_if(|contender| contender.has_sent_nothing());
             let adopted = contention.kind_without_contender() == Some(lock.kind);
             if adopted {
                 let (lock, pace) = (lock.clone(), context.pace);
-                let contender = match unknown {
-                    Some((until, trouble)) => Contender::after_unknown(lock, until, pace, trouble),
-                    None => Contender::new(lock, Timestamp::ZERO, pace),
+                let contender = match failed {
+                    FailedTry::Held(_) => Contender::new(lock, Timestamp::ZERO, pace),
+                    FailedTry::Unanswered(error) => Contender::after_unanswered(
+                        lock,
+                        settings.now + settings.lease,
+                        pace,
+                        error,
+                    ),
                 };
                 contention.contender = Some(contender.into());
             }
@@ -157,25 +171,24 @@ impl<E: Environment> Waiters<E> {
             && self.keys.get(key).is_some_and(|state| state.waiting() >= settings.max_waiters)
     }
 
-    /// The direct try of a caller ended; `granted` is the lock and the time if it got one.
-    pub(crate) fn tried(&mut self, key: &Arc<str>, granted: Option<(&Lock, Timestamp)>) {
-        self.change(key, |state, _| {
-            state.trying -= 1;
-            // Drop a contender that was waiting for the tries. `settle` creates a new one if needed.
-            if let (0, Some(contention)) = (state.trying, &mut state.contention) {
-                contention.contender.take_if(|contender| contender.has_sent_nothing());
-            }
-            if let Some((lock, now)) = granted {
-                state.add_hold(lock, Turn::begin(now));
-            }
+    /// Records that a caller's direct try got `lock`.
+    pub(crate) fn try_granted(&mut self, lock: &Lock, now: Timestamp) {
+        self.change(&lock.key, |state, _| {
+            state.end_try();
+            state.add_hold(lock, ProcessTurn::begin(now));
         });
     }
 
+    /// Records that a caller's direct try got no lock, and that the caller does not wait.
+    pub(crate) fn try_failed(&mut self, key: &Arc<str>) {
+        self.change(key, |state, _| state.end_try());
+    }
+
     /// Records a hold that was obtained by `attach`.
-    pub(crate) fn taken_over(&mut self, lock: &Lock) {
+    pub(crate) fn attached(&mut self, lock: &Lock) {
         let state = self.keys.entry(Arc::clone(&lock.key));
         state.and_modify(|state| state.trying += 1).or_insert_with(KeyState::tried);
-        self.tried(&lock.key, Some((lock, self.context.environment.now())));
+        self.try_granted(lock, self.context.environment.now());
     }
 
     /// Polls for a waiter's lock. On `Ready`, the waiter has left the queue.
@@ -304,17 +317,15 @@ impl<E: Environment> Waiters<E> {
         self.context.commands.is_empty() && self.keys.values().all(KeyState::is_quiet)
     }
 
-    /// Adds held keys to `held`, including those whose holder has not noticed a loss yet, and keys
-    /// with a try, an offer, a contender or a lock to give back to `left`.
-    pub(crate) fn unsettled(&self, held: &mut Vec<Arc<str>>, left: &mut Vec<Arc<str>>) {
-        for (key, state) in &self.keys {
-            if state.is_held() {
-                held.push(Arc::clone(key));
-            } else if !state.is_quiet() {
-                left.push(Arc::clone(key));
-            }
-        }
-        left.extend(self.context.commands.iter().map(|command| Arc::clone(&command.lock().key)));
+    /// The keys that are held, including those whose holder has not noticed a loss yet.
+    pub(crate) fn held_keys(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.keys.iter().filter(|(_, state)| state.is_held()).map(|(key, _)| key)
+    }
+
+    /// The keys with a hold, a try, an offer, a contender or a lock to give back. May repeat a key.
+    pub(crate) fn unsettled_keys(&self) -> impl Iterator<Item = &Arc<str>> {
+        let in_use = self.keys.iter().filter(|(_, state)| !state.is_quiet()).map(|(key, _)| key);
+        in_use.chain(self.context.commands.iter().map(|command| &command.lock().key))
     }
 
     /// Each key with waiters, with their number and the start of the longest wait.
@@ -359,6 +370,6 @@ impl<E: Environment> Waiters<E> {
 impl WaitSettings {
     fn waiter(self, ticket: Ticket, waker: Option<Waker>) -> Waiter {
         let until = self.until.unwrap_or(self.now);
-        Waiter::new(ticket, (self.kind, self.lease), self.now..until, waker)
+        Waiter::new(ticket, self.kind, self.lease, self.now..until, waker)
     }
 }

@@ -16,7 +16,7 @@ use super::waiter_queue::{WaitError, Waiter};
 use crate::backend::{Contended, Lock, Renewal, Renewed, StoreError, StoreErrorKind, StoreResult};
 use crate::protocol::contender::{Contender, Leftovers, Step};
 use crate::protocol::hold::Granted;
-use crate::protocol::offer::{Offer, Turn};
+use crate::protocol::offer::{Offer, ProcessTurn};
 use crate::util::backoff::Chance;
 use crate::util::clock::Timestamp;
 
@@ -172,7 +172,8 @@ impl<E: Environment> QueueContext<E> {
     /// Offers a lock that has come from the store.
     fn offer_grant(&mut self, contention: &mut Contention, lock: Lock, granted: Granted) {
         let now = self.environment.now();
-        let offer = Offer::new(lock, granted, Turn::begin_awaited(now), now, self.pace.claim);
+        let offer =
+            Offer::new(lock, granted, ProcessTurn::begin_awaited(now), now, self.pace.claim);
         self.offer(contention, offer, now);
     }
 

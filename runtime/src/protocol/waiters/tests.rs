@@ -69,7 +69,7 @@ fn waiter_that_looks_just_after_its_offer_ended_is_told_to_look_again() {
     let mut waiters = waiters();
     let lock = Lock::new("stock:lock:7".into(), "test/first".into());
     assert!(matches!(waiters.enter(&lock.key, SETTINGS, Waker::noop()), Admission::Try(_)));
-    waiters.tried(&lock.key, Some((&lock, Timestamp::ZERO)));
+    waiters.try_granted(&lock, Timestamp::ZERO);
     let Admission::Wait(ticket, _) = waiters.enter(&lock.key, SETTINGS, Waker::noop()) else {
         panic!("no queue")
     };
@@ -108,7 +108,7 @@ fn late_grant_does_not_replace_an_offer_that_reaches_further() {
     let Some(Command::Contend { lock: late, .. }) = commands.pop() else { panic!("no contender") };
     let now = sent_at + LEASE / 2;
     waiters.context.environment.now = now;
-    waiters.tried(&key, Some((&passed_on, now)));
+    waiters.try_granted(&passed_on, now);
     assert!(waiters.pass_on(&passed_on, Granted::new(now, LEASE), now));
 
     waiters.contended(&late, Ok(Contended::Granted), Granted::new(sent_at, LEASE));
@@ -131,7 +131,7 @@ fn contend_that_nobody_wants_any_more_is_not_sent() {
     let Admission::Try(first) = waiters.enter(&key, SETTINGS, Waker::noop()) else {
         panic!("not idle")
     };
-    let held = (Some("theirs".into()), None);
+    let held = FailedTry::Held(Some("theirs".into()));
     assert!(waiters.queue_up(&Lock::new(Arc::clone(&key), "ours".into()), first, SETTINGS, held));
     let mut commands = Vec::new();
     waiters.step(Timestamp::ZERO, &mut commands);
@@ -166,7 +166,12 @@ impl Line {
         let settings = WaitSettings { kind, max_waiters: usize::MAX, ..SETTINGS };
         if let Admission::Try(ticket) = self.waiters.enter(&self.key, settings, Waker::noop()) {
             let lock = self.waiters.context.new_lock(&self.key, kind);
-            assert!(self.waiters.queue_up(&lock, ticket, settings, (Some("theirs".into()), None)));
+            assert!(self.waiters.queue_up(
+                &lock,
+                ticket,
+                settings,
+                FailedTry::Held(Some("theirs".into()))
+            ));
         }
     }
 

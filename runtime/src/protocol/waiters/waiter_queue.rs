@@ -192,7 +192,8 @@ impl Waiter {
     /// A waiter that wants this `kind` of lock for `lease`.
     pub(super) fn new(
         ticket: Ticket,
-        (kind, lease): (LockKind, Duration),
+        kind: LockKind,
+        lease: Duration,
         Range { start: since, end: until }: Range<Timestamp>,
         waker: Option<Waker>,
     ) -> Self {
@@ -248,7 +249,7 @@ mod tests {
         let mut queue = WaiterQueue::default();
         for ticket in tickets {
             let wait = Timestamp::ZERO..Timestamp::NEVER;
-            queue.join(Waiter::new(ticket, (LockKind::Exclusive, Duration::ZERO), wait, None));
+            queue.join(Waiter::new(ticket, LockKind::Exclusive, Duration::ZERO, wait, None));
         }
         queue
     }
