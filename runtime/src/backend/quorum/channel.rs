@@ -84,7 +84,7 @@ impl Channel for QuorumChannel {
 
     fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
         match take {
-            Some(lease) => take::draw(self.round(), lock.clone(), lease),
+            Some(lease) => take::issue_token(self.round(), lock.clone(), lease),
             None => draw::issue_token(self.round(), lock.clone()),
         }
     }

@@ -17,7 +17,8 @@ pub(super) fn draw_by_script(
 ) -> BoxFuture<StoreResult<Issued>> {
     let (connection, lock) = (Arc::clone(connection), lock.clone());
     Box::pin(async move {
-        let draw = |fence| connection.request(Request::draw(&lock, fence, take), reply::drawn);
+        let draw =
+            |fence| connection.request(Request::issue_token(&lock, fence, take), reply::drawn);
         let fence = fence_of(&connection, &lock);
         match draw(fence).await {
             // The server just refused keys of several slots.

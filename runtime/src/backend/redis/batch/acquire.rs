@@ -85,7 +85,7 @@ fn pipeline(acquires: &[Acquire], fenced: bool) -> Pipeline {
         pipeline.add_command(Request::set(lock, *lease));
     }
     if fenced {
-        pipeline.add_command(fence::draw(FenceKey::Server)).cmd("EXEC");
+        pipeline.add_command(fence::issue_token(FenceKey::Server)).cmd("EXEC");
     }
     pipeline
 }

@@ -132,7 +132,7 @@ impl ClusterRouter {
         lock: &Lock,
         take: Option<Duration>,
     ) -> Result<Issued, RouteError> {
-        let request = Request::draw(lock, FenceKey::in_slot_of(&lock.key), take);
+        let request = Request::issue_token(lock, FenceKey::in_slot_of(&lock.key), take);
         let turn = self.nodes.order.turn(&lock.owner, request.role);
         match self.request(slot(lock.key.as_bytes()), &request, turn).await {
             Ok((reply, address)) => Ok(reply::drawn(reply, &address)?),
