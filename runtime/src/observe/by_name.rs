@@ -3,21 +3,22 @@
 //! They live under the mutex that each call takes anyway, so counting costs a few dozen
 //! instructions and no extra locking.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+use std::collections::hash_map::Entry;
 use std::time::Duration;
+
+use foldhash::HashMap;
 
 use super::name::Name;
 use crate::util::clock::{Timestamp, nanos};
-use crate::util::ids::NumbersByText;
 
 /// The locks of a client, by name.
 #[derive(Debug)]
 pub(crate) struct LocksByName {
     counts: Vec<Counts>,
-    /// For each name, how many callers wait since each moment.
-    waits: Vec<BTreeMap<Timestamp, usize>>,
-    ids: NumbersByText,
+    /// For each name, how many callers have waited since each instant. Only a metric needs this,
+    /// so it stays empty without that feature.
+    waits: Vec<HashMap<Timestamp, usize>>,
+    ids: HashMap<Name, NameId>,
     /// Caches the last lookup, because the next one is usually for the same name.
     last: NameId,
 }
@@ -73,8 +74,8 @@ struct UsualHold {
 
 impl LocksByName {
     pub(crate) fn new() -> Self {
-        let (counts, ids) = (Vec::new(), NumbersByText::default());
-        let mut this = Self { counts, waits: Vec::new(), ids, last: NameId::UNNAMED };
+        let ids = HashMap::default();
+        let mut this = Self { counts: Vec::new(), waits: Vec::new(), ids, last: NameId::UNNAMED };
         this.add(Name::UNNAMED);
         this
     }
@@ -91,8 +92,8 @@ impl LocksByName {
     }
 
     fn find(&mut self, name: &Name) -> NameId {
-        match self.ids.get(&**name) {
-            Some(id) => NameId(*id as u32),
+        match self.ids.get(name) {
+            Some(id) => *id,
             None if self.counts.len() < MAX_NAMES => self.add(name.clone()),
             None => NameId::UNNAMED,
         }
@@ -101,14 +102,18 @@ impl LocksByName {
     /// A caller, whose call began at `since`, joins a queue.
     pub(crate) fn begins_to_wait(&mut self, name: &Name, since: Timestamp) {
         let id = self.id(name);
-        *self.waits[id.index()].entry(since).or_default() += 1;
+        if cfg!(feature = "metrics") {
+            *self.waits[id.index()].entry(since).or_default() += 1;
+        }
         self.get_mut(id).waiting += 1;
     }
 
     /// A caller has left its queue, with or without its lock.
     pub(crate) fn waits_no_more(&mut self, name: &Name, since: Timestamp) {
         let id = self.id(name);
-        if let Entry::Occupied(mut callers) = self.waits[id.index()].entry(since) {
+        if cfg!(feature = "metrics")
+            && let Entry::Occupied(mut callers) = self.waits[id.index()].entry(since)
+        {
             *callers.get_mut() -= 1;
             if *callers.get() == 0 {
                 callers.remove();
@@ -135,21 +140,21 @@ impl LocksByName {
 
     /// A snapshot of each name, in the order of their ids, without the locks that are held.
     pub(crate) fn snapshots(&self, now: Timestamp) -> Vec<Snapshot> {
-        let snapshot = |(counts, waits): (&Counts, &BTreeMap<Timestamp, usize>)| Snapshot {
+        let snapshots = self.counts.iter().zip(&self.waits).map(|(counts, waits)| Snapshot {
             counts: counts.clone(),
             held: 0,
             oldest_hold: None,
-            oldest_wait: waits.keys().next().map(|since| now.since(*since)),
-        };
-        self.counts.iter().zip(&self.waits).map(snapshot).collect()
+            oldest_wait: waits.keys().min().map(|since| now.since(*since)),
+        });
+        snapshots.collect()
     }
 
     #[cold]
     fn add(&mut self, name: Name) -> NameId {
         let id = NameId(self.counts.len() as u32);
-        self.ids.insert((*name).into(), id.0.into());
+        self.ids.insert(name.clone(), id);
         self.counts.push(Counts::new(name));
-        self.waits.push(BTreeMap::new());
+        self.waits.push(HashMap::default());
         id
     }
 }
