@@ -233,17 +233,13 @@ impl fmt::Display for LockError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let inner = &*self.0;
         f.write_str(&inner.message)?;
-        let mut context = Context { f, separator: " (" };
-        if let Some(key) = &inner.key {
-            context.item(format_args!("key {key:?}"))?;
+        let key = inner.key.iter().map(|key| format!("key {key:?}"));
+        let owner = inner.owner.iter().map(|owner| format!("held by {owner:?}"));
+        let waited = inner.waited.map(|waited| format!("after {waited:.1?}"));
+        let context: Vec<_> = key.chain(owner).chain(waited).collect();
+        if !context.is_empty() {
+            write!(f, " ({})", context.join(", "))?;
         }
-        if let Some(owner) = &inner.owner {
-            context.item(format_args!("held by {owner:?}"))?;
-        }
-        if let Some(waited) = inner.waited {
-            context.item(format_args!("after {waited:.1?}"))?;
-        }
-        context.close()?;
         match &inner.source {
             Some(source) => write!(f, ": {source}"),
             None => Ok(()),
@@ -269,21 +265,3 @@ impl fmt::Debug for LockError {
 // The text of the cause is part of our own text, so it is not offered a second time as `source()`:
 // error reporters that print the chain would show it twice.
 impl Error for LockError {}
-
-/// Writes "(a, b, c)" without knowing how many items come.
-struct Context<'a, 'b> {
-    f: &'a mut fmt::Formatter<'b>,
-    separator: &'static str,
-}
-
-impl Context<'_, '_> {
-    fn item(&mut self, text: fmt::Arguments<'_>) -> fmt::Result {
-        write!(self.f, "{}{text}", self.separator)?;
-        self.separator = ", ";
-        Ok(())
-    }
-
-    fn close(self) -> fmt::Result {
-        if self.separator == ", " { self.f.write_str(")") } else { Ok(()) }
-    }
-}

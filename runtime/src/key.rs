@@ -63,15 +63,12 @@ impl LockKey {
             Cow::Borrowed(text) => Some(Cow::Borrowed(text)),
             Cow::Owned(_) => None,
         };
-        let fault = if text.bytes().any(|byte| matches!(byte, b'<' | b'>')) {
-            Fault::PlaceholderInLiteral
-        } else if is_blank(&text) {
-            Fault::EmptyText
+        let extras = if text.bytes().any(|byte| matches!(byte, b'<' | b'>')) {
+            Some(Extras::invalid(Fault::PlaceholderInLiteral))
         } else {
-            return Self { text, template, extras: None };
+            is_blank(&text).then(|| Extras::invalid(Fault::EmptyText))
         };
-        let extras = Extras { fault: Some(fault), ..Extras::default() };
-        Self { text, template, extras: Some(Box::new(extras)) }
+        Self { text, template, extras }
     }
 
     /// Creates a key from a text in which `<` and `>` are characters like any other: for tools that are given whole
@@ -85,9 +82,7 @@ impl LockKey {
     /// ```
     pub fn verbatim(text: impl Into<Cow<'static, str>>) -> Self {
         let text = text.into();
-        let fault = is_blank(&text).then_some(Fault::EmptyText);
-        let extras =
-            fault.map(|fault| Box::new(Extras { fault: Some(fault), ..Extras::default() }));
+        let extras = is_blank(&text).then(|| Extras::invalid(Fault::EmptyText));
         Self { text, template: None, extras }
     }
 
@@ -190,6 +185,12 @@ impl IntoLockKey for &LockKey {
 impl Display for LockKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
+    }
+}
+
+impl Extras {
+    fn invalid(fault: Fault) -> Box<Self> {
+        Box::new(Self { fault: Some(fault), ..Self::default() })
     }
 }
 

@@ -2,11 +2,10 @@
 
 use std::any::Any;
 use std::fmt::Display;
-use std::future::{Future, poll_fn};
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::pin;
-use std::task::Poll;
+use std::panic::AssertUnwindSafe;
 use std::time::Duration;
+
+use futures_util::FutureExt;
 
 use crate::call::guard::LockGuard;
 use crate::client::LockRequest;
@@ -86,17 +85,10 @@ pub(super) async fn perform(
     guard: &LockGuard,
     work: impl Future<Output = Option<String>>,
 ) -> Ending {
-    let caught = async {
-        let mut work = pin!(work);
-        poll_fn(|cx| {
-            catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(cx)))
-                .unwrap_or_else(|panic| Poll::Ready(Some(describe(&*panic))))
-        })
-        .await
-    };
-    match guard.scope(caught).await {
-        Ok(None) => Ending::Returned,
-        Ok(Some(failure)) => Ending::Failed(failure),
+    match guard.scope(AssertUnwindSafe(work).catch_unwind()).await {
+        Ok(Ok(None)) => Ending::Returned,
+        Ok(Ok(Some(failure))) => Ending::Failed(failure),
+        Ok(Err(panic)) => Ending::Failed(describe(&*panic)),
         Err(error) => Ending::Stopped(error),
     }
 }

@@ -6,7 +6,6 @@ use std::thread;
 use std::time::Duration;
 
 use crate::util::clock::{Clock, Timestamp};
-use crate::util::task;
 
 /// The rate limiter for one kind of message.
 #[derive(Debug)]
@@ -40,13 +39,11 @@ impl Burst {
         let verdict = self.window().message(Clock::Boot.now());
         if verdict == Verdict::CountFirst {
             // No further message may come, so a thread logs the summary.
-            let spawned = task::spawn_thread(
-                "distlock-summary",
-                Box::new(move || {
+            let spawned =
+                thread::Builder::new().name("distlock-summary".to_owned()).spawn(move || {
                     thread::sleep(PERIOD);
                     sum_up(self.end_window());
-                }),
-            );
+                });
             if spawned.is_err() {
                 // A window that never ends would suppress all later messages.
                 sum_up(self.end_window());

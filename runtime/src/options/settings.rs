@@ -1,12 +1,11 @@
 //! The resolved settings of one call, merged from the options of its client, keys and request.
 
 use std::borrow::Cow;
-use std::fmt;
 use std::time::Duration;
 
 use super::kind::LockKind;
 use super::lock_options::{LockOptions, OnLost, Release};
-use crate::error::{LockError, LockErrorKind};
+use crate::error::LockError;
 use crate::util::clock::nanos;
 
 impl LockOptions {
@@ -35,10 +34,10 @@ impl Capacity {
     /// Nothing is set: one holder.
     pub(crate) const ONE: Self = Self { shared: None, max_holders: None };
 
-    /// Returns `self` if it sets anything, otherwise `farther`. Both fields form one setting: a
+    /// Returns `self` if it sets anything, otherwise `fallback`. Both fields form one setting: a
     /// request's `shared` overrides a template's `max_holders`.
-    pub(crate) fn or(self, farther: Self) -> Self {
-        if self == Self::ONE { farther } else { self }
+    pub(crate) fn or(self, fallback: Self) -> Self {
+        if self == Self::ONE { fallback } else { self }
     }
 
     fn set(&mut self, options: &LockOptions) {
@@ -60,14 +59,14 @@ impl Capacity {
 
     fn check(self) -> Result<(), LockError> {
         match self {
-            Self { shared: Some(true), max_holders: Some(_) } => Err(refuse(format_args!(
-                "shared sets no limit, and max_holders sets one: leave one of the two out"
-            ))),
-            Self { max_holders: Some(0), .. } => Err(refuse(format_args!(
-                "max_holders is 0, so nobody could ever hold the lock: use 1 or more"
-            ))),
-            Self { max_holders: Some(given), .. } if given > MAX_HOLDERS => Err(refuse(
-                format_args!("max_holders is {given}, but may be at most {MAX_HOLDERS}"),
+            Self { shared: Some(true), max_holders: Some(_) } => Err(LockError::config(
+                "shared sets no limit, and max_holders sets one: leave one of the two out",
+            )),
+            Self { max_holders: Some(0), .. } => Err(LockError::config(
+                "max_holders is 0, so nobody could ever hold the lock: use 1 or more",
+            )),
+            Self { max_holders: Some(given), .. } if given > MAX_HOLDERS => Err(LockError::config(
+                format!("max_holders is {given}, but may be at most {MAX_HOLDERS}"),
             )),
             _ => Ok(()),
         }
@@ -215,7 +214,7 @@ impl Settings {
     fn check(&self) -> Result<(), LockError> {
         let Self { wait, lease, max_hold, .. } = *self;
         if lease < MIN_LEASE {
-            return Err(refuse(format_args!(
+            return Err(LockError::config(format!(
                 "lease is {:?}, but needs at least {:?}: shorter ones end before a renewal can be \
                  confirmed",
                 self.lease(),
@@ -223,7 +222,7 @@ impl Settings {
             )));
         }
         if max_hold < lease {
-            return Err(refuse(format_args!(
+            return Err(LockError::config(format!(
                 "max_hold is {:?}, but needs at least the lease ({:?}): raise max_hold or shorten \
                  the lease",
                 Duration::from_nanos(max_hold),
@@ -231,20 +230,20 @@ impl Settings {
             )));
         }
         if self.strict && self.release == Release::Background {
-            return Err(refuse(format_args!(
+            return Err(LockError::config(
                 "strict needs the store's answer to the release, which with a release in the \
-                 background nobody waits for: leave one of the two out"
-            )));
+                 background nobody waits for: leave one of the two out",
+            ));
         }
         self.capacity.check()?;
         if self.capacity.limit().is_some() && self.fencing && self.sets_fencing {
-            return Err(refuse(format_args!(
+            return Err(LockError::config(
                 "a lock that several hold at once has no fencing tokens, by which each would refuse the \
-                 writes of the others: leave fencing out"
-            )));
+                 writes of the others: leave fencing out",
+            ));
         }
         if self.retry_errors > 0 && wait > 0 {
-            return Err(refuse(format_args!(
+            return Err(LockError::config(format!(
                 "retry_errors is for calls that do not wait, and wait is {:?}: leave one of the two out, or set \
                  wait to zero",
                 self.wait(),
@@ -260,18 +259,13 @@ impl Settings {
         ] {
             if value > MAX_DURATION {
                 let value = Duration::from_nanos(value);
-                return Err(refuse(format_args!(
+                return Err(LockError::config(format!(
                     "{option} is {value:?}, but may be at most 365 days"
                 )));
             }
         }
         Ok(())
     }
-}
-
-#[cold]
-fn refuse(message: fmt::Arguments<'_>) -> LockError {
-    LockError::new(LockErrorKind::Config, message.to_string())
 }
 
 const SECOND: u64 = 1_000_000_000;

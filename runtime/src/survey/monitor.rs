@@ -15,7 +15,6 @@ use crate::backend::roll_call::Scope;
 use crate::client::{LockClient, LockHolder};
 use crate::error::{LockError, LockErrorKind};
 use crate::util::clock::Timestamp;
-use crate::util::task;
 
 /// Follows locks for a view that refreshes: see [`Survey::follow`](super::Survey::follow).
 ///
@@ -136,13 +135,13 @@ impl Monitor {
         });
         drop(progress);
         let running = Running(Arc::downgrade(&self.0));
-        task::spawn(Box::pin(async move {
+        tokio::spawn(async move {
             // The task ends when no viewer is left; the next viewer starts a new task.
             tokio::select! {
                 () = running.search(), if lacks.is_none() => {}
                 () = running.ask_and_look() => {}
             }
-        }));
+        });
     }
 }
 

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use crate::backend::roll_call::report::{Reports, ToldHold, ToldWait};
 use crate::backend::roll_call::{ANSWERS_LAST, Question, RollCall, Scope};
 use crate::backend::{AdminChannel, HoldsEnd};
@@ -10,7 +12,6 @@ use crate::client::{LockClient, LockStatus};
 use crate::error::LockError;
 use crate::hold::refusal;
 use crate::util::clock::Timestamp;
-use crate::util::join::all;
 use crate::util::owner_id::ClientId;
 
 /// A client, and the keys that are surveyed through it.
@@ -37,7 +38,7 @@ impl Source {
         let look = async |key: &Arc<str>| {
             self.client.look(key).await.map_err(|error| refusal::store(error).with_key(key))
         };
-        all(keys.iter().map(|key| Box::pin(look(key))).collect()).await
+        join_all(keys.iter().map(look)).await
     }
 
     /// Asks each client for its `most` oldest holds and waits. `None` if the store has no roll call.

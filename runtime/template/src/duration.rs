@@ -1,6 +1,5 @@
 //! Parses durations such as `500ms`, `2s`, `1m30s`, `1.5s` and `2h`. The unit is required.
 
-use std::borrow::Cow;
 use std::error::Error;
 use std::fmt;
 use std::time::Duration;
@@ -23,10 +22,10 @@ use std::time::Duration;
 /// The text says what to write.
 pub fn duration(text: &str) -> Result<Duration, DurationError> {
     if text.trim().is_empty() {
-        return Err(DurationError::new(format!("a duration is empty; {EXAMPLES}")));
+        return Err(DurationError(format!("a duration is empty; {EXAMPLES}")));
     }
     if text.starts_with('-') {
-        return Err(DurationError::new(format!("`{text}` is negative; {EXAMPLES}")));
+        return Err(DurationError(format!("`{text}` is negative; {EXAMPLES}")));
     }
     let mut total = Duration::ZERO;
     let mut rest = text;
@@ -34,14 +33,14 @@ pub fn duration(text: &str) -> Result<Duration, DurationError> {
     while !rest.is_empty() {
         let part = Part::take(text, rest)?;
         if let Some(previous) = previous.filter(|previous| previous.nanos <= part.unit.nanos) {
-            return Err(DurationError::new(format!(
+            return Err(DurationError(format!(
                 "`{text}` has `{}` after `{}`; write the largest unit first and each one once, as \
                  in `1m30s`",
                 part.unit.name, previous.name
             )));
         }
         if part.has_fraction && !part.rest.is_empty() {
-            return Err(DurationError::new(format!(
+            return Err(DurationError(format!(
                 "`{text}` has a fraction before its last unit; write whole numbers there, as in \
                  `1m30s`"
             )));
@@ -51,7 +50,7 @@ pub fn duration(text: &str) -> Result<Duration, DurationError> {
         rest = part.rest;
     }
     if total > MAX_DURATION {
-        return Err(DurationError::new(format!(
+        return Err(DurationError(format!(
             "`{text}` is too long; a duration may be at most 365 days (`8760h`)"
         )));
     }
@@ -63,13 +62,7 @@ pub const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// An invalid duration. The message suggests a fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DurationError(Cow<'static, str>);
-
-impl DurationError {
-    fn new(message: impl Into<Cow<'static, str>>) -> Self {
-        Self(message.into())
-    }
-}
+pub struct DurationError(String);
 
 impl fmt::Display for DurationError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -98,7 +91,7 @@ impl<'t> Part<'t> {
                 fraction.is_empty() || fraction.contains('.') || fraction.len() > 9
             });
         if malformed {
-            return Err(DurationError::new(format!("`{text}` is not a duration; {EXAMPLES}")));
+            return Err(DurationError(format!("`{text}` is not a duration; {EXAMPLES}")));
         }
         let before = &text[..text.len() - rest.len()];
         let (unit, rest) = split_at_first(after, |c| c.is_ascii_digit());
@@ -118,7 +111,7 @@ fn no_unit(text: &str, before: &str, number: &str, unit: &str) -> DurationError 
     let is_last = text.len() == before.len() + number.len() + unit.len();
     let bare = unit.trim().trim_end_matches('.').to_lowercase();
     let meant = UNITS.iter().find(|known| known.name == bare || known.spellings.contains(&&*bare));
-    DurationError::new(match meant {
+    DurationError(match meant {
         _ if unit.is_empty() => {
             let meant = previous_unit_below(before).unwrap_or("s");
             format!("`{text}` has no unit; did you mean `{text}{meant}`?")

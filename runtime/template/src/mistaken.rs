@@ -32,20 +32,14 @@ impl Template<'_> {
         &self,
         names: impl IntoIterator<Item = &'n str>,
     ) -> Result<(), TemplateError> {
-        let mut plain = Vec::new();
-        for name in names {
-            plain.push(name.strip_prefix("r#").unwrap_or(name));
-        }
-        self.check_each_literal(&plain)
-    }
-
-    fn check_each_literal(&self, names: &[&str]) -> Result<(), TemplateError> {
+        let names: Vec<_> =
+            names.into_iter().map(|name| name.strip_prefix("r#").unwrap_or(name)).collect();
         let mut at = 0;
         for placeholder in self.placeholders() {
-            self.check_literal(at, placeholder.span().start, names)?;
+            self.check_literal(at, placeholder.span().start, &names)?;
             at = placeholder.span().end;
         }
-        self.check_literal(at, self.text().len(), names)
+        self.check_literal(at, self.text().len(), &names)
     }
 
     /// Checks the text from `start` to `end`, in which there is no placeholder.

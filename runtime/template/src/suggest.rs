@@ -9,14 +9,10 @@
 /// assert_eq!(nearest("colour", ["wait", "lease", "max_hold"]), None);
 /// ```
 pub fn nearest<'c>(word: &str, candidates: impl IntoIterator<Item = &'c str>) -> Option<&'c str> {
-    nearest_of(word, &mut candidates.into_iter())
-}
-
-/// Not generic, so that it is compiled once.
-fn nearest_of<'c>(word: &str, candidates: &mut dyn Iterator<Item = &'c str>) -> Option<&'c str> {
     let fold = |text: &str| text.replace(['_', '-'], "").to_lowercase();
     let folded = fold(word);
     candidates
+        .into_iter()
         .map(|candidate| (distance(&folded, &fold(candidate)), candidate))
         .filter(|(distance, candidate)| *distance <= candidate.chars().count().div_ceil(3).min(3))
         .min_by_key(|(distance, _)| *distance)
