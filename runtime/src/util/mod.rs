@@ -7,8 +7,6 @@ pub(crate) mod group;
 pub(crate) mod ids;
 pub(crate) mod instance;
 pub(crate) mod join;
-#[cfg(feature = "tower")]
-pub(crate) mod json;
 pub(crate) mod owner_id;
 #[cfg(feature = "tower")]
 pub(crate) mod percent;

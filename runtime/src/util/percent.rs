@@ -1,58 +1,36 @@
 //! Percent-decoding of paths and queries.
 
 use std::borrow::Cow;
+use std::str::Utf8Error;
 
-/// The decoded text is not UTF-8.
-#[derive(Debug)]
-pub(crate) struct NotUtf8;
+use percent_encoding::{percent_decode, percent_decode_str};
 
-/// Decodes a field of a query: `%20` and `+` are blanks.
-pub(crate) fn field(text: &str) -> Result<Cow<'_, str>, NotUtf8> {
-    decode(text, |byte| if byte == b'+' { b' ' } else { byte }, |_| true)
+/// Decodes a field of a query: `%20` and `+` are spaces.
+pub(crate) fn field(text: &str) -> Result<Cow<'_, str>, Utf8Error> {
+    if !text.contains('+') {
+        return percent_decode_str(text).decode_utf8();
+    }
+    Ok(percent_decode_str(&text.replace('+', " ")).decode_utf8()?.into_owned().into())
 }
 
 /// Decodes a path, except for `/` and `%`: decoded, `a%2Fb` would be the same as the path `a/b`.
-pub(crate) fn path(text: &str) -> Result<Cow<'_, str>, NotUtf8> {
-    decode(text, |byte| byte, |byte| !matches!(byte, b'/' | b'%'))
-}
-
-/// `plain` maps the bytes that are not encoded; `decodes` tells which of the encoded ones to decode.
-fn decode(
-    text: &str,
-    plain: fn(u8) -> u8,
-    decodes: fn(u8) -> bool,
-) -> Result<Cow<'_, str>, NotUtf8> {
-    if !text.bytes().any(|byte| byte == b'%' || plain(byte) != byte) {
+pub(crate) fn path(text: &str) -> Result<Cow<'_, str>, Utf8Error> {
+    if !text.contains('%') {
         return Ok(Cow::Borrowed(text));
     }
     let mut decoded = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((&byte, after)) = rest.split_first() {
-        rest = after;
-        let encoded = match after {
-            [high, low, ..] if byte == b'%' => hex(*high).zip(hex(*low)),
-            _ => None,
-        };
-        match encoded.map(|(high, low)| high << 4 | low) {
-            Some(value) if decodes(value) => {
-                decoded.push(value);
-                rest = &after[2..];
-            }
-            Some(_) => {
+    // Each piece begins with the only `%` in it, if it has one.
+    for piece in text.as_bytes().chunk_by(|_, next| *next != b'%') {
+        match piece {
+            [b'%', b'2', digit @ (b'5' | b'F' | b'f'), rest @ ..] => {
                 // Upper case, so that %2f and %2F give one key.
-                decoded.push(b'%');
-                decoded.push(after[0].to_ascii_uppercase());
-                decoded.push(after[1].to_ascii_uppercase());
-                rest = &after[2..];
+                decoded.extend([b'%', b'2', digit.to_ascii_uppercase()]);
+                decoded.extend(rest);
             }
-            None => decoded.push(plain(byte)),
+            _ => decoded.extend(percent_decode(piece)),
         }
     }
-    String::from_utf8(decoded).map(Cow::Owned).map_err(|_| NotUtf8)
-}
-
-fn hex(digit: u8) -> Option<u8> {
-    char::from(digit).to_digit(16).and_then(|value| u8::try_from(value).ok())
+    String::from_utf8(decoded).map(Cow::Owned).map_err(|error| error.utf8_error())
 }
 
 #[cfg(test)]
@@ -75,6 +53,8 @@ mod tests {
         assert_eq!(path("/%61/b").as_deref(), Some("/a/b"));
         assert_eq!(path("/a%2fb").as_deref(), Some("/a%2Fb"));
         assert_eq!(path("/a%252Fb").as_deref(), Some("/a%252Fb"));
+        assert_eq!(path("/%%2f%C3%BC%2").as_deref(), Some("/%%2Fü%2"));
+        assert_eq!(path("/%ff"), None);
         assert_eq!(path("/a+b").as_deref(), Some("/a+b"));
     }
 }

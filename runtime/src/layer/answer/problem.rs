@@ -1,14 +1,12 @@
 //! Answers to HTTP requests: `application/problem+json` (RFC 9457).
 
-use std::fmt::Write;
-
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use http::{Response, StatusCode};
+use serde_json::json;
 
 use super::description::Description;
 use super::rejection::Rejection;
-use crate::util::json;
 
 pub(crate) fn response(rejection: &Rejection, description: &Description) -> Response<Bytes> {
     let mut response = Response::new(Bytes::from(document(rejection, description)));
@@ -23,28 +21,20 @@ pub(crate) fn response(rejection: &Rejection, description: &Description) -> Resp
     response
 }
 
+/// Joined by hand, since a `serde_json::Map` would sort the members by name.
 fn document(rejection: &Rejection, description: &Description) -> String {
-    let mut text = String::with_capacity(256);
-    text.push_str("{\"type\":");
-    json::string(&mut text, &format!("{TYPE}{}", description.name));
-    text.push_str(",\"title\":");
-    json::string(&mut text, description.title);
-    // Writing to a String cannot fail.
-    let _ = write!(text, ",\"status\":{}", description.status.as_u16());
-    text.push_str(",\"detail\":");
-    json::string(&mut text, &description.detail.to_string());
+    let mut members = vec![
+        ("type", json!(format!("{TYPE}{}", description.name))),
+        ("title", json!(description.title)),
+        ("status", json!(description.status.as_u16())),
+        ("detail", json!(description.detail.to_string())),
+    ];
     if description.status == StatusCode::LOCKED {
-        text.push_str(",\"reason\":");
-        json::string(&mut text, NO_CONFLICTING_LOCK);
+        members.push(("reason", json!(NO_CONFLICTING_LOCK)));
     }
-    for (name, value) in rejection.details() {
-        text.push_str(",\"");
-        text.push_str(name);
-        text.push_str("\":");
-        json::string(&mut text, value);
-    }
-    text.push('}');
-    text
+    members.extend(rejection.details().map(|(name, value)| (name, json!(value))));
+    let members: Vec<_> = members.iter().map(|(name, value)| format!("{name:?}:{value}")).collect();
+    format!("{{{}}}", members.join(","))
 }
 
 const TYPE: &str = "urn:distlock:";
