@@ -34,7 +34,7 @@ pin_project! {
 pin_project! {
     #[project = StateProj]
     enum State<B> {
-        Answer { bytes: Option<Bytes> },
+        Rejection { bytes: Option<Bytes> },
         Done,
         // Fields drop in order: first the body, then `entries`, which releases the lock.
         Locked { #[pin] body: B, watch: Watch, entries: Option<Entries> },
@@ -47,9 +47,9 @@ pin_project! {
 }
 
 impl<B> LockBody<B> {
-    pub(crate) fn answer(bytes: Bytes) -> Self {
+    pub(crate) fn rejection(bytes: Bytes) -> Self {
         let bytes = (!bytes.is_empty()).then_some(bytes);
-        Self { state: State::Answer { bytes } }
+        Self { state: State::Rejection { bytes } }
     }
 
     pub(crate) fn locked(body: B, entries: Entries) -> Self {
@@ -76,7 +76,7 @@ where
         let mut state = self.project().state;
         loop {
             match state.as_mut().project() {
-                StateProj::Answer { bytes } => {
+                StateProj::Rejection { bytes } => {
                     return Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes))));
                 }
                 StateProj::Done => return Poll::Ready(None),
@@ -130,7 +130,7 @@ where
 
     fn is_end_stream(&self) -> bool {
         match &self.state {
-            State::Answer { bytes } => bytes.is_none(),
+            State::Rejection { bytes } => bytes.is_none(),
             State::Done => true,
             // Must be polled to its end, which releases the lock.
             State::Locked { .. } | State::Releasing { .. } => false,
@@ -140,7 +140,7 @@ where
 
     fn size_hint(&self) -> SizeHint {
         match &self.state {
-            State::Answer { bytes } => SizeHint::with_exact(length(bytes.as_ref())),
+            State::Rejection { bytes } => SizeHint::with_exact(length(bytes.as_ref())),
             State::Done => SizeHint::with_exact(0),
             State::Locked { body, .. } | State::Unlocked { body } => body.size_hint(),
             State::Releasing { last, .. } => {
@@ -153,7 +153,7 @@ where
 impl<B> fmt::Debug for LockBody<B> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = match self.state {
-            State::Answer { .. } => "Answer",
+            State::Rejection { .. } => "Rejection",
             State::Done => "Done",
             State::Locked { .. } => "Locked",
             State::Releasing { .. } => "Releasing",

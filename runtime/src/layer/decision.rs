@@ -1,4 +1,4 @@
-//! The layer's decision for one request: lock it, run it unlocked, or answer it directly.
+//! The layer's decision for one request: lock it, run it unlocked, or reject it.
 
 use std::sync::Arc;
 
@@ -6,13 +6,13 @@ use bytes::Bytes;
 use http::Response;
 use http::request::Parts;
 
-use super::answer::description::{Circumstances, Handler, MountPoint, WaitLimit};
-use super::answer::protocol::Protocol;
-use super::answer::rejection::{HeadCopy, Rejection};
 use super::request::deadline::time_left;
 use super::request::head::RequestHead;
 use super::request::route::{self, Route};
-use super::settings::{LayerSettings, Switch, UnmatchedRequests};
+use super::response::description::{Circumstances, Handler, MountPoint, WaitLimit};
+use super::response::protocol::Protocol;
+use super::response::rejection::{HeadCopy, Rejection};
+use super::settings::LayerSettings;
 use crate::call::acquire::Acquire;
 use crate::error::{LockError, LockErrorKind};
 
@@ -44,11 +44,11 @@ impl Decision {
     pub(crate) fn new(settings: &Arc<LayerSettings>, parts: &mut Parts) -> Self {
         let methods = settings.methods.as_ref();
         let is_listed = methods.is_none_or(|methods| methods.contains(&parts.method));
-        if settings.switch == Switch::Off || !is_listed {
+        if !settings.is_enabled || !is_listed {
             return Self::RunUnlocked;
         }
         let route = match route::of_request(parts) {
-            Ok(Route::Unmatched(_)) if settings.unmatched == UnmatchedRequests::NotLocked => {
+            Ok(Route::Unmatched(_)) if !settings.locks_unmatched => {
                 return Self::RunUnmatched(Arc::clone(settings));
             }
             other => other,
@@ -61,15 +61,14 @@ impl Decision {
         };
         let protocol = Protocol::of(&parts.headers);
         let mut wait_limit = WaitLimit::Setting;
-        let outcome = match acquire(settings, route, parts, &protocol, &mut wait_limit) {
-            Ok(None) => return Self::RunUnlocked,
-            Ok(Some(acquire)) => Ok(acquire),
-            Err(error) => Err(error),
+        let Some(outcome) = acquire(settings, route, parts, &protocol, &mut wait_limit).transpose()
+        else {
+            return Self::RunUnlocked;
         };
         let responder = Responder::new(settings, parts, protocol, mount_point, wait_limit);
         match outcome {
             Ok(acquire) => Self::Lock { acquire, responder },
-            Err(error) => Self::Reject(responder.answer(error, Handler::NotBegun)),
+            Err(error) => Self::Reject(responder.respond(error, Handler::NotBegun)),
         }
     }
 }
@@ -113,7 +112,7 @@ impl Responder {
         mount_point: MountPoint,
         wait_limit: WaitLimit,
     ) -> Self {
-        let head = settings.answer.as_ref().map(|_| {
+        let head = settings.on_rejected.as_ref().map(|_| {
             Box::new(HeadCopy {
                 method: parts.method.clone(),
                 uri: parts.uri.clone(),
@@ -128,15 +127,15 @@ impl Responder {
     }
 
     /// Logs `error` and builds the response.
-    pub(crate) fn answer(self, error: LockError, handler: Handler) -> Response<Bytes> {
+    pub(crate) fn respond(self, error: LockError, handler: Handler) -> Response<Bytes> {
         let Self { settings, protocol, head, mount_point, wait_limit } = self;
         let circumstances = Circumstances { handler, mount_point, wait_limit };
         let head = head.map_or_else(HeadCopy::default, |head| *head);
         let rejection =
             Rejection::new(error, circumstances, protocol, head).disclosing(settings.disclosure);
         rejection.report();
-        match &settings.answer {
-            Some(answer) => answer(&rejection),
+        match &settings.on_rejected {
+            Some(on_rejected) => on_rejected(&rejection),
             None => rejection.response(),
         }
     }

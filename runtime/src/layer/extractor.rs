@@ -7,10 +7,10 @@ use ::axum::extract::{FromRequestParts, OptionalFromRequestParts};
 use ::axum::response::{IntoResponse, Response};
 use http::request::Parts;
 
-use super::answer::description::Circumstances;
-use super::answer::protocol::Protocol;
-use super::answer::rejection::{HeadCopy, Rejection};
 use super::held_in_request::{NOT_LOCKED, OVER};
+use super::response::description::Circumstances;
+use super::response::protocol::Protocol;
+use super::response::rejection::{HeadCopy, Rejection};
 use crate::error::{LockError, LockErrorKind};
 use crate::observe::telemetry;
 use crate::scope::held::HeldLock;

@@ -15,10 +15,10 @@ use tokio::task::{JoinError, JoinHandle};
 use tower_layer::Layer;
 use tower_service::Service;
 
-use super::answer::description::Handler;
 use super::body::{BoxError, LockBody};
 use super::decision::Responder;
 use super::ready_call::ReadyCall;
+use super::response::description::Handler;
 use crate::error::LockError;
 use crate::observe::caller_span::CallerSpan;
 use crate::options::OnLost;
@@ -195,7 +195,9 @@ where
                 }
                 Ok(Err(lost)) => {
                     let Some(responder) = responder.take() else { return Poll::Pending };
-                    Poll::Ready(Ok(responder.answer(lost, Handler::Begun).map(LockBody::answer)))
+                    Poll::Ready(Ok(responder
+                        .respond(lost, Handler::Begun)
+                        .map(LockBody::rejection)))
                 }
                 Err(error) => stopped(error),
             },

@@ -12,11 +12,11 @@ use http_body::Body;
 use pin_project_lite::pin_project;
 use tower_service::Service;
 
-use super::answer::description::Handler;
 use super::body::LockBody;
 use super::decision::Responder;
 use super::finish::LockedRequest;
 use super::ready_call::ReadyCall;
+use super::response::description::Handler;
 use super::settings::{Hold, LayerSettings};
 use crate::backend::BoxFuture;
 use crate::call::acquire::Acquire;
@@ -40,7 +40,7 @@ pin_project! {
     {
         #[pin]
         state: State<S, B, R>,
-        // Answers the request if the lock is not obtained, or lost.
+        // Builds the response if the lock is not obtained, or lost.
         responder: Option<Responder>,
     }
 }
@@ -109,7 +109,7 @@ where
                     return Poll::Ready(outcome.map(|response| response.map(LockBody::unlocked)));
                 }
                 StateProj::Rejected { response } => match response.take() {
-                    Some(response) => return Poll::Ready(Ok(response.map(LockBody::answer))),
+                    Some(response) => return Poll::Ready(Ok(response.map(LockBody::rejection))),
                     None => return Poll::Pending,
                 },
                 StateProj::Acquiring { acquire, call } => {
@@ -117,12 +117,12 @@ where
                         Ok(entries) => {
                             // Both are `Some`: only this line takes `call`, and `responder` is
                             // taken after the state becomes `Done`.
-                            let (Some(call), Some(responder)) =
+                            let (Some((service, request)), Some(responder)) =
                                 (call.take(), this.responder.as_ref())
                             else {
                                 return Poll::Pending;
                             };
-                            this.state.set(State::begin(entries, call, responder));
+                            this.state.set(State::begin(entries, service, request, responder));
                             continue;
                         }
                         Err(error) => (error, Handler::NotBegun),
@@ -176,8 +176,7 @@ where
             // release, which runs in the background.
             this.state.set(State::Done);
             let Some(responder) = this.responder.take() else { return Poll::Pending };
-            let answer = responder.answer(error, handler);
-            return Poll::Ready(Ok(answer.map(LockBody::answer)));
+            return Poll::Ready(Ok(responder.respond(error, handler).map(LockBody::rejection)));
         }
     }
 }
@@ -185,11 +184,7 @@ where
 impl<S: Service<Request<B>>, B, R> State<S, B, R> {
     /// Starts the call. `entries` holds no lock if the store is unavailable and
     /// `run_unlocked_if_unavailable` is set.
-    fn begin(
-        entries: Entries,
-        (service, mut request): (S, Request<B>),
-        responder: &Responder,
-    ) -> Self {
+    fn begin(entries: Entries, service: S, mut request: Request<B>, responder: &Responder) -> Self {
         let extensions = request.extensions_mut();
         if let Some(held) = entries.held_if_locked() {
             extensions.insert(held);

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use http::{Method, Response};
 use tower_layer::Layer;
 
-use super::answer::rejection::{Disclosure, Rejection};
 use super::request::head::RequestHead;
 use super::request::key::{ExtractKey, KeySource, RouteKey, RouteTemplate};
+use super::response::rejection::{Disclosure, Rejection};
 use super::service::LockService;
-use super::settings::{Hold, LayerSettings, Switch, UnmatchedRequests};
+use super::settings::{Hold, LayerSettings};
 use crate::call::acquire::OnUnavailable;
 use crate::client::LockClient;
 use crate::error::LockError;
@@ -190,8 +190,7 @@ impl LockLayer {
     ///
     /// Defaults to all methods.
     pub fn methods(mut self, methods: impl IntoIterator<Item = Method>) -> Self {
-        let methods = methods.into_iter().collect();
-        self.settings_mut().methods = Some(methods);
+        self.settings_mut().methods = Some(methods.into_iter().collect());
         self
     }
 
@@ -222,8 +221,7 @@ impl LockLayer {
     ///
     /// Defaults to on.
     pub fn enabled(mut self, enabled: bool) -> Self {
-        let switch = if enabled { Switch::On } else { Switch::Off };
-        self.settings_mut().switch = switch;
+        self.settings_mut().is_enabled = enabled;
         self
     }
 
@@ -232,7 +230,7 @@ impl LockLayer {
     /// Defaults to off: such requests pass through without contacting the store. The first one that
     /// gets a response other than 404, 405 or gRPC's `UNIMPLEMENTED` is logged as a warning.
     pub fn lock_unmatched(mut self) -> Self {
-        self.settings_mut().unmatched = UnmatchedRequests::Locked;
+        self.settings_mut().locks_unmatched = true;
         self
     }
 
@@ -245,17 +243,17 @@ impl LockLayer {
         self
     }
 
-    /// Builds the responses to rejected requests with `answer`. Start from [`Rejection::response`]
+    /// Builds the responses to rejected requests with `respond`. Start from [`Rejection::response`]
     /// to change only a part of the default response.
     ///
     /// Defaults to [the layer's own answers](super#answers).
-    pub fn on_rejected<F, B>(mut self, answer: F) -> Self
+    pub fn on_rejected<F, B>(mut self, respond: F) -> Self
     where
         F: Fn(&Rejection) -> Response<B> + Send + Sync + 'static,
         B: Into<Bytes>,
     {
-        self.settings_mut().answer =
-            Some(Arc::new(move |rejection| answer(rejection).map(Into::into)));
+        self.settings_mut().on_rejected =
+            Some(Arc::new(move |rejection| respond(rejection).map(Into::into)));
         self
     }
 

@@ -3,7 +3,6 @@
 #![doc = include_str!("../links.md")]
 #![cfg_attr(any(not(doctest), all(feature = "axum", feature = "page")), doc = include_str!("../../docs/routes.md"))]
 
-mod answer;
 mod body;
 mod calls;
 mod decision;
@@ -14,6 +13,7 @@ mod held_in_request;
 mod layer;
 mod ready_call;
 mod request;
+mod response;
 mod service;
 mod settings;
 
@@ -22,7 +22,6 @@ mod extractor;
 #[cfg(feature = "tonic")]
 mod tonic;
 
-pub use answer::rejection::Rejection;
 pub use body::{BoxError, LockBody};
 pub use calls::{LockCalls, LockCallsFuture, LockCallsLayer};
 #[cfg(feature = "axum")]
@@ -33,5 +32,6 @@ pub use layer::LockLayer;
 pub use request::deadline::Deadline;
 pub use request::head::RequestHead;
 pub use request::key::{ExtractKey, IntoKey, RouteTemplate};
+pub use response::rejection::Rejection;
 pub use service::LockService;
 pub use settings::Hold;

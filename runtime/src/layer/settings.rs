@@ -6,9 +6,9 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use http::{Method, Response, StatusCode};
 
-use super::answer::rejection::{Disclosure, Rejection};
 use super::request::head::RequestHead;
 use super::request::key::KeySource;
+use super::response::rejection::{Disclosure, Rejection};
 use crate::call::acquire::OnUnavailable;
 use crate::client::LockClient;
 use crate::error::LockError;
@@ -36,14 +36,15 @@ pub(crate) struct LayerSettings {
     pub(crate) key: KeySource,
     pub(crate) options: LockOptions,
     pub(crate) hold: Hold,
-    pub(crate) switch: Switch,
+    pub(crate) is_enabled: bool,
     pub(crate) methods: Option<Vec<Method>>,
     pub(crate) filter: Option<Filter>,
-    pub(crate) unmatched: UnmatchedRequests,
+    /// Whether requests that match no route are locked.
+    pub(crate) locks_unmatched: bool,
     /// Set once [`warn_if_handled`](Self::warn_if_handled) has warned.
     has_warned: Arc<OnceLock<()>>,
     pub(crate) on_unavailable: OnUnavailable,
-    pub(crate) answer: Option<Answer>,
+    pub(crate) on_rejected: Option<OnRejected>,
     pub(crate) disclosure: Disclosure,
 }
 
@@ -51,21 +52,7 @@ pub(crate) struct LayerSettings {
 pub(crate) type Filter = Arc<dyn Fn(&RequestHead<'_>) -> bool + Send + Sync>;
 
 /// See [`LockLayer::on_rejected`](super::LockLayer::on_rejected).
-pub(crate) type Answer = Arc<dyn Fn(&Rejection) -> Response<Bytes> + Send + Sync>;
-
-/// See [`LockLayer::enabled`](super::LockLayer::enabled).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Switch {
-    Off,
-    On,
-}
-
-/// Whether requests that match no route are locked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum UnmatchedRequests {
-    Locked,
-    NotLocked,
-}
+pub(crate) type OnRejected = Arc<dyn Fn(&Rejection) -> Response<Bytes> + Send + Sync>;
 
 impl LayerSettings {
     pub(crate) fn new(client: &LockClient, key: KeySource) -> Self {
@@ -74,13 +61,13 @@ impl LayerSettings {
             key,
             options: LockOptions::new(),
             hold: Hold::default(),
-            switch: Switch::On,
+            is_enabled: true,
             methods: None,
             filter: None,
-            unmatched: UnmatchedRequests::NotLocked,
+            locks_unmatched: false,
             has_warned: Arc::default(),
             on_unavailable: OnUnavailable::Error,
-            answer: None,
+            on_rejected: None,
             disclosure: Disclosure::Nothing,
         }
     }
@@ -116,9 +103,9 @@ impl fmt::Debug for LayerSettings {
             .field("key", &self.key)
             .field("options", &self.options)
             .field("hold", &self.hold)
-            .field("switch", &self.switch)
+            .field("is_enabled", &self.is_enabled)
             .field("methods", &self.methods)
-            .field("unmatched", &self.unmatched)
+            .field("locks_unmatched", &self.locks_unmatched)
             .field("on_unavailable", &self.on_unavailable)
             .field("disclosure", &self.disclosure)
             .finish_non_exhaustive()

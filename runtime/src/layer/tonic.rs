@@ -5,9 +5,9 @@ use ::tonic::server::NamedService;
 use ::tonic::{Code, Status};
 use bytes::Bytes;
 
-use super::answer::description::{Circumstances, Description};
-use super::answer::grpc::{DO_NOT_RETRY, RETRY_PUSHBACK, status_with_retry_info};
 use super::finish::FinishService;
+use super::response::description::{Circumstances, Description};
+use super::response::grpc::{DO_NOT_RETRY, RETRY_PUSHBACK, status_with_retry_info};
 use super::service::LockService;
 use crate::error::{LockError, LockErrorKind};
 

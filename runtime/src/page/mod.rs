@@ -5,7 +5,7 @@
 // Rustdoc does not copy the screenshot.
 #![doc = "\n<style>img[src='page.png'] { display: none }</style>"]
 
-mod answer;
+mod data;
 mod forgery;
 mod form;
 mod response;

@@ -1,12 +1,13 @@
-//! Answers to requests for the page.
+//! Responses to requests for the page.
 
 use std::convert::Infallible;
 use std::fmt;
-use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Fuse};
 use http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, HeaderValue, REFERRER_POLICY,
     X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
@@ -21,20 +22,11 @@ use http_body::{Body, Frame, SizeHint};
 /// Dropping the future only discards the response. A forced unlock in progress may or may not take
 /// effect.
 #[must_use = "futures do nothing unless polled"]
-pub struct PageFuture(State);
-
-enum State {
-    Working(Pin<Box<dyn Future<Output = Response<PageBody>> + Send>>),
-    Ready(Option<Response<PageBody>>),
-}
+pub struct PageFuture(Fuse<BoxFuture<'static, Response<PageBody>>>);
 
 impl PageFuture {
-    pub(super) fn ready(response: Response<PageBody>) -> Self {
-        Self(State::Ready(Some(response)))
-    }
-
-    pub(super) fn working(work: impl Future<Output = Response<PageBody>> + Send + 'static) -> Self {
-        Self(State::Working(Box::pin(work)))
+    pub(super) fn new(response: impl Future<Output = Response<PageBody>> + Send + 'static) -> Self {
+        Self(response.boxed().fuse())
     }
 }
 
@@ -42,14 +34,7 @@ impl Future for PageFuture {
     type Output = Result<Response<PageBody>, Infallible>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        match &mut self.0 {
-            State::Working(work) => work.as_mut().poll(cx).map(|response| {
-                self.0 = State::Ready(None);
-                Ok(response)
-            }),
-            // `None` if it is polled again after it was ready.
-            State::Ready(response) => response.take().map_or(Poll::Pending, |r| Poll::Ready(Ok(r))),
-        }
+        self.0.poll_unpin(cx).map(Ok)
     }
 }
 
@@ -87,7 +72,7 @@ pub(super) fn respond(content_type: &'static str, body: impl Into<Bytes>) -> Res
     let mut response = Response::new(PageBody(Some(body.into())));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    for (name, value) in SAFETY {
+    for (name, value) in SECURITY_HEADERS {
         headers.insert(name, HeaderValue::from_static(value));
     }
     response
@@ -100,9 +85,9 @@ pub(super) fn refuse(status: StatusCode, reason: impl Into<Bytes>) -> Response<P
     response
 }
 
-/// Security headers. Keys are private and may contain anything, so nothing is cached, only the
+/// Keys are private and may contain anything, so nothing is cached, only the
 /// page's own resources are loaded or run, and no other site can frame the page.
-const SAFETY: [(HeaderName, &str); 6] = [
+const SECURITY_HEADERS: [(HeaderName, &str); 6] = [
     (CACHE_CONTROL, "no-store"),
     (
         CONTENT_SECURITY_POLICY,

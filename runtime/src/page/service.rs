@@ -9,7 +9,7 @@ use http::{Method, Request, Response, StatusCode};
 use http_body::Body;
 use tower_service::Service;
 
-use super::answer::{Wanted, answer};
+use super::data::{Selection, data};
 use super::forgery::refuse_foreign;
 use super::form::field;
 use super::response::{PageBody, PageFuture, refuse, respond};
@@ -69,7 +69,31 @@ impl LocksPage {
         Self { allows_unlock: true, ..self }
     }
 
-    /// Answers a request for the page, one of its files, or its data. They are told apart by the query: a relative
+    async fn serve<B: Body>(self, request: Request<B>) -> Response<PageBody> {
+        let (head, body) = request.into_parts();
+        let query = head.uri.query().unwrap_or_default();
+        if matches!(head.method, Method::GET | Method::HEAD) {
+            return self.read(query);
+        }
+        if head.method != Method::POST || query != "unlock" {
+            let mut response = refuse(StatusCode::METHOD_NOT_ALLOWED, "this page is for reading");
+            response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
+            return response;
+        }
+        if !self.allows_unlock {
+            let reason = "the application does not allow to take locks away here";
+            return refuse(StatusCode::FORBIDDEN, reason);
+        }
+        if let Err(reason) = refuse_foreign(&head) {
+            return refuse(StatusCode::FORBIDDEN, reason);
+        }
+        match unlock(&self.monitor, body).await {
+            Ok(done) => respond("application/json", done),
+            Err(refused) => refuse(refused.status, refused.reason),
+        }
+    }
+
+    /// Serves a request for the page, one of its files, or its data. They are told apart by the query: a relative
     /// link that is only a query leads to the page's own path, whatever that is in the browser.
     fn read(&self, query: &str) -> Response<PageBody> {
         match field(query, "file").as_deref() {
@@ -85,8 +109,8 @@ impl LocksPage {
                     Some("key") => Order::Key,
                     _ => Order::Oldest,
                 };
-                let answer = answer(&self.monitor, &Wanted { text, order }, self.allows_unlock);
-                respond("application/json", answer.to_string())
+                let data = data(&self.monitor, &Selection { text, order }, self.allows_unlock);
+                respond("application/json", data.to_string())
             }
             Some(_) => refuse(StatusCode::NOT_FOUND, "no such file"),
         }
@@ -107,32 +131,8 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> PageFuture {
-        let (head, body) = request.into_parts();
-        let query = head.uri.query().unwrap_or_default();
-        if matches!(head.method, Method::GET | Method::HEAD) {
-            let (page, query) = (self.clone(), query.to_owned());
-            // Deferred to the first poll, because starting the search needs a runtime.
-            return PageFuture::working(async move { page.read(&query) });
-        }
-        if head.method != Method::POST || query != "unlock" {
-            let mut response = refuse(StatusCode::METHOD_NOT_ALLOWED, "this page is for reading");
-            response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
-            return PageFuture::ready(response);
-        }
-        if !self.allows_unlock {
-            let reason = "the application does not allow to take locks away here";
-            return PageFuture::ready(refuse(StatusCode::FORBIDDEN, reason));
-        }
-        if let Err(reason) = refuse_foreign(&head) {
-            return PageFuture::ready(refuse(StatusCode::FORBIDDEN, reason));
-        }
-        let monitor = self.monitor.clone();
-        PageFuture::working(async move {
-            match unlock(&monitor, body).await {
-                Ok(done) => respond("application/json", done),
-                Err(refused) => refuse(refused.status, refused.reason),
-            }
-        })
+        // Nothing happens before the first poll, because starting the search needs a runtime.
+        PageFuture::new(self.clone().serve(request))
     }
 }
 

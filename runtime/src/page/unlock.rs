@@ -3,12 +3,12 @@
 use std::future::poll_fn;
 use std::pin::pin;
 
-use bytes::Buf;
+use bytes::{Buf, BufMut};
 use http::StatusCode;
 use http_body::Body;
 use serde_json::json;
 
-use super::answer::milliseconds;
+use super::data::milliseconds;
 use super::form::field;
 use crate::client::UnlockTarget;
 use crate::error::LockErrorKind;
@@ -54,16 +54,11 @@ async fn read<B: Body>(body: B) -> Result<String, Refused> {
     while let Some(frame) = poll_fn(|cx| body.as_mut().poll_frame(cx)).await {
         let frame =
             frame.map_err(|_| refused(StatusCode::BAD_REQUEST, "the request did not arrive"))?;
-        let Ok(mut data) = frame.into_data() else { continue };
+        let Ok(data) = frame.into_data() else { continue };
         if read.len() + data.remaining() > LONGEST_BODY {
             return Err(refused(StatusCode::PAYLOAD_TOO_LARGE, "the request is too long"));
         }
-        while data.has_remaining() {
-            let chunk = data.chunk();
-            read.extend_from_slice(chunk);
-            let length = chunk.len();
-            data.advance(length);
-        }
+        read.put(data);
     }
     String::from_utf8(read)
         .map_err(|_| refused(StatusCode::BAD_REQUEST, "the request body is not UTF-8"))

@@ -6,7 +6,7 @@ use http::HeaderName;
 use http::request::Parts;
 use tokio::time::Instant;
 
-use crate::layer::answer::protocol::Protocol;
+use crate::layer::response::protocol::Protocol;
 
 /// The time after which the client no longer waits for the response.
 ///
@@ -30,7 +30,7 @@ impl Deadline {
     #[must_use]
     pub fn after(duration: Duration) -> Self {
         let now = Instant::now();
-        Self(now.checked_add(duration).unwrap_or(now + FAR))
+        Self(now.checked_add(duration).unwrap_or(now + ONE_YEAR))
     }
 
     /// Creates a deadline at `instant`.
@@ -52,11 +52,8 @@ pub(crate) fn time_left(parts: &Parts, protocol: &Protocol) -> Option<Duration> 
         Protocol::Http => None,
     };
     let by_header = by_header.and_then(|value| grpc_timeout(value.to_str().ok()?));
-    let left = match (by_extension, by_header) {
-        (Some(one), Some(other)) => one.min(other),
-        (one, other) => one.or(other)?,
-    };
-    Some(left - (left / 10).min(TIME_TO_ANSWER))
+    let left = by_extension.into_iter().chain(by_header).min()?;
+    Some(left - (left / 10).min(TIME_TO_RESPOND))
 }
 
 /// Reads a value of `grpc-timeout`, such as `100m`: at most eight digits and a unit. Malformed values
@@ -79,8 +76,8 @@ fn grpc_timeout(text: &str) -> Option<Duration> {
 }
 
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
-const FAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-const TIME_TO_ANSWER: Duration = Duration::from_millis(20);
+const ONE_YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const TIME_TO_RESPOND: Duration = Duration::from_millis(20);
 
 #[cfg(test)]
 mod tests {

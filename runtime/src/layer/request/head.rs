@@ -72,9 +72,7 @@ impl<'a> RequestHead<'a> {
     ///
     /// `InvalidKey`: the header is missing, repeated, or not visible ASCII.
     pub fn header(&self, name: &str) -> Result<&'a str, LockError> {
-        let mut values = self.parts.headers.get_all(name).iter();
-        let (first, second) = (values.next(), values.next());
-        let value = only(first, second, format_args!("header `{name}`"))?;
+        let value = only(self.parts.headers.get_all(name).iter(), format_args!("header `{name}`"))?;
         value.to_str().map_err(|_| invalid(format!("the header `{name}` is not ASCII text")))
     }
 
@@ -85,12 +83,11 @@ impl<'a> RequestHead<'a> {
     /// `InvalidKey`: the field is missing, repeated, or not UTF-8.
     pub fn query(&self, name: &str) -> Result<Cow<'a, str>, LockError> {
         let fields = self.parts.uri.query().unwrap_or_default().split('&');
-        let mut values = fields.filter_map(|field| {
+        let values = fields.filter_map(|field| {
             let (key, value) = field.split_once('=').unwrap_or((field, ""));
             percent::field(key).is_ok_and(|key| key == name).then_some(value)
         });
-        let (first, second) = (values.next(), values.next());
-        let value = only(first, second, format_args!("query field `{name}`"))?;
+        let value = only(values, format_args!("query field `{name}`"))?;
         percent::field(value).map_err(|_| invalid(format!("the query field `{name}` is not UTF-8")))
     }
 
@@ -147,8 +144,8 @@ pub(crate) fn invalid(message: String) -> LockError {
 }
 
 /// Requires exactly one value. With two, the handler and the key might use different ones.
-fn only<T>(first: Option<T>, second: Option<T>, what: fmt::Arguments<'_>) -> Result<T, LockError> {
-    match (first, second) {
+fn only<T>(mut values: impl Iterator<Item = T>, what: fmt::Arguments<'_>) -> Result<T, LockError> {
+    match (values.next(), values.next()) {
         (Some(value), None) => Ok(value),
         (None, _) => Err(invalid(format!("the request has no {what}"))),
         (Some(_), Some(_)) => Err(invalid(format!("the request has two values for the {what}"))),

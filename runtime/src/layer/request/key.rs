@@ -9,7 +9,7 @@ use distlock_template::{RoutePart, RouteSource, Segment, Template, TemplateError
 use super::head::{RequestHead, mistyped};
 use super::route::{PATH_PARAMETERS, PathParameters, unknown_parameter};
 use super::value::Value;
-use crate::error::{LockError, LockErrorKind};
+use crate::error::LockError;
 use crate::key::{self, KeyBuilder, LockKey};
 use crate::options::LockOptions;
 
@@ -180,7 +180,8 @@ enum Source {
 impl RouteKey {
     pub(crate) fn new(template: impl RouteTemplate) -> Result<Self, LockError> {
         let (template, options) = template.into_parts();
-        let pieces = pieces(&template, PATH_PARAMETERS).map_err(unusable)?;
+        let pieces = pieces(&template, PATH_PARAMETERS)
+            .map_err(|error| LockError::config(error.to_string()))?;
         let suspects = suspects(&pieces);
         Ok(Self { template, options, pieces, suspects })
     }
@@ -223,7 +224,7 @@ impl RouteKey {
     /// Refuses text such as `{sku_id}` or `$sku_id` where `sku_id` is a parameter: all requests would share
     /// one lock.
     fn check_literals(&self, parameters: &[&str]) -> Result<(), LockError> {
-        parse(&self.template, parameters).map_err(unusable)?;
+        parse(&self.template, parameters).map_err(|error| LockError::config(error.to_string()))?;
         Ok(())
     }
 }
@@ -260,39 +261,26 @@ impl Piece {
 }
 
 fn suspects(pieces: &[Piece]) -> Vec<String> {
-    let mut suspects = Vec::new();
-    for piece in pieces {
-        if let Piece::Literal(text) = piece
-            && (text.contains(['{', '$', '#']) || text.contains("/:"))
-        {
-            for word in text.split(|c: char| !(c.is_alphanumeric() || c == '_')) {
-                if !word.is_empty() {
-                    suspects.push(word.to_owned());
-                }
-            }
-        }
-    }
-    suspects
-}
-
-// By value: for `map_err`.
-#[allow(clippy::needless_pass_by_value)]
-fn unusable(error: TemplateError) -> LockError {
-    LockError::new(LockErrorKind::Config, error.to_string())
+    let literals = pieces.iter().filter_map(|piece| match piece {
+        Piece::Literal(text) => Some(text),
+        Piece::Value { .. } => None,
+    });
+    literals
+        .filter(|text| text.contains(['{', '$', '#']) || text.contains("/:"))
+        .flat_map(|text| text.split(|c: char| !(c.is_alphanumeric() || c == '_')))
+        .filter(|word| !word.is_empty())
+        .map(str::to_owned)
+        .collect()
 }
 
 /// The names of the parameters in a route's path: `shop` and `file` in `/{shop}/files/{*file}`.
 fn parameters_of(path: &str) -> Vec<&str> {
-    let mut names = Vec::new();
-    for segment in path.split('/') {
-        // A parameter ends its segment, and may follow text, in which `{{` is a literal brace.
-        if let Some((_, rest)) = segment.split("{{").find_map(|text| text.split_once('{'))
-            && let Some(name) = rest.strip_suffix('}')
-        {
-            names.push(name.strip_prefix('*').unwrap_or(name));
-        }
-    }
-    names
+    // A parameter ends its segment, and may follow text, in which `{{` is a literal brace.
+    path.split('/')
+        .filter_map(|segment| segment.split("{{").find_map(|text| text.split_once('{')))
+        .filter_map(|(_, rest)| rest.strip_suffix('}'))
+        .map(|name| name.strip_prefix('*').unwrap_or(name))
+        .collect()
 }
 
 impl Source {
@@ -316,11 +304,7 @@ fn parse<'a>(text: &'a str, parameters: &[&str]) -> Result<Template<'a>, Templat
 
 fn pieces(template: &str, parameters: PathParameters) -> Result<Vec<Piece>, TemplateError> {
     let parsed = parse(template, &[])?;
-    let mut pieces = Vec::new();
-    for segment in parsed.segments() {
-        pieces.push(Piece::read(template, segment, parameters)?);
-    }
-    Ok(pieces)
+    parsed.segments().iter().map(|segment| Piece::read(template, segment, parameters)).collect()
 }
 
 #[cfg(test)]

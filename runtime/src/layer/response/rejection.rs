@@ -42,7 +42,7 @@ pub(crate) struct HeadCopy {
     pub(crate) headers: HeaderMap,
 }
 
-/// Whether the answer names the lock's key and owner.
+/// Whether the response names the lock's key and owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Disclosure {
     KeyAndOwner,

@@ -1,4 +1,4 @@
-//! Answers to HTTP requests: `application/problem+json` (RFC 9457).
+//! Responses to HTTP requests: `application/problem+json` (RFC 9457).
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};

@@ -1,4 +1,4 @@
-//! The protocol of a request, HTTP or gRPC, which decides the form of the answer.
+//! The protocol of a request, HTTP or gRPC, which decides the form of the response.
 
 use http::HeaderValue;
 use http::header::{CONTENT_TYPE, HeaderMap};
@@ -6,7 +6,7 @@ use http::header::{CONTENT_TYPE, HeaderMap};
 /// The protocol of a request, by its content type.
 #[derive(Clone, Debug)]
 pub(crate) enum Protocol {
-    /// Any variant of gRPC, with the content type that its answer must have.
+    /// Any variant of gRPC, with the content type that its response must have.
     Grpc {
         content_type: HeaderValue,
     },

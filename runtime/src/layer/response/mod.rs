@@ -9,8 +9,8 @@ pub(crate) mod rejection;
 use bytes::Bytes;
 use http::Response;
 
-use protocol::Protocol;
-use rejection::Rejection;
+use self::protocol::Protocol;
+use self::rejection::Rejection;
 
 impl Rejection {
     /// The layer's default response: `application/problem+json` for HTTP, a status for gRPC.

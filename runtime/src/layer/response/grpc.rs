@@ -1,7 +1,7 @@
-//! Answers to gRPC requests: a status in the headers of a response without a body, which gRPC calls
+//! Responses to gRPC requests: a status in the headers of a response without a body, which gRPC calls
 //! "trailers-only".
 //!
-//! The two protobuf messages are encoded by hand. They are small, and so the answer needs no protobuf
+//! The two protobuf messages are encoded by hand. They are small, and so the response needs no protobuf
 //! library and is the same with and without the feature `tonic`.
 
 use std::fmt::Write;

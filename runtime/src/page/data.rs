@@ -12,19 +12,19 @@ use crate::util::instance::instance_of;
 
 /// A viewer's filter and sort order.
 #[derive(Debug)]
-pub(super) struct Wanted {
+pub(super) struct Selection {
     /// In lower case. An empty text matches everything.
     pub(super) text: String,
     pub(super) order: Order,
 }
 
 /// Builds the data for one viewer, and keeps the monitor running.
-pub(super) fn answer(monitor: &Monitor, wanted: &Wanted, allows_unlock: bool) -> Value {
+pub(super) fn data(monitor: &Monitor, selection: &Selection, allows_unlock: bool) -> Value {
     let client = monitor.client();
     let mut overview = monitor.overview();
     let (total, problems) = (overview.locks.len(), overview.problems());
-    overview.filter(&wanted.text);
-    overview.sort(wanted.order);
+    overview.filter(&selection.text);
+    overview.sort(selection.order);
     let shown = &overview.locks[..overview.locks.len().min(SHOWN)];
     monitor.focus(shown.iter().map(|lock| lock.key.as_str()));
     let can_unlock = allows_unlock && client.can_unlock().is_ok();
@@ -44,7 +44,7 @@ pub(super) fn answer(monitor: &Monitor, wanted: &Wanted, allows_unlock: bool) ->
         "waiting": overview.callers().known(),
         "callers": overview.callers().to_string(),
         "locks": Value::from_iter(shown.iter().map(lock)),
-        "failures": failures(client, &wanted.text),
+        "failures": failures(client, &selection.text),
     })
 }
 
