@@ -8,7 +8,7 @@ use http::request::Parts;
 
 use super::request::deadline::time_left;
 use super::request::head::RequestHead;
-use super::request::route::{self, Route};
+use super::request::route::Route;
 use super::response::description::{Circumstances, Handler, MountPoint, WaitLimit};
 use super::response::protocol::Protocol;
 use super::response::rejection::{HeadCopy, Rejection};
@@ -41,19 +41,21 @@ pub(crate) struct Responder {
 impl Decision {
     /// Decides how to handle the request with the head `parts`. Nothing is sent to the store before
     /// the returned [`Acquire`] is polled.
+    #[cfg_attr(not(feature = "axum"), allow(clippy::needless_pass_by_ref_mut))]
     pub(crate) fn new(settings: &Arc<LayerSettings>, parts: &mut Parts) -> Self {
         let methods = settings.methods.as_ref();
         let is_listed = methods.is_none_or(|methods| methods.contains(&parts.method));
         if !settings.is_enabled || !is_listed {
             return Self::RunUnlocked;
         }
-        let route = match route::of_request(parts) {
+        #[cfg(feature = "axum")]
+        let route = super::request::axum::route(parts);
+        #[cfg(not(feature = "axum"))]
+        let route = Ok(Route::NoRouter);
+        let mount_point = match route {
             Ok(Route::Unmatched(_)) if !settings.locks_unmatched => {
                 return Self::RunUnmatched(Arc::clone(settings));
             }
-            other => other,
-        };
-        let mount_point = match route {
             Ok(Route::Matched(_)) | Err(_) => MountPoint::Route,
             Ok(Route::NestedService(_) | Route::NoRouter | Route::Unmatched(_)) => {
                 MountPoint::Unrouted

@@ -7,7 +7,7 @@ use distlock_template::ValueType;
 use http::request::Parts;
 use http::{Extensions, HeaderMap, Method, StatusCode, Uri};
 
-use super::route::{self, Route};
+use super::route::Route;
 use crate::error::{LockError, LockErrorKind};
 use crate::util::percent;
 
@@ -112,8 +112,12 @@ impl<'a> RequestHead<'a> {
 
     /// The full path, normalised: percent-decoded except for `/` and `%` inside a segment.
     pub(crate) fn path(&self) -> Result<Cow<'a, str>, LockError> {
-        percent::path(route::whole_uri(self.parts).path())
-            .map_err(|_| invalid("the path is not UTF-8".to_owned()))
+        let uri = self.uri();
+        // Nested routers have removed their prefixes from the request's own URI.
+        #[cfg(feature = "axum")]
+        let uri =
+            self.extensions().get::<axum::extract::OriginalUri>().map_or(uri, |whole| &whole.0);
+        percent::path(uri.path()).map_err(|_| invalid("the path is not UTF-8".to_owned()))
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use distlock_template::{RoutePart, RouteSource, Segment, Template, TemplateError, ValueType};
 
 use super::head::{RequestHead, mistyped};
-use super::route::{PATH_PARAMETERS, PathParameters, unknown_parameter};
+use super::route::unknown_parameter;
 use super::value::Value;
 use crate::error::LockError;
 use crate::key::{self, KeyBuilder, LockKey};
@@ -177,6 +177,13 @@ enum Source {
     Query(String),
 }
 
+/// Whether keys can be made of parameters of the path.
+#[derive(Clone, Copy)]
+enum PathParameters {
+    Known,
+    Unknown,
+}
+
 impl RouteKey {
     pub(crate) fn new(template: impl RouteTemplate) -> Result<Self, LockError> {
         let (template, options) = template.into_parts();
@@ -306,6 +313,9 @@ fn pieces(template: &str, parameters: PathParameters) -> Result<Vec<Piece>, Temp
     let parsed = parse(template, &[])?;
     parsed.segments().iter().map(|segment| Piece::read(template, segment, parameters)).collect()
 }
+
+const PATH_PARAMETERS: PathParameters =
+    if cfg!(feature = "axum") { PathParameters::Known } else { PathParameters::Unknown };
 
 #[cfg(test)]
 mod tests {

@@ -2,25 +2,7 @@
 
 use distlock_template::nearest;
 
-use crate::error::{LockError, LockErrorKind};
-
-#[cfg(feature = "axum")]
-#[path = "route/axum.rs"]
-mod router;
-#[cfg(not(feature = "axum"))]
-#[path = "route/none.rs"]
-mod router;
-
-use router::Parameters;
-pub(crate) use router::{PATH_PARAMETERS, of_request, whole_uri};
-
-/// Whether keys can be made of parameters of the path.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(dead_code, reason = "one of them is used, depending on the feature `axum`")]
-pub(crate) enum PathParameters {
-    Known,
-    Unknown,
-}
+use crate::error::LockError;
 
 /// The result of routing a request.
 #[derive(Debug)]
@@ -37,35 +19,46 @@ pub(crate) enum Route {
     Unmatched(Parameters),
 }
 
+/// The path parameters, decoded by the router. Parameters of outer routers come first.
+#[derive(Debug)]
+pub(crate) struct Parameters(#[cfg(feature = "axum")] pub(super) axum::extract::RawPathParams);
+
+impl Parameters {
+    #[cfg(feature = "axum")]
+    fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter()
+    }
+
+    #[cfg(not(feature = "axum"))]
+    fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        std::iter::empty()
+    }
+}
+
 impl Route {
     /// The value of the path parameter `name`.
     pub(crate) fn parameter(&self, name: &str) -> Result<&str, LockError> {
-        let value = self.parameters().and_then(|parameters| parameters.find(name));
-        value.ok_or_else(|| self.without_parameter(name))
+        let innermost = self.parameters().filter(|(known, _)| *known == name).last();
+        innermost.map(|(_, value)| value).ok_or_else(|| self.without_parameter(name))
     }
 
     /// The names of the path parameters that are known here.
     pub(crate) fn parameter_names(&self) -> Vec<&str> {
-        let mut names = Vec::new();
-        if let Some(parameters) = self.parameters() {
-            for name in parameters.names() {
-                names.push(name);
-            }
-        }
-        names
+        self.parameters().map(|(name, _)| name).collect()
     }
 
     pub(crate) fn has_parameter(&self, name: &str) -> bool {
-        self.parameters().is_some_and(|parameters| parameters.find(name).is_some())
+        self.parameters().any(|(known, _)| known == name)
     }
 
-    fn parameters(&self) -> Option<&Parameters> {
-        match self {
+    fn parameters(&self) -> impl Iterator<Item = (&str, &str)> {
+        let parameters = match self {
             Self::Matched(parameters)
             | Self::NestedService(parameters)
             | Self::Unmatched(parameters) => Some(parameters),
             Self::NoRouter => None,
-        }
+        };
+        parameters.into_iter().flat_map(Parameters::iter)
     }
 
     #[cold]
@@ -88,10 +81,7 @@ pub(crate) fn unknown_parameter(name: &str, reason: &str, known: &[&str]) -> Loc
     let names = if known.is_empty() {
         "no parameter is known here".to_owned()
     } else {
-        let mut quoted = Vec::new();
-        for name in known {
-            quoted.push(format!("`{name}`"));
-        }
+        let quoted: Vec<_> = known.iter().map(|name| format!("`{name}`")).collect();
         format!("the parameters here are {}", quoted.join(", "))
     };
     let remedy = match nearest(name, known.iter().copied()) {
@@ -101,5 +91,5 @@ pub(crate) fn unknown_parameter(name: &str, reason: &str, known: &[&str]) -> Loc
     let message = format!(
         "the lock's key is made of the path parameter `{name}`, but {reason}; {names}: {remedy}"
     );
-    LockError::new(LockErrorKind::Config, message)
+    LockError::config(message)
 }
