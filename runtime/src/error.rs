@@ -192,7 +192,7 @@ impl LockError {
         self.0.retry_after
     }
 
-    /// The HTTP status that a [locked route](crate::layer#answers) answers this error with. It is a
+    /// The HTTP status that a [locked route](crate::layer#responses) answers this error with. It is a
     /// number, so that it fits every web framework.
     ///
     /// ```

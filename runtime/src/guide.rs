@@ -1,14 +1,17 @@
 //! The manual: one page for each topic.
 //!
-//! These topics are documented in their own modules:
-//!
-//! - the attribute: [`distributed_lock`](macro@crate::distributed_lock)
-//! - routes and services: [`layer`](crate::layer)
-//! - a page for operators: [`page`](crate::page)
-//! - servers, Sentinel, TLS and permissions: [`servers`](crate::servers)
-//! - Redis Cluster: [`cluster`](crate::cluster)
-//! - a quorum, and waiting for replicas: [`topologies`](crate::topologies)
-//! - figures: [`costs`](crate::costs)
+//! - **Start:** [getting started](getting_started), [recipes], [guarantees],
+//!   [migrating from another library](coming_from)
+//! - **Use:** [the attribute](macro@crate::distributed_lock), [without the attribute](by_hand),
+//!   [routes](crate::layer), [keys], [nested calls](nesting), [fencing tokens](fencing),
+//!   [shared and limited locks](kinds), [scheduled jobs](jobs), [leader election](leader), [testing]
+//! - **Operate:** [stores], [Redis and Valkey](self::redis), [Redis Cluster](crate::cluster),
+//!   [quorum and replicas](crate::topologies), [Redisson](redisson), [PostgreSQL](postgres),
+//!   [MariaDB and MySQL](mysql), [etcd], [ZooKeeper](zookeeper),
+//!   [inspecting and freeing locks](operating), [the web page](crate::page), [the command](command),
+//!   [metrics, traces and logs](self::metrics), [shutting down](shutdown)
+//! - **Look up:** [glossary], [options], [errors], [waiting], [compatibility],
+//!   [performance](crate::costs)
 
 // Each page is a file in `docs/`, whose links point to other files so that it reads well in the
 // repository. The first definition of a link wins, so `links.md` precedes each page and redirects
@@ -22,10 +25,7 @@
 #[cfg_attr(any(not(doctest), feature = "blocking"), doc = include_str!("../docs/by-hand.md"))]
 pub mod by_hand {}
 
-/// Whether a lock is what you need, and which store to keep it in.
-///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/choosing.md")]
+/// See [`stores`] for which store to choose, and [`guarantees`] for when you need no lock.
 pub mod choosing {}
 
 /// The command `distlock`: locks for scripts and operators.
@@ -34,7 +34,7 @@ pub mod choosing {}
 #[doc = include_str!("../docs/command.md")]
 pub mod command {}
 
-/// Differences from other lock libraries.
+/// Migrating from another lock library, or sharing keys with one.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/coming-from.md")]
@@ -71,7 +71,19 @@ pub mod redisson {}
 #[doc = include_str!("../docs/fencing.md")]
 pub mod fencing {}
 
-/// The guarantees, and the limits of any lock.
+/// A walk-through: a locked function and a locked route, in two instances on Redis.
+///
+#[doc = include_str!("links.md")]
+#[cfg_attr(any(not(doctest), feature = "axum"), doc = include_str!("../docs/getting-started.md"))]
+pub mod getting_started {}
+
+/// The terms of this manual.
+///
+#[doc = include_str!("links.md")]
+#[doc = include_str!("../docs/glossary.md")]
+pub mod glossary {}
+
+/// What you can rely on, and when you need no lock.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/guarantees.md")]
@@ -103,7 +115,7 @@ pub mod kinds {}
 #[doc = include_str!("../docs/leader.md")]
 pub mod leader {}
 
-/// Watching locks in production.
+/// Metrics, traces, logs and a health check.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/metrics.md")]
@@ -122,8 +134,8 @@ pub mod mysql {}
 #[doc = include_str!("../docs/nesting.md")]
 pub mod nesting {}
 
-/// Seeing who holds a lock, freeing it, handing it over: [`inspect`](crate::LockClient::inspect),
-/// [`force_unlock`](crate::LockClient::force_unlock), [`detach`](crate::LockGuard::detach).
+/// Inspecting and freeing locks: [`inspect`](crate::LockClient::inspect) and
+/// [`force_unlock`](crate::LockClient::force_unlock).
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/operating.md")]
@@ -149,19 +161,25 @@ pub mod postgres {}
 #[cfg_attr(not(doctest), doc = include_str!("../docs/recipes.md"))]
 pub mod recipes {}
 
+/// Locks in Redis or Valkey: URLs, permissions, Sentinel, proxies, versions.
+///
+#[doc = include_str!("links.md")]
+#[cfg_attr(any(not(doctest), feature = "redis"), doc = include_str!("../docs/redis.md"))]
+pub mod redis {}
+
 /// Ending a program without leaving locks behind.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/shutdown.md")]
 pub mod shutdown {}
 
-/// The guarantees of each store, and locks in files.
+/// Choosing a store and connecting to it: URLs, features, failovers, TLS, and locks in files.
 ///
 #[doc = include_str!("links.md")]
-#[cfg_attr(any(not(doctest), feature = "file"), doc = include_str!("../docs/stores.md"))]
+#[cfg_attr(any(not(doctest), feature = "tls"), doc = include_str!("../docs/stores.md"))]
 pub mod stores {}
 
-/// Testing without Redis: [`MemoryStore`](crate::MemoryStore).
+/// Testing without a server: [`MemoryStore`](crate::MemoryStore).
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/testing.md")]

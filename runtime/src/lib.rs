@@ -37,14 +37,11 @@ mod util;
 
 // See `guide.rs` for how these pages and their links are made.
 
-/// URLs, Sentinel, TLS, permissions, versions.
-///
+/// See [`guide::stores`] for URLs and TLS, and [`guide::redis`] for Redis and Sentinel.
 #[cfg(feature = "redis")]
-#[doc = include_str!("links.md")]
-#[cfg_attr(any(not(doctest), feature = "tls"), doc = include_str!("../docs/servers.md"))]
 pub mod servers {}
 
-/// A quorum of servers, and waiting for replicas.
+/// A quorum of Redis servers, and waiting for replicas.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/quorum.md")]
@@ -56,7 +53,7 @@ pub mod topologies {}
 #[doc = include_str!("../docs/costs.md")]
 pub mod costs {}
 
-/// Locks in a cluster, while slots move and nodes fail.
+/// Locks in a Redis Cluster.
 ///
 #[cfg(feature = "cluster")]
 #[doc = include_str!("links.md")]
@@ -80,7 +77,7 @@ pub use client::{
 pub use duty::{Job, Leader, LeaderState, LeaderWatch, Term, Tick, TickOutcome, WorkOutput};
 pub use error::{LockError, LockErrorKind};
 pub use fencing::FencingToken;
-// A released path and page address.
+// Released as `distlock::stores`.
 #[doc(inline)]
 pub use guide::stores;
 pub use key::{IntoLockKey, LockKey};

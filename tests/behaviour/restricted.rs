@@ -69,7 +69,7 @@ async fn sign_up(server: &RedisServer, rights: &[&str]) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_optional_right_may_be_missing() {
     let server = RedisServer::start();
-    let all = documented(include_str!("../../runtime/docs/servers.md"));
+    let all = documented(include_str!("../../runtime/docs/redis.md"));
     for missing in [
         "nothing",
         "+publish",
@@ -91,7 +91,7 @@ async fn each_optional_right_may_be_missing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn missing_right_is_named_before_any_body_runs() {
     let server = RedisServer::start();
-    let all = documented(include_str!("../../runtime/docs/servers.md"));
+    let all = documented(include_str!("../../runtime/docs/redis.md"));
     for missing in [
         "+eval",
         "+evalsha",

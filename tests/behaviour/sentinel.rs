@@ -291,7 +291,7 @@ async fn servers_and_sentinels_have_passwords_of_their_own() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn documented_rights_at_the_sentinels_are_enough() {
     let setup = start(SentinelOptions::default()).await;
-    let documented = include_str!("../../runtime/docs/servers.md");
+    let documented = include_str!("../../runtime/docs/redis.md");
     let line = documented.lines().find(|line| line.starts_with("ACL SETUSER watch ")).unwrap();
     setup.run_at_sentinels::<()>(&line.split(' ').collect::<Vec<_>>());
     let url =

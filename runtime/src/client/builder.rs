@@ -285,7 +285,7 @@ impl LockClientBuilder {
     /// background releases are sent immediately.
     ///
     /// Longer turns save commands, shorter ones let other processes in sooner:
-    /// [measured](crate::costs#turns-of-a-process).
+    /// [measured](crate::costs#hand-over-within-a-process).
     ///
     /// Defaults to 1024 passes within 20 milliseconds.
     pub fn local_handoff(mut self, passes: u32, within: Duration) -> Self {
@@ -294,7 +294,7 @@ impl LockClientBuilder {
     }
 
     /// Leaves a key free for `moment` after each release, so that
-    /// [programs that poll for it](crate::guide::waiting#other-programs-on-the-same-key) get their turn. For the
+    /// [programs that poll for it](crate::guide::coming_from#sharing-a-key-with-another-library) get their turn. For the
     /// callers of this client the lock counts as held meanwhile. At most 1 second; for one Redis server, Sentinel or a
     /// cluster.
     ///
@@ -374,7 +374,7 @@ impl LockClientBuilder {
     }
 
     /// Makes a client that only looks at locks, so its user needs no right to write: see
-    /// [operating](crate::guide::operating#looking-without-the-right-to-write). Taking or freeing a
+    /// [operating](crate::guide::operating#read-only-access). Taking or freeing a
     /// lock through it is an error of kind `Config`.
     ///
     /// ```

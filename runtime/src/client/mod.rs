@@ -77,7 +77,7 @@ impl LockClient {
     /// Connects to the store at `url`, with default settings.
     ///
     /// The URL's scheme selects the store, as in `redis://127.0.0.1/`, `postgres://host/database` or
-    /// `memory:`. [Servers](crate::servers) lists every scheme and the feature that it needs.
+    /// `memory:`. [Stores](crate::guide::stores) lists every scheme and the feature that it needs.
     ///
     /// # Cancel safety
     ///

@@ -246,7 +246,7 @@ impl LockLayer {
     /// Builds the responses to rejected requests with `respond`. Start from [`Rejection::response`]
     /// to change only a part of the default response.
     ///
-    /// Defaults to [the layer's own answers](super#answers).
+    /// Defaults to [the layer's own answers](super#responses).
     pub fn on_rejected<F, B>(mut self, respond: F) -> Self
     where
         F: Fn(&Rejection) -> Response<B> + Send + Sync + 'static,

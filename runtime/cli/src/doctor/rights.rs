@@ -145,7 +145,7 @@ mod tests {
     #[test]
     fn rights_are_those_of_the_manual() {
         // The published package does not include the manual.
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/servers.md");
+        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/redis.md");
         let Ok(page) = std::fs::read_to_string(page) else { return };
         let line = page.lines().find(|line| line.starts_with("ACL SETUSER app ")).unwrap();
         let mut documented: Vec<_> = line.split(' ').filter(|word| word.starts_with('+')).collect();

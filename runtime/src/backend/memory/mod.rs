@@ -121,7 +121,7 @@ impl MemoryStore {
     }
 
     /// Loses the lock of `key`, as a server does in a failover. Its holders learn of it at once, and
-    /// the next waiter gets the lock. See [testing](crate::guide::testing#when-things-go-wrong).
+    /// the next waiter gets the lock. See [testing](crate::guide::testing#simulating-failures).
     pub fn lose(&self, key: &str) {
         let mut state = self.lock();
         state.remove(key);
@@ -131,7 +131,7 @@ impl MemoryStore {
     }
 
     /// Fails every request from now on, as a server that cannot be reached. The store keeps its
-    /// locks, and their leases go on running. See [testing](crate::guide::testing#when-things-go-wrong).
+    /// locks, and their leases go on running. See [testing](crate::guide::testing#simulating-failures).
     pub fn go_down(&self) {
         self.0.faults.go_down();
     }

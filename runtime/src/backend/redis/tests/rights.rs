@@ -66,7 +66,7 @@ async fn a_database_that_is_not_there_is_refused() {
 
 /// The ACL rules that the manual gives for `user`.
 pub(super) fn documented(user: &str) -> Vec<&'static str> {
-    let line = include_str!("../../../../docs/servers.md")
+    let line = include_str!("../../../../docs/redis.md")
         .lines()
         .find(|line| line.starts_with(&format!("ACL SETUSER {user} ")));
     line.unwrap().split(' ').collect()
