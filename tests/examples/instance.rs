@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
@@ -18,14 +18,15 @@ pub(crate) struct Instance {
 impl Instance {
     /// Starts the example with its stock in the file `stock`. Each sale takes `work`.
     pub(crate) fn start(example: &str, redis: &RedisServer, stock: &Path, work: Duration) -> Self {
-        let mut child = testkit::example(example)
-            .env("PORT", "0")
-            .env("REDIS_URL", redis.url())
-            .env("STOCK_FILE", stock)
-            .env("WORK_MS", work.as_millis().to_string())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut example = testkit::example(example);
+        example.env("STOCK_FILE", stock).env("WORK_MS", work.as_millis().to_string());
+        Self::spawn(&mut example, redis)
+    }
+
+    /// Starts an example on a free port, and waits until it listens.
+    pub(crate) fn spawn(example: &mut Command, redis: &RedisServer) -> Self {
+        example.env("PORT", "0").env("REDIS_URL", redis.url());
+        let mut child = example.stdout(Stdio::piped()).spawn().unwrap();
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
         let address = lines
             .find_map(|line| line.split_once("listening on http://")?.1.parse().ok())

@@ -7,6 +7,7 @@ mod stock;
 
 mod actix;
 mod duties;
+mod getting_started;
 mod instance;
 mod instance_killed;
 mod service_stops;
