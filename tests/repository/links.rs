@@ -52,6 +52,9 @@ fn links_of_the_manual_work_in_rustdoc() {
             );
         }
         for (label, target) in defined {
+            if let Some(module) = in_rustdoc.get(&label) {
+                assert_eq!(anchor(module), anchor(&target), "[{label}] in links.md");
+            }
             let file = target.trim_start_matches("docs/").to_owned();
             let first = targets.entry(label.clone()).or_insert_with(|| file.clone());
             assert_eq!(*first, file, "[{label}] leads to two places: links.md has one");
@@ -108,6 +111,10 @@ fn links(text: &str) -> impl Iterator<Item = String> {
 fn definitions(text: &str) -> BTreeMap<String, String> {
     let lines = text.lines().filter_map(|line| line.strip_prefix('[')?.split_once("]: "));
     lines.map(|(label, target)| (label.to_owned(), target.to_owned())).collect()
+}
+
+fn anchor(target: &str) -> Option<&str> {
+    target.split_once('#').map(|(_, anchor)| anchor)
 }
 
 /// The anchors of a page's headings.
