@@ -56,7 +56,8 @@ impl Lease {
     /// The lease of a hold that begins at `now`.
     pub(crate) fn new(
         lock: Lock,
-        (clock, now): (Clock, Timestamp),
+        clock: Clock,
+        now: Timestamp,
         hold: &HoldState,
         token: Option<u64>,
     ) -> Self {

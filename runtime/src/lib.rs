@@ -32,6 +32,7 @@ mod options;
 pub mod page;
 mod protocol;
 mod scope;
+mod state;
 pub mod survey;
 mod util;
 

@@ -22,6 +22,7 @@ const ROOMS: &[&[&str]] = &[
     &["scope"],
     &["hold"],
     &["driver"],
+    &["state"],
     &["observe"],
     &["lease"],
     &["protocol"],

@@ -15,7 +15,6 @@ use super::entries::Entries;
 use super::holding::name_held_keys;
 use super::slots::{HeldSlot, Refusal, Slots};
 use crate::backend::BoxFuture;
-use crate::driver::Core;
 use crate::error::{LockError, LockErrorKind};
 use crate::hold::caller::Caller;
 use crate::lease::Ended;
@@ -24,7 +23,7 @@ use crate::observe::name::Name;
 use crate::observe::telemetry;
 use crate::options::{Capacity, Settings};
 use crate::scope::{self, Frame, NestedPermit, begun};
-use crate::util::sort::sort_by;
+use crate::state::ClientState;
 
 /// The future of [`Entries`]: ready at the first poll for a nested call that need not wait.
 #[must_use = "futures do nothing unless polled"]
@@ -60,12 +59,12 @@ enum Progress {
 /// The locks that a call asks for.
 enum Request {
     All {
-        core: Arc<Core>,
+        client: Arc<ClientState>,
         keys: Vec<NamedKey>,
         settings: Settings,
     },
     One {
-        core: Arc<Core>,
+        client: Arc<ClientState>,
         key: NamedKey,
         settings: Settings,
     },
@@ -94,19 +93,23 @@ struct Refused {
 
 impl Acquire {
     /// Gets the lock of `key`.
-    pub(crate) fn one(core: Arc<Core>, key: NamedKey, settings: Settings) -> Self {
-        Self::new(Request::One { core, key, settings })
+    pub(crate) fn one(client: Arc<ClientState>, key: NamedKey, settings: Settings) -> Self {
+        Self::new(Request::One { client, key, settings })
     }
 
     /// Acquires all `keys` or none. They are taken in byte order, so two callers cannot deadlock.
-    pub(crate) fn all(core: Arc<Core>, mut keys: Vec<NamedKey>, settings: Settings) -> Self {
+    pub(crate) fn all(
+        client: Arc<ClientState>,
+        mut keys: Vec<NamedKey>,
+        settings: Settings,
+    ) -> Self {
         // If a key is named twice, the stricter lock wins.
-        sort_by(&mut keys, |one, other| {
+        keys.sort_unstable_by(|one, other| {
             let strictness = |key: &NamedKey| key.capacity.kind().at_most();
             one.text.cmp(&other.text).then_with(|| strictness(one).cmp(&strictness(other)))
         });
         keys.dedup_by(|one, other| one.text == other.text);
-        Self::new(Request::All { core, keys, settings })
+        Self::new(Request::All { client, keys, settings })
     }
 
     /// Fails with `error` without asking the store. Metrics count it under `name`.
@@ -223,19 +226,19 @@ impl Request {
     /// Begins the request, once, for a call inside of `scope`.
     fn begin(&mut self, scope: Option<Arc<Frame>>) -> Begun {
         match self {
-            Self::All { core, keys, settings } => {
-                let (core, keys) = (Arc::clone(core), mem::take(keys));
-                Begun::Waiting(Box::pin(enter_all(core, keys, *settings, scope)))
+            Self::All { client, keys, settings } => {
+                let (client, keys) = (Arc::clone(client), mem::take(keys));
+                Begun::Waiting(Box::pin(enter_all(client, keys, *settings, scope)))
             }
             // `enter_all` adds a `min_hold` to a hold that has begun before.
-            Self::One { core, key, settings }
+            Self::One { client, key, settings }
                 if !settings.min_hold().is_zero()
-                    && scope.as_ref().is_some_and(|it| it.find(core, &key.text).is_some()) =>
+                    && scope.as_ref().is_some_and(|it| it.find(client, &key.text).is_some()) =>
             {
-                let entering = enter_all(Arc::clone(core), vec![key.clone()], *settings, scope);
+                let entering = enter_all(Arc::clone(client), vec![key.clone()], *settings, scope);
                 Begun::Waiting(Box::pin(entering))
             }
-            Self::One { core, key, settings } => begin_one(core, key, settings, scope),
+            Self::One { client, key, settings } => begin_one(client, key, settings, scope),
             Self::Refused(refused) => {
                 let (error, name) = refused.take().expect("a request begins once");
                 Begun::Decided(Err(Refused { error, attempt: Attempt::not_begun(name) }))
@@ -246,36 +249,36 @@ impl Request {
 }
 
 fn begin_one(
-    core: &Arc<Core>,
+    client: &Arc<ClientState>,
     key: &NamedKey,
     settings: &Settings,
     scope: Option<Arc<Frame>>,
 ) -> Begun {
-    if let Some(around) = scope.as_ref().and_then(|scope| scope.find(core, &key.text)) {
+    if let Some(around) = scope.as_ref().and_then(|scope| scope.find(client, &key.text)) {
         let around = Arc::clone(around);
-        return enter_nested(around, scope, core, key, settings);
+        return enter_nested(around, scope, client, key, settings);
     }
-    let attempt = Attempt::new(&key.name, &key.text, core.clock, settings);
-    let settings = match core.adapt(*settings) {
+    let attempt = Attempt::new(&key.name, &key.text, client.clock, settings);
+    let settings = match client.adapt(*settings) {
         Ok(settings) => settings,
         Err(error) => return Begun::Decided(Err(Refused { error, attempt })),
     };
     let (text, name) = (Arc::from(&*key.text), key.name.clone());
-    let mut caller = Caller::new(Arc::clone(core), text, name, settings);
+    let mut caller = Caller::new(Arc::clone(client), text, name, settings);
     Begun::Waiting(Box::pin(async move {
         let outcome = caller.obtain().await;
-        let core = caller.core();
+        let client = caller.client();
         match outcome {
             Ok(hold) => {
-                core.health.served(core.clock);
+                client.health.served(client.clock);
                 let stay = attempt.acquired(hold.lease());
                 Ok(Entries::first(caller.settings(), hold, scope, stay))
             }
             Err(error) => {
                 if error.kind() == LockErrorKind::Backend {
-                    core.health.failed(core.now(), &error);
+                    client.health.failed(client.now(), &error);
                 }
-                core.recent.refused(&error, caller.settings());
+                client.recent.refused(&error, caller.settings());
                 Err(Refused { error, attempt })
             }
         }
@@ -294,22 +297,22 @@ impl Drop for SomeOfAll {
 
 /// Gets all locks in turn. A drop in between releases those that are held already.
 async fn enter_all(
-    core: Arc<Core>,
+    client: Arc<ClientState>,
     keys: Vec<NamedKey>,
     settings: Settings,
     scope: Option<Arc<Frame>>,
 ) -> Result<Entries, Refused> {
-    let begun_at = core.now();
+    let begun_at = client.now();
     let mut some = SomeOfAll(Entries::none(&settings, scope));
     for key in keys {
         // One `wait` for all of them.
-        let left = settings.wait().saturating_sub(core.now().since(begun_at));
+        let left = settings.wait().saturating_sub(client.now().since(begun_at));
         // A zero `wait` means one full try, which would overrun the deadline.
         let left = left.max(settings.wait().min(Duration::from_nanos(1)));
         let mut settings = settings;
         settings.set_capacity(settings.capacity.or(key.capacity));
         settings.set_wait(left);
-        some.0.add(match begin_one(&core, &key, &settings, some.0.scope()) {
+        some.0.add(match begin_one(&client, &key, &settings, some.0.scope()) {
             Begun::Decided(Ok(entries)) => entries,
             Begun::Decided(Err(refused)) => refuse_in_turn(refused).await?,
             Begun::Waiting(waiting) => waiting.await?,
@@ -326,12 +329,12 @@ async fn enter_all(
 fn enter_nested(
     around: Arc<Frame>,
     scope: Option<Arc<Frame>>,
-    core: &Arc<Core>,
+    client: &Arc<ClientState>,
     key: &NamedKey,
     settings: &Settings,
 ) -> Begun {
     // Only a refusal is counted: a nested call that enters does not ask the store.
-    let clock = core.clock;
+    let clock = client.clock;
     let attempt = || Attempt::new(&key.name, &key.text, clock, settings);
     let refused = |error| Refused { error, attempt: attempt() };
     if !settings.reentrant {
@@ -345,7 +348,7 @@ fn enter_nested(
         let error = LockError::new(LockErrorKind::Reentrant, text);
         return Begun::Decided(Err(refused(error.with_key(around.lease().key()))));
     }
-    if let Err(reason) = core.capabilities.min_hold
+    if let Err(reason) = client.capabilities.min_hold
         && !settings.min_hold().is_zero()
     {
         return Begun::Decided(Err(refused(LockError::config(reason))));
@@ -356,7 +359,7 @@ fn enter_nested(
         }
         Err(around) => around,
     };
-    let (core, name, settings) = (Arc::clone(core), key.name.clone(), *settings);
+    let (client, name, settings) = (Arc::clone(client), key.name.clone(), *settings);
     Begun::Waiting(Box::pin(async move {
         let key = Arc::clone(around.lease().key());
         let refused =
@@ -366,7 +369,7 @@ fn enter_nested(
             let text = "another call inside the same hold had the lock all the time";
             let error = LockError::new(LockErrorKind::Timeout, text);
             let error = error.with_key(&key).with_waited(settings.wait());
-            core.recent.refused(&error, &settings);
+            client.recent.refused(&error, &settings);
             return Err(refused(error));
         };
         enter_in_turn(turn, scope, &settings).map_err(refused)
@@ -404,13 +407,13 @@ impl Acquire {
         let Progress::NotBegun(request) = &mut self.progress else {
             unreachable!("a call that blocks begins here");
         };
-        let core = request.core().cloned();
-        let outcome = match (request.begin(scope::current()), core) {
+        let client = request.client().cloned();
+        let outcome = match (request.begin(scope::current()), client) {
             (Begun::Decided(Ok(entries)), _) => return Ok(self.finish_at_once(entries)),
             (Begun::Decided(refused), _) => refused,
             (Begun::Waiting(_), None) => unreachable!("what waits has a client"),
-            (Begun::Waiting(waiting), Some(core)) => {
-                core.block_on(waiting).unwrap_or_else(|error| Err(error.into()))
+            (Begun::Waiting(waiting), Some(client)) => {
+                crate::driver::block_on(&client, waiting).unwrap_or_else(|error| Err(error.into()))
             }
         };
         self.finish(outcome)
@@ -419,9 +422,9 @@ impl Acquire {
 
 #[cfg(feature = "blocking")]
 impl Request {
-    fn core(&self) -> Option<&Arc<Core>> {
+    fn client(&self) -> Option<&Arc<ClientState>> {
         match self {
-            Self::All { core, .. } | Self::One { core, .. } => Some(core),
+            Self::All { client, .. } | Self::One { client, .. } => Some(client),
             Self::Refused(..) | Self::Unlocked => None,
         }
     }

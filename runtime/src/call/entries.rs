@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-#[cfg(feature = "blocking")]
-use crate::driver::Core;
 use crate::error::LockError;
+use crate::hold::Hold;
 use crate::hold::detach::still_entered;
-use crate::hold::{Hold, ReleaseOutcome};
 use crate::observe::attempt::Stay;
 use crate::options::{OnLost, Release, Settings};
 use crate::scope::body::{self, BodyScope, Checked, Watch};
 use crate::scope::held::HeldLock;
 use crate::scope::{self, Frame, Frames, Inside, NestedPermit, nearest};
+#[cfg(feature = "blocking")]
+use crate::state::ClientState;
 
 /// The locks that a body runs under: one entry for each key, or none if the body runs unlocked. A
 /// hold is released when its last entry ends.
@@ -166,7 +166,9 @@ impl Entries {
     /// Makes the keys stay for `min_hold` from now, whenever their holds began.
     pub(crate) fn keep_for(&self, min_hold: Duration) {
         for Entry { hold, .. } in &self.entries {
-            hold.core().edit().watchdog.keep_until(hold.id(), hold.core().now() + min_hold);
+            hold.client().update(|table| {
+                table.watchdog.keep_until(hold.id(), hold.client().now() + min_hold);
+            });
         }
     }
 
@@ -247,18 +249,15 @@ impl Leaving {
 
     /// The client of these holds.
     #[cfg(feature = "blocking")]
-    pub(crate) fn core(&self) -> Option<&Arc<Core>> {
-        self.holds.first().map(|(hold, _)| hold.core())
+    pub(crate) fn client(&self) -> Option<&Arc<ClientState>> {
+        self.holds.first().map(|(hold, _)| hold.client())
     }
 
-    /// Keeps the first loss as the outcome. Only with `strict` is it an error that the body ran to its end
-    /// without its lock.
-    fn note(&mut self, outcome: ReleaseOutcome) {
-        if let ReleaseOutcome::Lost(error) = outcome
-            && self.strict
-            && self.outcome.is_ok()
-        {
-            self.outcome = Err(error);
+    /// Keeps the first loss as the outcome. Only with `strict` is it an error that the body ran to its
+    /// end without its lock.
+    fn note(&mut self, outcome: Result<(), LockError>) {
+        if self.strict && self.outcome.is_ok() {
+            self.outcome = outcome;
         }
     }
 

@@ -7,7 +7,6 @@ use super::detached::DetachedLock;
 use super::entries::Entries;
 use super::guard::LockGuard;
 use crate::backend::Lock;
-use crate::driver::Core;
 use crate::error::{LockError, LockErrorKind};
 use crate::hold::Hold;
 use crate::hold::attach::{Abandoned, Attach, Attached};
@@ -16,6 +15,7 @@ use crate::options::LockKind;
 use crate::options::{LockOptions, Settings};
 use crate::protocol::waiters::ContentionReport;
 use crate::scope;
+use crate::state::ClientState;
 use crate::util::owner_id::{Mark, marked};
 
 impl LockGuard {
@@ -60,7 +60,7 @@ impl LockGuard {
     pub async fn detach(self, within: Duration) -> Result<DetachedLock, LockError> {
         let hold = self.into_hold(within)?;
         let lock = hold.lease().lock();
-        let owner = marked(&hold.core().instance.new_owner_like(&lock.owner), Mark::Detached);
+        let owner = marked(&hold.client().instance.new_owner_like(&lock.owner), Mark::Detached);
         let detached = DetachedLock { key: Arc::clone(&lock.key), owner };
         hold.detach(Arc::clone(&detached.owner), within).await?;
         Ok(detached)
@@ -130,26 +130,26 @@ impl LockGuard {
 ///
 /// If the future fails or is dropped, the lock stays detached.
 pub(crate) async fn attach(
-    core: &Arc<Core>,
+    client: &Arc<ClientState>,
     abandoned: &Arc<Abandoned>,
     detached: &DetachedLock,
     mut settings: Settings,
 ) -> Result<LockGuard, LockError> {
-    let (begun_at, scope) = (core.now(), scope::current());
+    let (begun_at, scope) = (client.now(), scope::current());
     let DetachedLock { key, owner } = detached;
     // Several holders have no fencing tokens.
     settings.fencing &= LockKind::of(owner).is_exclusive();
-    if let Err(reason) = core.capabilities.admin.and(core.capabilities.detach) {
+    if let Err(reason) = client.capabilities.admin.and(client.capabilities.detach) {
         return Err(LockError::config(reason).with_key(key));
     }
     let detached = Lock::new(Arc::clone(key), Arc::clone(owner));
-    match (Attach { core, abandoned, detached, settings: &settings }).run().await {
+    match (Attach { client, abandoned, detached, settings: &settings }).run().await {
         Ok(Attached::Held(hold)) => {
             Ok(LockGuard::new(Entries::first(&settings, hold, scope, Stay::none())))
         }
         Ok(Attached::TooLate(owner)) => Err(too_late(owner).with_key(key)),
         Err(refusal) => Err(refusal.error(
-            core,
+            client,
             (key, LockKind::of(owner)),
             begun_at,
             &ContentionReport::default(),

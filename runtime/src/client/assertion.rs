@@ -103,7 +103,7 @@ impl LockClient {
     fn frame_of(&self, key: &LockKey) -> Option<Arc<Frame>> {
         let scope = scope::current()?;
         let key = self.stored_text(key.clone()).ok()?;
-        let frame = scope.find(&self.0.core, &key)?;
+        let frame = scope.find(&self.0.state, &key)?;
         frame.over().is_none().then(|| Arc::clone(frame))
     }
 }

@@ -56,10 +56,10 @@ impl LockClient {
     ) -> impl Future<Output = Result<LockGuard, LockError>> + Send + use<> {
         let (client, detached) = (self.clone(), detached.clone());
         async move {
-            client.0.core.may_write().map_err(LockError::config)?;
+            client.0.state.may_write().map_err(LockError::config)?;
             let mut settings = client.0.defaults;
             settings.resolve(Capacity::ONE)?;
-            hand_over::attach(&client.0.core, &client.0.abandoned, &detached, settings).await
+            hand_over::attach(&client.0.state, &client.0.abandoned, &detached, settings).await
         }
     }
 }

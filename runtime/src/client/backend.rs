@@ -266,10 +266,8 @@ impl StoreSettings {
         }
         // So that a round with silent nodes still ends within one response timeout.
         let node = Self { response_timeout: self.response_timeout / 4, ..self.clone() };
-        let mut backends = Vec::new();
-        for store in nodes {
-            backends.push(node.backend(store, ignored)?);
-        }
+        let backends =
+            nodes.iter().map(|store| node.backend(store, ignored)).collect::<Result<_, _>>()?;
         Ok(Arc::new(QuorumBackend::new(backends, node.response_timeout)))
     }
 

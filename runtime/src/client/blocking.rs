@@ -17,6 +17,7 @@ use super::{LockClient, LockRequest};
 use crate::call::acquire::Acquire;
 use crate::call::entries::Entries;
 use crate::call::future::Failure;
+use crate::driver;
 use crate::error::{LockError, LockErrorKind};
 use crate::key::{IntoLockKey, LockKey};
 use crate::options::LockOptions;
@@ -210,7 +211,7 @@ fn release(entries: Entries) -> Result<(), LockError> {
         Ok(outcome) => return outcome,
         Err(leaving) => leaving,
     };
-    let Some(core) = leaving.core().cloned() else { return Ok(()) };
+    let Some(state) = leaving.client().cloned() else { return Ok(()) };
     // If the driver thread is unavailable, the remaining locks are released in the background.
-    core.block_on(leaving.release()).unwrap_or(Ok(()))
+    driver::block_on(&state, leaving.release()).unwrap_or(Ok(()))
 }

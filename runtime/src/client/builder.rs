@@ -16,7 +16,7 @@ use crate::backend::memory::MemoryStore;
 use crate::backend::redis::{AskCredentials, Credentials, LockFormat};
 #[cfg(feature = "tls")]
 use crate::backend::tls::ClientPem;
-use crate::driver::{Core, Tuning};
+use crate::driver;
 use crate::error::LockError;
 #[cfg(feature = "metrics")]
 use crate::observe::metrics;
@@ -24,6 +24,7 @@ use crate::observe::telemetry;
 use crate::options::{LockOptions, OnLost, Release, Settings};
 use crate::protocol::contender::Pace;
 use crate::protocol::offer::HandOff;
+use crate::state::{ClientState, Tuning};
 use crate::util::instance::{Instance, is_name};
 
 /// Builds a [`LockClient`]. Setters never fail; [`build`](Self::build) and
@@ -420,7 +421,13 @@ impl LockClientBuilder {
         }
         let instance = self.instance.as_deref().map_or_else(Instance::of_process, Instance::named);
         Ok(LockClient(Arc::new(Handle {
-            core: Core::new(backend, instance, self.namespace.map(Into::into), self.tuning),
+            state: ClientState::new(
+                backend,
+                instance,
+                self.namespace.map(Into::into),
+                self.tuning,
+                driver::start,
+            ),
             abandoned: Arc::default(),
             defaults,
             max_key_bytes: self.max_key_bytes,
@@ -447,7 +454,7 @@ impl LockClientBuilder {
     pub async fn connect(self) -> Result<LockClient, LockError> {
         let wait = self.defaults.resolve()?.wait();
         let client = self.build()?;
-        connect(&client.0.core, wait).await?;
+        connect(&client.0.state, wait).await?;
         Ok(client)
     }
 
@@ -500,7 +507,13 @@ impl LockClientBuilder {
 pub(super) fn on(backend: Arc<dyn Backend>) -> LockClient {
     let defaults = LockClientBuilder::new();
     LockClient(Arc::new(Handle {
-        core: Core::new(backend, Instance::of_process(), None, defaults.tuning),
+        state: ClientState::new(
+            backend,
+            Instance::of_process(),
+            None,
+            defaults.tuning,
+            driver::start,
+        ),
         abandoned: Arc::default(),
         defaults: Settings::DEFAULT,
         max_key_bytes: defaults.max_key_bytes,

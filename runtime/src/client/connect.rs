@@ -5,9 +5,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::backend::StoreErrorKind;
-use crate::driver::Core;
 use crate::error::{LockError, LockErrorKind};
 use crate::hold::refusal;
+use crate::state::{ClientState, DriverConnection};
 use crate::util::backoff::{Chance, pause};
 
 /// Opens the connection of the calling runtime, and then that for renewals, within `wait`. If `wait`
@@ -15,25 +15,25 @@ use crate::util::backoff::{Chance, pause};
 ///
 /// In this order, because a store may have room for only one more connection, and renewals can
 /// borrow a caller's.
-pub(super) async fn connect(core: &Core, wait: Duration) -> Result<(), LockError> {
+pub(super) async fn connect(state: &ClientState, wait: Duration) -> Result<(), LockError> {
     if wait.is_zero() {
-        core.channel().await.map_err(refusal::store)?;
-        core.connect_for_renewals().await;
+        state.channel().await.map_err(refusal::store)?;
+        connect_driver(state).await;
         return Ok(());
     }
     let start = Instant::now();
-    connect_caller(core, wait).await?;
+    connect_caller(state, wait).await?;
     // If the time is up, the driver goes on connecting in the background.
-    let _ = timeout(wait.saturating_sub(start.elapsed()), core.connect_for_renewals()).await;
+    let _ = timeout(wait.saturating_sub(start.elapsed()), connect_driver(state)).await;
     Ok(())
 }
 
 /// Retries until `wait` has elapsed. Permanent errors, such as a wrong password, are not retried.
-async fn connect_caller(core: &Core, wait: Duration) -> Result<(), LockError> {
+async fn connect_caller(state: &ClientState, wait: Duration) -> Result<(), LockError> {
     let mut last = None;
     let connecting = async {
         for failures in 0.. {
-            match core.channel().await {
+            match state.channel().await {
                 Err(error) if error.kind == StoreErrorKind::Unavailable => last = Some(error),
                 outcome => return outcome.map(drop),
             }
@@ -49,6 +49,18 @@ async fn connect_caller(core: &Core, wait: Duration) -> Result<(), LockError> {
             Err(LockError::new(LockErrorKind::Backend, text))
         }
     }
+}
+
+/// Has the driver open its channel, if renewals need one. Returns once that has succeeded or failed.
+async fn connect_driver(state: &ClientState) {
+    if !state.renews_on_own_thread() || state.may_write().is_err() {
+        return;
+    }
+    state.update(|table| table.want_connection(state.now()));
+    let tried = state.wait_until(&state.connection_tried, |table| {
+        !matches!(table.connection, DriverConnection::Wanted | DriverConnection::Opening)
+    });
+    tried.await;
 }
 
 const FIRST_PAUSE: Duration = Duration::from_millis(20);

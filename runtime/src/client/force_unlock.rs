@@ -105,17 +105,17 @@ impl LockClient {
             Target::Stored(key, former) => (key, former),
         };
         self.can_unlock().map_err(|reason| LockError::config(reason).with_key(&key))?;
-        let core = &self.0.core;
+        let state = &self.0.state;
         // The new owner has the same holder limit as the owner that it replaces. It is no hold,
         // so no roll call names it.
-        let owner = unmarked(&core.instance.new_owner_like(former.as_deref().unwrap_or_default()));
+        let owner = unmarked(&state.instance.new_owner_like(former.as_deref().unwrap_or_default()));
         let lock = Lock::new(Arc::clone(&key), owner);
-        let claim = core.tuning().claim;
+        let claim = state.tuning.claim;
         let mut settings = self.0.defaults;
         settings.resolve(Capacity::ONE)?;
-        let until = core.now() + settings.wait();
+        let until = state.now() + settings.wait();
         // Lease twice the time needed, and no more: the lock expires soon if this process dies.
-        let begun = Takeover::begin(core, former.as_ref(), lock, 2 * claim, until).await;
+        let begun = Takeover::begin(state, former.as_ref(), lock, 2 * claim, until).await;
         let takeover = match begun {
             Ok(takeover) => takeover,
             Err(NotReplaced::NotHeld(_)) => {
@@ -123,17 +123,17 @@ impl LockClient {
             }
             Err(NotReplaced::Failed(error)) => return Err(error),
         };
-        let (taken_at, remaining) = (core.now(), takeover.former_remaining);
+        let (taken_at, remaining) = (state.now(), takeover.former_remaining);
         takeover.announce().await;
         sleep(claim).await;
         takeover.release().await.map_err(|error| refusal::store(error).with_key(&key))?;
-        let may_run_for = remaining.saturating_sub(core.now().since(taken_at));
+        let may_run_for = remaining.saturating_sub(state.now().since(taken_at));
         Ok(ForcedUnlock { was_held: true, may_run_for })
     }
 
     /// Why this client cannot take locks from their holders, if it cannot.
     pub(crate) fn can_unlock(&self) -> Result<(), &'static str> {
-        self.0.core.capabilities.admin.and_then(|()| self.0.core.may_write())
+        self.0.state.capabilities.admin.and_then(|()| self.0.state.may_write())
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::timeout;
 use uuid::Uuid;
 
@@ -11,7 +12,6 @@ use super::LockClient;
 use crate::error::{LockError, LockErrorKind};
 use crate::key::LockKey;
 use crate::options::Release;
-use crate::util::join::all;
 
 impl LockClient {
     /// Checks that a lock can be taken and renewed now, by doing so with a key of this process that
@@ -46,8 +46,8 @@ impl LockClient {
             let check = |key| self.take_and_renew(key, bound * 2 / 3);
             // The first check also connects, after which the shards are known.
             check(key_number(0)).await?;
-            let checks = self.keys_of_other_shards()?.map(|key| Box::pin(check(key)));
-            all(checks.collect()).await.into_iter().collect()
+            let checks = join_all(self.keys_of_other_shards()?.map(check));
+            checks.await.into_iter().collect()
         };
         timeout(bound, checking).await.unwrap_or_else(|_| {
             let text = format!("the lock store did not grant and renew a lock within {bound:?}");
@@ -65,7 +65,7 @@ impl LockClient {
     /// A key for each shard of the store, except for the shard of the first key.
     fn keys_of_other_shards(&self) -> Result<impl Iterator<Item = LockKey>, LockError> {
         let mut first_of_shard = BTreeMap::new();
-        if let Some(channel) = self.0.core.open_channel() {
+        if let Some(channel) = self.0.state.backend.channel() {
             for number in 0..KEYS_TRIED {
                 let shard = channel.shard(&self.stored_text(key_number(number))?);
                 first_of_shard.entry(shard).or_insert(number);

@@ -1,5 +1,6 @@
 //! Inspecting locks without acquiring them.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,9 +14,6 @@ use crate::backend::{AdminChannel, Holder, StoreResult};
 use crate::error::LockError;
 use crate::hold::refusal;
 use crate::key::IntoLockKey;
-use crate::util::clock::nanos;
-use crate::util::ids::NumbersByText;
-use crate::util::sort::sort_by;
 
 impl LockClient {
     /// Asks the store for the holders and waiters of a lock.
@@ -54,7 +52,7 @@ impl LockClient {
 
     /// Like [`inspect`](Self::inspect), for a key that includes the namespace.
     pub(crate) async fn look(&self, key: &Arc<str>) -> StoreResult<LockStatus> {
-        let channel = self.0.core.channel().await?;
+        let channel = self.0.state.channel().await?;
         let ages = self.ages();
         let status = |holders: Vec<Holder>| {
             let holder = |holder| with_age(key, holder, &ages);
@@ -66,7 +64,7 @@ impl LockClient {
         let mut seen = admin.look(key, MAX_LISTED).await?;
         let status = status(std::mem::take(&mut seen.holders));
         // A store without a queue does not know its waiters.
-        Ok(if self.0.core.capabilities.has_queue { status.with_waiting(seen) } else { status })
+        Ok(if self.0.state.capabilities.has_queue { status.with_waiting(seen) } else { status })
     }
 
     /// Lists the held locks whose keys begin with `prefix`, within the client's namespace if it has
@@ -104,7 +102,7 @@ impl LockClient {
     }
 
     pub(crate) fn stored_prefix(&self, prefix: &str) -> Arc<str> {
-        match &self.0.core.namespace {
+        match &self.0.state.namespace {
             Some(namespace) => format!("{namespace}:{prefix}").into(),
             None => prefix.into(),
         }
@@ -130,42 +128,38 @@ impl LockClient {
     /// ```
     #[must_use]
     pub fn held(&self) -> LocalLocks {
-        let core = &self.0.core;
-        let mut leases = core.leases();
+        let state = &self.0.state;
+        let mut leases = state.table().watchdog.leases();
+        leases.retain(|lease| lease.over().is_none());
         // Not by age, which changes from one comparison to the next.
-        sort_by(&mut leases, |one, other| {
-            (one.begun_at(), one.key()).cmp(&(other.begun_at(), other.key()))
-        });
-        let mut local = LocalLocks { holders: Vec::new(), waiting: Vec::new() };
-        for lease in &leases {
-            if lease.over().is_some() {
-                continue;
-            }
+        leases.sort_unstable_by_key(|lease| (lease.begun_at(), Arc::clone(lease.key())));
+        let holders = leases.iter().map(|lease| {
             let holder =
                 Holder { owner: Arc::clone(&lease.lock().owner), remaining: lease.remaining() };
-            local.holders.push(LockHolder::new(lease.key(), holder, Some(lease.age())));
-        }
-        let now = core.now();
-        for (key, callers, since) in core.awaited() {
-            local.waiting.push(LocalWait { key, callers, longest: now.since(since) });
-        }
-        local
+            LockHolder::new(lease.key(), holder, Some(lease.age()))
+        });
+        let mut awaited = state.table().waiters.awaited();
+        awaited.sort_unstable();
+        let now = state.now();
+        let waiting = awaited.into_iter().map(|(key, callers, since)| LocalWait {
+            key,
+            callers,
+            longest: now.since(since),
+        });
+        LocalLocks { holders: holders.collect(), waiting: waiting.collect() }
     }
 
     /// How long each owner of this client has had its lock, in nanoseconds.
-    fn ages(&self) -> NumbersByText {
-        let mut ages = NumbersByText::default();
-        for lease in &self.0.core.leases() {
-            ages.insert(Arc::clone(&lease.lock().owner), nanos(lease.age()));
-        }
-        ages
+    fn ages(&self) -> HashMap<Arc<str>, Duration> {
+        let leases = self.0.state.table().watchdog.leases();
+        leases.iter().map(|lease| (Arc::clone(&lease.lock().owner), lease.age())).collect()
     }
 
     /// The channel for listing locks and changing their owners, if the store supports that.
     pub(crate) async fn admin(&self) -> Result<Arc<dyn AdminChannel>, LockError> {
-        let core = &self.0.core;
-        core.capabilities.admin.map_err(LockError::config)?;
-        let channel = core.channel().await.map_err(refusal::store)?;
+        let state = &self.0.state;
+        state.capabilities.admin.map_err(LockError::config)?;
+        let channel = state.channel().await.map_err(refusal::store)?;
         channel
             .into_admin()
             .ok_or_else(|| LockError::config("this store does not let people look at its locks"))
@@ -220,16 +214,16 @@ impl LockPages {
         consume_budget().await;
         let Some(from) = self.next.clone() else { return Ok(None) };
         let admin = self.client.admin().await?;
-        let core = &self.client.0.core;
+        let state = &self.client.0.state;
         let mut locks = match &mut self.pace {
-            Some(pace) => pace.wait(core, &*admin, &self.prefix, &from).await,
+            Some(pace) => pace.wait(state, &*admin, &self.prefix, &from).await,
             None => Vec::new(),
         };
         if locks.is_empty() {
-            let asked_at = core.now();
+            let asked_at = state.now();
             let page = admin.list(&self.prefix, from).await.map_err(refusal::store)?;
             if let Some(pace) = &mut self.pace {
-                pace.note_page(core.now().since(asked_at), core.now());
+                pace.note_page(state.now().since(asked_at), state.now());
             }
             (locks, self.next) = (page.locks, page.next);
         }
@@ -243,8 +237,8 @@ impl LockPages {
 }
 
 /// `ages` maps this client's owners to the ages of their locks, in nanoseconds.
-fn with_age(key: &Arc<str>, holder: Holder, ages: &NumbersByText) -> LockHolder {
-    let age = ages.get(&*holder.owner).copied().map(Duration::from_nanos);
+fn with_age(key: &Arc<str>, holder: Holder, ages: &HashMap<Arc<str>, Duration>) -> LockHolder {
+    let age = ages.get(&*holder.owner).copied();
     LockHolder::new(key, holder, age)
 }
 

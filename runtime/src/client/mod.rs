@@ -8,12 +8,14 @@ use std::time::Duration;
 use tokio::task::coop::consume_budget;
 
 use crate::backend::memory::{MemoryBackend, MemoryStore};
-use crate::driver::Core;
+use crate::backend::{StoreError, StoreErrorKind};
 use crate::error::LockError;
 use crate::hold::attach::Abandoned;
 use crate::hold::refusal;
 use crate::key::{IntoLockKey, LockKey};
 use crate::options::Settings;
+use crate::state::{ClientState, Phase};
+use crate::util::owner_id::OwnerId;
 
 mod assertion;
 mod attach;
@@ -27,7 +29,6 @@ mod default;
 pub(crate) mod examined;
 mod force_unlock;
 mod health;
-mod long_running;
 mod look;
 mod occupancy;
 mod pace;
@@ -35,6 +36,7 @@ mod quorum;
 mod request;
 mod run;
 mod settings;
+mod shutdown;
 mod stats;
 mod store;
 
@@ -64,7 +66,7 @@ pub use stats::{ClientStats, LockStats};
 pub struct LockClient(Arc<Handle>);
 
 struct Handle {
-    core: Arc<Core>,
+    state: Arc<ClientState>,
     abandoned: Arc<Abandoned>,
     defaults: Settings,
     max_key_bytes: usize,
@@ -224,7 +226,7 @@ impl LockClient {
         consume_budget().await;
         let key = self.stored_text(key)?;
         let request = async {
-            let channel = self.0.core.channel().await?;
+            let channel = self.0.state.channel().await?;
             channel.inspect(&key).await
         };
         let holder = request.await.map_err(|error| refusal::store(error).with_key(&key))?;
@@ -250,7 +252,13 @@ impl LockClient {
     /// # }
     /// ```
     pub async fn migrate(&self) -> Result<(), LockError> {
-        self.0.core.migrate().await.map_err(refusal::store)
+        let state = &self.0.state;
+        state
+            .may_write()
+            .map_err(|text| refusal::store(StoreError::new(StoreErrorKind::Refused, text)))?;
+        let migrated = state.backend.migrate().await;
+        state.log_warnings();
+        migrated.map_err(refusal::store)
     }
 
     /// Starts listening for [forced unlocks](Self::force_unlock), so that this client notices them
@@ -266,45 +274,14 @@ impl LockClient {
     /// # }
     /// ```
     pub fn listen(&self) {
-        let core = &self.0.core;
-        core.change(|state| state.want_connection(core.now()));
-    }
-
-    /// Shuts the client down gracefully. No more locks are granted, waiters get `ShutDown`, and
-    /// holders have `deadline` to finish, as [`stopping`](crate::HeldLock::stopping) tells them.
-    /// [Leaders](Self::leader) and [jobs](Self::job) end. Locks still held after that are marked
-    /// lost: their bodies are dropped, their calls return `ShutDown`, and the locks are released.
-    /// Locks held through guards only stop being renewed, because their code cannot be cancelled.
-    ///
-    /// Returns when the store has confirmed all releases, or at most one second after the deadline.
-    /// Calling it again is harmless. If an abandoned acquire may still reach the store, the client
-    /// keeps releasing that lock for one lease, as long as the process lives.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the call leaves the client shut down for new callers; held locks stay held.
-    ///
-    /// # Errors
-    ///
-    /// `ShutDown`: some locks could not be released; they expire with their leases.
-    pub async fn shutdown(&self, deadline: Duration) -> Result<(), LockError> {
-        let core = &self.0.core;
-        core.refuse_callers();
-        if tokio::time::timeout(deadline, core.quiet()).await.is_ok() {
-            return Ok(());
-        }
-        core.end_holds();
-        let quiet = tokio::time::timeout(RELEASE_WITHIN, core.quiet()).await;
-        quiet.map_err(|_| {
-            let [held, left] = core.unsettled();
-            refusal::left_at_shut_down(&held, &left)
-        })
+        let state = &self.0.state;
+        state.update(|table| table.want_connection(state.now()));
     }
 
     /// The name that this client's owner strings start with: `host:pid`, unless set in the builder.
     #[must_use]
     pub fn instance(&self) -> &str {
-        self.0.core.instance.name()
+        self.0.state.instance.name()
     }
 
     /// Where the store is, for logs and pages: its URL without user, password and parameters.
@@ -326,13 +303,18 @@ impl LockClient {
         &self.0.ignored
     }
 
-    pub(crate) fn core(&self) -> &Core {
-        &self.0.core
+    pub(crate) fn state(&self) -> &ClientState {
+        &self.0.state
+    }
+
+    /// Whether this client made `owner`.
+    pub(crate) fn is_own(&self, owner: &str) -> bool {
+        OwnerId::of(owner).is_some_and(|id| id.client() == self.0.state.instance.client())
     }
 
     /// Validates `key` and returns its full text, namespace included.
     pub(crate) fn stored_text(&self, key: LockKey) -> Result<Arc<str>, LockError> {
-        let stored = key.into_stored(self.0.core.namespace.as_deref(), self.0.max_key_bytes);
+        let stored = key.into_stored(self.0.state.namespace.as_deref(), self.0.max_key_bytes);
         stored.map(|(text, _)| text.into()).map_err(|unusable| unusable.error)
     }
 }
@@ -340,8 +322,8 @@ impl LockClient {
 impl fmt::Debug for LockClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LockClient")
-            .field("core", &self.0.core)
-            .field("namespace", &self.0.core.namespace)
+            .field("state", &self.0.state)
+            .field("namespace", &self.0.state.namespace)
             .field("defaults", &self.0.defaults)
             .finish_non_exhaustive()
     }
@@ -349,8 +331,12 @@ impl fmt::Debug for LockClient {
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        self.core.close();
+        // Nobody will ask for a lock again.
+        self.state.update(|table| {
+            if table.phase == Phase::Open {
+                table.phase = Phase::Closing { shut_down: false };
+            }
+        });
+        self.state.wake_driver.notify_waiters();
     }
 }
-
-const RELEASE_WITHIN: Duration = Duration::from_secs(1);

@@ -7,13 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use crate::backend::roll_call::{Question, ROLL_LENGTH, RollCall, RollCallChannel, Traffic};
 use crate::backend::{AdminChannel, Holder, StoreResult};
-use crate::driver::Core;
+use crate::state::ClientState;
 use crate::util::clock::Timestamp;
-use crate::util::join::all;
 
 #[derive(Debug, Default)]
 pub(super) struct Pace {
@@ -35,18 +35,18 @@ impl Pace {
     /// that page, which begins at `position`.
     pub(super) async fn wait(
         &mut self,
-        core: &Core,
+        state: &ClientState,
         admin: &dyn AdminChannel,
         prefix: &Arc<str>,
         position: &str,
     ) -> Locks {
-        sleep(self.page_at.since(core.now())).await;
-        let is_due = self.tick_at.is_some_and(|at| core.now() >= at);
+        sleep(self.page_at.since(state.now())).await;
+        let is_due = self.tick_at.is_some_and(|at| state.now() >= at);
         let Some(roll_call) = admin.roll_call().filter(|_| is_due) else { return Vec::new() };
-        self.note_traffic(roll_call.traffic(position).await.ok(), core.now());
+        self.note_traffic(roll_call.traffic(position).await.ok(), state.now());
         // Errors are ignored: the scan finds the same locks later, and reports store failures.
         let named = self.go_on_with_roll(admin, roll_call, prefix).await.unwrap_or_default();
-        self.tick_at = Some(core.now() + TICK);
+        self.tick_at = Some(state.now() + TICK);
         named
     }
 
@@ -87,11 +87,8 @@ impl Pace {
             return Ok(locks);
         };
         let keys = roll_call.answers(&id, ROLL_LENGTH).await?;
-        let mut looks = Vec::new();
-        for key in &keys {
-            looks.push(admin.look(key, ROLL_LENGTH));
-        }
-        for (key, seen) in keys.iter().zip(all(looks).await) {
+        let looks = join_all(keys.iter().map(|key| admin.look(key, ROLL_LENGTH)));
+        for (key, seen) in keys.iter().zip(looks.await) {
             // Like the scan, skip keys that this user may not read.
             if let Ok(seen) = seen
                 && key.starts_with(&**prefix)

@@ -10,19 +10,19 @@ use super::LockClient;
 use super::run::Run;
 use crate::call::acquire::{Acquire, NamedKey};
 use crate::call::guard::LockGuard;
-use crate::driver::Core;
 use crate::error::{LockError, LockErrorKind};
 use crate::key::{Extras, LockKey, UnusableKey};
 use crate::observe::name::Name;
 use crate::options::{Capacity, LockOptions, OnLost, Release, Settings};
 use crate::scope::held::HeldLock;
+use crate::state::ClientState;
 
 /// A request for a lock: set what differs, then [`acquire`](Self::acquire),
 /// [`try_acquire`](Self::try_acquire) or [`run`](Self::run).
 #[derive(Clone)]
 #[must_use = "a request does nothing until it is acquired or run"]
 pub struct LockRequest {
-    core: Arc<Core>,
+    state: Arc<ClientState>,
     keys: Keys,
     /// The merged settings of the client, the keys and the request. Only the capacity is not merged
     /// yet, since each key has its own.
@@ -40,15 +40,15 @@ enum Keys {
 impl LockRequest {
     #[inline]
     pub(super) fn one(client: &LockClient, key: LockKey) -> Self {
-        let core = Arc::clone(&client.0.core);
+        let state = Arc::clone(&client.0.state);
         match named(client, key) {
             Ok((key, extras)) => {
                 let settings = declared(client, extras.as_ref().map(|extras| &extras.options));
-                Self { core, keys: Keys::One(key), settings }
+                Self { state, keys: Keys::One(key), settings }
             }
             Err(UnusableKey { key, .. }) => {
                 let settings = declared(client, key.options());
-                Self { core, keys: Keys::unusable(key, client), settings }
+                Self { state, keys: Keys::unusable(key, client), settings }
             }
         }
     }
@@ -62,7 +62,7 @@ impl LockRequest {
         // The first key that declares a setting decides it for all of them.
         let settings = declared(client, keys.iter().rev().filter_map(LockKey::options));
         let keys = Keys::all(client, keys);
-        Self { core: Arc::clone(&client.0.core), keys, settings }
+        Self { state: Arc::clone(&client.0.state), keys, settings }
     }
 
     /// See [`LockOptions::wait`]. Defaults to 3 seconds.
@@ -309,7 +309,7 @@ impl LockRequest {
         }
         let mut settings = self.settings;
         self.keys.resolve(&mut settings)?;
-        self.core.adapt(settings).map(drop)
+        self.state.adapt(settings).map(drop)
     }
 
     /// Turns the request into its future, which fails at once for invalid keys or settings.
@@ -319,8 +319,8 @@ impl LockRequest {
             return Acquire::refused(error, self.keys.first_name());
         }
         match self.keys {
-            Keys::One(key) => Acquire::one(self.core, key, self.settings),
-            keys => keys.start(self.core, self.settings),
+            Keys::One(key) => Acquire::one(self.state, key, self.settings),
+            keys => keys.start(self.state, self.settings),
         }
     }
 
@@ -341,7 +341,7 @@ fn named(
 ) -> Result<(NamedKey, Option<Box<Extras>>), UnusableKey> {
     let name = Name::of(&key);
     let (text, extras) =
-        key.into_stored(client.0.core.namespace.as_deref(), client.0.max_key_bytes)?;
+        key.into_stored(client.0.state.namespace.as_deref(), client.0.max_key_bytes)?;
     let capacity = extras.as_ref().map_or(Capacity::ONE, |extras| extras.options.capacity());
     Ok((NamedKey { text, name, capacity }, extras))
 }
@@ -411,19 +411,19 @@ impl Keys {
         }
     }
 
-    fn start(self, core: Arc<Core>, settings: Settings) -> Acquire {
+    fn start(self, state: Arc<ClientState>, settings: Settings) -> Acquire {
         match self {
-            Self::One(key) => Acquire::one(core, key, settings),
+            Self::One(key) => Acquire::one(state, key, settings),
             Self::All(keys) if keys.is_empty() => {
                 let text = "no keys to lock: name at least one";
                 // Not `Config`: the list often comes from input, such as a request.
                 Acquire::refused(LockError::new(LockErrorKind::InvalidKey, text), None)
             }
-            Self::All(keys) => Acquire::all(core, keys, settings),
+            Self::All(keys) => Acquire::all(state, keys, settings),
             Self::Unusable(unusable, name) => {
                 let (key, client) = *unusable;
                 match named(&client, key) {
-                    Ok((key, _)) => Acquire::one(core, key, settings),
+                    Ok((key, _)) => Acquire::one(state, key, settings),
                     Err(unusable) => Acquire::refused(unusable.error, Some(name)),
                 }
             }
@@ -434,7 +434,7 @@ impl Keys {
 impl fmt::Debug for LockRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LockRequest")
-            .field("core", &self.core)
+            .field("state", &self.state)
             .field("keys", &self.keys)
             .field("settings", &self.settings)
             .finish()

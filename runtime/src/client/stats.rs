@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::LockClient;
 use crate::observe::by_name::Snapshot;
-use crate::util::sort::sort_by;
 
 /// The statistics of a client, returned by [`LockClient::stats`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,13 +66,9 @@ impl LockClient {
     /// ```
     #[must_use]
     pub fn stats(&self) -> ClientStats {
-        let mut locks = Vec::new();
-        for snapshot in self.0.core.by_name() {
-            if snapshot.is_used() {
-                locks.push(LockStats::new(snapshot));
-            }
-        }
-        sort_by(&mut locks, |one, other| one.name.cmp(&other.name));
+        let used = self.0.state.by_name().into_iter().filter(Snapshot::is_used);
+        let mut locks: Vec<_> = used.map(LockStats::new).collect();
+        locks.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         ClientStats { locks }
     }
 }

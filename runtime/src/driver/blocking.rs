@@ -1,36 +1,31 @@
 //! Blocking calls: their futures run on the driver's own thread.
 
-use std::future::Future;
+use std::sync::{Arc, mpsc};
 
-use super::core::Core;
-use super::state::{DriverLocation, Phase};
+use super::run::start;
 use crate::error::{LockError, LockErrorKind};
-use crate::util::task;
+use crate::state::{ClientState, DriverLocation, Phase};
 
-impl Core {
-    /// Runs `future` on the driver's own thread, which is started if need be, and blocks until it
-    /// is ready.
-    ///
-    /// # Errors
-    ///
-    /// The thread cannot be started or ends early, or the process has forked since it started.
-    pub(crate) fn block_on<T: Send + 'static>(
-        &self,
-        future: impl Future<Output = T> + Send + 'static,
-    ) -> Result<T, LockError> {
-        // Check this first: after a fork, a thread that no longer exists may hold the state's
-        // mutex.
-        self.home.check().map_err(|text| LockError::new(LockErrorKind::Config, text))?;
-        let _blocked = Blocked::begin(self);
-        let (sender, receiver) = std::sync::mpsc::sync_channel(1);
-        let thread = self.thread.wait().ok_or_else(no_thread)?;
-        let work = async move {
-            // The caller blocks on `receiver`, so the send cannot fail.
-            let _ = sender.send(future.await);
-        };
-        task::spawn_on(&thread, Box::pin(work));
-        receiver.recv().map_err(|_| no_thread())
-    }
+/// Runs `future` on the driver's own thread, which is started if need be, and blocks until it
+/// is ready.
+///
+/// # Errors
+///
+/// The thread cannot be started or ends early, or the process has forked since it started.
+pub(crate) fn block_on<T: Send + 'static>(
+    client: &Arc<ClientState>,
+    future: impl Future<Output = T> + Send + 'static,
+) -> Result<T, LockError> {
+    // Check this first: after a fork, a thread that no longer exists may hold the table's mutex.
+    client.home.check().map_err(|text| LockError::new(LockErrorKind::Config, text))?;
+    let _blocked = Blocked::begin(client);
+    let (sender, receiver) = mpsc::sync_channel(1);
+    let thread = client.thread.wait().ok_or_else(no_thread)?;
+    thread.spawn(async move {
+        // The caller blocks on `receiver`, so the send cannot fail.
+        let _ = sender.send(future.await);
+    });
+    receiver.recv().map_err(|_| no_thread())
 }
 
 fn no_thread() -> LockError {
@@ -41,33 +36,30 @@ fn no_thread() -> LockError {
 
 /// Keeps the driver's thread alive while a caller blocks, even if the client's last handle is gone.
 struct Blocked<'a> {
-    core: &'a Core,
+    client: &'a ClientState,
 }
 
 impl<'a> Blocked<'a> {
-    fn begin(core: &'a Core) -> Self {
-        let start = {
-            let mut state = core.lock();
-            state.blocked += 1;
-            let runs = state.drivers.contains(&DriverLocation::OwnThread);
-            state.drivers.extend((!runs).then_some(DriverLocation::OwnThread));
-            !runs
-        };
-        if start {
-            core.start(DriverLocation::OwnThread);
+    fn begin(client: &'a Arc<ClientState>) -> Self {
+        let mut table = client.table();
+        table.blocked += 1;
+        let is_missing = table.add_driver(DriverLocation::OwnThread);
+        drop(table);
+        if is_missing {
+            start(Arc::clone(client), DriverLocation::OwnThread);
         }
-        Self { core }
+        Self { client }
     }
 }
 
 impl Drop for Blocked<'_> {
     fn drop(&mut self) {
-        let mut state = self.core.lock();
-        state.blocked -= 1;
-        let may_end = state.blocked == 0 && state.phase != Phase::Open;
-        drop(state);
+        let mut table = self.client.table();
+        table.blocked -= 1;
+        let may_end = table.blocked == 0 && table.phase != Phase::Open;
+        drop(table);
         if may_end {
-            self.core.wake.notify_waiters();
+            self.client.wake_driver.notify_waiters();
         }
     }
 }

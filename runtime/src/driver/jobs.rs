@@ -1,16 +1,15 @@
 //! The jobs that send the driver's requests: contends, confirmations, renewals and releases.
 
-use std::pin::Pin;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
 
 use super::channel::DriverChannel;
-use super::core::Core;
+use super::due_work::DueWork;
 use super::renewals::{LARGEST_BATCH, renew};
-use super::turn::DriverTurn;
-use super::watchdog::HoldId;
+use super::roll_call;
 use super::window::Window;
 use crate::backend::{
     AdminChannel, BoxFuture, Channel, Contended, Lock, Released, Renewal, StoreError,
@@ -18,117 +17,199 @@ use crate::backend::{
 };
 use crate::protocol::contender::Pace;
 use crate::protocol::hold::Granted;
-use crate::protocol::releases::{DueRelease, ReleaseId};
+use crate::protocol::releases::DueRelease;
 use crate::protocol::waiters::Command;
+use crate::state::watchdog::HoldId;
+use crate::state::{ClientState, release};
 use crate::util::backoff::Chance;
-use crate::util::clock::Timestamp;
 use crate::util::instance::is_owner;
 
-/// State shared by the jobs of one driver.
+/// What the jobs of one driver share.
 #[derive(Debug)]
-pub(super) struct Shared {
+pub(super) struct Jobs {
+    client: Arc<ClientState>,
     channel: Arc<DriverChannel>,
     contends: Window<(Lock, Duration)>,
     renewals: Window<HoldId>,
 }
 
-impl Shared {
-    pub(super) fn new() -> Self {
-        Self {
+impl Jobs {
+    pub(super) fn new(client: Arc<ClientState>) -> Arc<Self> {
+        Arc::new(Self {
+            client,
             channel: Arc::default(),
             contends: Window::new(|_| CONTENDS_AT_ONCE),
             // Jobs grow with the backlog, so that no renewal waits for more than a few replies.
             renewals: Window::new(|waiting| 1 + waiting / (2 * LARGEST_BATCH)),
-        }
+        })
     }
-}
 
-/// Builds the futures that carry out a `turn`.
-pub(super) fn jobs(core: &Arc<Core>, shared: &Arc<Shared>, turn: DriverTurn) -> Vec<BoxFuture<()>> {
-    let mut jobs: Vec<BoxFuture<()>> = Vec::new();
-    let both = || (Arc::clone(core), Arc::clone(shared));
-    // Until a channel is open the shards are unknown, so all keys count as shard 0.
-    let channel = shared.channel.get_open();
-    let shard_of = |key: &str| channel.as_ref().map_or(0, |channel| channel.shard(key));
-    for (hold, key) in turn.renewals {
-        let shard = shard_of(&key);
-        if shared.renewals.add(shard, hold) {
-            let (core, shared) = both();
-            let channel = Arc::clone(&shared.channel);
-            let next = move || shared.renewals.next(shard, LARGEST_BATCH);
-            jobs.push(Box::pin(renew(core, channel, next)));
+    /// Builds the futures that do `work`.
+    pub(super) fn for_work(self: &Arc<Self>, work: DueWork) -> Vec<BoxFuture<()>> {
+        let mut jobs: Vec<BoxFuture<()>> = Vec::new();
+        let this = || Arc::clone(self);
+        // Until a channel is open the shards are unknown, so all keys count as shard 0.
+        let channel = self.channel.get_open();
+        let shard_of = |key: &str| channel.as_ref().map_or(0, |channel| channel.shard(key));
+        for (hold, key) in work.renewals {
+            let shard = shard_of(&key);
+            if self.renewals.add(shard, hold) {
+                jobs.push(Box::pin(this().renew(shard)));
+            }
         }
-    }
-    for command in turn.commands {
-        let (core, shared) = both();
-        match command {
-            Command::Contend { lock, lease } => {
-                let shard = shard_of(&lock.key);
-                if shared.contends.add(shard, (lock, lease)) {
-                    jobs.push(Box::pin(contend(core, shared, shard)));
+        for command in work.commands {
+            match command {
+                Command::Contend { lock, lease } => {
+                    let shard = shard_of(&lock.key);
+                    if self.contends.add(shard, (lock, lease)) {
+                        jobs.push(Box::pin(this().contend(shard)));
+                    }
                 }
+                Command::Confirm { lock, lease, companions } => {
+                    jobs.push(Box::pin(this().confirm(Renewal::new(lock, lease), companions)));
+                }
+                Command::GiveUp { .. } => unreachable!("`DueWork` has made a release of it"),
             }
-            Command::Confirm { lock, lease, companions } => {
-                let renewal = Renewal::new(lock, lease);
-                jobs.push(Box::pin(confirm(core, shared, renewal, companions)));
+        }
+        for call in &work.roll_calls {
+            let lines = roll_call::answer(&self.client, &call.question);
+            let admin = channel.clone().and_then(Channel::into_admin).filter(|_| !lines.is_empty());
+            if let Some(roll_call) = admin.as_deref().and_then(AdminChannel::roll_call) {
+                let answering = roll_call.answer(&call.id, &lines);
+                // If this fails, the viewer asks again.
+                jobs.push(Box::pin(async { drop(answering.await) }));
             }
-            Command::GiveUp { .. } => unreachable!("the turn has made a release of it"),
         }
-    }
-    for call in &turn.roll_calls {
-        let lines = core.answer(&call.question);
-        let admin = channel.clone().and_then(Channel::into_admin).filter(|_| !lines.is_empty());
-        if let Some(roll_call) = admin.as_deref().and_then(AdminChannel::roll_call) {
-            let answering = roll_call.answer(&call.id, &lines);
-            // If this fails, the viewer asks again.
-            jobs.push(Box::pin(async { drop(answering.await) }));
+        if work.connect {
+            jobs.push(Box::pin(this().connect()));
         }
+        for mut due in work.releases {
+            jobs.push(match due.channel.take() {
+                Some(channel) => Box::pin(this().release_on_callers_channel(due, channel)),
+                None => Box::pin(this().release(due)),
+            });
+        }
+        jobs
     }
-    if turn.connect {
-        let (core, shared) = both();
-        jobs.push(Box::pin(async move {
-            let opened = shared.channel.get(&core).await;
-            core.edit().note_connection(opened.is_ok(), core.now());
-            core.connection_tried.notify_waiters();
-        }));
-    }
-    for DueRelease { id, lock, stays_until, channel } in turn.releases {
-        let release = SendRelease { core: Arc::clone(core), id, lock, stays_until };
-        jobs.push(match channel {
-            Some(channel) => Box::pin(release.on_callers_channel(channel)),
-            None => Box::pin(release.on_drivers_channel(Arc::clone(&shared.channel))),
-        });
-    }
-    jobs
-}
 
-/// Sends the queued `contend` requests of `shard`, one at a time, until none is left.
-async fn contend(core: Arc<Core>, shared: Arc<Shared>, shard: usize) {
-    // Once connecting has failed, the remaining requests get the same error without another
-    // attempt.
-    let mut unreachable = None;
-    while let Some((lock, lease)) = shared.contends.next(shard, 1).pop() {
-        if core.edit().waiters.withdraw(&lock) {
-            continue;
+    async fn connect(self: Arc<Self>) {
+        let opened = self.channel.get(&self.client).await;
+        self.note_connection(opened.is_ok());
+        self.client.connection_tried.notify_waiters();
+    }
+
+    /// Sends the queued renewals of `shard` until none is left.
+    async fn renew(self: Arc<Self>, shard: usize) {
+        renew(&self.client, &self.channel, || self.renewals.next(shard, LARGEST_BATCH)).await;
+    }
+
+    /// Sends the queued `contend` requests of `shard`, one at a time, until none is left.
+    async fn contend(self: Arc<Self>, shard: usize) {
+        let client = &self.client;
+        // Once connecting has failed, the remaining requests get the same error without another
+        // attempt.
+        let mut unreachable = None;
+        while let Some((lock, lease)) = self.contends.next(shard, 1).pop() {
+            if client.update(|table| table.waiters.withdraw(&lock)) {
+                continue;
+            }
+            let mut sent_at = client.now();
+            let channel = match unreachable.clone() {
+                Some(error) => Err(error),
+                None => self.channel.get(client).await,
+            };
+            let mut reply = match channel {
+                Ok(channel) => {
+                    sent_at = client.now();
+                    channel.contend(&lock, lease, Pace::KEEP_PLACE).await
+                }
+                Err(error) => Err(unreachable.insert(error).clone()),
+            };
+            if client.capabilities.has_queue {
+                reply = reply.map(poll_if_holder_is_foreign);
+            }
+            let granted = Granted::new(sent_at, lease);
+            client.update(|table| table.waiters.contended(&lock, reply, granted));
         }
-        let mut sent_at = core.now();
-        let channel = match unreachable.clone() {
-            Some(error) => Err(error),
-            None => shared.channel.get(&core).await,
-        };
+    }
+
+    /// Confirms a claim by a renewal, and gets places for as many `companions` as there is room for.
+    async fn confirm(self: Arc<Self>, claim: Renewal, mut companions: Vec<Renewal>) {
+        let channel = self.channel.get(&self.client).await;
+        let granted = Granted::new(self.client.now(), claim.lease);
         let reply = match channel {
-            Ok(channel) => {
-                sent_at = core.now();
-                let reply = channel.contend(&lock, lease, Pace::KEEP_PLACE).await;
-                if core.capabilities.has_queue {
-                    reply.map(poll_if_holder_is_foreign)
-                } else {
-                    reply
-                }
+            Ok(channel) if companions.is_empty() => {
+                // There is one answer for each renewal.
+                channel.renew(std::slice::from_ref(&claim)).await.map(|replies| (replies[0], 0))
             }
-            Err(error) => Err(unreachable.insert(error).clone()),
+            Ok(channel) => channel.bring_along(&claim, &companions).await,
+            Err(error) => {
+                // Nothing was sent, so no companion has a place.
+                companions.clear();
+                Err(error)
+            }
         };
-        core.edit().waiters.contended(&lock, reply, Granted::new(sent_at, lease));
+        self.client
+            .update(|table| table.waiters.confirmed(&claim.lock, companions, reply, granted));
+    }
+
+    /// Sends a release on the driver's channel.
+    async fn release(self: Arc<Self>, due: DueRelease) {
+        let client = &self.client;
+        let mut request = pin!(async {
+            let channel = self.channel.get(client).await?;
+            release::request(client, &channel, &due.lock, due.stays_until.since(client.now())).await
+        });
+        let reply = match timeout(ANSWERED_WITHIN, &mut request).await {
+            Ok(reply) => reply,
+            Err(_) => {
+                // This connection alone may be dead. Stop postponing releases until it answers.
+                self.note_connection(false);
+                request.await
+            }
+        };
+        // The connection may have ended right after its answer.
+        self.note_connection(reply.is_ok() && self.channel.get_open().is_some());
+        self.note_release(&due, &reply);
+    }
+
+    /// Sends a release on a caller's channel, where the reply proves that earlier requests have
+    /// taken effect.
+    async fn release_on_callers_channel(
+        self: Arc<Self>,
+        due: DueRelease,
+        channel: Arc<dyn Channel>,
+    ) {
+        let client = &self.client;
+        // Not batched: a batch is sent only when the caller's runtime is polled.
+        let left = due.stays_until.since(client.now());
+        let mut request = release::request_in_order(client, &channel, &due.lock, left);
+        if let Ok(reply) = timeout(ANSWERED_WITHIN, &mut request).await {
+            return self.note_release(&due, &reply);
+        }
+        // The channel of a runtime that is not polled never answers. Retry on the driver's channel.
+        let text = "the caller's connection did not answer in time";
+        self.note_release(&due, &Err(StoreError::new(StoreErrorKind::Unavailable, text)));
+        // If the channel is only slow, its answer still settles the release for good.
+        if let Ok(reply @ Ok(_)) = timeout(channel.answers_within(), request).await {
+            client.update(|table| table.releases.settle(due.id, client.now()));
+            release::note_reply(client, &due.lock, None, &reply);
+        }
+    }
+
+    fn note_release(&self, due: &DueRelease, reply: &StoreResult<Released>) {
+        let now = self.client.now();
+        let valid_until = self.client.update(|table| {
+            let valid_until = table.releases.take_valid_until(due.id);
+            table.releases.answered(due.id, reply, now, Chance::roll());
+            valid_until
+        });
+        release::note_reply(&self.client, &due.lock, valid_until, reply);
+        self.client.release_answered.notify_waiters();
+    }
+
+    fn note_connection(&self, is_open: bool) {
+        self.client.update(|table| table.note_connection(is_open, self.client.now()));
     }
 }
 
@@ -140,85 +221,6 @@ fn poll_if_holder_is_foreign(contended: Contended) -> Contended {
             Contended::Held { holder, remaining }
         }
         contended => contended,
-    }
-}
-
-/// Confirms a claim by a renewal, and gets places for as many `companions` as there is room for.
-async fn confirm(core: Arc<Core>, shared: Arc<Shared>, claim: Renewal, companions: Vec<Renewal>) {
-    let channel = shared.channel.get(&core).await;
-    let granted = Granted::new(core.now(), claim.lease);
-    let reply = match channel {
-        Ok(channel) if companions.is_empty() => {
-            // There is one answer for each renewal.
-            channel.renew(std::slice::from_ref(&claim)).await.map(|replies| (replies[0], 0))
-        }
-        Ok(channel) => channel.bring_along(&claim, &companions).await,
-        // Nothing was sent, so no companion has a place.
-        Err(error) => {
-            return core.edit().waiters.confirmed(&claim.lock, Vec::new(), Err(error), granted);
-        }
-    };
-    core.edit().waiters.confirmed(&claim.lock, companions, reply, granted);
-}
-
-/// The job that sends one background release.
-struct SendRelease {
-    core: Arc<Core>,
-    id: ReleaseId,
-    lock: Lock,
-    stays_until: Timestamp,
-}
-
-impl SendRelease {
-    async fn on_drivers_channel(self, channel: Arc<DriverChannel>) {
-        let core = &self.core;
-        let mut request: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(async {
-            let channel = channel.get(core).await?;
-            let left = self.stays_until.since(core.now());
-            core.request_release(&channel, &self.lock, left).await
-        });
-        let reply = match timeout(ANSWERED_WITHIN, &mut request).await {
-            Ok(reply) => reply,
-            Err(_) => {
-                // This connection alone may be dead. Stop postponing releases until it answers.
-                core.edit().note_connection(false, core.now());
-                request.await
-            }
-        };
-        // The connection may have ended right after its answer.
-        let is_open = reply.is_ok() && channel.get_open().is_some();
-        core.edit().note_connection(is_open, core.now());
-        self.answered(&reply);
-    }
-
-    /// Sends on a caller's channel, where the reply proves that earlier requests have taken effect.
-    async fn on_callers_channel(self, channel: Arc<dyn Channel>) {
-        // Not batched: a batch is sent only when the caller's runtime is polled.
-        let left = self.stays_until.since(self.core.now());
-        let mut request = self.core.request_release_in_order(&channel, &self.lock, left);
-        if let Ok(reply) = timeout(ANSWERED_WITHIN, &mut request).await {
-            return self.answered(&reply);
-        }
-        // The channel of a runtime that is not polled never answers. Retry on the driver's channel.
-        let text = "the channel is blocked";
-        self.answered(&Err(StoreError::new(StoreErrorKind::Unavailable, text)));
-        // If the channel is only slow, its answer still settles the release for good.
-        let reply = timeout(channel.answers_within(), &mut request).await;
-        if let Ok(reply @ Ok(_)) = reply {
-            self.core.edit().releases.settle(self.id, self.core.now());
-            self.core.note_release(&self.lock, &reply);
-        }
-    }
-
-    fn answered(&self, reply: &StoreResult<Released>) {
-        let now = self.core.now();
-        let valid_until = self.core.change(|state| {
-            let valid_until = state.releases.take_valid_until(self.id);
-            state.releases.answered(self.id, reply, now, Chance::roll());
-            valid_until
-        });
-        self.core.note_background_release(&self.lock, valid_until, reply);
-        self.core.release_answered.notify_waiters();
     }
 }
 

@@ -8,30 +8,30 @@
 //! the callers too: the store may take no more connections, or only the driver's may be broken.
 
 use std::panic::resume_unwind;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::timeout;
 
 use super::channel::DriverChannel;
-use super::core::Core;
-use super::watchdog::{Batch, HoldId, RenewalFailure};
 use crate::backend::{Channel, Renewal, Renewed, StoreError, StoreErrorKind};
 use crate::observe::telemetry;
 use crate::protocol::hold::End;
+use crate::state::ClientState;
+use crate::state::watchdog::{Batch, HoldId, RenewalFailure};
 use crate::util::clock::Timestamp;
-use crate::util::join::{self, all};
-use crate::util::task::Work;
 
 /// Renews the holds that `next` returns, one command at a time, until none is left.
 ///
 /// If a command gets no reply within `PATIENCE`, the next one is sent anyway: the network may be
 /// slow or the connection dead, and the next hold's lease may be much shorter.
 pub(super) async fn renew(
-    core: Arc<Core>,
-    channel: Arc<DriverChannel>,
+    client: &Arc<ClientState>,
+    channel: &Arc<DriverChannel>,
     next: impl Fn() -> Vec<HoldId>,
 ) {
     let mut unanswered = JoinSet::new();
@@ -40,12 +40,11 @@ pub(super) async fn renew(
         if due.is_empty() {
             break;
         }
-        let batch = core.edit().watchdog.batch(due, core.now());
+        let batch = client.update(|table| table.watchdog.batch(due, client.now()));
         if batch.ids.is_empty() {
             continue;
         }
-        let (core, channel) = (Arc::clone(&core), Arc::clone(&channel));
-        let mut request: Work = Box::pin(send(core, channel, batch));
+        let mut request = Box::pin(send(Arc::clone(client), Arc::clone(channel), batch));
         if timeout(PATIENCE, &mut request).await.is_err() {
             unanswered.spawn(request);
         }
@@ -71,37 +70,36 @@ fn propagate_panic(ended: Result<(), JoinError>) {
 type Outcome = Result<Vec<Renewed>, RenewalFailure>;
 
 /// Sends a batch and records the replies.
-async fn send(core: Arc<Core>, own: Arc<DriverChannel>, batch: Batch) {
-    let (core, own) = (&core, &own);
-    let borrowed = if batch.is_retry { core.callers.channels(&*core.backend) } else { Vec::new() };
+async fn send(client: Arc<ClientState>, own: Arc<DriverChannel>, batch: Batch) {
+    let (client, own) = (&client, &own);
+    let borrowed =
+        if batch.is_retry { client.callers.channels(&*client.backend) } else { Vec::new() };
     let channel = match borrowed.first() {
         Some(channel) => Arc::clone(channel),
-        None => match open(core, own, &batch).await {
+        None => match open(client, own, &batch).await {
             Ok(channel) => channel,
-            Err(failure) => return renewed(core, &batch, &Err(failure), core.now()),
+            Err(failure) => return renewed(client, &batch, &Err(failure), client.now()),
         },
     };
     // One request per shard, so that a slow shard does not delay the others.
-    let mut requests = Vec::new();
-    for mut part in batch.split(|key| channel.shard(key)) {
-        let (channel, borrowed) = (&channel, &borrowed);
-        requests.push(Box::pin(async move {
-            let sent_at = core.now();
-            let outcome = if borrowed.is_empty() {
-                ask_own(core, &**channel, &part).await
-            } else {
-                ask_all(core, own, borrowed, &mut part).await
-            };
-            renewed(core, &part, &outcome, sent_at);
-        }));
-    }
-    all(requests).await;
+    let (channel, borrowed) = (&channel, &borrowed);
+    let parts = batch.split(|key| channel.shard(key));
+    let requests = join_all(parts.map(|mut part| async move {
+        let sent_at = client.now();
+        let outcome = if borrowed.is_empty() {
+            ask_own(client, &**channel, &part).await
+        } else {
+            ask_all(client, own, borrowed, &mut part).await
+        };
+        renewed(client, &part, &outcome, sent_at);
+    }));
+    requests.await;
 }
 
-/// Asks on the driver's channel and on the `borrowed` ones at once: there is no time to try them in
-/// turn, and nobody knows which runtime is being polled. The first reply for each hold counts.
+/// Asks on the driver's channel and on the `borrowed` ones at once: there is no time to try one after
+/// the other, and nobody knows which runtime is being polled. The first reply for each hold counts.
 async fn ask_all(
-    core: &Arc<Core>,
+    client: &Arc<ClientState>,
     own: &Arc<DriverChannel>,
     borrowed: &[Arc<dyn Channel>],
     batch: &mut Batch,
@@ -111,13 +109,12 @@ async fn ask_all(
         renewal.shortens = false;
     }
     let batch = &*batch;
-    let mut requests: Vec<Pin<Box<dyn Future<Output = Outcome> + Send + '_>>> = Vec::new();
-    requests.push(Box::pin(async { ask_own(core, &*open(core, own, batch).await?, batch).await }));
-    for channel in borrowed {
-        requests.push(Box::pin(ask(core, &**channel, batch)));
-    }
+    let on_own = async { ask_own(client, &*open(client, own, batch).await?, batch).await };
+    let on_borrowed = borrowed.iter().map(|channel| ask(client, &**channel, batch).boxed());
+    let mut requests: FuturesUnordered<_> =
+        [on_own.boxed()].into_iter().chain(on_borrowed).collect();
     let mut outcome: Outcome = Err(late("the store did not answer a renewal in time"));
-    while let Some(answer) = join::next(&mut requests).await {
+    while let Some(answer) = requests.next().await {
         match (&mut outcome, answer) {
             (Ok(replies), Ok(more)) => {
                 for (reply, other) in replies.iter_mut().zip(more) {
@@ -138,19 +135,19 @@ async fn ask_all(
 
 /// The driver's channel, if it can be opened while there is time for `batch`.
 async fn open(
-    core: &Arc<Core>,
+    client: &Arc<ClientState>,
     own: &Arc<DriverChannel>,
     batch: &Batch,
 ) -> Result<Arc<dyn Channel>, RenewalFailure> {
-    match timeout(batch.patience(core.now()), own.get(core)).await {
+    match timeout(batch.patience(client.now()), own.get(client)).await {
         Ok(opened) => opened.map_err(failed),
         Err(_) => Err(late("the connection for renewals was not opened in time")),
     }
 }
 
 /// Asks on the driver's channel, and retires it if it does not answer.
-async fn ask_own(core: &Core, channel: &dyn Channel, batch: &Batch) -> Outcome {
-    let outcome = ask(core, channel, batch).await;
+async fn ask_own(client: &ClientState, channel: &dyn Channel, batch: &Batch) -> Outcome {
+    let outcome = ask(client, channel, batch).await;
     // There is no time to find out whether the store is slow or the connection dead.
     if outcome.as_ref().is_err_and(|failure| failure.is_timeout)
         && let Some(renewal) = batch.renewals.first()
@@ -160,15 +157,15 @@ async fn ask_own(core: &Core, channel: &dyn Channel, batch: &Batch) -> Outcome {
     outcome
 }
 
-async fn ask(core: &Core, channel: &dyn Channel, batch: &Batch) -> Outcome {
-    match timeout(batch.patience(core.now()), channel.renew(&batch.renewals)).await {
+async fn ask(client: &ClientState, channel: &dyn Channel, batch: &Batch) -> Outcome {
+    match timeout(batch.patience(client.now()), channel.renew(&batch.renewals)).await {
         Ok(replies) => replies.map_err(failed),
         Err(_) => Err(late("the store did not answer a renewal in time")),
     }
 }
 
 /// Records the outcome of renewals sent at `sent_at`, and logs failures and lost holds.
-fn renewed(core: &Arc<Core>, batch: &Batch, outcome: &Outcome, sent_at: Timestamp) {
+fn renewed(client: &Arc<ClientState>, batch: &Batch, outcome: &Outcome, sent_at: Timestamp) {
     let partial;
     let (replies, failure) = match outcome {
         Ok(replies) => {
@@ -186,20 +183,19 @@ fn renewed(core: &Arc<Core>, batch: &Batch, outcome: &Outcome, sent_at: Timestam
     if unanswered > 0 {
         telemetry::renewal_failed(unanswered, &failure.error);
     }
-    let now = core.now();
+    let now = client.now();
     let mut ended = Vec::new();
-    core.change(|state| {
+    client.update(|table| {
         for (index, id) in batch.ids.iter().enumerate() {
             let Renewal { lock, lease, .. } = &batch.renewals[index];
-            if state.watchdog.renewed(*id, reply_to(index), (sent_at, *lease), now) {
-                state.waiters.hold_ended(lock);
+            if table.watchdog.renewed(*id, reply_to(index), sent_at, *lease, now) {
+                table.waiters.hold_ended(lock);
                 ended.push(lock);
             }
         }
     });
     for lock in ended {
-        core.recent.lost(lock, End::Taken);
-        telemetry::ended(lock, End::Taken);
+        client.report_loss(lock, End::Taken);
     }
 }
 

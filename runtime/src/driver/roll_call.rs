@@ -1,99 +1,111 @@
-//! Answers the roll calls of viewers, without letting them hold up renewals.
+//! What a client tells viewers about its holds and waiters.
 
 use std::cmp::Reverse;
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::backend::roll_call::{Question, RollCall};
-use crate::util::clock::Timestamp;
+use crate::backend::roll_call::report::{ToldHold, ToldWait, presence};
+use crate::backend::roll_call::{Line, Question, ROLL_LENGTH, Scope};
+use crate::observe::by_name::Counts;
+use crate::observe::name::Name;
+use crate::state::ClientState;
 
-/// The calls that a client has heard.
-#[derive(Debug, Default)]
-pub(super) struct RollCalls {
-    unanswered: Vec<RollCall>,
-    /// The latest ids. In a cluster a call arrives once from each node.
-    heard: VecDeque<String>,
-    /// The rate limit: each full answer moves this time ahead.
-    paid_at: Timestamp,
-    /// When the driver may next connect only in order to hear calls.
-    pub(super) listen_at: Timestamp,
-    /// The keys for which this client stands by to become the leader.
-    pub(super) standby: Vec<Arc<str>>,
+/// Until it is dropped, tells viewers that this client waits for a key only to become the leader.
+pub(crate) struct Standby<'a> {
+    client: &'a ClientState,
+    key: Arc<str>,
 }
 
-impl RollCalls {
-    /// Queues a call for the driver of a client with this many `holds`. A full answer goes through
-    /// all of them, so there are ten to a hundred of those a second.
-    pub(super) fn add(&mut self, mut call: RollCall, holds: usize, now: Timestamp) {
-        if self.heard.contains(&call.id) {
-            return;
-        }
-        self.heard.truncate(REMEMBERED - 1);
-        self.heard.push_front(call.id.clone());
-        if self.paid_at < now + BURST {
-            let price = PRICE_OF_HOLD.saturating_mul(holds.try_into().unwrap_or(u32::MAX));
-            self.paid_at = self.paid_at.max(now) + price.clamp(BURST / 100, BURST / 10);
-        } else if let Question::Report { most, .. } = &mut call.question
-            && holds > 0
-        {
-            // A holder that said nothing at all would be taken for dead.
-            *most = 0;
-        } else {
-            return;
-        }
-        self.unanswered.push(call);
+impl<'a> Standby<'a> {
+    pub(crate) fn new(client: &'a ClientState, key: Arc<str>) -> Self {
+        client.table().roll_calls.standby.push(Arc::clone(&key));
+        Self { client, key }
     }
+}
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.unanswered.is_empty()
+impl Drop for Standby<'_> {
+    fn drop(&mut self) {
+        self.client.table().roll_calls.standby.retain(|key| !Arc::ptr_eq(key, &self.key));
     }
+}
 
-    pub(super) fn take(&mut self) -> Vec<RollCall> {
-        std::mem::take(&mut self.unanswered)
+/// The answer to a roll call. Empty if this client has nothing to do with those keys.
+pub(super) fn answer(client: &ClientState, question: &Question) -> Vec<Line> {
+    match question {
+        Question::Keys { prefix } => {
+            let scope = Scope::Under(Arc::clone(prefix));
+            let holds = told_holds(client, &scope, ROLL_LENGTH).into_iter();
+            let waits = told_waits(client, &scope, ROLL_LENGTH).into_iter();
+            let holds = holds.map(|(hold, _)| (hold.age, hold.key));
+            let mut lines = holds.chain(waits.map(|wait| (wait.waited, wait.key))).collect();
+            keep_oldest(&mut lines, ROLL_LENGTH, |(age, _): &Line| *age);
+            lines
+        }
+        Question::Report { most: 0, .. } => vec![presence(&client.instance.signature())],
+        Question::Report { scope, most } => {
+            let mut lines = vec![presence(&client.instance.signature())];
+            lines.extend(told_holds(client, scope, *most).iter().map(|(hold, _)| hold.line()));
+            lines.extend(told_waits(client, scope, *most).iter().map(ToldWait::line));
+            if lines.len() == 1 { Vec::new() } else { lines }
+        }
     }
+}
+
+/// The `most` oldest holds in `scope`, each with the time that it has left.
+pub(crate) fn told_holds(
+    client: &ClientState,
+    scope: &Scope,
+    most: usize,
+) -> Vec<(ToldHold, Duration)> {
+    let table = client.table();
+    let leases = table.watchdog.named_leases().filter(|(_, lease)| scope.has(lease.key()));
+    let mut leases: Vec<_> = leases.map(|(name, lease)| (name, Arc::clone(lease))).collect();
+    let names = table.watchdog.by_name.all().to_vec();
+    drop(table);
+    let now = client.now();
+    leases.retain(|(_, lease)| lease.over_at(now).is_none());
+    keep_oldest(&mut leases, most, |(_, lease)| now.since(lease.begun_at()));
+    let told = leases.into_iter().map(|(name, lease)| {
+        // Locks without a name have nothing in common, so nothing is usual for them.
+        let counts = Some(&names[name.index()]).filter(|counts| counts.name != Name::UNNAMED);
+        let age = now.since(lease.begun_at());
+        let hold = ToldHold {
+            key: Arc::clone(lease.key()),
+            owner: Arc::clone(&lease.lock().owner),
+            name: counts.map(|counts| (*counts.name).into()),
+            age,
+            usual: counts.and_then(Counts::usual_hold),
+            is_long: counts.and_then(Counts::overlong_after).is_some_and(|long| age >= long),
+            is_failing: lease.renewal_failure().is_some(),
+        };
+        (hold, lease.remaining())
+    });
+    told.collect()
+}
+
+/// The `most` longest waits in `scope`.
+pub(crate) fn told_waits(client: &ClientState, scope: &Scope, most: usize) -> Vec<ToldWait> {
+    let (signature, now) = (client.instance.signature(), client.now());
+    let mut awaited = client.table().waiters.awaited();
+    awaited.retain(|(key, ..)| scope.has(key));
+    awaited.sort_unstable();
+    let standby = client.table().roll_calls.standby.clone();
+    let told = awaited.into_iter().map(|(key, callers, since)| ToldWait {
+        stands_by: standby.contains(&key),
+        key,
+        client: Arc::clone(&signature),
+        callers,
+        waited: now.since(since),
+    });
+    let mut waits = told.collect();
+    keep_oldest(&mut waits, most, |wait: &ToldWait| wait.waited);
+    waits
 }
 
 /// Keeps the `most` oldest of `items`, in no order.
-pub(super) fn keep_oldest<T>(items: &mut Vec<T>, most: usize, age: impl Fn(&T) -> Duration) {
+fn keep_oldest<T>(items: &mut Vec<T>, most: usize, age: impl Fn(&T) -> Duration) {
     if items.len() > most {
         items.select_nth_unstable_by_key(most, |item| Reverse(age(item)));
         items.truncate(most);
-    }
-}
-
-const REMEMBERED: usize = 16;
-const BURST: Duration = Duration::from_secs(1);
-const PRICE_OF_HOLD: Duration = Duration::from_micros(50);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::backend::roll_call::Scope;
-
-    fn report() -> RollCall {
-        RollCall::new(Question::Report { scope: Scope::Under("".into()), most: 9 })
-    }
-
-    #[test]
-    fn holder_in_a_flood_of_calls_still_says_that_it_is_there() {
-        let mut calls = RollCalls::default();
-        for _ in 0..50 {
-            calls.add(report(), 100_000, Timestamp::ZERO);
-        }
-
-        let calls = calls.take();
-
-        let is_full = |call: &&RollCall| matches!(call.question, Question::Report { most: 9, .. });
-        assert_eq!((calls.len(), calls.iter().filter(is_full).count()), (50, 10));
-    }
-
-    #[test]
-    fn call_that_comes_from_several_nodes_is_answered_once() {
-        let (mut calls, call) = (RollCalls::default(), report());
-        for _ in 0..3 {
-            calls.add(call.clone(), 1, Timestamp::ZERO);
-        }
-        assert_eq!(calls.take(), [call]);
     }
 }

@@ -1,107 +1,67 @@
 //! The driver's loop.
 
 use std::sync::Arc;
+use std::thread;
 
+use tokio::runtime;
 use tokio::task::JoinSet;
 
-use super::core::Core;
-use super::jobs::{Shared, jobs};
-use super::state::DriverLocation;
+use super::due_work::DueWork;
+use super::jobs::Jobs;
 use crate::observe::telemetry;
+use crate::state::{ClientState, DriverConnection, DriverLocation, LockTable, Phase};
 use crate::util::clock::Timestamp;
-use crate::util::task;
 
-impl Core {
-    /// Starts a driver.
-    pub(super) fn start(&self, location: DriverLocation) {
-        // The caller holds an `Arc`, so the upgrade succeeds.
-        let Some(core) = self.this.upgrade() else { return };
-        let mut driver = Driver { core, location, armed: true, began: false };
-        match location {
-            DriverLocation::OwnThread => {
-                driver.core.home.driver_starts();
-                spawn_thread(driver);
-            }
-            DriverLocation::Runtime(_) => {
-                task::spawn(Box::pin(async move { driver.run().await }));
-            }
-        }
+/// Starts a driver that is registered in the table already.
+pub(crate) fn start(client: Arc<ClientState>, location: DriverLocation) {
+    let driver = Driver { client, location, is_registered: true, has_begun: false };
+    if location != DriverLocation::OwnThread {
+        return drop(tokio::spawn(driver.run()));
     }
-}
-
-/// Runs the driver on a thread of its own.
-fn spawn_thread(mut driver: Driver) {
+    driver.client.home.driver_starts();
     // If no thread or no runtime can be made, the driver is dropped, which wakes the waiters. The
-    // next change of the state tries again.
-    drop(task::spawn_thread(
-        "distlock-driver",
-        Box::new(move || {
-            let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build()
-            else {
-                return;
-            };
+    // next update of the table tries again.
+    drop(thread::Builder::new().name("distlock-driver".to_owned()).spawn(move || {
+        if let Ok(runtime) = runtime::Builder::new_current_thread().enable_all().build() {
             #[cfg(feature = "blocking")]
-            driver.core.thread.set(Some(runtime.handle().clone()));
+            driver.client.thread.set(Some(runtime.handle().clone()));
             runtime.block_on(driver.run());
-        }),
-    ));
+        }
+    }));
 }
 
-/// A driver. Its drop tells the core that it is gone, however it ended.
+/// A driver. If it is dropped before its loop has ended, all that it had begun is tried again.
 struct Driver {
-    core: Arc<Core>,
+    client: Arc<ClientState>,
     location: DriverLocation,
-    /// Whether the drop must call `driver_died`.
-    armed: bool,
+    /// Whether the table lists this driver.
+    is_registered: bool,
     /// Whether `run` was ever polled.
-    began: bool,
-}
-
-impl Drop for Driver {
-    fn drop(&mut self) {
-        if !self.armed {
-            return;
-        }
-        let wakers = self.core.driver_died(self.location);
-        // User code (a waker or a tracing subscriber) panicked in a job. Holds still need renewing,
-        // so start another driver. Do so before calling the wakers, which may panic again.
-        if self.began && self.location == DriverLocation::OwnThread {
-            drop(self.core.edit());
-        }
-        self.core.connection_tried.notify_waiters();
-        wakers.wake();
-    }
+    has_begun: bool,
 }
 
 impl Driver {
-    async fn run(&mut self) {
-        self.began = true;
-        let core = &self.core;
-        let shared = Arc::new(Shared::new());
+    async fn run(mut self) {
+        self.has_begun = true;
+        let client = Arc::clone(&self.client);
+        let jobs = Jobs::new(Arc::clone(&client));
         // Bounded: one job for each release that is not answered, and some for all renewals and
         // contenders.
         let mut under_way = JoinSet::new();
         loop {
-            // Created before the turn reads the state, so that no later change is missed.
-            let woken = core.wake.notified();
-            let mut turn = core.turn(self.location, under_way.is_empty());
-            // The last turn has unregistered this driver, and another may have started since.
-            self.armed = !turn.done;
-            if let Some(wakers) = turn.wakers.take() {
-                wakers.wake();
+            // Created before the table is read, so that no later change is missed.
+            let woken = client.wake_driver.notified();
+            let (work, wake_at) = self.plan(under_way.len());
+            for hold in &work.ended {
+                client.report_loss(&hold.lock, hold.end);
             }
-            let sleep_until = turn.sleep_until;
-            for hold in &turn.ended {
-                telemetry::ended(&hold.lock, hold.end);
-                core.recent.lost(&hold.lock, hold.end);
-            }
-            for hold in &turn.overlong {
+            for hold in &work.overlong {
                 telemetry::overlong(hold.lease.lock(), hold.lease.age(), hold.usual);
             }
-            if turn.done {
+            if !self.is_registered {
                 return;
             }
-            for job in jobs(core, &shared, turn) {
+            for job in jobs.for_work(work) {
                 match self.location {
                     DriverLocation::OwnThread => drop(under_way.spawn(job)),
                     // The store answers at the first poll, so nothing stays half done if the
@@ -111,7 +71,7 @@ impl Driver {
             }
             let mut finished = tokio::select! {
                 () = woken => None,
-                () = sleep(core, sleep_until) => None,
+                () = sleep_until(&client, wake_at) => None,
                 Some(finished) = under_way.join_next() => Some(finished),
             };
             // A job that panicked has not recorded its reply. Dropping the driver retries
@@ -123,12 +83,82 @@ impl Driver {
             }
         }
     }
+
+    /// Returns the work that is due, and when to wake up next. Unregisters this driver if it has
+    /// no work, no `running_jobs`, and no reason to stay.
+    fn plan(&mut self, running_jobs: usize) -> (DueWork, Timestamp) {
+        let client = &self.client;
+        let mut table = client.table();
+        let now = client.now();
+        let work = DueWork::take(&mut table, client.capabilities.holds_end, now);
+        let next = table.next_due();
+        let may_end = match self.location {
+            DriverLocation::OwnThread => table.phase != Phase::Open && table.blocked == 0,
+            DriverLocation::Runtime(_) => true,
+        };
+        if may_end && running_jobs == 0 && !work.has_requests() && next == Timestamp::NEVER {
+            self.unregister(&mut table);
+            self.is_registered = false;
+        }
+        // Keep an earlier planned wake-up: one needless iteration is cheaper than being woken by
+        // each new hold that is due before `next`. (A driver on a user's runtime exits instead.)
+        let planned = Some(table.sleeps_until).filter(|planned| !may_end && *planned > now);
+        let wake_at = planned.map_or(next, |planned| planned.min(next));
+        table.sleeps_until = wake_at;
+        if table.phase != Phase::Open {
+            // The last contender may have been given up.
+            client.closing.notify_waiters();
+        }
+        let wakers = table.waiters.take_wakers();
+        drop(table);
+        if let Some(wakers) = wakers {
+            wakers.wake();
+        }
+        (work, wake_at)
+    }
+
+    fn unregister(&self, table: &mut LockTable) {
+        table.remove_driver(self.location);
+        // Done under the table's mutex, so that it cannot affect the next driver.
+        if self.location == DriverLocation::OwnThread {
+            self.client.home.driver_ended();
+            #[cfg(feature = "blocking")]
+            self.client.thread.set(None);
+        }
+    }
 }
 
-async fn sleep(core: &Core, until: Timestamp) {
-    if until == Timestamp::NEVER {
+impl Drop for Driver {
+    fn drop(&mut self) {
+        if !self.is_registered {
+            return;
+        }
+        // The replies that this driver was waiting for are lost.
+        let mut table = self.client.table();
+        let now = self.client.now();
+        self.unregister(&mut table);
+        table.sleeps_until = Timestamp::NEVER;
+        table.connection = DriverConnection::Unknown { retry_from: now };
+        table.waiters.restart();
+        table.watchdog.restart(now);
+        table.releases.restart();
+        // All waiters are woken, and their next poll starts a new driver.
+        let wakers = table.waiters.take_wakers().unwrap_or_default();
+        drop(table);
+        // User code (a waker or a tracing subscriber) panicked in a job. Holds still need renewing,
+        // so start another driver. Do so before calling the wakers, which may panic again.
+        if self.has_begun && self.location == DriverLocation::OwnThread {
+            self.client.update(|_| ());
+        }
+        self.client.connection_tried.notify_waiters();
+        wakers.wake();
+    }
+}
+
+async fn sleep_until(client: &ClientState, time: Timestamp) {
+    if time == Timestamp::NEVER {
         std::future::pending::<()>().await;
     } else {
-        tokio::time::sleep(until.since(core.now())).await;
+        tokio::time::sleep(time.since(client.now())).await;
     }
 }

@@ -1,7 +1,7 @@
 //! Limits the driver's concurrent requests per shard. Shards fail independently, so each has its
 //! own limit.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The items queued for each shard, and the number of jobs that send them.
@@ -9,14 +9,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// Invariant: a shard with items queued or in flight has at least one job.
 #[derive(Debug)]
 pub(super) struct Window<T> {
-    /// The shards with items queued or in flight. There are few, so a linear search will do.
-    parts: Mutex<Vec<Part<T>>>,
+    /// The shards with items queued or in flight.
+    parts: Mutex<HashMap<usize, Part<T>>>,
     jobs_for: fn(usize) -> usize,
 }
 
 #[derive(Debug)]
 struct Part<T> {
-    shard: usize,
     waiting: VecDeque<T>,
     jobs: usize,
 }
@@ -32,12 +31,7 @@ impl<T> Window<T> {
     #[must_use]
     pub(super) fn add(&self, shard: usize, item: T) -> bool {
         let mut parts = self.parts();
-        let known = Self::position(&parts, shard);
-        let at = known.unwrap_or_else(|| {
-            parts.push(Part { shard, waiting: VecDeque::new(), jobs: 0 });
-            parts.len() - 1
-        });
-        let part = &mut parts[at];
+        let part = parts.entry(shard).or_insert_with(|| Part { waiting: VecDeque::new(), jobs: 0 });
         part.waiting.push_back(item);
         let begins = part.jobs < (self.jobs_for)(part.waiting.len());
         part.jobs += usize::from(begins);
@@ -47,30 +41,18 @@ impl<T> Window<T> {
     /// Takes the next items for a job, `most` at most. If there are none, the job must end.
     pub(super) fn next(&self, shard: usize, most: usize) -> Vec<T> {
         let mut parts = self.parts();
-        let Some(at) = Self::position(&parts, shard) else {
-            return Vec::new();
-        };
-        let part = &mut parts[at];
-        let mut next = Vec::new();
-        while next.len() < most
-            && let Some(item) = part.waiting.pop_front()
-        {
-            next.push(item);
-        }
+        let Some(part) = parts.get_mut(&shard) else { return Vec::new() };
+        let next: Vec<_> = part.waiting.drain(..most.min(part.waiting.len())).collect();
         if next.is_empty() {
             part.jobs -= 1;
             if part.jobs == 0 {
-                parts.swap_remove(at);
+                parts.remove(&shard);
             }
         }
         next
     }
 
-    fn position(parts: &[Part<T>], shard: usize) -> Option<usize> {
-        parts.iter().position(|part| part.shard == shard)
-    }
-
-    fn parts(&self) -> MutexGuard<'_, Vec<Part<T>>> {
+    fn parts(&self) -> MutexGuard<'_, HashMap<usize, Part<T>>> {
         // Nothing in here panics.
         self.parts.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -13,15 +13,15 @@ use super::Hold;
 use super::refusal::Refusal;
 use super::takeover::{admin, pause_after};
 use crate::backend::{Holder, Lock, Replaced, StoreErrorKind, StoreResult};
-use crate::driver::Core;
 use crate::observe::name::Name;
 use crate::options::Settings;
 use crate::protocol::hold::Granted;
+use crate::state::ClientState;
 use crate::util::clock::Timestamp;
 
 /// One call of `attach`.
 pub(crate) struct Attach<'a> {
-    pub(crate) core: &'a Arc<Core>,
+    pub(crate) client: &'a Arc<ClientState>,
     pub(crate) abandoned: &'a Arc<Abandoned>,
     pub(crate) detached: Lock,
     pub(crate) settings: &'a Settings,
@@ -42,7 +42,7 @@ pub(crate) struct Abandoned(Mutex<Vec<Arc<Attempt>>>);
 /// One request to replace the detached owner.
 #[derive(Debug)]
 struct Attempt {
-    core: Arc<Core>,
+    client: Arc<ClientState>,
     detached: Lock,
     /// When the detached lock would have ended.
     detached_until: Timestamp,
@@ -61,14 +61,14 @@ struct Unsettled<'a> {
 impl Attach<'_> {
     /// Tries until the store answers or `wait` is over.
     pub(crate) async fn run(&self) -> Result<Attached, Refusal> {
-        let until = self.core.now() + self.settings.wait();
+        let until = self.client.now() + self.settings.wait();
         let mut failures = 0;
         loop {
             match self.try_once().await {
                 Ok(Some(attached)) => return Ok(attached),
                 Ok(None) => {}
                 Err(Refusal::Store(error))
-                    if error.kind == StoreErrorKind::Unavailable && self.core.now() < until =>
+                    if error.kind == StoreErrorKind::Unavailable && self.client.now() < until =>
                 {
                     sleep(pause_after(failures)).await;
                     failures += 1;
@@ -80,8 +80,8 @@ impl Attach<'_> {
 
     /// `None` if the owner has changed between the look and the request.
     async fn try_once(&self) -> Result<Option<Attached>, Refusal> {
-        let Self { core, detached, settings, .. } = self;
-        if core.change(|state| state.is_shut_down()) {
+        let Self { client, detached, settings, .. } = self;
+        if client.table().is_shut_down() {
             return Err(Refusal::ShutDown);
         }
         let runtime = Handle::try_current().map_err(|_| Refusal::NoRuntime)?;
@@ -89,21 +89,21 @@ impl Attach<'_> {
         let mut formers = self.abandoned.owners_for(detached);
         formers.push(Arc::clone(&detached.owner));
         // Only a look tells for how long to give the lock back, should the next reply be lost.
-        let holders = holders(core, &detached.key).await?;
+        let holders = holders(client, &detached.key).await?;
         let Some(former) = holders.iter().find(|holder| formers.contains(&holder.owner)) else {
             let holder = holders.into_iter().next().map(|holder| holder.owner);
             return Ok(Some(Attached::TooLate(holder)));
         };
 
-        let (sent_at, lease) = (core.now(), settings.first_lease());
+        let (sent_at, lease) = (client.now(), settings.first_lease());
         let attempt = Arc::new(Attempt {
-            core: Arc::clone(core),
+            client: Arc::clone(client),
             detached: detached.clone(),
             detached_until: sent_at + former.remaining,
-            owner: core.instance.new_owner_like(&detached.owner),
+            owner: client.instance.new_owner_like(&detached.owner),
         });
         let lock = Lock::new(Arc::clone(&detached.key), Arc::clone(&attempt.owner));
-        let admin = admin(core).await?;
+        let admin = admin(client).await?;
         let mut unsettled = Unsettled {
             attempt: Some(Arc::clone(&attempt)),
             abandoned: self.abandoned,
@@ -127,24 +127,24 @@ impl Attach<'_> {
     }
 
     async fn begin(&self, lock: Lock, granted: Granted) -> Result<Arc<Hold>, Refusal> {
-        let Self { core, settings, .. } = self;
+        let Self { client, settings, .. } = self;
         let mut token = None;
         if settings.fencing {
-            token = Some(core.issue_token(&lock).await?.ok_or(Refusal::GrantGone)?);
+            token = Some(client.issue_token(&lock).await?.ok_or(Refusal::GrantGone)?);
         }
-        let (now, lease) = (core.now(), settings.first_lease());
+        let (now, lease) = (client.now(), settings.first_lease());
         if !granted.is_fresh(lease, now) {
             return Err(Refusal::TooSlow { lease });
         }
-        let hold = core.change(|state| {
-            if state.is_shut_down() {
+        let hold = client.update(|table| {
+            if table.is_shut_down() {
                 return Err(Refusal::ShutDown);
             }
-            state.waiters.attached(&lock);
-            Ok(Hold::begin(core, state, lock, (granted, token), (settings, &Name::UNNAMED, now)))
+            table.waiters.attached(&lock);
+            Ok(Hold::begin(client, table, lock, (granted, token), (settings, &Name::UNNAMED, now)))
         })?;
         // This renewal finds the longer TTL, and has it cut to the lease.
-        core.verify(&self.detached.key);
+        client.verify(&self.detached.key);
         Ok(Arc::new(hold))
     }
 }
@@ -166,10 +166,10 @@ impl Attempt {
     /// Makes the detached owner the holder again, if this attempt's owner has the lock.
     async fn give_back(&self) -> StoreResult<()> {
         // Look first: on a lock that is detached already, `replace` could extend the TTL.
-        let holders = holders(&self.core, &self.detached.key).await?;
+        let holders = holders(&self.client, &self.detached.key).await?;
         if holders.iter().any(|holder| holder.owner == self.owner) {
-            let left = self.detached_until.since(self.core.now()).max(SHORTEST_TTL);
-            admin(&self.core).await?.replace(Some(&self.owner), &self.detached, left).await?;
+            let left = self.detached_until.since(self.client.now()).max(SHORTEST_TTL);
+            admin(&self.client).await?.replace(Some(&self.owner), &self.detached, left).await?;
         }
         Ok(())
     }
@@ -177,7 +177,7 @@ impl Attempt {
     /// Repeats `give_back` until it is answered after `uncertain_until`, or the lock has ended.
     async fn keep_giving_back(&self, uncertain_until: Timestamp) {
         for failures in 0.. {
-            let now = self.core.now();
+            let now = self.client.now();
             let is_answered = self.give_back().await.is_ok();
             if now >= uncertain_until && (is_answered || now >= self.detached_until) {
                 return;
@@ -199,8 +199,8 @@ impl Drop for Unsettled<'_> {
     }
 }
 
-async fn holders(core: &Core, key: &Arc<str>) -> StoreResult<Vec<Holder>> {
-    Ok(admin(core).await?.look(key, ALL_HOLDERS).await?.holders)
+async fn holders(client: &ClientState, key: &Arc<str>) -> StoreResult<Vec<Holder>> {
+    Ok(admin(client).await?.look(key, ALL_HOLDERS).await?.holders)
 }
 
 /// More holders than any lock has.

@@ -19,23 +19,23 @@ use super::claim::Claim;
 use super::direct_try::{DirectTry, Found};
 use super::refusal::Refusal;
 use crate::backend::{Channel, HoldsEnd, Lock, StoreError, StoreErrorKind};
-use crate::driver::Core;
 use crate::error::LockError;
 use crate::observe::name::Name;
 use crate::options::Settings;
 use crate::protocol::releases::{Release, SettledBy};
 use crate::protocol::waiters::{Admission, FailedTry, Ticket, WaitSettings};
+use crate::state::{ClientState, release};
 use crate::util::backoff::{self, Chance};
 use crate::util::clock::Timestamp;
 use crate::util::owner_id::{Mark, marked};
 
 /// A caller and its place in the local queue. Its drop leaves the queue.
 ///
-/// Thousands may wait at a time, so this holds only the state needed for waiting. State needed
+/// Thousands may wait at a time, so this holds only the state needed for waiting. LockTable needed
 /// before or after the wait is boxed.
 #[derive(Debug)]
 pub(crate) struct Caller {
-    core: Arc<Core>,
+    client: Arc<ClientState>,
     key: Arc<str>,
     name: Name,
     settings: Settings,
@@ -69,9 +69,14 @@ enum Obtained {
 
 impl Caller {
     /// A caller that wants the lock of `key`, which is called `name`.
-    pub(crate) fn new(core: Arc<Core>, key: Arc<str>, name: Name, settings: Settings) -> Self {
+    pub(crate) fn new(
+        client: Arc<ClientState>,
+        key: Arc<str>,
+        name: Name,
+        settings: Settings,
+    ) -> Self {
         Self {
-            core,
+            client,
             key,
             name,
             settings,
@@ -83,8 +88,8 @@ impl Caller {
         }
     }
 
-    pub(crate) fn core(&self) -> &Core {
-        &self.core
+    pub(crate) fn client(&self) -> &ClientState {
+        &self.client
     }
 
     pub(crate) fn settings(&self) -> &Settings {
@@ -98,7 +103,7 @@ impl Caller {
     /// at once, and what it was granted is released in the background.
     pub(crate) async fn obtain(&mut self) -> Result<Arc<Hold>, LockError> {
         let wait = self.settings.wait();
-        self.begun_at = self.core.now();
+        self.begun_at = self.client.now();
         self.until = (!wait.is_zero()).then(|| self.begun_at + wait);
         // The code below may never yield. A caller that retries in a loop would then starve a
         // holder on the same thread.
@@ -126,7 +131,7 @@ impl Caller {
                 }
                 Err(refusal) => break refusal,
             }
-            now = self.core.now();
+            now = self.client.now();
         };
         // The error is made while the caller is still in the queue, which knows the holder.
         Err(self.error(refusal))
@@ -159,12 +164,14 @@ impl Caller {
 
     /// Whether a call that does not wait for a holder tries again.
     fn may_retry(&self, refusal: &Refusal) -> bool {
-        let is_in_time = self.core.now() < self.begun_at + self.settings.retry_errors();
+        let is_in_time = self.client.now() < self.begun_at + self.settings.retry_errors();
         is_in_time
             && match refusal {
                 Refusal::Store(error) => error.kind == StoreErrorKind::Unavailable,
                 // An earlier try took the lock, and its answer was lost.
-                Refusal::Held(Some(owner)) => self.core.owes_release(owner),
+                Refusal::Held(Some(owner)) => {
+                    self.client.instance.made(owner) && self.client.table().releases.owes(owner)
+                }
                 _ => false,
             }
     }
@@ -172,21 +179,19 @@ impl Caller {
     /// Joins the local queue, or registers a direct try.
     fn enter(&mut self, now: Timestamp, waker: &Waker) -> Result<(), Refusal> {
         let settings = self.wait_settings(now);
-        let (admission, postponed) = self.core.change_and_tell(|state| {
-            if state.is_shut_down() {
-                return (Err(Refusal::ShutDown), false);
+        let (admission, postponed) = self.client.update(|table| {
+            if table.is_shut_down() {
+                return Err(Refusal::ShutDown);
             }
-            let admission = state.waiters.enter(&self.key, settings, waker);
-            // Only a caller that waits makes work for the driver.
-            let waits = matches!(admission, Admission::Wait(..));
-            if waits {
-                state.watchdog.by_name.begins_to_wait(&self.name, self.begun_at);
+            let admission = table.waiters.enter(&self.key, settings, waker);
+            if matches!(admission, Admission::Wait(..)) {
+                table.watchdog.by_name.begins_to_wait(&self.name, self.begun_at);
             }
-            (Ok((admission, state.releases.take_postponed(&self.key))), waits)
+            Ok((admission, table.releases.take_postponed(&self.key)))
         })?;
         if let Some(release) = postponed {
             // Sent on this caller's channel, ahead of its acquire.
-            self.core.send_release(release);
+            release::in_background(&self.client, release);
         }
         self.place = match admission {
             Admission::Busy => return Err(Refusal::Held(None)),
@@ -208,20 +213,20 @@ impl Caller {
 
     /// The time left of `wait`. `None` for a single try.
     fn left(&self) -> Option<Duration> {
-        self.until.map(|until| until.since(self.core.now()))
+        self.until.map(|until| until.since(self.client.now()))
     }
 
     fn error(&self, refusal: Refusal) -> LockError {
-        let (core, key) = (&self.core, &self.key);
-        let mut report = core.change(|state| {
-            state.watchdog.by_name.failed(&self.name);
-            state.waiters.report(&self.key, self.begun_at)
+        let (client, key) = (&self.client, &self.key);
+        let mut report = client.update(|table| {
+            table.watchdog.by_name.failed(&self.name);
+            table.waiters.report(&self.key, self.begun_at)
         });
-        if core.capabilities.holds_end != HoldsEnd::WithLease {
+        if client.capabilities.holds_end != HoldsEnd::WithLease {
             // Without leases, the end of the other hold cannot be predicted.
             report.expected_end = None;
         }
-        refusal.error(core, (key, self.settings.capacity.kind()), self.begun_at, &report)
+        refusal.error(client, (key, self.settings.capacity.kind()), self.begun_at, &report)
     }
 
     /// Asks the store directly. `None` if the lock is not free and the caller has become a waiter.
@@ -230,7 +235,7 @@ impl Caller {
         ticket: Ticket,
         (now, lease): (Timestamp, Duration),
     ) -> Result<Option<Arc<Hold>>, Refusal> {
-        let open = self.core.open_channel();
+        let open = self.client.backend.channel();
         // No timer is needed if the channel's own timeout is shorter than `wait`.
         let in_time = self.settings.max_waiters > 0
             && open.as_ref().is_some_and(|open| open.answers_within() < self.settings.wait());
@@ -248,7 +253,7 @@ impl Caller {
         let Some(claim) = tried? else { return Ok(None) };
         // From here on, the claim cleans up in the store and in the queue.
         self.place = QueuePlace::None;
-        let now = self.core.now();
+        let now = self.client.now();
         if claim.is_settled(&self.settings, now) {
             return claim.begin(&self.settings, &self.name, now).map(Some);
         }
@@ -258,7 +263,7 @@ impl Caller {
     /// Confirms a grant that is stale or lacks its fencing token, and begins the hold.
     async fn confirm(&self, mut claim: Claim) -> Result<Arc<Hold>, Refusal> {
         bounded(self.left(), pin!(claim.confirm(&self.settings))).await?;
-        claim.begin(&self.settings, &self.name, self.core.now())
+        claim.begin(&self.settings, &self.name, self.client.now())
     }
 
     /// Asks the store once. `None` if the lock is not free and the caller has become a waiter.
@@ -268,14 +273,14 @@ impl Caller {
         lease: Duration,
         open: Option<(Arc<dyn Channel>, Timestamp)>,
     ) -> Result<Option<Claim>, Refusal> {
-        let (core, until) = (&self.core, self.until);
+        let (client, until) = (&self.client, self.until);
         let may_wait = until.is_some() && self.settings.max_waiters > 0;
         let kind = self.settings.capacity.kind();
-        let owner = core.instance.new_owner_of(kind.limit());
+        let owner = client.instance.new_owner_of(kind.limit());
         let lock = Lock { key: Arc::clone(&self.key), owner, kind };
         let (channel, sent_at) = match open {
             Some((channel, now)) => (Ok(channel), now),
-            None => (core.channel().await, core.now()),
+            None => (client.channel().await, client.now()),
         };
         // Renewals within `min_hold` do not show in the store, and viewers must not miss them.
         let is_plain = self.settings.min_hold().is_zero() || !lock.kind.is_exclusive();
@@ -287,7 +292,7 @@ impl Caller {
         let found = match &channel {
             Ok(channel) => {
                 let (lock, fencing) = (&lock, self.settings.fencing);
-                DirectTry { core, channel, lock, lease, fencing, may_wait, sent_at, until }
+                DirectTry { client, channel, lock, lease, fencing, may_wait, sent_at, until }
                     .send()
                     .await
             }
@@ -321,19 +326,23 @@ impl Caller {
         holder: Option<Arc<str>>,
         silence: Option<StoreError>,
     ) -> Result<(), Refusal> {
-        let settings = self.wait_settings(self.core.now());
+        let settings = self.wait_settings(self.client.now());
         let uncertain_until = silence.is_some().then(|| settings.now + settings.lease);
-        let adopted = self.core.change(|state| {
+        let adopted = self.client.update(|table| {
             // Shutdown refuses only the waiters queued at the time. A later waiter would hang.
-            if state.is_shut_down() {
+            if table.is_shut_down() {
                 return Err(Refusal::ShutDown);
             }
-            if state.waiters.is_full(&self.key, settings) {
+            if table.waiters.is_full(&self.key, settings) {
                 return Err(Refusal::QueueFull);
             }
-            state.watchdog.by_name.begins_to_wait(&self.name, self.begun_at);
-            let failed = silence.map_or(FailedTry::Held(holder), FailedTry::Unanswered);
-            Ok(state.waiters.queue_up(&lock, ticket, settings, failed))
+            table.watchdog.by_name.begins_to_wait(&self.name, self.begun_at);
+            Ok(table.waiters.queue_up(
+                &lock,
+                ticket,
+                settings,
+                silence.map_or(FailedTry::Held(holder), FailedTry::Unanswered),
+            ))
         });
         if adopted.is_ok() {
             self.place = QueuePlace::Waiting(ticket);
@@ -342,7 +351,7 @@ impl Caller {
             && let Some(until) = uncertain_until
         {
             let settled_by = self.silent.clone().map_or(SettledBy::Finding, SettledBy::AnswerOn);
-            self.core.send_release(Release::new(lock, settled_by, until));
+            release::in_background(&self.client, Release::new(lock, settled_by, until));
         }
         adopted.map(|_| ())
     }
@@ -351,12 +360,12 @@ impl Caller {
         match mem::replace(&mut self.place, QueuePlace::None) {
             QueuePlace::None => {}
             QueuePlace::Trying(_) => {
-                self.core.edit().waiters.try_failed(&self.key);
+                self.client.update(|table| table.waiters.try_failed(&self.key));
             }
             QueuePlace::Joined(ticket) | QueuePlace::Waiting(ticket) => {
-                self.core.change(|state| {
-                    state.watchdog.by_name.waits_no_more(&self.name, self.begun_at);
-                    state.waiters.leave(&self.key, ticket);
+                self.client.update(|table| {
+                    table.watchdog.by_name.waits_no_more(&self.name, self.begun_at);
+                    table.waiters.leave(&self.key, ticket);
                 });
             }
         }
@@ -374,13 +383,13 @@ impl Caller {
                 return Poll::Ready(Err(Refusal::TimedOut));
             }
         };
-        let (core, settings) = (&self.core, &self.settings);
+        let (client, settings) = (&self.client, &self.settings);
         // The lock is taken and its hold begins in one change, which costs less where many waiters
         // follow each other.
-        let obtained = core.change(|state| {
-            let now = core.now();
-            let taken = ready!(state.waiters.poll(&self.key, ticket, now, waker));
-            state.watchdog.by_name.waits_no_more(&self.name, self.begun_at);
+        let obtained = client.update(|table| {
+            let now = client.now();
+            let taken = ready!(table.waiters.poll(&self.key, ticket, now, waker));
+            table.watchdog.by_name.waits_no_more(&self.name, self.begun_at);
             // No need to check for shutdown, which refuses every waiter.
             let (lock, granted) = match taken {
                 Ok(taken) => taken,
@@ -388,10 +397,10 @@ impl Caller {
             };
             if !settings.fencing && granted.is_fresh(settings.first_lease(), now) {
                 let hold =
-                    Hold::begin(core, state, lock, (granted, None), (settings, &self.name, now));
+                    Hold::begin(client, table, lock, (granted, None), (settings, &self.name, now));
                 return Poll::Ready(Ok(Obtained::Hold(hold)));
             }
-            Poll::Ready(Ok(Obtained::Claim(Claim::of_queue(core, lock, granted))))
+            Poll::Ready(Ok(Obtained::Claim(Claim::of_queue(client, lock, granted))))
         });
         if obtained.is_ready() {
             self.place = QueuePlace::None;

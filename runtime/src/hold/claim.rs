@@ -9,17 +9,17 @@ use std::time::Duration;
 use super::Hold;
 use super::refusal::Refusal;
 use crate::backend::{Channel, Lock, Renewal};
-use crate::driver::{Core, State};
 use crate::observe::name::Name;
 use crate::options::Settings;
 use crate::protocol::hold::Granted;
 use crate::protocol::releases::{Release, SettledBy};
+use crate::state::{ClientState, LockTable, release};
 use crate::util::clock::Timestamp;
 
 /// An acquire that was sent. If it is dropped before it is settled, the lock that it may have taken
 /// is released.
 pub(crate) struct Sent<'a> {
-    core: &'a Arc<Core>,
+    client: &'a Arc<ClientState>,
     lock: &'a Lock,
     channel: &'a Arc<dyn Channel>,
     lease: Duration,
@@ -29,12 +29,12 @@ pub(crate) struct Sent<'a> {
 
 impl<'a> Sent<'a> {
     pub(crate) fn new(
-        core: &'a Arc<Core>,
+        client: &'a Arc<ClientState>,
         lock: &'a Lock,
         channel: &'a Arc<dyn Channel>,
         lease: Duration,
     ) -> Self {
-        Self { core, lock, channel, lease, settled: false }
+        Self { client, lock, channel, lease, settled: false }
     }
 }
 
@@ -43,8 +43,8 @@ impl Drop for Sent<'_> {
         if !self.settled {
             let settled_by = SettledBy::AnswerOn(Arc::clone(self.channel));
             // The acquire may be taking effect right now.
-            let until = self.core.now() + self.lease;
-            self.core.send_release(Release::new(self.lock.clone(), settled_by, until));
+            let until = self.client.now() + self.lease;
+            release::in_background(self.client, Release::new(self.lock.clone(), settled_by, until));
         }
     }
 }
@@ -52,7 +52,7 @@ impl Drop for Sent<'_> {
 /// A lock that is ours and whose hold has not begun. Its drop releases it.
 #[derive(Debug)]
 pub(crate) struct Claim {
-    core: Arc<Core>,
+    client: Arc<ClientState>,
     lock: Lock,
     granted: Granted,
     token: Option<u64>,
@@ -72,9 +72,9 @@ enum Stage {
 
 impl Stage {
     /// Tells the local queue, once, that this process has the lock.
-    fn note_grant(&mut self, lock: &Lock, state: &mut State, now: Timestamp) {
+    fn note_grant(&mut self, lock: &Lock, table: &mut LockTable, now: Timestamp) {
         if *self == Self::Trying {
-            state.waiters.try_granted(lock, now);
+            table.waiters.try_granted(lock, now);
             *self = Self::Known;
         }
     }
@@ -84,26 +84,27 @@ impl Claim {
     /// The claim of a direct try that was granted.
     pub(crate) fn of_try(mut sent: Sent<'_>, granted: Granted, token: Option<u64>) -> Self {
         sent.settled = true;
-        let (core, lock) = (Arc::clone(sent.core), sent.lock.clone());
-        Self { core, lock, granted, token, stage: Stage::Trying }
+        let (client, lock) = (Arc::clone(sent.client), sent.lock.clone());
+        Self { client, lock, granted, token, stage: Stage::Trying }
     }
 
     /// The claim of a waiter that was offered the lock.
-    pub(crate) fn of_queue(core: &Arc<Core>, lock: Lock, granted: Granted) -> Self {
-        Self { core: Arc::clone(core), lock, granted, token: None, stage: Stage::Known }
+    pub(crate) fn of_queue(client: &Arc<ClientState>, lock: Lock, granted: Granted) -> Self {
+        Self { client: Arc::clone(client), lock, granted, token: None, stage: Stage::Known }
     }
 
     /// Prepares the hold: draws the fencing token if one is wanted, and renews the lock if less
     /// than half of the lease is left.
     pub(crate) async fn confirm(&mut self, settings: &Settings) -> Result<(), Refusal> {
-        self.core.change(|state| self.stage.note_grant(&self.lock, state, self.core.now()));
+        self.client.update(|table| self.stage.note_grant(&self.lock, table, self.client.now()));
         if settings.fencing && self.token.is_none() {
-            self.token = Some(self.core.issue_token(&self.lock).await?.ok_or(Refusal::GrantGone)?);
+            self.token =
+                Some(self.client.issue_token(&self.lock).await?.ok_or(Refusal::GrantGone)?);
         }
         // Last, since nothing may be awaited between this and the first poll of the body.
-        if !self.granted.is_fresh(settings.first_lease(), self.core.now()) {
+        if !self.granted.is_fresh(settings.first_lease(), self.client.now()) {
             self.renew(settings.first_lease()).await?;
-            if !self.granted.is_fresh(settings.first_lease(), self.core.now()) {
+            if !self.granted.is_fresh(settings.first_lease(), self.client.now()) {
                 return Err(Refusal::TooSlow { lease: settings.first_lease() });
             }
         }
@@ -124,21 +125,21 @@ impl Claim {
         now: Timestamp,
     ) -> Result<Arc<Hold>, Refusal> {
         // One change updates both the queue and the watchdog, which makes the common path cheaper.
-        let hold = self.core.change(|state| {
-            if state.is_shut_down() {
+        let hold = self.client.update(|table| {
+            if table.is_shut_down() {
                 return Err(Refusal::ShutDown);
             }
-            self.stage.note_grant(&self.lock, state, now);
+            self.stage.note_grant(&self.lock, table, now);
             self.stage = Stage::Taken;
             let grant = (self.granted, self.token);
-            Ok(Hold::begin(&self.core, state, self.lock.clone(), grant, (settings, name, now)))
+            Ok(Hold::begin(&self.client, table, self.lock.clone(), grant, (settings, name, now)))
         })?;
         Ok(Arc::new(hold))
     }
 
     async fn renew(&mut self, lease: Duration) -> Result<(), Refusal> {
-        let channel = self.core.channel().await?;
-        let sent_at = self.core.now();
+        let channel = self.client.channel().await?;
+        let sent_at = self.client.now();
         let renewal = Renewal::new(self.lock.clone(), lease);
         match channel.renew(&[renewal]).await?.first() {
             Some(renewed) if renewed.is_renewed() => {
@@ -154,10 +155,13 @@ impl Drop for Claim {
     fn drop(&mut self) {
         if self.stage != Stage::Taken {
             let lock = self.lock.clone();
-            self.core.send_release(Release::of_grant(lock, self.granted, self.core.now()));
-            self.core.change(|state| match self.stage {
-                Stage::Trying => state.waiters.try_failed(&self.lock.key),
-                Stage::Known | Stage::Taken => state.waiters.hold_ended(&self.lock),
+            release::in_background(
+                &self.client,
+                Release::of_grant(lock, self.granted, self.client.now()),
+            );
+            self.client.update(|table| match self.stage {
+                Stage::Trying => table.waiters.try_failed(&self.lock.key),
+                Stage::Known | Stage::Taken => table.waiters.hold_ended(&self.lock),
             });
         }
     }

@@ -21,18 +21,18 @@ impl Hold {
         within: Duration,
     ) -> Result<(), LockError> {
         let key = Arc::clone(self.lease.key());
-        if let Err(reason) = self.core.capabilities.detach {
+        if let Err(reason) = self.client.capabilities.detach {
             return Err(LockError::config(reason).with_key(&key));
         }
         if let Some(ended) = self.end_without_passing_on() {
             return Err(ended.error(&self.lease, false));
         }
-        let (core, former) = (Arc::clone(&self.core), Arc::clone(&self.lease.lock().owner));
+        let (client, former) = (Arc::clone(&self.client), Arc::clone(&self.lease.lock().owner));
         // The key must stay for at least the rest of `min_hold`.
         let within = within.max(self.lease.stays_for());
         let lock = Lock::new(Arc::clone(&key), heir);
         let until = self.lease.deadline();
-        match Takeover::begin(&core, Some(&former), lock, within, until).await {
+        match Takeover::begin(&client, Some(&former), lock, within, until).await {
             Ok(takeover) => {
                 takeover.leave().await;
                 self.pending = PendingRelease::None;
@@ -47,11 +47,11 @@ impl Hold {
     /// Invalidates the hold and stops its renewals. If it had already ended, returns how.
     fn end_without_passing_on(&mut self) -> Option<Ended> {
         let (lease, id) = (&self.lease, self.id);
-        let (ended, confirmed) = self.core.change(|state| {
+        let (ended, confirmed) = self.client.update(|table| {
             let now = lease.now();
             let ended = lease.over_at(now);
             lease.release();
-            (ended, state.watchdog.remove(id, now))
+            (ended, table.watchdog.remove(id, now))
         });
         self.note_end(EndState::Begun(ended), confirmed.map(|confirmed| confirmed.granted));
         ended

@@ -8,14 +8,15 @@ use tokio::time::timeout;
 use super::claim::{Claim, Sent};
 use super::refusal::Refusal;
 use crate::backend::{Acquired, Channel, Issued, Lock, StoreError, StoreErrorKind, StoreResult};
-use crate::driver::Core;
 use crate::protocol::hold::Granted;
+use crate::protocol::releases::ReleaseProgress;
+use crate::state::{ClientState, LockTable};
 use crate::util::clock::Timestamp;
 use crate::util::instance;
 
 /// A request for a free lock.
 pub(super) struct DirectTry<'a> {
-    pub(super) core: &'a Arc<Core>,
+    pub(super) client: &'a Arc<ClientState>,
     pub(super) channel: &'a Arc<dyn Channel>,
     pub(super) lock: &'a Lock,
     pub(super) lease: Duration,
@@ -62,17 +63,21 @@ impl DirectTry<'_> {
     ///
     /// The store refused, the key holds a value that is not a lock, or `wait` ran out.
     pub(super) async fn send(&self) -> Result<Found, Refusal> {
-        let Self { core, channel, lock, lease, fencing, may_wait, mut sent_at, .. } = *self;
-        let mut sent = Sent::new(core, lock, channel, lease);
+        let Self { client, channel, lock, lease, fencing, may_wait, mut sent_at, .. } = *self;
+        let mut sent = Sent::new(client, lock, channel, lease);
         let mut answer = self.ask().await;
         if let Ok(Answer::HeldBy(Some(owner))) = &answer
-            && core.is_being_released(owner, sent_at)
+            && client.instance.made(owner)
+            && client.table().releases.progress(owner, sent_at) != ReleaseProgress::None
         {
             let again = Box::pin(async {
-                core.wait_until_released(owner, sent_at).await;
-                (core.now(), self.ask().await)
+                let is_over = |table: &LockTable| {
+                    table.releases.progress(owner, sent_at) != ReleaseProgress::UnderWay
+                };
+                client.wait_until(&client.release_answered, is_over).await;
+                (client.now(), self.ask().await)
             });
-            let left = self.until.map_or(Duration::MAX, |until| until.since(core.now()));
+            let left = self.until.map_or(Duration::MAX, |until| until.since(client.now()));
             (sent_at, answer) = timeout(left, again).await.map_err(|_| Refusal::TimedOut)?;
         }
         match answer {

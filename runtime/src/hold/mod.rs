@@ -6,16 +6,15 @@
 
 use std::sync::Arc;
 
-use crate::backend::{HoldsEnd, Lock, Released, StoreResult};
-use crate::driver::watchdog::HoldId;
-use crate::driver::{Core, State, found_gone};
+use crate::backend::{DriverHome, HoldsEnd, Lock, Released, StoreResult};
 use crate::error::LockError;
 use crate::lease::{Ended, Lease};
 use crate::observe::name::Name;
-use crate::observe::telemetry;
 use crate::options::Settings;
 use crate::protocol::hold::{End, Granted, HoldState};
 use crate::protocol::releases::Release;
+use crate::state::watchdog::HoldId;
+use crate::state::{ClientState, LockTable, release};
 use crate::util::clock::Timestamp;
 
 pub(crate) mod attach;
@@ -23,13 +22,14 @@ pub(crate) mod caller;
 pub(crate) mod claim;
 pub(crate) mod detach;
 mod direct_try;
+pub(crate) mod extension;
 pub(crate) mod refusal;
 pub(crate) mod takeover;
 
 /// A hold. Its drop releases the lock.
 #[derive(Debug)]
 pub(crate) struct Hold {
-    core: Arc<Core>,
+    client: Arc<ClientState>,
     lease: Arc<Lease>,
     id: HoldId,
     granted: Granted,
@@ -67,28 +67,16 @@ enum PendingRelease {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ReleaseBy {
     Caller,
-    /// The driver, if `State::postpone_release` accepts the release.
+    /// The driver, if `LockTable::postpone_release` accepts the release.
     DriverIfPossible,
-}
-
-/// How a release went.
-#[derive(Debug)]
-pub(crate) enum ReleaseOutcome {
-    /// The hold had been lost before, so perhaps another body ran beside this one. With `strict`
-    /// the call returns this error.
-    Lost(LockError),
-    Released,
-    /// There was no answer, and the release is repeated in the background; or the answer says
-    /// nothing about the time before the release.
-    Unknown,
 }
 
 impl Hold {
     /// Begins a hold at `now` of a granted lock called `name`. The hold must not be dropped while
-    /// `state` is locked, because its drop locks the state too.
+    /// the table is locked, because its drop locks the table too.
     pub(crate) fn begin(
-        core: &Arc<Core>,
-        state: &mut State,
+        client: &Arc<ClientState>,
+        table: &mut LockTable,
         lock: Lock,
         (granted, token): (Granted, Option<u64>),
         (settings, name, now): (&Settings, &Name, Timestamp),
@@ -97,20 +85,20 @@ impl Hold {
         if !settings.min_hold().is_zero() {
             hold = hold.with_min_hold(settings.min_hold(), settings.lease(), now);
         }
-        if !lock.kind.is_exclusive() && core.capabilities.groups_by_renewal {
+        if !lock.kind.is_exclusive() && client.capabilities.groups_by_renewal {
             hold = hold.renewing_soon(now);
         }
-        if core.capabilities.holds_end == HoldsEnd::WithProcess {
+        if client.capabilities.holds_end == HoldsEnd::WithProcess {
             hold = hold.without_drift_margin();
         }
-        let lease = Arc::new(Lease::new(lock, (core.clock, now), &hold, token));
-        let id = state.hold_begins(hold, Arc::clone(&lease), name, now);
-        let (core, pending) = (Arc::clone(core), PendingRelease::Release);
-        Self { core, lease, id, granted, end_state: EndState::NotBegun, pending }
+        let lease = Arc::new(Lease::new(lock, client.clock, now, &hold, token));
+        let id = table.hold_begins(hold, Arc::clone(&lease), name, now);
+        let (client, pending) = (Arc::clone(client), PendingRelease::Release);
+        Self { client, lease, id, granted, end_state: EndState::NotBegun, pending }
     }
 
-    pub(crate) fn core(&self) -> &Arc<Core> {
-        &self.core
+    pub(crate) fn client(&self) -> &Arc<ClientState> {
+        &self.client
     }
 
     pub(crate) fn lease(&self) -> &Arc<Lease> {
@@ -121,49 +109,41 @@ impl Hold {
         self.id
     }
 
-    /// Ends the hold. Returns the outcome if the caller has nothing to send: the lock passed to a
-    /// local waiter, or was already lost. `None` if the lock must still be released.
-    pub(crate) fn leave(&mut self) -> Option<ReleaseOutcome> {
+    /// Ends the hold. Returns the outcome, as of [`release`](Self::release), if the caller has
+    /// nothing to send: the lock passed to a local waiter, or was already lost. `None` if the lock
+    /// must still be released.
+    pub(crate) fn leave(&mut self) -> Option<Result<(), LockError>> {
         match self.end() {
-            EndState::Done => Some(ReleaseOutcome::Released),
+            EndState::Done => Some(Ok(())),
             // After a shutdown the lock is still ours in the store, so release it as usual.
             EndState::NotBegun | EndState::Begun(None | Some(Ended::Lost(End::ShutDown))) => None,
             // The loss is already logged. The drop releases anything left in the store.
-            EndState::Begun(Some(ended)) => Some(self.lost(ended)),
+            EndState::Begun(Some(ended)) => Some(Err(ended.error(&self.lease, true))),
         }
     }
 
     /// Releases the lock after [`leave`](Self::leave) returned `None`, and waits for the reply.
-    /// Drop the hold afterwards.
+    /// Drop the hold afterwards. Fails only if the hold had been lost, so that another body may have
+    /// run beside this one. A release that gets no reply is repeated in the background.
     ///
     /// Awaits: the channel, the answer. If the hold is dropped at either, the release goes on in the
     /// background.
-    pub(crate) async fn release(&mut self) -> ReleaseOutcome {
+    pub(crate) async fn release(&mut self) -> Result<(), LockError> {
         // Checked before sending: a release cannot undo an unanswered request that takes effect
         // after it. Usually there is no such request, and the first test avoids reading the clock.
         let is_certain =
-            self.granted.is_certain(Timestamp::ZERO) || self.granted.is_certain(self.core.now());
+            self.granted.is_certain(Timestamp::ZERO) || self.granted.is_certain(self.client.now());
         self.pending = PendingRelease::Repeat;
         let reply = self.send_release().await;
         let is_settled = reply.is_ok() && is_certain;
         self.pending = if is_settled { PendingRelease::None } else { PendingRelease::RepeatLogged };
-        self.core.note_release(self.lease.lock(), &reply);
-        if let Err(error) = &reply {
-            telemetry::release_unanswered(self.lease.lock(), error);
-        }
-        if let EndState::Begun(Some(ended)) = self.end_state {
-            return self.lost(ended);
-        }
-        match reply {
-            Ok(Released::Freed | Released::Granted { .. }) => ReleaseOutcome::Released,
-            Ok(reply) if found_gone(&reply, self.lease.deadline(), self.core.now()) => {
-                let ended = Ended::Lost(End::Taken);
-                telemetry::release_found_gone(self.lease.lock(), ended);
-                self.core.recent.lost(self.lease.lock(), End::Taken);
-                self.lost(ended)
-            }
-            _ => ReleaseOutcome::Unknown,
-        }
+        let ended = if let EndState::Begun(ended) = self.end_state { ended } else { None };
+        // A loss that is known already is not reported again.
+        let valid_until = if ended.is_some() { Timestamp::ZERO } else { self.lease.deadline() };
+        let is_gone =
+            release::note_reply(&self.client, self.lease.lock(), Some(valid_until), &reply);
+        let ended = if is_gone { Some(Ended::Lost(End::Taken)) } else { ended };
+        ended.map_or(Ok(()), |ended| Err(ended.error(&self.lease, true)))
     }
 
     /// Releases the lock without waiting for the reply. The driver sends the release shortly,
@@ -172,18 +152,17 @@ impl Hold {
         let end_state = self.end_with(ReleaseBy::DriverIfPossible);
         if matches!(end_state, EndState::NotBegun | EndState::Begun(None)) {
             self.pending = PendingRelease::None;
-            self.core.send_release(release_of(&self.core, &self.lease, self.granted));
+            release::in_background(
+                &self.client,
+                release_of(&self.client, &self.lease, self.granted),
+            );
         }
     }
 
-    fn lost(&self, ended: Ended) -> ReleaseOutcome {
-        ReleaseOutcome::Lost(ended.error(&self.lease, true))
-    }
-
     async fn send_release(&self) -> StoreResult<Released> {
-        let channel = self.core.channel().await?;
+        let channel = self.client.channel().await?;
         let left = self.lease.stays_for();
-        self.core.request_release(&channel, self.lease.lock(), left).await
+        release::request(&self.client, &channel, self.lease.lock(), left).await
     }
 
     /// Invalidates the hold, stops its renewals, and passes the lock to a local waiter if possible.
@@ -193,34 +172,34 @@ impl Hold {
 
     /// As [`end`](Self::end). If no waiter gets the valid lock, `release_by` applies.
     ///
-    /// Everything happens in one change of the state, so that two holds of one grant are never
-    /// valid at the same time. Unless the result is `Done`, the driver has no work until the drop.
+    /// Everything happens in one update of the table, so that two holds of one grant are never valid
+    /// at the same time.
     fn end_with(&mut self, release_by: ReleaseBy) -> EndState {
         if self.end_state != EndState::NotBegun {
             return self.end_state;
         }
-        let (core, lease, id) = (&self.core, &self.lease, self.id);
-        let postpone = |state: &mut State, granted| {
+        let (client, lease, id) = (&self.client, &self.lease, self.id);
+        let postpone = |table: &mut LockTable, granted| {
             release_by == ReleaseBy::DriverIfPossible
-                && core.has_driver_thread()
-                && state.postpone_release(release_of(core, lease, granted), core.now())
+                && client.driver_home == DriverHome::OwnThread
+                && table.postpone_release(release_of(client, lease, granted), client.now())
         };
-        let (end_state, confirmed) = self.core.change_and_tell(|state| {
+        let (end_state, confirmed) = self.client.update(|table| {
             let now = lease.now();
             let ended = lease.over_at(now);
             lease.release();
-            let confirmed = state.watchdog.remove(id, now);
+            let confirmed = table.watchdog.remove(id, now);
             // The lock cannot be passed on before `min_hold` ends.
             let is_free = lease.stays_for().is_zero();
             let valid = confirmed.filter(|it| ended.is_none() && it.is_sure && is_free);
             if let Some(valid) = valid
-                && (state.waiters.pass_on(lease.lock(), valid.granted, now)
-                    || postpone(state, valid.granted))
+                && (table.waiters.pass_on(lease.lock(), valid.granted, now)
+                    || postpone(table, valid.granted))
             {
-                state.hold_is_gone();
-                return ((EndState::Done, confirmed), true);
+                table.hold_is_gone();
+                return (EndState::Done, confirmed);
             }
-            ((EndState::Begun(ended), confirmed), false)
+            (EndState::Begun(ended), confirmed)
         });
         self.note_end(end_state, confirmed.map(|confirmed| confirmed.granted));
         end_state
@@ -233,8 +212,7 @@ impl Hold {
         self.granted = granted;
         if let EndState::Begun(Some(Ended::Lost(end))) = end_state {
             // The watchdog had not noticed the loss, and will not log it.
-            telemetry::ended(self.lease.lock(), end);
-            self.core.recent.lost(self.lease.lock(), end);
+            self.client.report_loss(self.lease.lock(), end);
         }
     }
 }
@@ -254,19 +232,19 @@ impl Drop for Hold {
                 // The loss, or the missing reply, is already logged.
                 _ => None,
             };
-            let release = release_of(&self.core, &self.lease, self.granted);
-            self.core.send_release(Release { valid_until, ..release });
+            let release = release_of(&self.client, &self.lease, self.granted);
+            release::in_background(&self.client, Release { valid_until, ..release });
         }
-        self.core.change(|state| {
-            state.waiters.hold_ended(self.lease.lock());
-            state.hold_is_gone();
+        self.client.update(|table| {
+            table.waiters.hold_ended(self.lease.lock());
+            table.hold_is_gone();
         });
     }
 }
 
 /// The release of a hold that was valid until now.
-fn release_of(core: &Core, lease: &Lease, granted: Granted) -> Release {
-    let release = Release::of_grant(lease.lock().clone(), granted, core.now());
+fn release_of(client: &ClientState, lease: &Lease, granted: Granted) -> Release {
+    let release = Release::of_grant(lease.lock().clone(), granted, client.now());
     // Renewals may have moved the end.
     let until = release.until.max(lease.deadline());
     let stays_until = lease.stays_until();

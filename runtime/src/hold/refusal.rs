@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend::{StoreError, StoreErrorKind};
-use crate::driver::Core;
 use crate::error::{LockError, LockErrorKind};
 use crate::options::LockKind;
 use crate::protocol::waiters::{ContentionReport, WaitError};
+use crate::state::ClientState;
 use crate::util::clock::Timestamp;
 
 /// Why a caller gets no hold.
@@ -39,7 +39,7 @@ impl Refusal {
     /// The error for a call on `key` that `wanted` this kind of lock, and began at `begun_at`.
     pub(crate) fn error(
         self,
-        core: &Core,
+        client: &ClientState,
         (key, wanted): (&Arc<str>, LockKind),
         begun_at: Timestamp,
         report: &ContentionReport,
@@ -48,7 +48,7 @@ impl Refusal {
             Self::Held(owner) => match (owner.or_else(|| report.owner.clone()), &report.trouble) {
                 // No holder is known, so report the store error that the local waiters ran into.
                 (None, Some(trouble)) => store(trouble.clone()),
-                (owner, _) => timeout("lock is held", core, (owner, wanted), report),
+                (owner, _) => timeout("lock is held", client, (owner, wanted), report),
             },
             Self::NoRuntime => LockError::new(
                 LockErrorKind::Config,
@@ -70,7 +70,7 @@ impl Refusal {
                 ),
                 None => {
                     let owner = report.owner.clone();
-                    timeout("lock not obtained in time", core, (owner, wanted), report)
+                    timeout("lock not obtained in time", client, (owner, wanted), report)
                 }
             },
             Self::GrantGone => {
@@ -85,7 +85,7 @@ impl Refusal {
                 ),
             ),
         };
-        error.with_key(key).with_waited(core.now().since(begun_at))
+        error.with_key(key).with_waited(client.now().since(begun_at))
     }
 }
 
@@ -122,38 +122,9 @@ pub(crate) fn store(error: StoreError) -> LockError {
     .with_source(error)
 }
 
-/// The error for a shut-down during which locks were `held`, or were `left` in the store.
-pub(crate) fn left_at_shut_down(held: &[Arc<str>], left: &[Arc<str>]) -> LockError {
-    let mut texts = Vec::new();
-    if !held.is_empty() {
-        texts.push(format!(
-            "a guard, or code that cannot be stopped, still holds {}: release or drop guards before the \
-             shut-down",
-            named(held)
-        ));
-    }
-    if !left.is_empty() {
-        texts.push(format!("the store has not confirmed the release of {}", named(left)));
-    }
-    let text =
-        format!("{}. These locks are not renewed, and end with their leases", texts.join("; "));
-    LockError::new(LockErrorKind::ShutDown, text)
-}
-
-fn named(keys: &[Arc<str>]) -> String {
-    let mut named = Vec::new();
-    for key in keys.iter().take(NAMED) {
-        named.push(format!("{key:?}"));
-    }
-    match keys.len().saturating_sub(NAMED) {
-        0 => named.join(", "),
-        more => format!("{} and {more} more", named.join(", ")),
-    }
-}
-
 fn timeout(
     text: &'static str,
-    core: &Core,
+    client: &ClientState,
     (owner, wanted): (Option<Arc<str>>, LockKind),
     report: &ContentionReport,
 ) -> LockError {
@@ -168,7 +139,8 @@ fn timeout(
         }
         None => String::new(),
     };
-    let retry_after = report.expected_end.filter(|_| !never_ends).map(|end| end.since(core.now()));
+    let retry_after =
+        report.expected_end.filter(|_| !never_ends).map(|end| end.since(client.now()));
     let error = LockError::new(LockErrorKind::Timeout, format!("{text}{hint}"));
     error.with_owner(owner).with_retry_after(retry_after)
 }
@@ -192,6 +164,3 @@ fn self_deadlock(held: LockKind, wanted: LockKind) -> String {
          likely self-deadlock: {remedy}"
     )
 }
-
-/// The most keys that an error lists.
-const NAMED: usize = 5;

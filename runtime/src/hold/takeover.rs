@@ -9,17 +9,17 @@ use super::refusal;
 use crate::backend::{
     AdminChannel, Lock, Released, Replaced, StoreError, StoreErrorKind, StoreResult,
 };
-use crate::driver::Core;
 use crate::error::LockError;
 use crate::protocol::hold::Granted;
 use crate::protocol::releases::{Release, SettledBy};
+use crate::state::{ClientState, release};
 use crate::util::backoff::{Chance, pause};
 use crate::util::clock::Timestamp;
 
 /// A lock taken over from another owner. Dropping it releases the lock in the background.
 #[derive(Debug)]
 pub(crate) struct Takeover {
-    core: Arc<Core>,
+    client: Arc<ClientState>,
     lock: Lock,
     granted: Granted,
     /// How long the former owner would have had the lock. `Duration::MAX` if that is not known.
@@ -44,18 +44,18 @@ impl Takeover {
     /// Awaits: the channel, the reply, pauses. If the future is dropped at any of them, or no reply
     /// comes, the new owner's lock is released in the background.
     pub(crate) async fn begin(
-        core: &Arc<Core>,
+        client: &Arc<ClientState>,
         former: Option<&Arc<str>>,
         lock: Lock,
         lease: Duration,
         until: Timestamp,
     ) -> Result<Self, NotReplaced> {
-        if let Err(reason) = core.capabilities.admin {
+        if let Err(reason) = client.capabilities.admin {
             return Err(NotReplaced::Failed(LockError::config(reason).with_key(&lock.key)));
         }
-        let granted = Granted::new(core.now(), lease);
+        let granted = Granted::new(client.now(), lease);
         let mut takeover = Self {
-            core: Arc::clone(core),
+            client: Arc::clone(client),
             lock,
             granted,
             former_remaining: Duration::MAX,
@@ -71,7 +71,7 @@ impl Takeover {
                 }
                 Ok(Replaced::Gone) => return Err(takeover.found(None)),
                 Ok(Replaced::HeldBy(owner)) => return Err(takeover.found(Some(owner))),
-                Err(error) if error.kind == StoreErrorKind::Unavailable && core.now() < until => {
+                Err(error) if error.kind == StoreErrorKind::Unavailable && client.now() < until => {
                     sleep(pause_after(failures)).await;
                     failures += 1;
                 }
@@ -88,8 +88,8 @@ impl Takeover {
     }
 
     async fn try_once(&mut self, former: Option<&Arc<str>>) -> StoreResult<Replaced> {
-        let admin = admin(&self.core).await?;
-        let (sent_at, lease) = (self.core.now(), self.granted.lease());
+        let admin = admin(&self.client).await?;
+        let (sent_at, lease) = (self.client.now(), self.granted.lease());
         // An earlier request that got no answer may still be executed.
         let uncertain_until = if self.is_settled { Timestamp::ZERO } else { sent_at + lease };
         self.granted = Granted::new(sent_at, lease);
@@ -105,16 +105,16 @@ impl Takeover {
 
     /// Records that the last request did not take the lock. An earlier request still may.
     fn settle(&mut self) {
-        self.is_settled = self.granted.is_certain(self.core.now());
+        self.is_settled = self.granted.is_certain(self.client.now());
     }
 
     /// Leaves the lock in the store under its new owner, which this process then forgets.
     ///
     /// Awaits: the channel and the reply to `wake`, which is ignored.
     pub(crate) async fn leave(mut self) {
-        if let Ok(channel) = self.core.channel().await {
+        if let Ok(channel) = self.client.channel().await {
             // Waiters still expect the former TTL. If waking them fails, they retry when it ends.
-            drop(channel.wake(&self.lock.key, self.core.tuning().claim).await);
+            drop(channel.wake(&self.lock.key, self.client.tuning.claim).await);
         }
         self.is_settled = true;
     }
@@ -123,8 +123,8 @@ impl Takeover {
     /// next renewal.
     pub(crate) async fn announce(&self) {
         // This client may not be listening yet, so tell it directly.
-        self.core.verify(&self.lock.key);
-        if let Ok(admin) = admin(&self.core).await {
+        self.client.verify(&self.lock.key);
+        if let Ok(admin) = admin(&self.client).await {
             // Only a hint: if it fails, the former holder finds out at its next renewal.
             drop(admin.announce(&self.lock.key).await);
         }
@@ -132,19 +132,19 @@ impl Takeover {
 
     /// Releases the lock, and waits for the answer. If there is none, the release is repeated in the background.
     pub(crate) async fn release(mut self) -> StoreResult<Released> {
-        let channel = self.core.channel().await?;
+        let channel = self.client.channel().await?;
         // Checked before sending: a release cannot undo a request that takes effect after it.
-        let is_certain = self.granted.is_certain(self.core.now());
-        let reply = channel.release(&self.lock, self.core.tuning().claim).await;
+        let is_certain = self.granted.is_certain(self.client.now());
+        let reply = channel.release(&self.lock, self.client.tuning.claim).await;
         self.is_settled = reply.is_ok() && is_certain;
-        self.core.note_release(&self.lock, &reply);
+        release::note_reply(&self.client, &self.lock, None, &reply);
         reply
     }
 }
 
 /// The admin channel, if the store [supports one](crate::backend::Capabilities::admin).
-pub(super) async fn admin(core: &Core) -> StoreResult<Arc<dyn AdminChannel>> {
-    core.channel().await?.into_admin().ok_or_else(|| {
+pub(super) async fn admin(client: &ClientState) -> StoreResult<Arc<dyn AdminChannel>> {
+    client.channel().await?.into_admin().ok_or_else(|| {
         let text = "this store does not let anybody change the owner of a lock";
         StoreError::new(StoreErrorKind::Refused, text)
     })
@@ -170,9 +170,9 @@ impl Drop for Takeover {
         if self.is_settled {
             return;
         }
-        let until = self.core.now() + self.granted.lease();
+        let until = self.client.now() + self.granted.lease();
         let release = Release::new(self.lock.clone(), SettledBy::Finding, until);
-        self.core.send_release(release);
+        release::in_background(&self.client, release);
     }
 }
 

@@ -101,7 +101,7 @@ fn level(state: LockState) -> &'static str {
 
 /// The recent losses and timeouts of keys that contain `text`, the newest first.
 fn failures(client: &LockClient, text: &str) -> Value {
-    let failures = client.core().recent.all().into_iter();
+    let failures = client.state().recent.all().into_iter();
     failures
         .filter(|(failure, _)| failure.key.to_lowercase().contains(text))
         .map(|(Failure { key, cause, times, .. }, ago)| {

@@ -11,11 +11,11 @@ use tokio::runtime::Handle;
 use super::begun::Lookout;
 use super::body::Watch;
 use super::{Frame, nearest};
+use crate::backend::BoxFuture;
 use crate::hold::Hold;
 use crate::observe::caller_span::CallerSpan;
 use crate::options::OnLost;
 use crate::scope;
-use crate::util::task::{self, Work};
 
 /// Lets `future` run to its end once it has got a lock, even if its caller drops it. For routes and
 /// gRPC services, [`FinishLayer`](crate::layer::FinishLayer) does the same.
@@ -59,7 +59,8 @@ use crate::util::task::{self, Work};
 /// # }
 /// ```
 pub fn finish<F: Future + Send + 'static>(future: F) -> Finish<F> {
-    let into_work = |future: Pin<Box<F>>| -> Work { Box::pin(async { drop(future.await) }) };
+    let into_work =
+        |future: Pin<Box<F>>| -> BoxFuture<()> { Box::pin(async { drop(future.await) }) };
     Finish { future: Some(Box::pin(future)), into_work, last_poll: None }
 }
 
@@ -69,7 +70,7 @@ pub struct Finish<F> {
     /// `None` once it has ended or panicked.
     future: Option<Pin<Box<F>>>,
     /// Spares `Drop` the bounds of a task, which every type that contains this would have to repeat.
-    into_work: fn(Pin<Box<F>>) -> Work,
+    into_work: fn(Pin<Box<F>>) -> BoxFuture<()>,
     /// `None` until the future has got a lock.
     last_poll: Option<Surroundings>,
 }
@@ -84,7 +85,7 @@ struct Surroundings {
 /// A dropped future in its task, under the locks that were around it.
 struct Moved {
     // Before the holds, so that it is dropped before they are released.
-    work: Work,
+    work: BoxFuture<()>,
     frame: Option<Arc<Frame>>,
     /// The frames whose end stops the work.
     stops: Vec<(Arc<Frame>, Watch)>,
@@ -131,7 +132,7 @@ impl<F> fmt::Debug for Finish<F> {
 
 impl Surroundings {
     /// Moves `work` to a task. Drops it here if a lock around it has ended.
-    fn spawn(self, work: Work) {
+    fn spawn(self, work: BoxFuture<()>) {
         let Self { runtime: Some(runtime), span, frame } = self else { return };
         if frame.as_ref().is_some_and(|innermost| innermost.hold().is_none()) {
             return;
@@ -148,7 +149,7 @@ impl Surroundings {
         }
         if !moved.is_stopped() {
             nearest(moved.frame.as_ref(), usize::MAX).for_each(|frame| frame.excuse_drop());
-            task::spawn_on(&runtime, Box::pin(span.around(moved)));
+            runtime.spawn(span.around(moved));
         }
     }
 }

@@ -8,15 +8,14 @@ use std::time::Duration;
 
 use super::body::{Watch, first_over};
 use super::{Frame, Frames, nearest};
-use crate::driver::Core;
 use crate::error::{LockError, LockErrorKind};
 use crate::fencing::FencingToken;
-use crate::hold::refusal;
+use crate::hold::{extension, refusal};
 use crate::key::{IntoLockKey, LockKey};
 use crate::lease::Ended;
-use crate::observe::telemetry;
 use crate::options::LockOptions;
 use crate::protocol::hold::End;
+use crate::state::ClientState;
 
 /// A view of a held lock: tells whether it is still valid, and for how long.
 ///
@@ -91,7 +90,7 @@ impl HeldLock {
     /// down](crate::LockClient::shutdown), or the lock [is lost](Self::is_lost).
     #[must_use]
     pub fn is_stopping(&self) -> bool {
-        self.is_lost() || self.frame.core().is_none_or(|core| core.is_shut_down())
+        self.is_lost() || self.frame.client().is_none_or(|client| client.table().is_shut_down())
     }
 
     /// Waits until the work under this lock should end: the client is being [shut
@@ -114,9 +113,9 @@ impl HeldLock {
     /// # }
     /// ```
     pub async fn stopping(&self) {
-        let Some(core) = self.frame.core() else { return };
+        let Some(client) = self.frame.client() else { return };
         tokio::select! {
-            () = core.shutdown_begun() => {}
+            () = client.shutdown_begun() => {}
             () = self.lost() => {}
         }
     }
@@ -283,16 +282,16 @@ impl HeldLock {
         T: Send + 'static,
         F: Future<Output = Result<T, LockError>> + Send + 'static,
     {
-        self.core()?.block_on(call(self.clone()))?
+        crate::driver::block_on(&self.client()?, call(self.clone()))?
     }
 
-    fn core(&self) -> Result<Arc<Core>, LockError> {
-        self.frame.core().ok_or_else(|| self.first().error(Ended::Released))
+    fn client(&self) -> Result<Arc<ClientState>, LockError> {
+        self.frame.client().ok_or_else(|| self.first().error(Ended::Released))
     }
 
     /// The entry into the hold of `key`, which lacks the namespace.
     fn frame_of(&self, key: LockKey) -> Result<&Arc<Frame>, LockError> {
-        let stored = key.into_stored(self.core()?.namespace.as_deref(), usize::MAX);
+        let stored = key.into_stored(self.client()?.namespace.as_deref(), usize::MAX);
         let (key, _) = stored.map_err(|unusable| unusable.error)?;
         self.frames().find(|frame| **frame.lease().key() == *key).ok_or_else(|| {
             let text = format!(
@@ -325,26 +324,26 @@ impl Frame {
         if let Some(token) = self.lease().token() {
             return Ok(token);
         }
-        let core = self.core().ok_or_else(|| self.error(Ended::Released))?;
-        let drawn = core.issue_token(self.lease().lock()).await;
+        let client = self.client().ok_or_else(|| self.error(Ended::Released))?;
+        let drawn = client.issue_token(self.lease().lock()).await;
         // A token that arrives after the end of the hold must not be used: the lock may have been passed on
         // under the same owner, and the next holder's token may be lower.
         self.check()?;
         match drawn.map_err(|error| refusal::store(error).with_key(self.lease().key()))? {
             Some(token) => Ok(self.lease().set_token(token)),
-            None => Err(self.taken(&core)),
+            None => Err(self.taken(&client)),
         }
     }
 
     async fn extend(&self, lease: Duration) -> Result<(), LockError> {
         self.check()?;
-        let core = self.core().ok_or_else(|| self.error(Ended::Released))?;
-        let outcome = core.extend(self.id(), self.lease(), lease).await;
+        let client = self.client().ok_or_else(|| self.error(Ended::Released))?;
+        let outcome = extension::extend(&client, self.id(), self.lease(), lease).await;
         // The lock may have ended while the answer was on its way: then nothing makes it valid again.
         self.check()?;
         let renewed =
             outcome.map_err(|error| refusal::store(error).with_key(self.lease().key()))?;
-        if renewed.is_renewed() { Ok(()) } else { Err(self.taken(&core)) }
+        if renewed.is_renewed() { Ok(()) } else { Err(self.taken(&client)) }
     }
 
     fn check(&self) -> Result<(), LockError> {
@@ -356,17 +355,16 @@ impl Frame {
     }
 
     /// Ends the hold after the store replied that it is not the owner.
-    fn taken(&self, core: &Core) -> LockError {
+    fn taken(&self, client: &ClientState) -> LockError {
         let lease = self.lease();
         lease.end(End::Taken);
-        let confirmed = core.change(|state| {
-            state.waiters.hold_ended(lease.lock());
-            state.watchdog.remove(self.id(), lease.now())
+        let confirmed = client.update(|table| {
+            table.waiters.hold_ended(lease.lock());
+            table.watchdog.remove(self.id(), lease.now())
         });
         if confirmed.is_some() {
             // Otherwise the watchdog has reported the loss already.
-            telemetry::ended(lease.lock(), End::Taken);
-            core.recent.lost(lease.lock(), End::Taken);
+            client.report_loss(lease.lock(), End::Taken);
         }
         self.error(Ended::Lost(End::Taken))
     }

@@ -14,14 +14,14 @@ use std::time::Duration;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::driver::Core;
-use crate::driver::watchdog::HoldId;
 use crate::hold::Hold;
 use crate::lease::{Ended, Lease};
 use crate::observe::telemetry;
 use crate::options::LockKind;
 use crate::options::{OnLost, Settings};
 use crate::protocol::hold::End;
+use crate::state::ClientState;
+use crate::state::watchdog::HoldId;
 use crate::util::clock::Timestamp;
 
 pub(crate) mod begun;
@@ -65,7 +65,7 @@ enum EnteredHold {
 #[derive(Debug)]
 struct HoldView {
     // Weak: a frame kept by a `HeldLock` or `LockScope` must not keep the hold or the client alive.
-    core: Weak<Core>,
+    client: Weak<ClientState>,
     hold: Weak<Hold>,
     id: HoldId,
     lease: Arc<Lease>,
@@ -113,7 +113,7 @@ impl Frame {
         parent: Option<Arc<Self>>,
     ) -> Arc<Self> {
         let view = HoldView {
-            core: Arc::downgrade(hold.core()),
+            client: Arc::downgrade(hold.client()),
             hold: Arc::downgrade(hold),
             id: hold.id(),
             lease: Arc::clone(hold.lease()),
@@ -146,11 +146,15 @@ impl Frame {
         })
     }
 
-    /// The nearest frame, from this one outwards, of the lock that `core` has under `key`.
-    pub(crate) fn find(self: &Arc<Self>, core: &Arc<Core>, key: &str) -> Option<&Arc<Self>> {
+    /// The nearest frame, from this one outwards, of the lock that `client` has under `key`.
+    pub(crate) fn find(
+        self: &Arc<Self>,
+        client: &Arc<ClientState>,
+        key: &str,
+    ) -> Option<&Arc<Self>> {
         nearest(Some(self), usize::MAX).find(|frame| {
-            let HoldView { core: of, lease, .. } = frame.view();
-            ptr::eq(of.as_ptr(), Arc::as_ptr(core)) && **lease.key() == *key
+            let HoldView { client: of, lease, .. } = frame.view();
+            ptr::eq(of.as_ptr(), Arc::as_ptr(client)) && **lease.key() == *key
         })
     }
 
@@ -208,9 +212,9 @@ impl Frame {
         if self.is_drop_excused.load(Ordering::Relaxed) {
             return;
         }
-        let Some(core) = self.core() else { return };
-        let counted = core.change(|state| {
-            let counts = state.watchdog.counts_of(self.id())?;
+        let Some(client) = self.client() else { return };
+        let counted = client.update(|table| {
+            let counts = table.watchdog.counts_of(self.id())?;
             counts.dropped_bodies += 1;
             Some((counts.name.clone(), counts.dropped_bodies))
         });
@@ -223,8 +227,8 @@ impl Frame {
         self.view().hold.upgrade()
     }
 
-    pub(crate) fn core(&self) -> Option<Arc<Core>> {
-        self.view().core.upgrade()
+    pub(crate) fn client(&self) -> Option<Arc<ClientState>> {
+        self.view().client.upgrade()
     }
 
     pub(crate) fn id(&self) -> HoldId {

@@ -129,7 +129,7 @@ impl Monitor {
             return;
         }
         progress.fresh_at = progress.viewed_at;
-        let lacks = self.client().core().capabilities.admin.err();
+        let lacks = self.client().state().capabilities.admin.err();
         progress.cannot_list = lacks.map(|reason| {
             format!("Only the locks of this process and what it waits for are shown: {reason}.")
         });

@@ -9,6 +9,7 @@ use crate::backend::roll_call::report::{Reports, ToldHold, ToldWait};
 use crate::backend::roll_call::{ANSWERS_LAST, Question, RollCall, Scope};
 use crate::backend::{AdminChannel, HoldsEnd};
 use crate::client::{LockClient, LockStatus};
+use crate::driver::roll_call::{told_holds, told_waits};
 use crate::error::LockError;
 use crate::hold::refusal;
 use crate::util::clock::Timestamp;
@@ -43,7 +44,7 @@ impl Source {
 
     /// Asks each client for its `most` oldest holds and waits. `None` if the store has no roll call.
     pub(super) async fn call(&self, most: usize) -> Result<Option<Call>, LockError> {
-        if self.client.core().capabilities.admin.is_err() {
+        if self.client.state().capabilities.admin.is_err() {
             return Ok(None);
         }
         let admin = self.client.admin().await?;
@@ -72,28 +73,28 @@ impl Source {
 
     /// The holds of the survey's own client, each with the time that it has left.
     pub(super) fn own_holds(&self) -> Vec<(ToldHold, Duration)> {
-        let core = self.client.core();
-        let mut holds = core.told_holds(&self.scope, usize::MAX);
-        if core.capabilities.holds_end == HoldsEnd::WithProcess {
+        let state = self.client.state();
+        let mut holds = told_holds(state, &self.scope, usize::MAX);
+        if state.capabilities.holds_end == HoldsEnd::WithProcess {
             holds.iter_mut().for_each(|(_, remaining)| *remaining = Duration::MAX);
         }
         holds
     }
 
     pub(super) fn own_waits(&self) -> Vec<ToldWait> {
-        self.client.core().told_waits(&self.scope, usize::MAX)
+        told_waits(self.client.state(), &self.scope, usize::MAX)
     }
 
     pub(super) fn own_client(&self) -> ClientId {
-        self.client.core().instance.client()
+        self.client.state().instance.client()
     }
 
     pub(super) fn has_queue(&self) -> bool {
-        self.client.core().capabilities.has_queue
+        self.client.state().capabilities.has_queue
     }
 
     pub(super) fn now(&self) -> Timestamp {
-        self.client.core().now()
+        self.client.state().now()
     }
 }
 

@@ -9,6 +9,7 @@ use super::state::{Announcer, LeaderState};
 use super::term::Term;
 use crate::call::guard::LockGuard;
 use crate::client::{LockClient, LockRequest};
+use crate::driver::roll_call::Standby;
 use crate::duty::work::{Ending, WorkOutput, perform};
 use crate::error::{LockError, LockErrorKind};
 use crate::key::LockKey;
@@ -62,7 +63,7 @@ impl Election {
     /// reads go on beside it. When they raise doubts, short waits take over: their errors say whether
     /// the store grants locks, and if not, why.
     async fn win(&self) -> Result<LockGuard, LockError> {
-        let _standby = self.locks.core().stand_by(self.locks.stored_text(self.key.clone())?);
+        let _standby = Standby::new(self.locks.state(), self.locks.stored_text(self.key.clone())?);
         let acquire = |wait| self.request.clone().wait(wait).acquire();
         let mut is_in_doubt = false;
         loop {

@@ -3,18 +3,19 @@
 //! The watchdog tracks a hold from its start until its release begins or it is lost. Only tracked
 //! holds are renewed.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use foldhash::HashMap;
+
 use crate::backend::{Lock, Renewal, Renewed, StoreError};
 use crate::lease::{Ended, Lease};
-use crate::observe::by_name::{Counts, LocksByName, NameId};
+use crate::observe::by_name::{Counts, LocksByName, NameId, Snapshot};
 use crate::observe::name::Name;
 use crate::protocol::hold::{End, Granted, HoldState, Step};
 use crate::protocol::schedule::Schedule;
 use crate::util::clock::Timestamp;
-use crate::util::group::{by_group, pick};
-use crate::util::ids::IdMap;
 
 /// Identifies a watched hold. Never reused: the reply to a renewal may arrive after its hold has
 /// ended, and must not be applied to another hold.
@@ -23,7 +24,7 @@ pub(crate) type HoldId = u64;
 /// The holds of a client.
 #[derive(Debug)]
 pub(crate) struct Watchdog {
-    holds: IdMap<HoldId, Watched>,
+    holds: HashMap<HoldId, Watched>,
     next_id: HoldId,
     due: Schedule<HoldId>,
     /// Counters of holds and waiters, per lock name.
@@ -84,7 +85,7 @@ pub(crate) struct Confirmed {
 
 impl Watchdog {
     pub(crate) fn new() -> Self {
-        let (holds, due) = (IdMap::default(), Schedule::new());
+        let (holds, due) = (HashMap::default(), Schedule::new());
         Self { holds, next_id: 0, due, by_name: LocksByName::new() }
     }
 
@@ -173,7 +174,8 @@ impl Watchdog {
         &mut self,
         id: HoldId,
         reply: Result<Renewed, &RenewalFailure>,
-        (sent_at, lease): (Timestamp, Duration),
+        sent_at: Timestamp,
+        lease: Duration,
         now: Timestamp,
     ) -> bool {
         // A hold that is not here was released or lost meanwhile.
@@ -265,9 +267,24 @@ impl Watchdog {
         Some(self.by_name.get_mut(self.holds.get(&id)?.name))
     }
 
+    pub(crate) fn leases(&self) -> Vec<Arc<Lease>> {
+        self.holds.values().map(|watched| Arc::clone(&watched.lease)).collect()
+    }
+
     /// The leases of all holds, each with the name of its lock.
     pub(crate) fn named_leases(&self) -> impl Iterator<Item = (NameId, &Arc<Lease>)> {
         self.holds.values().map(|watched| (watched.name, &watched.lease))
+    }
+
+    /// The statistics per lock name, in a stable order.
+    pub(crate) fn snapshots(&self, now: Timestamp) -> Vec<Snapshot> {
+        let mut snapshots = self.by_name.snapshots(now);
+        for (name, lease) in self.named_leases() {
+            let snapshot = &mut snapshots[name.index()];
+            snapshot.held += 1;
+            snapshot.oldest_hold = snapshot.oldest_hold.max(Some(now.since(lease.begun_at())));
+        }
+        snapshots
     }
 
     /// Retries renewals after the driver died and their replies were lost.
@@ -314,15 +331,14 @@ impl Batch {
     }
 
     /// Splits the batch by shard. `shard_of` returns the shard of a key.
-    pub(crate) fn split(&self, shard_of: impl Fn(&str) -> usize) -> Vec<Self> {
-        let mut parts = Vec::new();
-        for (_, positions) in
-            &by_group(&mut self.renewals.iter().map(|renewal| shard_of(&renewal.lock.key)))
-        {
-            let (ids, renewals) = (pick(&self.ids, positions), pick(&self.renewals, positions));
-            parts.push(Self { ids, renewals, ..*self });
+    pub(crate) fn split(self, shard_of: impl Fn(&str) -> usize) -> impl Iterator<Item = Self> {
+        let mut parts = BTreeMap::new();
+        for (id, renewal) in self.ids.into_iter().zip(self.renewals) {
+            let part = parts.entry(shard_of(&renewal.lock.key));
+            let part = part.or_insert_with(|| Self { is_retry: self.is_retry, ..Self::new() });
+            part.add(id, renewal, self.deadline);
         }
-        parts
+        parts.into_values()
     }
 
     /// How long to wait for an answer from `now` on, so that there is time for another try.
@@ -346,7 +362,7 @@ mod tests {
         let now = Clock::Boot.now();
         let hold = HoldState::new(Granted::new(now, LEASE), now, None);
         let lock = Lock::new(key.into(), format!("test/{key}").into());
-        let lease = Arc::new(Lease::new(lock, (Clock::Boot, now), &hold, None));
+        let lease = Arc::new(Lease::new(lock, Clock::Boot, now, &hold, None));
         (watchdog.insert(hold, Arc::clone(&lease), &Name::UNNAMED), lease)
     }
 
@@ -367,7 +383,7 @@ mod tests {
             let next_due = watchdog.next_due();
 
             let now = Clock::Boot.now();
-            assert!(!watchdog.renewed(ended, reply, (now, 6 * LEASE), now), "{reply:?}");
+            assert!(!watchdog.renewed(ended, reply, now, 6 * LEASE, now), "{reply:?}");
 
             assert_eq!(others.each_ref().map(|(_, lease)| lease.deadline()), before, "{reply:?}");
             assert!(others.iter().all(|(_, lease)| lease.over().is_none()), "{reply:?}");

@@ -6,14 +6,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::runtime::Handle;
 
 use crate::backend::{Backend, Channel};
-use crate::util::task;
 
 #[derive(Debug, Default)]
-pub(super) struct Callers(Mutex<Vec<Handle>>);
+pub(crate) struct Callers(Mutex<Vec<Handle>>);
 
 impl Callers {
     /// Adds the calling runtime. Forgets those that have ended, since a handle keeps files open.
-    pub(super) fn add_current(&self) {
+    pub(crate) fn add_current(&self) {
         let Ok(here) = Handle::try_current() else { return };
         let mut runtimes = self.runtimes();
         if runtimes.iter().all(|known| known.id() != here.id()) {
@@ -23,14 +22,13 @@ impl Callers {
     }
 
     /// The open channels of these runtimes. Each answers only while its runtime is polled.
-    pub(super) fn channels(&self, backend: &dyn Backend) -> Vec<Arc<dyn Channel>> {
+    pub(crate) fn channels(&self, backend: &dyn Backend) -> Vec<Arc<dyn Channel>> {
         let runtimes = self.runtimes().clone();
-        let mut channels = Vec::new();
-        for runtime in &runtimes {
+        let channel_of = |runtime: &Handle| {
             let _context = runtime.enter();
-            channels.extend(backend.channel());
-        }
-        channels
+            backend.channel()
+        };
+        runtimes.iter().filter_map(channel_of).collect()
     }
 
     fn runtimes(&self) -> MutexGuard<'_, Vec<Handle>> {
@@ -41,8 +39,7 @@ impl Callers {
 
 /// A runtime that has ended drops a new task at once.
 fn is_alive(runtime: &Handle) -> bool {
-    let _context = runtime.enter();
-    let probe = task::spawn(Box::pin(pending()));
+    let probe = runtime.spawn(pending::<()>());
     let is_alive = !probe.is_finished();
     probe.abort();
     is_alive

@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::runtime::Handle;
 
 #[derive(Debug, Default)]
-pub(super) struct Home {
+pub(crate) struct Home {
     /// The runtime that connected last, and its process id.
     connected: Mutex<Option<(Handle, u32)>>,
     /// The process that has the driver's thread; 0 if there is no such thread.
@@ -19,7 +19,7 @@ pub(super) struct Home {
 
 impl Home {
     /// Records that the calling runtime has connected.
-    pub(super) fn note_connected(&self) {
+    pub(crate) fn note_connected(&self) {
         if let Ok(here) = Handle::try_current() {
             *self.connected() = Some((here, process::id()));
         }
@@ -27,21 +27,21 @@ impl Home {
 
     /// The runtime that connected last. `None` after a fork: the child must not write to its
     /// parent's connections.
-    pub(super) fn connected_runtime(&self) -> Option<Handle> {
+    pub(crate) fn connected_runtime(&self) -> Option<Handle> {
         let connected = self.connected().clone();
         connected.filter(|(_, process)| *process == process::id()).map(|(runtime, _)| runtime)
     }
 
-    pub(super) fn driver_starts(&self) {
+    pub(crate) fn driver_starts(&self) {
         self.driver.store(process::id(), Ordering::Relaxed);
     }
 
-    pub(super) fn driver_ended(&self) {
+    pub(crate) fn driver_ended(&self) {
         self.driver.store(0, Ordering::Relaxed);
     }
 
     /// Fails if this process was forked from the one that runs the driver's thread.
-    pub(super) fn check(&self) -> Result<(), &'static str> {
+    pub(crate) fn check(&self) -> Result<(), &'static str> {
         match self.driver.load(Ordering::Relaxed) {
             0 => Ok(()),
             driver if driver == process::id() => Ok(()),

@@ -7,20 +7,20 @@ use tokio::runtime::Handle;
 
 /// The runtime of the driver's own thread, while there is one.
 #[derive(Debug, Default)]
-pub(super) struct Thread {
+pub(crate) struct Thread {
     handle: Mutex<Option<Handle>>,
     changed: Condvar,
 }
 
 impl Thread {
     /// Sets the runtime of the thread that was started, or `None` when it ends.
-    pub(super) fn set(&self, handle: Option<Handle>) {
+    pub(crate) fn set(&self, handle: Option<Handle>) {
         *self.lock() = handle;
         self.changed.notify_all();
     }
 
     /// Returns the thread's runtime, blocking for up to `STARTS_WITHIN` while the thread starts.
-    pub(super) fn wait(&self) -> Option<Handle> {
+    pub(crate) fn wait(&self) -> Option<Handle> {
         let started =
             self.changed.wait_timeout_while(self.lock(), STARTS_WITHIN, |handle| handle.is_none());
         started.unwrap_or_else(PoisonError::into_inner).0.clone()

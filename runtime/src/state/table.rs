@@ -1,4 +1,4 @@
-//! The state that the driver acts on, including the client's lifecycle.
+//! The part of a client's state that changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,39 +13,39 @@ use crate::protocol::releases::{Release, Releases};
 use crate::protocol::waiters::Waiters;
 use crate::util::clock::Timestamp;
 
-/// Everything that the driver acts on.
+/// A client's waiters, holds and unfinished releases, and how its driver is doing.
 #[derive(Debug)]
-pub(crate) struct State {
+pub(crate) struct LockTable {
     pub(crate) waiters: Waiters,
     pub(crate) watchdog: Watchdog,
     pub(crate) releases: Releases,
-    pub(super) roll_calls: RollCalls,
-    pub(super) phase: Phase,
-    pub(super) connection: DriverConnection,
+    pub(crate) roll_calls: RollCalls,
+    pub(crate) phase: Phase,
+    pub(crate) connection: DriverConnection,
     /// How many holds are not dropped yet. Lost holds count, since their code may still be running.
     holds: usize,
     /// How many callers are in `block_on`.
-    pub(super) blocked: usize,
+    pub(crate) blocked: usize,
     /// When the driver wakes up next, unless it is notified earlier.
-    pub(super) sleeps_until: Timestamp,
+    pub(crate) sleeps_until: Timestamp,
     /// Where drivers run.
-    pub(super) drivers: Vec<DriverLocation>,
+    drivers: Vec<DriverLocation>,
     /// Whether the store reports lost holds on the driver's channel.
     watches_holds: bool,
     /// Whether owners have promised that this client answers roll calls.
-    pub(super) answers_roll_calls: bool,
+    pub(crate) answers_roll_calls: bool,
 }
 
 /// Where a driver runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum DriverLocation {
+pub(crate) enum DriverLocation {
     OwnThread,
     Runtime(tokio::runtime::Id),
 }
 
 /// The lifecycle of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(crate) enum Phase {
     Open,
     /// The client was shut down, or its last handle is gone: the driver exits when no work is left.
     Closing {
@@ -55,18 +55,18 @@ pub(super) enum Phase {
 
 /// The driver's own connection to the store, as far as is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum DriverConnection {
+pub(crate) enum DriverConnection {
     /// Not connected, or perhaps disconnected. `want_connection` has no effect before `retry_from`.
     Unknown {
         retry_from: Timestamp,
     },
-    /// The driver will connect in its next turn.
+    /// The driver is about to connect.
     Wanted,
     Opening,
     Open,
 }
 
-impl State {
+impl LockTable {
     pub(super) fn new(waiters: Waiters, watches_holds: bool) -> Self {
         Self {
             waiters,
@@ -86,6 +86,20 @@ impl State {
 
     pub(crate) fn is_shut_down(&self) -> bool {
         self.phase == Phase::Closing { shut_down: true }
+    }
+
+    /// Registers a driver at `location`, which the caller must start. Returns `false` if one is
+    /// running there already.
+    pub(crate) fn add_driver(&mut self, location: DriverLocation) -> bool {
+        let is_missing = !self.drivers.contains(&location);
+        if is_missing {
+            self.drivers.push(location);
+        }
+        is_missing
+    }
+
+    pub(crate) fn remove_driver(&mut self, location: DriverLocation) {
+        self.drivers.retain(|driver| *driver != location);
     }
 
     /// Registers a hold that begins at `now`, of a lock called `name`.
@@ -111,7 +125,7 @@ impl State {
     }
 
     /// Records whether the driver's last attempt to connect or send found the connection open.
-    pub(super) fn note_connection(&mut self, is_open: bool, now: Timestamp) {
+    pub(crate) fn note_connection(&mut self, is_open: bool, now: Timestamp) {
         self.connection = if is_open {
             DriverConnection::Open
         } else {
@@ -119,11 +133,11 @@ impl State {
         };
     }
 
-    pub(super) fn note_roll_call(&mut self, call: RollCall, now: Timestamp) {
+    pub(crate) fn note_roll_call(&mut self, call: RollCall, now: Timestamp) {
         self.roll_calls.add(call, self.holds, now);
     }
 
-    pub(super) fn is_quiet(&self) -> bool {
+    pub(crate) fn is_quiet(&self) -> bool {
         self.holds == 0 && self.releases.is_quiet() && self.waiters.is_quiet()
     }
 
@@ -152,7 +166,7 @@ impl State {
 
     /// When to connect again for the sake of roll calls. With a long lease the next renewal may be
     /// minutes away, and until then viewers would take this client for dead.
-    pub(super) fn listen_at(&self) -> Timestamp {
+    pub(crate) fn listen_at(&self) -> Timestamp {
         match self.connection {
             DriverConnection::Unknown { retry_from }
                 if self.answers_roll_calls && self.watchdog.next_due() != Timestamp::NEVER =>
@@ -164,14 +178,14 @@ impl State {
     }
 
     /// Has the driver connect if [`listen_at`](Self::listen_at) has come.
-    pub(super) fn keep_listening(&mut self, now: Timestamp) {
+    pub(crate) fn keep_listening(&mut self, now: Timestamp) {
         if self.listen_at() <= now {
             self.roll_calls.listen_at = now + RETRY_AFTER;
             self.want_connection(now);
         }
     }
 
-    pub(super) fn next_due(&self) -> Timestamp {
+    pub(crate) fn next_due(&self) -> Timestamp {
         if self.connection == DriverConnection::Wanted || !self.roll_calls.is_empty() {
             return Timestamp::ZERO;
         }

@@ -1,0 +1,97 @@
+//! Shutting a client down.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::LockClient;
+use crate::error::{LockError, LockErrorKind};
+use crate::protocol::hold::End;
+use crate::state::{LockTable, Phase};
+
+impl LockClient {
+    /// Shuts the client down gracefully. No more locks are granted, waiters get `ShutDown`, and
+    /// holders have `deadline` to finish, as [`stopping`](crate::HeldLock::stopping) tells them.
+    /// [Leaders](Self::leader) and [jobs](Self::job) end. Locks still held after that are marked
+    /// lost: their bodies are dropped, their calls return `ShutDown`, and the locks are released.
+    /// Locks held through guards only stop being renewed, because their code cannot be cancelled.
+    ///
+    /// Returns when the store has confirmed all releases, or at most one second after the deadline.
+    /// Calling it again is harmless. If an abandoned acquire may still reach the store, the client
+    /// keeps releasing that lock for one lease, as long as the process lives.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the call leaves the client shut down for new callers; held locks stay held.
+    ///
+    /// # Errors
+    ///
+    /// `ShutDown`: some locks could not be released; they expire with their leases.
+    pub async fn shutdown(&self, deadline: Duration) -> Result<(), LockError> {
+        let state = &self.0.state;
+        state.update(|table| {
+            table.phase = Phase::Closing { shut_down: true };
+            table.waiters.shut_down();
+        });
+        state.wake_driver.notify_waiters();
+        let quiet = || state.wait_until(&state.closing, LockTable::is_quiet);
+        if timeout(deadline, quiet()).await.is_ok() {
+            return Ok(());
+        }
+        // The bodies notice that their holds have ended, and release.
+        for lock in state.update(|table| table.watchdog.shut_down()) {
+            state.report_loss(&lock, End::ShutDown);
+        }
+        timeout(RELEASE_WITHIN, quiet()).await.map_err(|_| not_released(&state.table()))
+    }
+
+    /// Awaits `future`. Drops it and fails with `ShutDown` when [`shutdown`](Self::shutdown) begins.
+    pub(crate) async fn until_shutdown<F: Future>(
+        &self,
+        future: F,
+    ) -> Result<F::Output, LockError> {
+        tokio::select! {
+            biased;
+            () = self.0.state.shutdown_begun() => {
+                Err(LockError::new(LockErrorKind::ShutDown, "the lock client was shut down"))
+            }
+            output = future => Ok(output),
+        }
+    }
+}
+
+/// The error that names the locks which are still held, and those which may be left in the store.
+fn not_released(table: &LockTable) -> LockError {
+    let held: BTreeSet<_> = table.waiters.held_keys().collect();
+    let unsettled = table.waiters.unsettled_keys().chain(table.releases.unsettled_keys());
+    let left: BTreeSet<_> = unsettled.filter(|key| !held.contains(key)).collect();
+    let mut texts = Vec::new();
+    if !held.is_empty() {
+        texts.push(format!(
+            "a guard, or code that cannot be stopped, still holds {}: release or drop guards before the \
+             shut-down",
+            named(&held)
+        ));
+    }
+    if !left.is_empty() {
+        texts.push(format!("the store has not confirmed the release of {}", named(&left)));
+    }
+    let text =
+        format!("{}. These locks are not renewed, and end with their leases", texts.join("; "));
+    LockError::new(LockErrorKind::ShutDown, text)
+}
+
+fn named(keys: &BTreeSet<&Arc<str>>) -> String {
+    let named: Vec<_> = keys.iter().take(NAMED).map(|key| format!("{key:?}")).collect();
+    match keys.len() - named.len() {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
+    }
+}
+
+/// The most keys that an error lists.
+const NAMED: usize = 5;
+
+const RELEASE_WITHIN: Duration = Duration::from_secs(1);

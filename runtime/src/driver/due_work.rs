@@ -1,0 +1,76 @@
+//! Finds out what the driver has to do now.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::backend::HoldsEnd;
+use crate::backend::roll_call::RollCall;
+use crate::protocol::releases::{DueRelease, Release};
+use crate::protocol::waiters::Command;
+use crate::state::watchdog::{EndedHold, HoldId, OverlongHold};
+use crate::state::{DriverConnection, LockTable};
+use crate::util::clock::Timestamp;
+
+/// The work for one iteration of the driver's loop.
+#[derive(Debug, Default)]
+pub(super) struct DueWork {
+    /// Holds that were lost, to be logged.
+    pub(super) ended: Vec<EndedHold>,
+    /// Holds that last for far too long, to be logged.
+    pub(super) overlong: Vec<OverlongHold>,
+    /// Holds to renew, with their keys.
+    pub(super) renewals: Vec<(HoldId, Arc<str>)>,
+    pub(super) commands: Vec<Command>,
+    pub(super) releases: Vec<DueRelease>,
+    pub(super) roll_calls: Vec<RollCall>,
+    /// Whether to open the driver's channel ahead of need.
+    pub(super) connect: bool,
+}
+
+impl DueWork {
+    /// Takes the work that is due at `now` out of the table.
+    pub(super) fn take(table: &mut LockTable, holds_end: HoldsEnd, now: Timestamp) -> Self {
+        let mut work = Self { roll_calls: table.roll_calls.take(), ..Self::default() };
+        table.watchdog.step(now, &mut work.renewals, &mut work.ended, &mut work.overlong);
+        for EndedHold { lock, granted, .. } in &work.ended {
+            table.waiters.hold_ended(lock);
+            if holds_end != HoldsEnd::WithLease {
+                // The lock will not expire in this store, and the holder may keep its guard for
+                // ever.
+                let release = Release::of_grant(lock.clone(), *granted, now);
+                table.releases.add_later(release, now + STOPPED_WITHIN);
+            }
+        }
+        let mut commands = Vec::new();
+        table.waiters.step(now, &mut commands);
+        for command in commands {
+            match command {
+                // Added under the same mutex, so that a caller that finds this owner in the store
+                // also finds its release in `releases`.
+                Command::GiveUp { lock, lease, leftovers } => {
+                    if let Some(release) = Release::of_leftovers(lock, lease, leftovers, now) {
+                        table.releases.add(release);
+                    }
+                }
+                request => work.commands.push(request),
+            }
+        }
+        table.keep_listening(now);
+        work.connect = table.connection == DriverConnection::Wanted;
+        if work.connect {
+            table.connection = DriverConnection::Opening;
+        }
+        table.releases.step(now, &mut work.releases);
+        work
+    }
+
+    /// Whether the work includes requests whose replies the driver must wait for.
+    pub(super) fn has_requests(&self) -> bool {
+        self.connect
+            || !(self.renewals.is_empty() && self.commands.is_empty() && self.releases.is_empty())
+    }
+}
+
+/// The time for a cancellable body to be dropped after its hold is lost. The default lease leaves
+/// the same margin.
+const STOPPED_WITHIN: Duration = Duration::from_millis(100);

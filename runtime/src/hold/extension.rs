@@ -1,0 +1,53 @@
+//! Extensions: renewals to a different lease, requested by the holder.
+
+use std::time::Duration;
+
+use crate::backend::{HoldsEnd, Renewal, Renewed, StoreResult};
+use crate::lease::Lease;
+use crate::state::ClientState;
+use crate::state::watchdog::HoldId;
+
+/// Renews a hold now, to `wanted` from now on, but not past `max_hold`. Returns the store's
+/// answer.
+pub(crate) async fn extend(
+    client: &ClientState,
+    id: HoldId,
+    lease: &Lease,
+    wanted: Duration,
+) -> StoreResult<Renewed> {
+    let channel = client.channel().await?;
+    let _extension = Extension::begin(client, id);
+    let sent_at = client.now();
+    let wanted = match client.capabilities.holds_end {
+        HoldsEnd::WithSession(lease) => lease,
+        HoldsEnd::WithLease | HoldsEnd::WithProcess => wanted,
+    };
+    // Capped only now, since connecting may have been slow.
+    let wanted = wanted.min(lease.limit().since(sent_at));
+    let replies = channel.renew(&[Renewal::new(lease.lock().clone(), wanted)]).await?;
+    // There is one answer for each renewal.
+    let reply = replies[0];
+    if reply.is_renewed() {
+        client.update(|table| table.watchdog.extended(id, sent_at, wanted));
+    }
+    Ok(reply)
+}
+
+/// Marks an extension as in flight until it is dropped.
+struct Extension<'a> {
+    client: &'a ClientState,
+    id: HoldId,
+}
+
+impl<'a> Extension<'a> {
+    fn begin(client: &'a ClientState, id: HoldId) -> Self {
+        client.update(|table| table.watchdog.extension_begins(id));
+        Self { client, id }
+    }
+}
+
+impl Drop for Extension<'_> {
+    fn drop(&mut self) {
+        self.client.update(|table| table.watchdog.extension_ended(self.id));
+    }
+}

@@ -1,0 +1,350 @@
+//! What all parts of one client share.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+
+use super::callers::Callers;
+use super::home::Home;
+use super::table::{DriverConnection, DriverLocation, LockTable, Phase};
+#[cfg(feature = "blocking")]
+use super::thread::Thread;
+use crate::backend::roll_call::{RollCall, Roster};
+use crate::backend::{
+    Backend, Capabilities, Channel, DriverHome, Events, HoldsEnd, Issued, Lock, StoreError,
+    StoreErrorKind, StoreResult,
+};
+use crate::error::LockError;
+use crate::observe::by_name::Snapshot;
+use crate::observe::outage::StoreHealth;
+use crate::observe::recent::Recent;
+use crate::observe::telemetry;
+use crate::options::Settings;
+use crate::protocol::contender::Pace;
+use crate::protocol::hold::End;
+use crate::protocol::offer::HandOff;
+use crate::protocol::waiters::{Process, Waiters};
+use crate::util::backoff::Chance;
+use crate::util::clock::{Clock, Timestamp};
+use crate::util::instance::Instance;
+
+/// The shared state of a client.
+pub(crate) struct ClientState {
+    pub(crate) backend: Arc<dyn Backend>,
+    pub(crate) clock: Clock,
+    pub(crate) driver_home: DriverHome,
+    pub(crate) capabilities: Capabilities,
+    pub(crate) instance: Instance,
+    /// What the client puts before every key.
+    pub(crate) namespace: Option<Arc<str>>,
+    pub(crate) tuning: Tuning,
+    table: Mutex<LockTable>,
+    pub(crate) health: StoreHealth,
+    pub(crate) recent: Recent,
+    pub(crate) home: Home,
+    pub(crate) callers: Callers,
+    #[cfg(feature = "blocking")]
+    pub(crate) thread: Thread,
+    /// Notified when the driver has work sooner than it expects.
+    pub(crate) wake_driver: Notify,
+    /// Notified when the driver has opened its channel, or has failed to.
+    pub(crate) connection_tried: Notify,
+    /// Notified at each update of a client that is closing, the first one included.
+    pub(crate) closing: Notify,
+    /// Notified when a background release is answered.
+    pub(crate) release_answered: Notify,
+    start_driver: StartDriver,
+    this: Weak<Self>,
+}
+
+/// Starts a driver that is registered in the table already.
+type StartDriver = fn(Arc<ClientState>, DriverLocation);
+
+/// Settings that apply to all locks of a client.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Tuning {
+    /// The time allowed to confirm a grant, or to take an offer.
+    pub(crate) claim: Duration,
+    /// See [`Pace::poll`].
+    pub(crate) poll: Duration,
+    pub(crate) hand_off: HandOff,
+    /// How long a contender leaves a lock to other programs after hearing that it is free.
+    pub(crate) leave_free: Duration,
+    /// Whether the client only looks at locks.
+    pub(crate) is_read_only: bool,
+}
+
+impl ClientState {
+    pub(crate) fn new(
+        backend: Arc<dyn Backend>,
+        instance: Instance,
+        namespace: Option<Arc<str>>,
+        tuning: Tuning,
+        start_driver: StartDriver,
+    ) -> Arc<Self> {
+        let (clock, capabilities) = (backend.clock(), backend.capabilities());
+        let process = Process { clock, instance: instance.clone() };
+        let pace = Pace { poll: tuning.poll, ..Pace::new(tuning.claim) };
+        let waiters = Waiters::new(process, pace, tuning.hand_off);
+        let client = Arc::new_cyclic(|this| Self {
+            driver_home: backend.driver_home(),
+            backend,
+            clock,
+            capabilities,
+            instance,
+            namespace,
+            tuning,
+            table: Mutex::new(LockTable::new(waiters, capabilities.watches_holds)),
+            health: StoreHealth::default(),
+            recent: Recent::new(clock),
+            home: Home::default(),
+            callers: Callers::default(),
+            #[cfg(feature = "blocking")]
+            thread: Thread::default(),
+            wake_driver: Notify::new(),
+            connection_tried: Notify::new(),
+            closing: Notify::new(),
+            release_answered: Notify::new(),
+            start_driver,
+            this: Weak::clone(this),
+        });
+        client.backend.tell_losses_to(Arc::<Self>::downgrade(&client));
+        #[cfg(feature = "metrics")]
+        crate::observe::reporter::add(Arc::<Self>::downgrade(&client));
+        client
+    }
+
+    /// Locks the table. To make a change that may cause work for the driver or for a waiter, use
+    /// [`update`](Self::update).
+    pub(crate) fn table(&self) -> MutexGuard<'_, LockTable> {
+        // A panic under the mutex would be a bug in this library. Carrying on is better than taking
+        // the user's process down.
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the table. Then wakes the driver if work is due before its next wake-up, and starts
+    /// one if none is running here. Both are decided under the mutex, so neither can get lost.
+    pub(crate) fn update<R>(&self, change: impl FnOnce(&mut LockTable) -> R) -> R {
+        let mut table = self.table();
+        let result = change(&mut table);
+        self.start_and_wake(table);
+        result
+    }
+
+    /// Waits until the table meets `condition`, which is checked again each time that `changed` is
+    /// notified.
+    pub(crate) async fn wait_until(
+        &self,
+        changed: &Notify,
+        condition: impl Fn(&LockTable) -> bool,
+    ) {
+        loop {
+            let notified = changed.notified();
+            if condition(&self.table()) {
+                return;
+            }
+            notified.await;
+        }
+    }
+
+    /// The channel of the calling runtime, which is opened if need be.
+    pub(crate) async fn channel(&self) -> StoreResult<Arc<dyn Channel>> {
+        if let Some(channel) = self.backend.channel() {
+            return Ok(channel);
+        }
+        self.home.check().map_err(|forked| StoreError::new(StoreErrorKind::Refused, forked))?;
+        if self.renews_on_own_thread() {
+            // Before opening, which goes on if this call is dropped.
+            self.callers.add_current();
+        }
+        let opened = self.backend.open().await;
+        if opened.is_ok() {
+            self.home.note_connected();
+        }
+        self.log_warnings();
+        opened
+    }
+
+    /// Gets a fencing token for a lock that is ours. `None` if the store says that it is not.
+    pub(crate) async fn issue_token(&self, lock: &Lock) -> StoreResult<Option<u64>> {
+        Ok(match self.channel().await?.issue_token(lock, None).await? {
+            Issued::Token(token) => Some(token),
+            Issued::Gone | Issued::HeldBy(_) => None,
+        })
+    }
+
+    /// Renews this client's holds of `key` at once, to find out whether another owner has the lock.
+    pub(crate) fn verify(&self, key: &str) {
+        self.update(|table| table.watchdog.verify(key, self.now()));
+    }
+
+    /// Logs that a hold ended before its release, and keeps that for the page for operators. Runs
+    /// the user's subscriber, so the table must not be locked.
+    pub(crate) fn report_loss(&self, lock: &Lock, end: End) {
+        self.recent.lost(lock, end);
+        telemetry::ended(lock, end);
+    }
+
+    /// Logs the warnings that the backend collected while opening a channel.
+    pub(crate) fn log_warnings(&self) {
+        self.backend.take_warnings().iter().for_each(telemetry::store_warning);
+    }
+
+    /// The statistics per lock name, in a stable order.
+    pub(crate) fn by_name(&self) -> Vec<Snapshot> {
+        self.table().watchdog.snapshots(self.now())
+    }
+
+    /// Waits until `shutdown` is called.
+    pub(crate) async fn shutdown_begun(&self) {
+        self.wait_until(&self.closing, LockTable::is_shut_down).await;
+    }
+
+    pub(crate) fn now(&self) -> Timestamp {
+        self.clock.now()
+    }
+
+    /// Whether holds need renewals, and these a channel besides those of the callers.
+    pub(crate) fn renews_on_own_thread(&self) -> bool {
+        self.driver_home == DriverHome::OwnThread
+            && self.capabilities.holds_end != HoldsEnd::WithProcess
+    }
+
+    /// Fails, with the reason, if this client must not change anything in the store.
+    pub(crate) fn may_write(&self) -> Result<(), &'static str> {
+        if self.tuning.is_read_only {
+            return Err(
+                "this client only looks at locks: make one without read_only() to change them",
+            );
+        }
+        Ok(())
+    }
+
+    /// Adapts the settings to this store. Fails if the store cannot honour them.
+    pub(crate) fn adapt(&self, settings: Settings) -> Result<Settings, LockError> {
+        self.may_write().map_err(LockError::config)?;
+        let (lease, shortest) = (settings.lease(), self.capabilities.shortest_lease);
+        if lease < shortest {
+            return Err(LockError::config(format!(
+                "lease is {lease:?}, but a lock in this store lasts for {shortest:?} at least: set a \
+                 lease of {shortest:?} or more"
+            )));
+        }
+        if settings.capacity.limit().is_some() {
+            self.capabilities.shared.map_err(LockError::config)?;
+        }
+        if !settings.min_hold().is_zero() {
+            self.capabilities.min_hold.map_err(LockError::config)?;
+        }
+        Ok(match self.capabilities.holds_end {
+            HoldsEnd::WithLease => settings,
+            HoldsEnd::WithProcess => settings.without_lease(),
+            HoldsEnd::WithSession(lease) => settings.with_lease(lease),
+        })
+    }
+
+    /// The second half of `update`.
+    fn start_and_wake(&self, mut table: MutexGuard<'_, LockTable>) {
+        let due = table.next_due();
+        let location = if due == Timestamp::NEVER { None } else { self.driver_location() };
+        let missing = location.filter(|location| table.add_driver(*location));
+        self.unlock_and_wake(table, due);
+        // Whoever calls this has an `Arc` of the client, so the upgrade succeeds.
+        if let Some(location) = missing
+            && let Some(client) = self.this.upgrade()
+        {
+            (self.start_driver)(client, location);
+        }
+    }
+
+    /// Wakes those whom a change concerns: waiters, a shutdown, and the driver if work is `due`
+    /// sooner than it expects.
+    fn unlock_and_wake(&self, mut table: MutexGuard<'_, LockTable>, due: Timestamp) {
+        if due < table.sleeps_until {
+            table.sleeps_until = due;
+            self.wake_driver.notify_waiters();
+        }
+        let wakers = table.waiters.take_wakers();
+        let is_closing = table.phase != Phase::Open;
+        drop(table);
+        if let Some(wakers) = wakers {
+            wakers.wake();
+        }
+        if is_closing {
+            self.closing.notify_waiters();
+        }
+    }
+
+    /// Applies an event from the store. Starts no driver, because the event may arrive on another
+    /// client's runtime, which can shut down at any time.
+    fn on_event(&self, change: impl FnOnce(&mut LockTable)) {
+        let mut table = self.table();
+        change(&mut table);
+        let due = table.next_due();
+        self.unlock_and_wake(table, due);
+    }
+
+    /// Where a driver for the calling code runs, if it can run anywhere.
+    fn driver_location(&self) -> Option<DriverLocation> {
+        match self.driver_home {
+            DriverHome::Caller => {
+                Handle::try_current().ok().map(|here| DriverLocation::Runtime(here.id()))
+            }
+            DriverHome::OwnThread => Some(DriverLocation::OwnThread),
+        }
+    }
+}
+
+impl Events for ClientState {
+    fn granted(&self, key: &str, owner: &str) {
+        self.on_event(|table| table.waiters.granted(key, owner));
+    }
+
+    fn next_in_line(&self, key: &str, owner: &str, claim: Duration) {
+        let after = claim.max(self.tuning.leave_free);
+        self.on_event(|table| table.waiters.next_in_line(key, owner, after));
+    }
+
+    fn replaced(&self, key: &str) {
+        self.on_event(|table| table.watchdog.verify(key, self.now()));
+    }
+
+    fn roster(&self) -> Option<&dyn Roster> {
+        Some(self)
+    }
+
+    fn interrupted(&self) {
+        let now = self.now();
+        self.on_event(|table| {
+            table.connection = DriverConnection::Unknown { retry_from: now };
+            table.waiters.interrupted();
+            table.watchdog.interrupted(now);
+            table.releases.interrupted(now, Chance::roll());
+        });
+    }
+}
+
+impl Roster for ClientState {
+    fn called(&self, call: RollCall) {
+        self.on_event(|table| table.note_roll_call(call, self.now()));
+    }
+}
+
+#[cfg(feature = "metrics")]
+impl crate::observe::reporter::Reported for ClientState {
+    fn by_name(&self) -> Vec<Snapshot> {
+        Self::by_name(self)
+    }
+}
+
+impl fmt::Debug for ClientState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClientState")
+            .field("backend", &self.backend)
+            .field("instance", &self.instance)
+            .finish_non_exhaustive()
+    }
+}

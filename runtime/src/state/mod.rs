@@ -1,0 +1,18 @@
+//! The state that a client's handles, callers, holds and driver share.
+//!
+//! [`ClientState`] has what never changes, such as the store and the clock. What does change is in
+//! its [`LockTable`], behind one mutex that is only ever held briefly. Callers update the table, and
+//! the [driver](crate::driver) does the work that results.
+
+mod callers;
+mod client;
+mod home;
+pub(crate) mod release;
+mod roll_call;
+mod table;
+#[cfg(feature = "blocking")]
+mod thread;
+pub(crate) mod watchdog;
+
+pub(crate) use self::client::{ClientState, Tuning};
+pub(crate) use self::table::{DriverConnection, DriverLocation, LockTable, Phase};

@@ -1,0 +1,276 @@
+//! Sends releases, and handles their replies.
+//!
+//! A release whose caller does not wait for the reply is sent on the caller's own channel if that is
+//! open. It is written before the caller continues, because the program may exit right afterwards.
+//! The request is first polled before any other caller can see that the hold has ended, so it
+//! precedes every later acquire on that channel. It is also added to the driver's
+//! [`Releases`](crate::protocol::releases::Releases), and the driver resends it unless a reply comes
+//! soon: the caller's runtime may block, stop being polled, or shut down.
+//!
+//! The reply is handled inside the waker, without a task. A task would wake a second worker thread,
+//! which costs the caller's next call a good part of a round trip. A task is spawned only if the
+//! request is still pending after the wake-up, or if the reply must be logged.
+
+use std::mem;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tokio::runtime::Handle;
+
+use super::client::ClientState;
+use crate::backend::{
+    BoxFuture, Channel, DriverHome, Lock, Released, Renewal, Renewed, StoreError, StoreErrorKind,
+    StoreResult,
+};
+use crate::lease::Ended;
+use crate::observe::telemetry;
+use crate::protocol::hold::End;
+use crate::protocol::releases::{Release, ReleaseId, SettledBy};
+use crate::util::clock::{Clock, Timestamp};
+use crate::util::owner_id::{Mark, marked};
+
+/// Sends a release without waiting for the reply. Outside a runtime, uses the channel of the runtime
+/// that connected last. If no channel is open, the driver sends the release.
+pub(crate) fn in_background(client: &Arc<ClientState>, mut release: Release) {
+    let here = Handle::try_current().ok().or_else(|| client.home.connected_runtime());
+    let Some(here) = here else { return leave_to_driver(client, release) };
+    // The request has timers on the runtime of its channel.
+    let _context = here.enter();
+    let channel = match &release.settled_by {
+        SettledBy::AnswerOn(channel) => Some(Arc::clone(channel)),
+        _ => client.backend.channel(),
+    };
+    let Some(channel) = channel.filter(|channel| channel.is_open()) else {
+        return leave_to_driver(client, release);
+    };
+    let (lock, valid_until) = (release.lock.clone(), release.valid_until.take());
+    let sent_at = client.now();
+    let mut request = request_in_order(client, &channel, &lock, release.stays_until.since(sent_at));
+    let waker = Arc::new(ReplyWaker { here: here.clone(), state: Mutex::new(WakerState::Sending) });
+    match request.as_mut().poll(&mut Context::from_waker(&Waker::from(Arc::clone(&waker)))) {
+        Poll::Ready(reply) => {
+            note_reply(client, &lock, valid_until, &reply);
+            if reply.is_err() {
+                leave_to_driver(client, release);
+            }
+        }
+        Poll::Pending => {
+            let id = client.update(|table| table.releases.add_sent(release, sent_at));
+            let client = Arc::clone(client);
+            waker.wait_for(SentRelease { client, lock, valid_until, id, answered: false }, request);
+        }
+    }
+}
+
+/// The request that releases `lock`, or lets it expire if some of its `min_hold` is `left`.
+pub(crate) fn request(
+    client: &ClientState,
+    channel: &Arc<dyn Channel>,
+    lock: &Lock,
+    left: Duration,
+) -> BoxFuture<StoreResult<Released>> {
+    if left.is_zero() {
+        channel.release(lock, client.tuning.claim)
+    } else {
+        expire_after(client, channel, lock, left)
+    }
+}
+
+/// Like [`request`], but with [`Channel::release_in_order`].
+pub(crate) fn request_in_order(
+    client: &ClientState,
+    channel: &Arc<dyn Channel>,
+    lock: &Lock,
+    left: Duration,
+) -> BoxFuture<StoreResult<Released>> {
+    if left.is_zero() {
+        channel.release_in_order(lock, client.tuning.claim)
+    } else {
+        expire_after(client, channel, lock, left)
+    }
+}
+
+/// Handles the reply to any release. Given `valid_until`, the deadline of the hold, it also logs a
+/// failed request or a lock that had been lost. Returns whether it has found such a loss.
+pub(crate) fn note_reply(
+    client: &ClientState,
+    lock: &Lock,
+    valid_until: Option<Timestamp>,
+    reply: &StoreResult<Released>,
+) -> bool {
+    match (reply, valid_until) {
+        // If the new owner is this process's contender, it need not wait for the store's message.
+        (Ok(Released::Granted { owner }), _) => {
+            client.update(|table| table.waiters.granted(&lock.key, owner));
+        }
+        // After the deadline, the lease may have ended while the release was on its way.
+        (Ok(Released::Foreign | Released::Gone | Released::Taken), Some(deadline))
+            if client.now() < deadline =>
+        {
+            client.recent.lost(lock, End::Taken);
+            telemetry::release_found_gone(lock, Ended::Lost(End::Taken));
+            return true;
+        }
+        (Err(error), Some(_)) => telemetry::release_unanswered(lock, error),
+        _ => {}
+    }
+    false
+}
+
+/// Leaves a release to the driver, unless a store without a driver thread answers it at once.
+fn leave_to_driver(client: &ClientState, release: Release) {
+    if client.driver_home == DriverHome::Caller
+        && let Some(channel) = client.backend.channel()
+        && let left = release.stays_until.since(client.now())
+        && let Some(reply @ Ok(_)) = request(client, &channel, &release.lock, left).now_or_never()
+    {
+        note_reply(client, &release.lock, release.valid_until, &reply);
+    } else {
+        client.update(|table| table.releases.add(release));
+    }
+}
+
+/// Ends a hold by shortening its TTL to `left`, the rest of its `min_hold`. The request is sent on
+/// the first poll, and its reply is mapped to that of a release.
+fn expire_after(
+    client: &ClientState,
+    channel: &Arc<dyn Channel>,
+    lock: &Lock,
+    left: Duration,
+) -> BoxFuture<StoreResult<Released>> {
+    let (claim, clock) = (client.tuning.claim, client.clock);
+    let renewal = Renewal { lock: lock.clone(), lease: left, shortens: true };
+    let (renewing, waking) = (channel.renew(&[renewal]), channel.wake(&lock.key, claim));
+    let resting = mark_resting(Arc::clone(channel), lock.clone(), clock.now() + left, clock);
+    Box::pin(async move {
+        match renewing.await?.first() {
+            Some(Renewed::Renewed | Renewed::RenewedForLonger) => {
+                // Waiters still expect the old TTL. If waking them fails, they retry when it ends.
+                drop(tokio::join!(resting, waking));
+                Ok(Released::Freed)
+            }
+            Some(Renewed::Foreign) => Ok(Released::Foreign),
+            Some(Renewed::Gone) => Ok(Released::Gone),
+            Some(Renewed::Taken) => Ok(Released::Taken),
+            Some(Renewed::Unanswered) | None => {
+                let text = "the part of the store that has the lock did not answer";
+                Err(StoreError::new(StoreErrorKind::Unavailable, text))
+            }
+        }
+    })
+}
+
+/// Marks the owner of a key that only stays `until` the end of its `min_hold`, so that viewers do not
+/// take it for a dead holder. Nothing else depends on the mark, so a failure is ignored.
+async fn mark_resting(channel: Arc<dyn Channel>, lock: Lock, until: Timestamp, clock: Clock) {
+    let left = until.since(clock.now());
+    if let Some(admin) = channel.into_admin().filter(|_| left >= SHORTEST_REST) {
+        let resting = Lock { owner: marked(&lock.owner, Mark::Resting), ..lock.clone() };
+        drop(admin.replace(Some(&lock.owner), &resting, left).await);
+    }
+}
+
+/// A key that ends sooner is gone before a viewer would suspect it.
+const SHORTEST_REST: Duration = Duration::from_secs(2);
+
+/// A release that was sent on its caller's channel. If the runtime shuts down and drops this before
+/// the reply, the driver resends the release at once.
+struct SentRelease {
+    client: Arc<ClientState>,
+    lock: Lock,
+    /// The deadline of its hold, if the answer is to be logged.
+    valid_until: Option<Timestamp>,
+    id: ReleaseId,
+    answered: bool,
+}
+
+impl SentRelease {
+    fn answered(&mut self, reply: &StoreResult<Released>) {
+        self.answered = true;
+        let now = self.client.now();
+        let is_first =
+            self.client.update(|table| table.releases.answered_directly(self.id, reply, now));
+        // If the driver has sent the release too, `Gone` does not prove that the lock was lost.
+        let valid_until = self.valid_until.map(|at| if is_first { at } else { Timestamp::ZERO });
+        note_reply(&self.client, &self.lock, valid_until, reply);
+        self.client.release_answered.notify_waiters();
+    }
+}
+
+impl Drop for SentRelease {
+    fn drop(&mut self) {
+        if !self.answered {
+            let text = "the runtime that sent it has ended";
+            let silence = Err(StoreError::new(StoreErrorKind::Unavailable, text));
+            let now = self.client.now();
+            self.client.update(|table| table.releases.answered_directly(self.id, &silence, now));
+        }
+    }
+}
+
+/// The waker of a release request. It owns the request, which in turn holds this waker. The reply
+/// breaks the cycle, or else the end of the connection does.
+///
+/// Replies on a channel come in order, so these wakers number at most the peak number of holds,
+/// plus one for each release that the driver knows to be in flight.
+///
+/// The store's own code may call this waker from anywhere. So no driver mutex may be held while a
+/// request is polled, the waking code must not need one, and nothing here may run user code.
+struct ReplyWaker {
+    /// The runtime where the request was first polled, which has its timers.
+    here: Handle,
+    state: Mutex<WakerState>,
+}
+
+enum WakerState {
+    /// The request is polled for the first time.
+    Sending,
+    Waiting(SentRelease, BoxFuture<StoreResult<Released>>),
+    /// The waker was called, and has taken the request out if it was stored.
+    Woken,
+}
+
+impl ReplyWaker {
+    /// Stores the request until the waker is called, or polls it now if that has already happened.
+    fn wait_for(&self, sent: SentRelease, request: BoxFuture<StoreResult<Released>>) {
+        let mut state = self.state();
+        if matches!(*state, WakerState::Sending) {
+            *state = WakerState::Waiting(sent, request);
+        } else {
+            drop(state);
+            self.take_reply(sent, request);
+        }
+    }
+
+    fn take_reply(&self, mut sent: SentRelease, mut request: BoxFuture<StoreResult<Released>>) {
+        let at_home = Handle::try_current().is_ok_and(|here| here.id() == self.here.id());
+        // Elsewhere the request would lack the timers of its runtime.
+        match at_home.then(|| (&mut request).now_or_never()).flatten() {
+            Some(reply @ Ok(Released::Freed | Released::Granted { .. })) => sent.answered(&reply),
+            // This reply is logged, which runs user code and so needs a task.
+            Some(reply) => drop(self.here.spawn(async move { sent.answered(&reply) })),
+            // The task ends with the request, so within the store's response timeout.
+            None => drop(self.here.spawn(request.map(move |reply| sent.answered(&reply)))),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, WakerState> {
+        // Each change is one assignment, so a poisoned state is still consistent.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Wake for ReplyWaker {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        let state = mem::replace(&mut *self.state(), WakerState::Woken);
+        if let WakerState::Waiting(sent, request) = state {
+            self.take_reply(sent, request);
+        }
+    }
+}
