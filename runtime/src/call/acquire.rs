@@ -266,7 +266,7 @@ fn begin_one(
     let (text, name) = (Arc::from(&*key.text), key.name.clone());
     let mut caller = Caller::new(Arc::clone(client), text, name, settings);
     Begun::Waiting(Box::pin(async move {
-        let outcome = caller.obtain().await;
+        let outcome = caller.acquire().await;
         let client = caller.client();
         match outcome {
             Ok(hold) => {

@@ -150,7 +150,8 @@ pub(crate) async fn attach(
         Ok(Attached::TooLate(owner)) => Err(too_late(owner).with_key(key)),
         Err(refusal) => Err(refusal.error(
             client,
-            (key, LockKind::of(owner)),
+            key,
+            LockKind::of(owner),
             begun_at,
             &ContentionReport::default(),
         )),

@@ -9,9 +9,9 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-use super::Hold;
 use super::refusal::Refusal;
 use super::takeover::{admin, pause_after};
+use super::{Grant, Hold};
 use crate::backend::{Holder, Lock, Replaced, StoreErrorKind, StoreResult};
 use crate::observe::name::Name;
 use crate::options::Settings;
@@ -132,16 +132,16 @@ impl Attach<'_> {
         if settings.fencing {
             token = Some(client.issue_token(&lock).await?.ok_or(Refusal::GrantGone)?);
         }
-        let (now, lease) = (client.now(), settings.first_lease());
-        if !granted.is_fresh(lease, now) {
-            return Err(Refusal::TooSlow { lease });
+        let (grant, now) = (Grant { lock, granted, token }, client.now());
+        if !grant.is_ready(settings, now) {
+            return Err(Refusal::TooSlow { lease: settings.first_lease() });
         }
         let hold = client.update(|table| {
             if table.is_shut_down() {
                 return Err(Refusal::ShutDown);
             }
-            table.waiters.attached(&lock);
-            Ok(Hold::begin(client, table, lock, (granted, token), (settings, &Name::UNNAMED, now)))
+            table.waiters.attached(&grant.lock);
+            Ok(Hold::begin(client, table, grant, settings, &Name::UNNAMED, now))
         })?;
         // This renewal finds the longer TTL, and has it cut to the lease.
         client.verify(&self.detached.key);

@@ -1,9 +1,9 @@
 //! How a caller gets a hold: by one direct try, and if the lock is not free, in the local queue.
 //!
-//! A [`Sent`](super::claim::Sent) or a [`Claim`] guards every request from before it is sent, so a
-//! dropped caller leaves nothing behind in the store.
+//! A [`DirectTry`] and then a [`Claim`] guard the lock from before it is requested, so a dropped
+//! caller leaves nothing behind in the store.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::mem;
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use tokio::runtime::Handle;
 use tokio::task::coop::consume_budget;
 use tokio::time::{sleep, timeout};
 
-use super::Hold;
 use super::claim::Claim;
-use super::direct_try::{DirectTry, Found};
-use super::refusal::Refusal;
-use crate::backend::{Channel, HoldsEnd, Lock, StoreError, StoreErrorKind};
+use super::direct_try::DirectTry;
+use super::refusal::{Refusal, within};
+use super::{Grant, Hold};
+use crate::backend::{Channel, HoldsEnd, Lock, StoreErrorKind};
 use crate::error::LockError;
 use crate::observe::name::Name;
 use crate::options::Settings;
@@ -27,7 +27,6 @@ use crate::protocol::waiters::{Admission, FailedTry, Ticket, WaitSettings};
 use crate::state::{ClientState, release};
 use crate::util::backoff::{self, Chance};
 use crate::util::clock::Timestamp;
-use crate::util::owner_id::{Mark, marked};
 
 /// A caller and its place in the local queue. Its drop leaves the queue.
 ///
@@ -61,7 +60,7 @@ enum QueuePlace {
 }
 
 /// The result of waiting in the queue.
-enum Obtained {
+enum Offered {
     Hold(Hold),
     /// A lock that must be confirmed before its hold begins.
     Claim(Claim),
@@ -96,12 +95,12 @@ impl Caller {
         &self.settings
     }
 
-    /// Obtains a hold of the key within `settings.wait()`. Retries if a grant comes too late.
+    /// Acquires a hold of the key within `settings.wait()`. Retries if a grant comes too late.
     ///
-    /// Awaits: other tasks, the channel, the direct try, the turn in the queue, the confirmation of
+    /// Awaits: other tasks, the channel, the direct try, its turn in the queue, the confirmation of
     /// a grant that came late. If the caller is dropped at any of them, it leaves the local queue
     /// at once, and what it was granted is released in the background.
-    pub(crate) async fn obtain(&mut self) -> Result<Arc<Hold>, LockError> {
+    pub(crate) async fn acquire(&mut self) -> Result<Arc<Hold>, LockError> {
         let wait = self.settings.wait();
         self.begun_at = self.client.now();
         self.until = (!wait.is_zero()).then(|| self.begun_at + wait);
@@ -113,11 +112,9 @@ impl Caller {
         }
         let (mut failures, mut now) = (0, self.begun_at);
         let refusal = loop {
-            match self.obtain_once(now).await {
+            match self.attempt(now).await {
                 Ok(hold) => return Ok(hold),
-                Err(refusal)
-                    if refusal.is_late_grant() && self.left().is_some_and(is_some_time) =>
-                {
+                Err(refusal) if refusal.is_late_grant() && self.left() > Some(Duration::ZERO) => {
                     self.late_grant = Some(refusal.into());
                 }
                 Err(Refusal::TimedOut) => {
@@ -138,26 +135,39 @@ impl Caller {
     }
 
     /// Makes one attempt, starting at `now`.
-    async fn obtain_once(&mut self, now: Timestamp) -> Result<Arc<Hold>, Refusal> {
+    async fn attempt(&mut self, mut now: Timestamp) -> Result<Arc<Hold>, Refusal> {
         poll_fn(|cx| Poll::Ready(self.enter(now, cx.waker()))).await?;
-        let left = match self.place {
-            QueuePlace::Trying(ticket) => {
-                let lease = self.settings.first_lease();
-                if let Some(hold) = Box::pin(self.try_first(ticket, (now, lease))).await? {
-                    return Ok(hold);
+        if let QueuePlace::Trying(ticket) = self.place {
+            let Self { client, key, name, settings, until, .. } = self;
+            let mut direct = DirectTry::new(client, key, settings, *until, now);
+            let outcome = Box::pin(direct.run()).await;
+            now = client.now();
+            match outcome {
+                Ok(claim) => {
+                    // From here on, the claim cleans up in the store and in the queue.
+                    self.place = QueuePlace::None;
+                    if claim.is_ready(settings, now) {
+                        return claim.begin(settings, name, now);
+                    }
+                    return Box::pin(self.confirm(claim)).await;
                 }
-                self.left()
+                Err(refusal) if direct.is_worth_waiting(&refusal) => {
+                    let DirectTry { lock, failed_on, .. } = direct;
+                    self.silent = failed_on;
+                    self.queue_up(ticket, lock, refusal, now)?;
+                }
+                // The caller would wait, but `max_waiters` is zero.
+                Err(Refusal::Held(_)) if until.is_some() => return Err(Refusal::QueueFull),
+                Err(refusal) => return Err(refusal),
             }
-            // The caller joined during this poll, so `now` is still current.
-            _ => self.until.map(|until| until.since(now)),
-        };
+        }
         // The timeout is a temporary, so that it does not live across the next await and take space
         // in every waiter.
-        let left = left.unwrap_or_default();
-        let obtained = timeout(left, poll_fn(|cx| self.poll_turn(cx.waker()))).await;
-        let confirmed = match obtained.unwrap_or(Err(Refusal::TimedOut))? {
-            Obtained::Hold(hold) => return Ok(Arc::new(hold)),
-            Obtained::Claim(claim) => Box::pin(self.confirm(claim)),
+        let left = self.until.map_or(Duration::ZERO, |until| until.since(now));
+        let offered = timeout(left, poll_fn(|cx| self.poll_queue(cx.waker()))).await;
+        let confirmed = match offered.unwrap_or(Err(Refusal::TimedOut))? {
+            Offered::Hold(hold) => return Ok(Arc::new(hold)),
+            Offered::Claim(claim) => Box::pin(self.confirm(claim)),
         };
         confirmed.await
     }
@@ -226,108 +236,30 @@ impl Caller {
             // Without leases, the end of the other hold cannot be predicted.
             report.expected_end = None;
         }
-        refusal.error(client, (key, self.settings.capacity.kind()), self.begun_at, &report)
-    }
-
-    /// Asks the store directly. `None` if the lock is not free and the caller has become a waiter.
-    async fn try_first(
-        &mut self,
-        ticket: Ticket,
-        (now, lease): (Timestamp, Duration),
-    ) -> Result<Option<Arc<Hold>>, Refusal> {
-        let open = self.client.backend.channel();
-        // No timer is needed if the channel's own timeout is shorter than `wait`.
-        let in_time = self.settings.max_waiters > 0
-            && open.as_ref().is_some_and(|open| open.answers_within() < self.settings.wait());
-        let left = if in_time { None } else { self.left() };
-        let mut tried =
-            bounded(left, pin!(self.try_directly(ticket, lease, open.zip(Some(now))))).await;
-        // The connection may have closed long ago, while its runtime was not polled, or lead to a
-        // former master. The store itself may be fine, so retry on a new connection.
-        let has_ended = |silent: &mut Arc<dyn Channel>| !silent.is_open();
-        if matches!(tried, Err(Refusal::Store(_))) && self.silent.take_if(has_ended).is_some() {
-            let left = self.left();
-            // Boxed, so that this rare retry does not enlarge the future of every call.
-            tried = bounded(left, Box::pin(self.try_directly(ticket, lease, None)).as_mut()).await;
-        }
-        let Some(claim) = tried? else { return Ok(None) };
-        // From here on, the claim cleans up in the store and in the queue.
-        self.place = QueuePlace::None;
-        let now = self.client.now();
-        if claim.is_settled(&self.settings, now) {
-            return claim.begin(&self.settings, &self.name, now).map(Some);
-        }
-        self.confirm(claim).await.map(Some)
+        refusal.error(client, key, self.settings.capacity.kind(), self.begun_at, &report)
     }
 
     /// Confirms a grant that is stale or lacks its fencing token, and begins the hold.
     async fn confirm(&self, mut claim: Claim) -> Result<Arc<Hold>, Refusal> {
-        bounded(self.left(), pin!(claim.confirm(&self.settings))).await?;
+        within(self.left(), pin!(claim.confirm(&self.settings))).await??;
         claim.begin(&self.settings, &self.name, self.client.now())
     }
 
-    /// Asks the store once. `None` if the lock is not free and the caller has become a waiter.
-    async fn try_directly(
-        &mut self,
-        ticket: Ticket,
-        lease: Duration,
-        open: Option<(Arc<dyn Channel>, Timestamp)>,
-    ) -> Result<Option<Claim>, Refusal> {
-        let (client, until) = (&self.client, self.until);
-        let may_wait = until.is_some() && self.settings.max_waiters > 0;
-        let kind = self.settings.capacity.kind();
-        let owner = client.instance.new_owner_of(kind.limit());
-        let lock = Lock { key: Arc::clone(&self.key), owner, kind };
-        let (channel, sent_at) = match open {
-            Some((channel, now)) => (Ok(channel), now),
-            None => (client.channel().await, client.now()),
-        };
-        // Renewals within `min_hold` do not show in the store, and viewers must not miss them.
-        let is_plain = self.settings.min_hold().is_zero() || !lock.kind.is_exclusive();
-        let lock = if is_plain {
-            lock
-        } else {
-            Lock { owner: marked(&lock.owner, Mark::MinHold), ..lock }
-        };
-        let found = match &channel {
-            Ok(channel) => {
-                let (lock, fencing) = (&lock, self.settings.fencing);
-                DirectTry { client, channel, lock, lease, fencing, may_wait, sent_at, until }
-                    .send()
-                    .await
-            }
-            Err(error) => Found::of_error(error.clone()),
-        };
-        if matches!(found, Ok(Found::Silence(_)) | Err(Refusal::Store(_))) {
-            self.silent = channel.ok();
-        }
-        let (holder, silence) = match found? {
-            Found::Granted(claim) => return Ok(Some(claim)),
-            Found::Held(holder) => (holder, None),
-            Found::Silence(error) => (None, Some(error)),
-        };
-        if may_wait {
-            return self.queue_up(ticket, lock, holder, silence).map(|()| None);
-        }
-        Err(match silence {
-            Some(error) => error.into(),
-            // The caller would wait, but `max_waiters` is zero.
-            None if until.is_some() => Refusal::QueueFull,
-            None => Refusal::Held(holder),
-        })
-    }
-
-    /// Becomes a waiter after a failed direct try: `holder` has the lock, or the store did not
-    /// reply.
+    /// Becomes a waiter at `now`, after the direct try for `lock` has ended with `refusal`.
     fn queue_up(
         &mut self,
         ticket: Ticket,
         lock: Lock,
-        holder: Option<Arc<str>>,
-        silence: Option<StoreError>,
+        refusal: Refusal,
+        now: Timestamp,
     ) -> Result<(), Refusal> {
-        let settings = self.wait_settings(self.client.now());
-        let uncertain_until = silence.is_some().then(|| settings.now + settings.lease);
+        let failed = match refusal {
+            Refusal::Held(holder) => FailedTry::Held(holder),
+            Refusal::Store(error) => FailedTry::Unanswered(error),
+            refusal => return Err(refusal),
+        };
+        let (settings, is_unanswered) =
+            (self.wait_settings(now), matches!(failed, FailedTry::Unanswered(_)));
         let adopted = self.client.update(|table| {
             // Shutdown refuses only the waiters queued at the time. A later waiter would hang.
             if table.is_shut_down() {
@@ -337,23 +269,18 @@ impl Caller {
                 return Err(Refusal::QueueFull);
             }
             table.watchdog.by_name.begins_to_wait(&self.name, self.begun_at);
-            Ok(table.waiters.queue_up(
-                &lock,
-                ticket,
-                settings,
-                silence.map_or(FailedTry::Held(holder), FailedTry::Unanswered),
-            ))
+            Ok(table.waiters.queue_up(&lock, ticket, settings, failed))
         });
         if adopted.is_ok() {
             self.place = QueuePlace::Waiting(ticket);
         }
-        if !matches!(adopted, Ok(true))
-            && let Some(until) = uncertain_until
-        {
+        // The request may yet take the lock, for an owner that no contender goes on with.
+        if is_unanswered && !matches!(adopted, Ok(true)) {
             let settled_by = self.silent.clone().map_or(SettledBy::Finding, SettledBy::AnswerOn);
-            release::in_background(&self.client, Release::new(lock, settled_by, until));
+            let release = Release::new(lock, settled_by, now + settings.lease);
+            release::in_background(&self.client, release);
         }
-        adopted.map(|_| ())
+        adopted.map(drop)
     }
 
     fn leave_queue(&mut self) {
@@ -372,7 +299,7 @@ impl Caller {
     }
 
     /// Takes the lock if it is on offer to this waiter.
-    fn poll_turn(&mut self, waker: &Waker) -> Poll<Result<Obtained, Refusal>> {
+    fn poll_queue(&mut self, waker: &Waker) -> Poll<Result<Offered, Refusal>> {
         let ticket = match self.place {
             QueuePlace::Waiting(ticket) => ticket,
             QueuePlace::Joined(ticket) => {
@@ -386,45 +313,27 @@ impl Caller {
         let (client, settings) = (&self.client, &self.settings);
         // The lock is taken and its hold begins in one change, which costs less where many waiters
         // follow each other.
-        let obtained = client.update(|table| {
+        let offered = client.update(|table| {
             let now = client.now();
             let taken = ready!(table.waiters.poll(&self.key, ticket, now, waker));
             table.watchdog.by_name.waits_no_more(&self.name, self.begun_at);
             // No need to check for shutdown, which refuses every waiter.
-            let (lock, granted) = match taken {
-                Ok(taken) => taken,
-                Err(error) => return Poll::Ready(Err(error.into())),
-            };
-            if !settings.fencing && granted.is_fresh(settings.first_lease(), now) {
-                let hold =
-                    Hold::begin(client, table, lock, (granted, None), (settings, &self.name, now));
-                return Poll::Ready(Ok(Obtained::Hold(hold)));
-            }
-            Poll::Ready(Ok(Obtained::Claim(Claim::of_queue(client, lock, granted))))
+            let (lock, granted) = taken?;
+            let grant = Grant { lock, granted, token: None };
+            Poll::Ready(Ok(if grant.is_ready(settings, now) {
+                Offered::Hold(Hold::begin(client, table, grant, settings, &self.name, now))
+            } else {
+                Offered::Claim(Claim::of_queue(client, grant))
+            }))
         });
-        if obtained.is_ready() {
+        if offered.is_ready() {
             self.place = QueuePlace::None;
-            if let (Poll::Ready(Ok(_)), Some(channel)) = (&obtained, self.silent.take()) {
+            if let (Poll::Ready(Ok(_)), Some(channel)) = (&offered, self.silent.take()) {
                 channel.retire(&self.key);
             }
         }
-        obtained
+        offered
     }
-}
-
-/// Awaits `future` with a timeout of `left`, if given.
-async fn bounded<T>(
-    left: Option<Duration>,
-    future: impl Future<Output = Result<T, Refusal>> + Unpin,
-) -> Result<T, Refusal> {
-    match left {
-        None => future.await,
-        Some(left) => timeout(left, future).await.unwrap_or(Err(Refusal::TimedOut)),
-    }
-}
-
-fn is_some_time(left: Duration) -> bool {
-    !left.is_zero()
 }
 
 impl Drop for Caller {

@@ -1,140 +1,187 @@
-//! One request of a caller for a free lock, sent to the store directly.
+//! A caller's own request for a lock that, as far as this process knows, is free.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::timeout;
-
-use super::claim::{Claim, Sent};
-use super::refusal::Refusal;
-use crate::backend::{Acquired, Channel, Issued, Lock, StoreError, StoreErrorKind, StoreResult};
+use super::Grant;
+use super::claim::Claim;
+use super::refusal::{Refusal, within};
+use crate::backend::{Acquired, Channel, Issued, Lock, StoreErrorKind};
+use crate::options::Settings;
 use crate::protocol::hold::Granted;
-use crate::protocol::releases::ReleaseProgress;
-use crate::state::{ClientState, LockTable};
+use crate::protocol::releases::{Release, ReleaseProgress, SettledBy};
+use crate::state::{ClientState, LockTable, release};
 use crate::util::clock::Timestamp;
 use crate::util::instance;
+use crate::util::owner_id::{Mark, marked};
 
-/// A request for a free lock.
+/// A direct try. If it is dropped, whatever it may have taken is released in the background.
 pub(super) struct DirectTry<'a> {
-    pub(super) client: &'a Arc<ClientState>,
-    pub(super) channel: &'a Arc<dyn Channel>,
-    pub(super) lock: &'a Lock,
-    pub(super) lease: Duration,
-    /// Whether to draw a token in the same step.
-    pub(super) fencing: bool,
-    /// Whether the caller becomes a waiter, with the same owner, if it does not get the lock.
-    pub(super) may_wait: bool,
-    /// When the request is sent, or a little earlier: the lease is counted from here.
-    pub(super) sent_at: Timestamp,
+    client: &'a Arc<ClientState>,
+    settings: &'a Settings,
     /// When the caller's `wait` ends, if it has one.
-    pub(super) until: Option<Timestamp>,
+    until: Option<Timestamp>,
+    /// When the request is sent, or a little earlier: the lease is counted from here.
+    sent_at: Timestamp,
+    pub(super) lock: Lock,
+    /// The channel on which the last request failed.
+    pub(super) failed_on: Option<Arc<dyn Channel>>,
 }
 
-/// The outcome of a direct try.
-pub(super) enum Found {
-    Granted(Claim),
-    /// The lock is held. Contains the owner, if known.
-    Held(Option<Arc<str>>),
-    /// No answer. The request may still take effect.
-    Silence(StoreError),
+/// Releases, on drop, the lock that an unanswered request may take.
+struct Unanswered<'a> {
+    client: &'a Arc<ClientState>,
+    lock: &'a Lock,
+    lease: Duration,
+    /// The channel of the request. `None` once there is nothing to release.
+    channel: Option<&'a Arc<dyn Channel>>,
 }
 
-/// The store's answer: the lock was free, with the fencing token if one was drawn, or held.
-enum Answer {
-    Granted(Option<u64>),
-    HeldBy(Option<Arc<str>>),
-}
-
-impl Found {
-    /// Classifies an error: `Silence` if a retry may help, otherwise a refusal.
-    pub(super) fn of_error(error: StoreError) -> Result<Self, Refusal> {
-        match error.kind {
-            StoreErrorKind::Unavailable => Ok(Self::Silence(error)),
-            StoreErrorKind::Foreign | StoreErrorKind::Refused => Err(error.into()),
+impl<'a> DirectTry<'a> {
+    pub(super) fn new(
+        client: &'a Arc<ClientState>,
+        key: &Arc<str>,
+        settings: &'a Settings,
+        until: Option<Timestamp>,
+        now: Timestamp,
+    ) -> Self {
+        let kind = settings.capacity.kind();
+        let mut owner = client.instance.new_owner_of(kind.limit());
+        if kind.is_exclusive() && !settings.min_hold().is_zero() {
+            // Renewals within `min_hold` do not show in the store, and viewers must not miss them.
+            owner = marked(&owner, Mark::MinHold);
         }
+        let lock = Lock { key: Arc::clone(key), owner, kind };
+        Self { client, settings, until, sent_at: now, lock, failed_on: None }
     }
-}
 
-impl DirectTry<'_> {
-    /// Sends the request. If the lock is held by a call of this process whose release is under way,
-    /// waits for that and asks once more.
-    ///
-    /// # Errors
-    ///
-    /// The store refused, the key holds a value that is not a lock, or `wait` ran out.
-    pub(super) async fn send(&self) -> Result<Found, Refusal> {
-        let Self { client, channel, lock, lease, fencing, may_wait, mut sent_at, .. } = *self;
-        let mut sent = Sent::new(client, lock, channel, lease);
-        let mut answer = self.ask().await;
-        if let Ok(Answer::HeldBy(Some(owner))) = &answer
-            && client.instance.made(owner)
-            && client.table().releases.progress(owner, sent_at) != ReleaseProgress::None
+    /// Sends the request. A free lock needs no more than that; the rest is for refusals that may
+    /// mislead.
+    pub(super) async fn run(&mut self) -> Result<Claim, Refusal> {
+        let client = self.client;
+        let mut outcome = self.send().await;
+        // The connection may have closed long ago, while its runtime was not polled, or lead to a
+        // former master. The store itself may be fine, so retry on a new connection.
+        if outcome.as_ref().is_err_and(|refusal| !self.is_worth_waiting(refusal))
+            && self.failed_on.as_ref().is_some_and(|channel| !channel.is_open())
         {
-            let again = Box::pin(async {
-                let is_over = |table: &LockTable| {
-                    table.releases.progress(owner, sent_at) != ReleaseProgress::UnderWay
-                };
-                client.wait_until(&client.release_answered, is_over).await;
-                (client.now(), self.ask().await)
-            });
-            let left = self.until.map_or(Duration::MAX, |until| until.since(client.now()));
-            (sent_at, answer) = timeout(left, again).await.map_err(|_| Refusal::TimedOut)?;
+            *self = Self::new(client, &self.lock.key, self.settings, self.until, client.now());
+            outcome = self.send().await;
         }
-        match answer {
-            Ok(Answer::Granted(token)) => {
-                let granted = Granted::new(sent_at, lease);
-                Ok(Found::Granted(Claim::of_try(sent, granted, token)))
+        // The holder may be an earlier call of this client, whose release is on its way.
+        if let Err(Refusal::Held(Some(holder))) = &outcome
+            && client.instance.made(holder)
+            && client.table().releases.progress(holder, self.sent_at) != ReleaseProgress::None
+        {
+            let is_over = |table: &LockTable| {
+                table.releases.progress(holder, self.sent_at) != ReleaseProgress::UnderWay
+            };
+            within(self.left(), pin!(client.wait_until(&client.release_answered, is_over))).await?;
+            self.sent_at = client.now();
+            outcome = self.send().await;
+        }
+        // The key's value may name no owner: the lock has several holders, or belongs to another
+        // program, or the key is no lock at all. A waiter learns which from `contend`.
+        if let Err(Refusal::Held(Some(value))) = &outcome
+            && !self.may_wait()
+            && !instance::is_owner(value)
+        {
+            let inspect = async { client.channel().await?.inspect(&self.lock.key).await };
+            match within(self.left(), pin!(inspect)).await? {
+                Ok(Some(holder)) => return Err(Refusal::Held(Some(holder.owner))),
+                Err(error) if error.kind == StoreErrorKind::Foreign => return Err(error.into()),
+                // It is known already that the lock is held.
+                Ok(None) | Err(_) => {}
             }
-            // The request was sent twice, and the first one was granted: the lock is ours, for an
+        }
+        outcome
+    }
+
+    /// Whether the caller becomes a waiter after this refusal, with the same owner.
+    pub(super) fn is_worth_waiting(&self, refusal: &Refusal) -> bool {
+        self.may_wait()
+            && match refusal {
+                Refusal::Held(_) => true,
+                Refusal::Store(error) => error.kind == StoreErrorKind::Unavailable,
+                _ => false,
+            }
+    }
+
+    /// Takes the lock if it is free, and with `fencing` gets its token in the same request.
+    async fn send(&mut self) -> Result<Claim, Refusal> {
+        let client = self.client;
+        let channel = match client.backend.channel() {
+            Some(channel) => channel,
+            None => {
+                let opened = within(self.left(), pin!(client.channel())).await??;
+                self.sent_at = client.now();
+                opened
+            }
+        };
+        // No timer is needed if the channel's own timeout ends sooner.
+        let left = self.until.map(|until| until.since(self.sent_at));
+        let left = left.filter(|left| *left <= channel.answers_within());
+        let (lock, lease) = (&self.lock, self.settings.first_lease());
+        let claim = |sent_at, token| {
+            let granted = Granted::new(sent_at, lease);
+            Claim::of_try(client, Grant { lock: lock.clone(), granted, token })
+        };
+        let mut unanswered = Unanswered { client, lock, lease, channel: Some(&channel) };
+        let outcome = if self.settings.fencing {
+            match within(left, channel.issue_token(lock, Some(lease))).await? {
+                Ok(Issued::Token(token)) => Ok(claim(self.sent_at, Some(token))),
+                Ok(Issued::HeldBy(holder)) => Err(Refusal::Held(Some(holder))),
+                Ok(Issued::Gone) => Err(Refusal::Held(None)),
+                Err(error) => Err(error.into()),
+            }
+        } else {
+            match within(left, channel.acquire(lock, lease)).await? {
+                Ok(Acquired::Granted) => Ok(claim(self.sent_at, None)),
+                Ok(Acquired::HeldBy(holder)) => Err(Refusal::Held(Some(holder))),
+                Err(error) => Err(error.into()),
+            }
+        };
+        if let Err(Refusal::Store(error)) = &outcome {
+            self.failed_on = Some(Arc::clone(&channel));
+            let must_release = match error.kind {
+                // A waiter reuses this owner, so no release may be sent for it.
+                StoreErrorKind::Unavailable => !self.may_wait(),
+                // A store that refused has done nothing. But with `fencing` the lock may have been
+                // taken before the token was refused.
+                StoreErrorKind::Foreign | StoreErrorKind::Refused => self.settings.fencing,
+            };
+            if must_release {
+                return outcome;
+            }
+        }
+        unanswered.channel = None;
+        match outcome {
+            // The store got the request twice, and granted the first: the lock is ours, for an
             // unknown time.
-            Ok(Answer::HeldBy(Some(owner))) if owner == lock.owner => {
-                let granted = Granted::new(Timestamp::ZERO, lease);
-                Ok(Found::Granted(Claim::of_try(sent, granted, None)))
+            Err(Refusal::Held(Some(holder))) if holder == lock.owner => {
+                Ok(claim(Timestamp::ZERO, None))
             }
-            Ok(Answer::HeldBy(owner)) => {
-                sent.settled = true;
-                if !may_wait && owner.as_ref().is_some_and(|owner| !instance::is_owner(owner)) {
-                    return self.look_at_holder(owner).await;
-                }
-                Ok(Found::Held(owner))
-            }
-            Err(error) => {
-                sent.settled = match error.kind {
-                    // A waiter reuses this owner, so no release may be sent for it.
-                    StoreErrorKind::Unavailable => may_wait,
-                    // A store that refused has done nothing. But with `fencing` the lock may have
-                    // been taken before the token was refused.
-                    StoreErrorKind::Foreign | StoreErrorKind::Refused => !fencing,
-                };
-                Found::of_error(error)
-            }
+            outcome => outcome,
         }
     }
 
-    /// Takes the lock if it is free. With `fencing` draws the token in the same step.
-    async fn ask(&self) -> StoreResult<Answer> {
-        if self.fencing {
-            return Ok(match self.channel.issue_token(self.lock, Some(self.lease)).await? {
-                Issued::Gone => Answer::HeldBy(None),
-                Issued::HeldBy(owner) => Answer::HeldBy(Some(owner)),
-                Issued::Token(token) => Answer::Granted(Some(token)),
-            });
-        }
-        Ok(match self.channel.acquire(self.lock, self.lease).await? {
-            Acquired::Granted => Answer::Granted(None),
-            Acquired::HeldBy(owner) => Answer::HeldBy(Some(owner)),
-        })
+    fn may_wait(&self) -> bool {
+        self.until.is_some() && self.settings.max_waiters > 0
     }
 
-    /// Inspects a lock whose value, `named`, is not an owner string: it has several holders, or
-    /// belongs to another program. Fails if the key holds a string without a TTL, which is not a
-    /// lock. Waiters skip this, since `contend` tells them the same.
-    async fn look_at_holder(&self, named: Option<Arc<str>>) -> Result<Found, Refusal> {
-        match self.channel.inspect(&self.lock.key).await {
-            Err(error) if error.kind == StoreErrorKind::Foreign => Err(error.into()),
-            Ok(Some(holder)) => Ok(Found::Held(Some(holder.owner))),
-            // It is known already that the lock is held.
-            Ok(None) | Err(_) => Ok(Found::Held(named)),
+    fn left(&self) -> Option<Duration> {
+        self.until.map(|until| until.since(self.client.now()))
+    }
+}
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        if let Some(channel) = self.channel {
+            let settled_by = SettledBy::AnswerOn(Arc::clone(channel));
+            // The request may be taking effect right now.
+            let until = self.client.now() + self.lease;
+            release::in_background(self.client, Release::new(self.lock.clone(), settled_by, until));
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::util::clock::Timestamp;
 
 pub(crate) mod attach;
 pub(crate) mod caller;
-pub(crate) mod claim;
+mod claim;
 pub(crate) mod detach;
 mod direct_try;
 pub(crate) mod extension;
@@ -35,6 +35,23 @@ pub(crate) struct Hold {
     granted: Granted,
     end_state: EndState,
     pending: PendingRelease,
+}
+
+/// A lock that the store has granted.
+#[derive(Clone, Debug)]
+pub(crate) struct Grant {
+    pub(crate) lock: Lock,
+    pub(crate) granted: Granted,
+    /// Its fencing token, if it has one yet.
+    pub(crate) token: Option<u64>,
+}
+
+impl Grant {
+    /// Whether a hold can begin at `now`: it has a token if it needs one, and half of its lease.
+    pub(crate) fn is_ready(&self, settings: &Settings, now: Timestamp) -> bool {
+        self.token.is_some() == settings.fencing
+            && self.granted.is_fresh(settings.first_lease(), now)
+    }
 }
 
 /// The progress of ending a hold.
@@ -77,9 +94,10 @@ impl Hold {
     pub(crate) fn begin(
         client: &Arc<ClientState>,
         table: &mut LockTable,
-        lock: Lock,
-        (granted, token): (Granted, Option<u64>),
-        (settings, name, now): (&Settings, &Name, Timestamp),
+        Grant { lock, granted, token }: Grant,
+        settings: &Settings,
+        name: &Name,
+        now: Timestamp,
     ) -> Self {
         let mut hold = HoldState::new(granted, now, settings.max_hold());
         if !settings.min_hold().is_zero() {

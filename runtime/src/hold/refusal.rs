@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::timeout;
+
 use crate::backend::{StoreError, StoreErrorKind};
 use crate::error::{LockError, LockErrorKind};
 use crate::options::LockKind;
@@ -40,7 +42,8 @@ impl Refusal {
     pub(crate) fn error(
         self,
         client: &ClientState,
-        (key, wanted): (&Arc<str>, LockKind),
+        key: &Arc<str>,
+        wanted: LockKind,
         begun_at: Timestamp,
         report: &ContentionReport,
     ) -> LockError {
@@ -48,7 +51,7 @@ impl Refusal {
             Self::Held(owner) => match (owner.or_else(|| report.owner.clone()), &report.trouble) {
                 // No holder is known, so report the store error that the local waiters ran into.
                 (None, Some(trouble)) => store(trouble.clone()),
-                (owner, _) => timeout("lock is held", client, (owner, wanted), report),
+                (owner, _) => held_by_another("lock is held", client, owner, wanted, report),
             },
             Self::NoRuntime => LockError::new(
                 LockErrorKind::Config,
@@ -70,7 +73,7 @@ impl Refusal {
                 ),
                 None => {
                     let owner = report.owner.clone();
-                    timeout("lock not obtained in time", client, (owner, wanted), report)
+                    held_by_another("lock not obtained in time", client, owner, wanted, report)
                 }
             },
             Self::GrantGone => {
@@ -104,6 +107,17 @@ impl From<WaitError> for Refusal {
     }
 }
 
+/// Awaits `future` for the time that is `left` of a wait, or without a limit.
+pub(super) async fn within<F: Future + Unpin>(
+    left: Option<Duration>,
+    future: F,
+) -> Result<F::Output, Refusal> {
+    match left {
+        Some(left) => timeout(left, future).await.map_err(|_| Refusal::TimedOut),
+        None => Ok(future.await),
+    }
+}
+
 /// Converts a store's error to a `LockError`.
 pub(crate) fn store(error: StoreError) -> LockError {
     match error.kind {
@@ -122,10 +136,11 @@ pub(crate) fn store(error: StoreError) -> LockError {
     .with_source(error)
 }
 
-fn timeout(
+fn held_by_another(
     text: &'static str,
     client: &ClientState,
-    (owner, wanted): (Option<Arc<str>>, LockKind),
+    owner: Option<Arc<str>>,
+    wanted: LockKind,
     report: &ContentionReport,
 ) -> LockError {
     let never_ends = report.expected_end == Some(Timestamp::NEVER);
