@@ -66,12 +66,11 @@ pub use backend::memory::MemoryStore;
 pub use backend::redis::Credentials;
 #[cfg(feature = "redis")]
 pub use backend::redis::LockFormat;
-pub use call::detached::DetachedLock;
 pub use call::guard::{GuardScope, LockGuard};
 #[cfg(feature = "blocking")]
 pub use client::blocking::{BlockingClient, BlockingGuard, BlockingRequest};
 pub use client::{
-    ClientSettings, ClientStats, ForcedUnlock, LocalLocks, LocalWait, LockClient,
+    ClientSettings, ClientStats, DetachedLock, ForcedUnlock, LocalLocks, LocalWait, LockClient,
     LockClientBuilder, LockHolder, LockOwner, LockPages, LockRequest, LockStats, LockStatus,
     QuorumNode, UnlockTarget,
 };

@@ -10,7 +10,6 @@ use smallvec::SmallVec;
 
 use crate::error::LockError;
 use crate::hold::Hold;
-use crate::hold::detach::still_entered;
 use crate::observe::attempt::Stay;
 use crate::options::{OnLost, Release, Settings};
 use crate::scope::body::{self, BodyScope, Checked, Watch};
@@ -131,6 +130,11 @@ impl Entries {
         body::report_drop(self.scope.as_ref(), self.entries.len());
     }
 
+    /// The number of keys.
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
     /// Whether the body runs without a lock of its own.
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
@@ -204,15 +208,9 @@ impl Entries {
         leaving
     }
 
-    /// Returns the hold if this is its only entry. Otherwise drops the entries and fails.
-    pub(crate) fn into_hold(mut self) -> Result<Hold, LockError> {
-        let entry = self.entries.pop().filter(|_| self.entries.is_empty());
-        let Some(Entry { hold, .. }) = entry else {
-            let text = "a guard of several keys cannot be left to another process: take each lock by a call of its own";
-            return Err(LockError::config(text));
-        };
-        let key = Arc::clone(hold.lease().key());
-        Arc::into_inner(hold).ok_or_else(|| still_entered(&key))
+    /// Ends the entries. Returns the hold of the last one, unless other entries keep it.
+    pub(crate) fn into_hold(mut self) -> Option<Hold> {
+        Arc::into_inner(self.entries.pop()?.hold)
     }
 
     /// Ends all entries, and waits for the answers of the store.

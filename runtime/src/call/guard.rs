@@ -45,7 +45,7 @@ impl LockGuard {
         Self { held: entries.held(), entries }
     }
 
-    pub(super) fn into_entries(self) -> Entries {
+    pub(crate) fn into_entries(self) -> Entries {
         self.entries
     }
 

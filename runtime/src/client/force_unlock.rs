@@ -7,10 +7,10 @@ use tokio::time::sleep;
 
 use super::LockClient;
 use super::occupancy::{LockHolder, LockStatus};
+use super::takeover::{NotReplaced, Takeover};
 use crate::backend::Lock;
 use crate::error::LockError;
 use crate::hold::refusal;
-use crate::hold::takeover::{NotReplaced, Takeover};
 use crate::key::LockKey;
 use crate::options::Capacity;
 use crate::util::owner_id::unmarked;

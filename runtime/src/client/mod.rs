@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use tokio::task::coop::consume_budget;
 
+use self::detach::Abandoned;
 use crate::backend::memory::{MemoryBackend, MemoryStore};
 use crate::backend::{StoreError, StoreErrorKind};
 use crate::error::LockError;
-use crate::hold::attach::Abandoned;
 use crate::hold::refusal;
 use crate::key::{IntoLockKey, LockKey};
 use crate::options::Settings;
@@ -18,13 +18,13 @@ use crate::state::{ClientState, Phase};
 use crate::util::owner_id::OwnerId;
 
 mod assertion;
-mod attach;
 mod backend;
 #[cfg(feature = "blocking")]
 pub(crate) mod blocking;
 mod builder;
 mod connect;
 mod default;
+mod detach;
 #[cfg(feature = "redis")]
 pub(crate) mod examined;
 mod force_unlock;
@@ -39,9 +39,11 @@ mod settings;
 mod shutdown;
 mod stats;
 mod store;
+mod takeover;
 
 pub use builder::LockClientBuilder;
 pub use default::default_client;
+pub use detach::DetachedLock;
 pub use force_unlock::{ForcedUnlock, UnlockTarget};
 pub use look::LockPages;
 pub use occupancy::{LocalLocks, LocalWait, LockHolder, LockOwner, LockStatus};

@@ -17,14 +17,11 @@ use crate::state::watchdog::HoldId;
 use crate::state::{ClientState, LockTable, release};
 use crate::util::clock::Timestamp;
 
-pub(crate) mod attach;
 pub(crate) mod caller;
 mod claim;
-pub(crate) mod detach;
 mod direct_try;
 pub(crate) mod extension;
 pub(crate) mod refusal;
-pub(crate) mod takeover;
 
 /// A hold. Its drop releases the lock.
 #[derive(Debug)]
@@ -175,6 +172,24 @@ impl Hold {
                 release_of(&self.client, &self.lease, self.granted),
             );
         }
+    }
+
+    /// Invalidates the hold and stops its renewals. If it had already ended, returns how.
+    pub(crate) fn end_without_passing_on(&mut self) -> Option<Ended> {
+        let (lease, id) = (&self.lease, self.id);
+        let (ended, confirmed) = self.client.update(|table| {
+            let now = lease.now();
+            let ended = lease.over_at(now);
+            lease.release();
+            (ended, table.watchdog.remove(id, now))
+        });
+        self.note_end(EndState::Begun(ended), confirmed.map(|confirmed| confirmed.granted));
+        ended
+    }
+
+    /// Drops an ended hold without a release, since its lock has another owner by now.
+    pub(crate) fn forget(mut self) {
+        self.pending = PendingRelease::None;
     }
 
     async fn send_release(&self) -> StoreResult<Released> {

@@ -3,20 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::detached::DetachedLock;
-use super::entries::Entries;
-use super::guard::LockGuard;
-use crate::backend::Lock;
-use crate::error::{LockError, LockErrorKind};
+use super::takeover::{NotReplaced, Takeover};
+use crate::call::guard::LockGuard;
+use crate::error::LockError;
 use crate::hold::Hold;
-use crate::hold::attach::{Abandoned, Attach, Attached};
-use crate::observe::attempt::Stay;
-use crate::options::LockKind;
-use crate::options::{LockOptions, Settings};
-use crate::protocol::waiters::ContentionReport;
-use crate::scope;
-use crate::state::ClientState;
+use crate::lease::Ended;
+use crate::options::{LockKind, LockOptions};
+use crate::protocol::hold::End;
 use crate::util::owner_id::{Mark, marked};
+
+mod attach;
+mod detached_lock;
+
+pub(super) use self::attach::Abandoned;
+pub use self::detached_lock::DetachedLock;
 
 impl LockGuard {
     /// Reserves the lock for a caller that [attaches](crate::LockClient::attach) to the result
@@ -62,7 +62,7 @@ impl LockGuard {
         let lock = hold.lease().lock();
         let owner = marked(&hold.client().instance.new_owner_like(&lock.owner), Mark::Detached);
         let detached = DetachedLock { key: Arc::clone(&lock.key), owner };
-        hold.detach(Arc::clone(&detached.owner), within).await?;
+        transfer(hold, &detached, within).await?;
         Ok(detached)
     }
 
@@ -112,7 +112,7 @@ impl LockGuard {
                         `shared` or `max_holders`; use `detach`";
             return Err(LockError::config(text).with_key(hold.lease().key()));
         }
-        hold.detach(Arc::clone(&detached.owner), within).await
+        transfer(hold, detached, within).await
     }
 
     fn into_hold(self, within: Duration) -> Result<Hold, LockError> {
@@ -122,48 +122,45 @@ impl LockGuard {
                 "a lock cannot be left for {within:?}: give the next process from 100 ms to 365 days"
             ))
         })?;
-        self.into_entries().into_hold()
-    }
-}
-
-/// Takes a detached lock, with the settings of the client.
-///
-/// If the future fails or is dropped, the lock stays detached.
-pub(crate) async fn attach(
-    client: &Arc<ClientState>,
-    abandoned: &Arc<Abandoned>,
-    detached: &DetachedLock,
-    mut settings: Settings,
-) -> Result<LockGuard, LockError> {
-    let (begun_at, scope) = (client.now(), scope::current());
-    let DetachedLock { key, owner } = detached;
-    // Several holders have no fencing tokens.
-    settings.fencing &= LockKind::of(owner).is_exclusive();
-    if let Err(reason) = client.capabilities.admin.and(client.capabilities.detach) {
-        return Err(LockError::config(reason).with_key(key));
-    }
-    let detached = Lock::new(Arc::clone(key), Arc::clone(owner));
-    match (Attach { client, abandoned, detached, settings: &settings }).run().await {
-        Ok(Attached::Held(hold)) => {
-            Ok(LockGuard::new(Entries::first(&settings, hold, scope, Stay::none())))
+        let key = self.key().into();
+        let entries = self.into_entries();
+        if entries.len() > 1 {
+            let text = "a guard of several keys cannot be left to another process: take each lock by a call of its own";
+            return Err(LockError::config(text));
         }
-        Ok(Attached::TooLate(owner)) => Err(too_late(owner).with_key(key)),
-        Err(refusal) => Err(refusal.error(
-            client,
-            key,
-            LockKind::of(owner),
-            begun_at,
-            &ContentionReport::default(),
-        )),
+        entries.into_hold().ok_or_else(|| {
+let text = "the lock cannot be detached while other code runs under it: wait for nested calls and \
+                        for tasks that use its scope, and detach the guard of the outermost call";
+LockError::config(text).with_key(&key)
+})
     }
 }
 
-/// The error for a detached lock that has expired, or that another owner has taken.
-fn too_late(owner: Option<Arc<str>>) -> LockError {
-    let found = if owner.is_some() { "somebody else's" } else { "gone" };
-    let text = format!(
-        "the detached lock is {found}: it is too late to attach (it has expired, or was attached to \
-         before), its text was cut short, or it is from another server or database"
-    );
-    LockError::new(LockErrorKind::Lost { completed: false }, text).with_owner(owner).refused()
+/// Ends `hold`, and transfers its lock to the `detached` owner for a lease of `within`.
+///
+/// Awaits: the answer of the store. If this is dropped or fails, the lock is released in the background.
+async fn transfer(
+    mut hold: Hold,
+    detached: &DetachedLock,
+    within: Duration,
+) -> Result<(), LockError> {
+    let (client, lease) = (Arc::clone(hold.client()), Arc::clone(hold.lease()));
+    client.capabilities.detach.map_err(|reason| LockError::config(reason).with_key(lease.key()))?;
+    if let Some(ended) = hold.end_without_passing_on() {
+        return Err(ended.error(&lease, false));
+    }
+    // The key must stay for at least the rest of `min_hold`.
+    let within = within.max(lease.stays_for());
+    let former = Some(&lease.lock().owner);
+    match Takeover::begin(&client, former, detached.lock(), within, lease.deadline()).await {
+        Ok(takeover) => {
+            takeover.leave().await;
+            hold.forget();
+            Ok(())
+        }
+        Err(NotReplaced::NotHeld(owner)) => {
+            Err(Ended::Lost(End::Taken).error(&lease, false).with_owner(owner))
+        }
+        Err(NotReplaced::Failed(error)) => Err(error),
+    }
 }

@@ -4,6 +4,7 @@ use std::fmt::{self, Write};
 use std::str::FromStr;
 use std::sync::Arc;
 
+use crate::backend::Lock;
 use crate::error::{LockError, LockErrorKind};
 use crate::util::instance::is_owner;
 
@@ -37,6 +38,10 @@ impl DetachedLock {
     #[must_use]
     pub fn key(&self) -> &str {
         &self.key
+    }
+
+    pub(super) fn lock(&self) -> Lock {
+        Lock::new(Arc::clone(&self.key), Arc::clone(&self.owner))
     }
 }
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::refusal;
 use crate::backend::{
     AdminChannel, Lock, Released, Replaced, StoreError, StoreErrorKind, StoreResult,
 };
 use crate::error::LockError;
+use crate::hold::refusal;
 use crate::protocol::hold::Granted;
 use crate::protocol::releases::{Release, SettledBy};
 use crate::state::{ClientState, release};
@@ -18,18 +18,18 @@ use crate::util::clock::Timestamp;
 
 /// A lock taken over from another owner. Dropping it releases the lock in the background.
 #[derive(Debug)]
-pub(crate) struct Takeover {
+pub(super) struct Takeover {
     client: Arc<ClientState>,
     lock: Lock,
     granted: Granted,
     /// How long the former owner would have had the lock. `Duration::MAX` if that is not known.
-    pub(crate) former_remaining: Duration,
+    pub(super) former_remaining: Duration,
     is_settled: bool,
 }
 
 /// Why an owner was not replaced.
 #[derive(Debug)]
-pub(crate) enum NotReplaced {
+pub(super) enum NotReplaced {
     /// The store did not answer, or refused.
     Failed(LockError),
     /// The former owner no longer holds the lock. Contains the current holder, if any.
@@ -43,7 +43,7 @@ impl Takeover {
     ///
     /// Awaits: the channel, the reply, pauses. If the future is dropped at any of them, or no reply
     /// comes, the new owner's lock is released in the background.
-    pub(crate) async fn begin(
+    pub(super) async fn begin(
         client: &Arc<ClientState>,
         former: Option<&Arc<str>>,
         lock: Lock,
@@ -111,7 +111,7 @@ impl Takeover {
     /// Leaves the lock in the store under its new owner, which this process then forgets.
     ///
     /// Awaits: the channel and the reply to `wake`, which is ignored.
-    pub(crate) async fn leave(mut self) {
+    pub(super) async fn leave(mut self) {
         if let Ok(channel) = self.client.channel().await {
             // Waiters still expect the former TTL. If waking them fails, they retry when it ends.
             drop(channel.wake(&self.lock.key, self.client.tuning.claim).await);
@@ -121,7 +121,7 @@ impl Takeover {
 
     /// Announces the takeover to all clients, so that the former holder learns of it before its
     /// next renewal.
-    pub(crate) async fn announce(&self) {
+    pub(super) async fn announce(&self) {
         // This client may not be listening yet, so tell it directly.
         self.client.verify(&self.lock.key);
         if let Ok(admin) = admin(&self.client).await {
@@ -131,7 +131,7 @@ impl Takeover {
     }
 
     /// Releases the lock, and waits for the answer. If there is none, the release is repeated in the background.
-    pub(crate) async fn release(mut self) -> StoreResult<Released> {
+    pub(super) async fn release(mut self) -> StoreResult<Released> {
         let channel = self.client.channel().await?;
         // Checked before sending: a release cannot undo a request that takes effect after it.
         let is_certain = self.granted.is_certain(self.client.now());
@@ -153,16 +153,6 @@ pub(super) async fn admin(client: &ClientState) -> StoreResult<Arc<dyn AdminChan
 /// The pause before the next request, after this many that got no answer.
 pub(super) fn pause_after(failures: u32) -> Duration {
     pause(failures, FIRST_PAUSE, LONGEST_PAUSE, Chance::roll())
-}
-
-impl NotReplaced {
-    /// Converts to a `LockError`, calling `lost` for `NotHeld`.
-    pub(crate) fn or_lost(self, lost: impl FnOnce(Option<Arc<str>>) -> LockError) -> LockError {
-        match self {
-            Self::Failed(error) => error,
-            Self::NotHeld(owner) => lost(owner),
-        }
-    }
 }
 
 impl Drop for Takeover {

@@ -9,29 +9,103 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-use super::refusal::Refusal;
-use super::takeover::{admin, pause_after};
-use super::{Grant, Hold};
+use super::detached_lock::DetachedLock;
 use crate::backend::{Holder, Lock, Replaced, StoreErrorKind, StoreResult};
+use crate::call::entries::Entries;
+use crate::call::guard::LockGuard;
+use crate::client::LockClient;
+use crate::client::takeover::{admin, pause_after};
+use crate::error::{LockError, LockErrorKind};
+use crate::hold::refusal::Refusal;
+use crate::hold::{Grant, Hold};
+use crate::observe::attempt::Stay;
 use crate::observe::name::Name;
-use crate::options::Settings;
+use crate::options::{Capacity, Settings};
 use crate::protocol::hold::Granted;
+use crate::protocol::waiters::ContentionReport;
+use crate::scope;
 use crate::state::ClientState;
 use crate::util::clock::Timestamp;
 
-/// One call of `attach`.
-pub(crate) struct Attach<'a> {
-    pub(crate) client: &'a Arc<ClientState>,
-    pub(crate) abandoned: &'a Arc<Abandoned>,
-    pub(crate) detached: Lock,
-    pub(crate) settings: &'a Settings,
+impl LockClient {
+    /// Takes over a [detached](LockGuard::detach) lock, with this client's settings. If several
+    /// callers try, only one succeeds. Its [fencing token](crate::FencingToken) is higher than
+    /// those of all earlier holders.
+    ///
+    /// The key is used as it was stored: this client's namespace is not added.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the call leaves the lock detached, as an error does.
+    ///
+    /// # Errors
+    ///
+    /// The lock stays detached, so the call can be repeated. If the store has changed the owner but
+    /// its reply was lost, this client changes it back as soon as it reaches the store. Until then
+    /// only this client can attach.
+    ///
+    /// - `Lost`: the detached lock has expired, another caller has attached to it, its text was cut
+    ///   short, or it is from another store.
+    /// - `Config`: the store does not support this (a quorum, files, ZooKeeper, the Redisson
+    ///   format).
+    /// - `Backend`: the store did not answer within `wait`, or refused.
+    /// - `ShutDown`.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
+    /// use std::time::Duration;
+    ///
+    /// use distlock::{LockClient, LockErrorKind, LockKey};
+    ///
+    /// let locks = LockClient::in_memory();
+    /// let guard = locks.lock(LockKey::literal("order:7")).acquire().await?;
+    /// let detached = guard.detach(Duration::from_secs(60)).await?;
+    ///
+    /// let guard = locks.attach(&detached).await?;
+    /// let late = locks.attach(&detached).await.unwrap_err();
+    /// assert_eq!(late.kind(), LockErrorKind::Lost { completed: false });
+    /// # drop(guard);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn attach(
+        &self,
+        detached: &DetachedLock,
+    ) -> impl Future<Output = Result<LockGuard, LockError>> + Send + use<> {
+        let (handle, detached) = (Arc::clone(&self.0), detached.lock());
+        async move {
+            let (client, abandoned) = (&handle.state, &handle.abandoned);
+            client.may_write().map_err(LockError::config)?;
+            let mut settings = handle.defaults;
+            settings.resolve(Capacity::ONE)?;
+            // Several holders have no fencing tokens.
+            settings.fencing &= detached.kind.is_exclusive();
+            let Lock { key, kind, .. } = &detached;
+            let is_supported = client.capabilities.admin.and(client.capabilities.detach);
+            is_supported.map_err(|reason| LockError::config(reason).with_key(key))?;
+            let (begun_at, scope) = (client.now(), scope::current());
+            match (Attach { client, abandoned, detached: &detached, settings: &settings })
+                .run()
+                .await
+            {
+                Ok(hold) => {
+                    Ok(LockGuard::new(Entries::first(&settings, hold, scope, Stay::none())))
+                }
+                Err(Refusal::Held(owner)) => Err(too_late(owner).with_key(key)),
+                Err(refusal) => {
+                    Err(refusal.error(client, key, *kind, begun_at, &ContentionReport::default()))
+                }
+            }
+        }
+    }
 }
 
-/// The outcome of an [`Attach`] that the store has answered.
-pub(crate) enum Attached {
-    Held(Arc<Hold>),
-    /// The lock is not detached any more. Contains the current holder, if any.
-    TooLate(Option<Arc<str>>),
+/// One call of `attach`.
+struct Attach<'a> {
+    client: &'a Arc<ClientState>,
+    abandoned: &'a Arc<Abandoned>,
+    detached: &'a Lock,
+    settings: &'a Settings,
 }
 
 /// The failed attempts of a client whose locks may not be back yet. Its next `attach` takes the lock
@@ -59,13 +133,14 @@ struct Unsettled<'a> {
 }
 
 impl Attach<'_> {
-    /// Tries until the store answers or `wait` is over.
-    pub(crate) async fn run(&self) -> Result<Attached, Refusal> {
+    /// Tries until the store answers or `wait` is over. `Held` means that the lock is not detached any
+    /// more, and has the current holder, if any.
+    async fn run(&self) -> Result<Arc<Hold>, Refusal> {
         let until = self.client.now() + self.settings.wait();
         let mut failures = 0;
         loop {
             match self.try_once().await {
-                Ok(Some(attached)) => return Ok(attached),
+                Ok(Some(hold)) => return Ok(hold),
                 Ok(None) => {}
                 Err(Refusal::Store(error))
                     if error.kind == StoreErrorKind::Unavailable && self.client.now() < until =>
@@ -79,8 +154,8 @@ impl Attach<'_> {
     }
 
     /// `None` if the owner has changed between the look and the request.
-    async fn try_once(&self) -> Result<Option<Attached>, Refusal> {
-        let Self { client, detached, settings, .. } = self;
+    async fn try_once(&self) -> Result<Option<Arc<Hold>>, Refusal> {
+        let Self { client, detached, settings, .. } = *self;
         if client.table().is_shut_down() {
             return Err(Refusal::ShutDown);
         }
@@ -92,7 +167,7 @@ impl Attach<'_> {
         let holders = holders(client, &detached.key).await?;
         let Some(former) = holders.iter().find(|holder| formers.contains(&holder.owner)) else {
             let holder = holders.into_iter().next().map(|holder| holder.owner);
-            return Ok(Some(Attached::TooLate(holder)));
+            return Err(Refusal::Held(holder));
         };
 
         let (sent_at, lease) = (client.now(), settings.first_lease());
@@ -123,7 +198,7 @@ impl Attach<'_> {
         if hold.is_ok() || attempt.give_back().await.is_ok() {
             unsettled.attempt = None;
         }
-        Ok(Some(Attached::Held(hold?)))
+        hold.map(Some)
     }
 
     async fn begin(&self, lock: Lock, granted: Granted) -> Result<Arc<Hold>, Refusal> {
@@ -201,6 +276,16 @@ impl Drop for Unsettled<'_> {
 
 async fn holders(client: &ClientState, key: &Arc<str>) -> StoreResult<Vec<Holder>> {
     Ok(admin(client).await?.look(key, ALL_HOLDERS).await?.holders)
+}
+
+/// The error for a detached lock that has expired, or that another owner has taken.
+fn too_late(owner: Option<Arc<str>>) -> LockError {
+    let found = if owner.is_some() { "somebody else's" } else { "gone" };
+    let text = format!(
+        "the detached lock is {found}: it is too late to attach (it has expired, or was attached to \
+         before), its text was cut short, or it is from another server or database"
+    );
+    LockError::new(LockErrorKind::Lost { completed: false }, text).with_owner(owner).refused()
 }
 
 /// More holders than any lock has.
