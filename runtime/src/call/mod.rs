@@ -5,4 +5,5 @@ pub(crate) mod entries;
 pub(crate) mod future;
 pub(crate) mod guard;
 mod holding;
+pub(crate) mod request;
 pub(crate) mod slots;

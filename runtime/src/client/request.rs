@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use super::LockClient;
 use super::run::Run;
-use crate::call::acquire::{Acquire, NamedKey};
+use crate::call::acquire::Acquire;
 use crate::call::guard::LockGuard;
+use crate::call::request::NamedKey;
 use crate::error::{LockError, LockErrorKind};
 use crate::key::{Extras, LockKey, UnusableKey};
 use crate::observe::name::Name;
@@ -318,10 +319,7 @@ impl LockRequest {
         if let Err(error) = self.keys.resolve(&mut self.settings) {
             return Acquire::refused(error, self.keys.first_name());
         }
-        match self.keys {
-            Keys::One(key) => Acquire::one(self.state, key, self.settings),
-            keys => keys.start(self.state, self.settings),
-        }
+        self.keys.start(self.state, self.settings)
     }
 
     /// The settings of this request, those of its keys and of the client included.
@@ -362,14 +360,9 @@ fn declared<'a>(
 
 impl Keys {
     fn all(client: &LockClient, keys: Vec<LockKey>) -> Self {
-        let mut resolved = Vec::with_capacity(keys.len());
-        for key in keys {
-            match named(client, key) {
-                Ok((key, _)) => resolved.push(key),
-                Err(unusable) => return Self::unusable(unusable.key, client),
-            }
-        }
-        Self::All(resolved)
+        let keys: Result<_, UnusableKey> =
+            keys.into_iter().map(|key| Ok(named(client, key)?.0)).collect();
+        keys.map_or_else(|unusable| Self::unusable(unusable.key, client), Self::All)
     }
 
     #[cold]
@@ -411,6 +404,7 @@ impl Keys {
         }
     }
 
+    #[inline]
     fn start(self, state: Arc<ClientState>, settings: Settings) -> Acquire {
         match self {
             Self::One(key) => Acquire::one(state, key, settings),

@@ -1,0 +1,256 @@
+//! Gets the locks that a call asks for. A nested call enters the hold of its caller instead.
+
+use std::borrow::Cow;
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::coop::consume_budget;
+
+use super::entries::Entries;
+use crate::backend::BoxFuture;
+use crate::error::{LockError, LockErrorKind};
+use crate::hold::caller::Caller;
+use crate::lease::Ended;
+use crate::observe::attempt::Attempt;
+use crate::observe::name::Name;
+use crate::options::{Capacity, Settings};
+use crate::scope::{Frame, NestedPermit};
+use crate::state::ClientState;
+
+/// A key as stored, and the name of its lock in metrics.
+#[derive(Clone, Debug)]
+pub(crate) struct NamedKey {
+    pub(crate) text: Cow<'static, str>,
+    pub(crate) name: Name,
+    /// The number of holders allowed at once, unless the request sets it for all keys.
+    pub(crate) capacity: Capacity,
+}
+
+/// The locks that a call asks for.
+pub(super) enum Request {
+    All {
+        client: Arc<ClientState>,
+        keys: Vec<NamedKey>,
+        settings: Settings,
+    },
+    One {
+        client: Arc<ClientState>,
+        key: NamedKey,
+        settings: Settings,
+    },
+    /// An invalid request. Metrics count it if the lock's name is known. `begin` takes the value.
+    Refused(Option<(LockError, Option<Name>)>),
+    /// No lock.
+    Unlocked,
+}
+
+/// The result of a request's first poll.
+pub(super) enum Begun {
+    /// Neither the store nor a sibling had to be waited for.
+    Decided(Result<Entries, Refused>),
+    /// Not polled yet: its timers belong to the runtime that polls it first.
+    Waiting(Waiting),
+}
+
+// Boxed, so that a locked function's own future stays small.
+pub(super) type Waiting = BoxFuture<Result<Entries, Refused>>;
+
+/// A refusal that metrics have not counted yet, since the call may still run unlocked.
+pub(super) struct Refused {
+    pub(super) error: LockError,
+    pub(super) attempt: Attempt,
+}
+
+impl Request {
+    /// Begins the request, once, for a call inside of `scope`.
+    pub(super) fn begin(&mut self, scope: Option<Arc<Frame>>) -> Begun {
+        match self {
+            Self::All { client, keys, settings } => {
+                let (client, keys) = (Arc::clone(client), mem::take(keys));
+                Begun::Waiting(Box::pin(enter_all(client, keys, *settings, scope)))
+            }
+            // `enter_all` adds a `min_hold` to a hold that has begun before.
+            Self::One { client, key, settings }
+                if !settings.min_hold().is_zero()
+                    && scope.as_ref().is_some_and(|it| it.find(client, &key.text).is_some()) =>
+            {
+                let entering = enter_all(Arc::clone(client), vec![key.clone()], *settings, scope);
+                Begun::Waiting(Box::pin(entering))
+            }
+            Self::One { client, key, settings } => begin_one(client, key, settings, scope),
+            Self::Refused(refused) => {
+                let (error, name) = refused.take().expect("a request begins once");
+                Begun::Decided(Err(Refused { error, attempt: Attempt::not_begun(name) }))
+            }
+            Self::Unlocked => Begun::Decided(Ok(Entries::none(&Settings::DEFAULT, scope))),
+        }
+    }
+
+    #[cfg(feature = "blocking")]
+    pub(super) fn client(&self) -> Option<&Arc<ClientState>> {
+        match self {
+            Self::All { client, .. } | Self::One { client, .. } => Some(client),
+            Self::Refused(..) | Self::Unlocked => None,
+        }
+    }
+}
+
+fn begin_one(
+    client: &Arc<ClientState>,
+    key: &NamedKey,
+    settings: &Settings,
+    scope: Option<Arc<Frame>>,
+) -> Begun {
+    if let Some(around) = scope.as_ref().and_then(|scope| scope.find(client, &key.text)) {
+        let around = Arc::clone(around);
+        return enter_nested(around, scope, client, key, settings);
+    }
+    let attempt = Attempt::new(&key.name, &key.text, client.clock, settings);
+    let settings = match client.adapt(*settings) {
+        Ok(settings) => settings,
+        Err(error) => return Begun::Decided(Err(Refused { error, attempt })),
+    };
+    let (text, name) = (Arc::from(&*key.text), key.name.clone());
+    let mut caller = Caller::new(Arc::clone(client), text, name, settings);
+    Begun::Waiting(Box::pin(async move {
+        let outcome = caller.acquire().await;
+        let client = caller.client();
+        match outcome {
+            Ok(hold) => {
+                client.health.served(client.clock);
+                let stay = attempt.acquired(hold.lease());
+                Ok(Entries::first(caller.settings(), hold, scope, stay))
+            }
+            Err(error) => {
+                if error.kind() == LockErrorKind::Backend {
+                    client.health.failed(client.now(), &error);
+                }
+                client.recent.refused(&error, caller.settings());
+                Err(Refused { error, attempt })
+            }
+        }
+    }))
+}
+
+/// The locks acquired so far by a call with several keys. If a later key fails, the body never
+/// runs, so the drop gives up their `min_hold`.
+struct SomeOfAll(Entries);
+
+impl Drop for SomeOfAll {
+    fn drop(&mut self) {
+        self.0.give_up_min_hold();
+    }
+}
+
+/// Gets all locks in turn. A drop in between releases those that are held already.
+async fn enter_all(
+    client: Arc<ClientState>,
+    keys: Vec<NamedKey>,
+    settings: Settings,
+    scope: Option<Arc<Frame>>,
+) -> Result<Entries, Refused> {
+    let begun_at = client.now();
+    let mut some = SomeOfAll(Entries::none(&settings, scope));
+    for key in keys {
+        // One `wait` for all of them.
+        let left = settings.wait().saturating_sub(client.now().since(begun_at));
+        // A zero `wait` means one full try, which would overrun the deadline.
+        let left = left.max(settings.wait().min(Duration::from_nanos(1)));
+        let mut settings = settings;
+        settings.set_capacity(settings.capacity.or(key.capacity));
+        settings.set_wait(left);
+        some.0.add(match begin_one(&client, &key, &settings, some.0.scope()) {
+            Begun::Decided(Ok(entries)) => entries,
+            Begun::Decided(Err(refused)) => refuse_in_turn(refused).await?,
+            Begun::Waiting(waiting) => waiting.await?,
+        });
+    }
+    // It counts from here: an earlier key may have been held for longer than that already.
+    if !settings.min_hold().is_zero() {
+        some.0.keep_for(settings.min_hold());
+    }
+    Ok(mem::replace(&mut some.0, Entries::none(&settings, None)))
+}
+
+/// Enters the hold of the frame `around` this call, whose innermost frame is `scope`.
+fn enter_nested(
+    around: Arc<Frame>,
+    scope: Option<Arc<Frame>>,
+    client: &Arc<ClientState>,
+    key: &NamedKey,
+    settings: &Settings,
+) -> Begun {
+    // Only a refusal is counted: a nested call that enters does not ask the store.
+    let clock = client.clock;
+    let attempt = || Attempt::new(&key.name, &key.text, clock, settings);
+    let refused = |error| Refused { error, attempt: attempt() };
+    if !settings.reentrant {
+        let text = "the calling chain holds the lock already, and this call is not reentrant";
+        let error = LockError::new(LockErrorKind::Reentrant, text);
+        return Begun::Decided(Err(refused(error.with_key(around.lease().key()))));
+    }
+    if settings.capacity.kind().at_most() < around.lease().lock().kind.at_most() {
+        let text = "the calling chain holds the lock together with others, and this call lets in fewer: it would \
+                    wait for its own caller. Take the stricter lock in the outer call";
+        let error = LockError::new(LockErrorKind::Reentrant, text);
+        return Begun::Decided(Err(refused(error.with_key(around.lease().key()))));
+    }
+    if let Err(reason) = client.capabilities.min_hold
+        && !settings.min_hold().is_zero()
+    {
+        return Begun::Decided(Err(refused(LockError::config(reason))));
+    }
+    let around = match around.try_enter() {
+        Ok(turn) => {
+            return Begun::Decided(enter_in_turn(turn, scope, settings).map_err(refused));
+        }
+        Err(around) => around,
+    };
+    let (client, name, settings) = (Arc::clone(client), key.name.clone(), *settings);
+    Begun::Waiting(Box::pin(async move {
+        let key = Arc::clone(around.lease().key());
+        let refused =
+            |error| Refused { error, attempt: Attempt::new(&name, &key, clock, &settings) };
+        // A drop gives up the place among the siblings.
+        let Ok(turn) = tokio::time::timeout(settings.wait(), around.enter()).await else {
+            let text = "another call inside the same hold had the lock all the time";
+            let error = LockError::new(LockErrorKind::Timeout, text);
+            let error = error.with_key(&key).with_waited(settings.wait());
+            client.recent.refused(&error, &settings);
+            return Err(refused(error));
+        };
+        enter_in_turn(turn, scope, &settings).map_err(refused)
+    }))
+}
+
+fn enter_in_turn(
+    turn: NestedPermit,
+    scope: Option<Arc<Frame>>,
+    settings: &Settings,
+) -> Result<Entries, LockError> {
+    let around = turn.frame();
+    let error = |over: Ended| over.error(around.lease(), false);
+    if let Some(over) = around.over() {
+        return Err(error(over));
+    }
+    // A frame outlives its hold only in a `LockScope` that the user kept.
+    let hold = around.hold().ok_or_else(|| error(Ended::Released))?;
+    let frame = around.nested(settings, scope);
+    Ok(Entries::nested(settings, hold, frame, turn))
+}
+
+/// Uses up task budget before an immediate refusal, so that a retry loop cannot starve other tasks.
+pub(super) fn refuse_in_turn(refused: Refused) -> Waiting {
+    Box::pin(async move {
+        consume_budget().await;
+        Err(refused)
+    })
+}
+
+/// An error that is not counted: there is no name, or each key was counted already.
+impl From<LockError> for Refused {
+    fn from(error: LockError) -> Self {
+        Self { error, attempt: Attempt::not_begun(None) }
+    }
+}
