@@ -32,9 +32,9 @@ pub(crate) struct Lease {
     /// AcqRel on the one transition away from HELD: a reader that sees the end also sees everything
     /// that was done before it.
     state: AtomicU8,
-    /// The fencing token. Zero while none is drawn.
+    /// The fencing token. Zero while the hold has none.
     ///
-    /// AcqRel on the one transition away from zero: the first draw counts for the whole hold.
+    /// AcqRel on the one transition away from zero: the first token counts for the whole hold.
     token: AtomicU64,
     /// When `max_hold` ends.
     limit: Timestamp,
@@ -142,15 +142,15 @@ impl Lease {
         }
     }
 
-    /// The fencing token, if one is drawn.
+    /// The fencing token, if the hold has one yet.
     pub(crate) fn token(&self) -> Option<u64> {
         Some(self.token.load(Ordering::Acquire)).filter(|token| *token != 0)
     }
 
-    /// Notes a drawn token. Returns the hold's token, which is the first one that was drawn.
-    pub(crate) fn set_token(&self, drawn: u64) -> u64 {
-        match self.token.compare_exchange(0, drawn, Ordering::AcqRel, Ordering::Acquire) {
-            Ok(_) => drawn,
+    /// Notes a token that the store has issued. Returns the hold's token, which is the first one.
+    pub(crate) fn set_token(&self, issued: u64) -> u64 {
+        match self.token.compare_exchange(0, issued, Ordering::AcqRel, Ordering::Acquire) {
+            Ok(_) => issued,
             Err(first) => first,
         }
     }
@@ -206,7 +206,7 @@ impl Lease {
     }
 
     /// Gives up `min_hold`: the release frees the lock at once.
-    pub(crate) fn give_up_minimum(&self) {
+    pub(crate) fn give_up_min_hold(&self) {
         self.stays_until.store(0, Ordering::Relaxed);
     }
 

@@ -30,8 +30,8 @@ pub use crate::backend::postgres::PostgresProbe;
 pub use crate::backend::redis::ExaminedServer;
 pub use crate::call::acquire::Acquire;
 pub use crate::call::entries::Entries;
-pub use crate::call::future::{Failure, Locked, Running, RunningUnsent, Stage};
-pub use crate::call::slots::{HeldSlot, Refusal};
+pub use crate::call::future::{Failure, Locked, Running, RunningNotSend, Stage};
+pub use crate::call::slots::{HeldSlot, RefusalSlot};
 pub use crate::client::default_client;
 #[cfg(feature = "redis")]
 pub use crate::client::examined::redis_servers;
@@ -186,53 +186,53 @@ impl UuidPart for uuid::Uuid {}
 
 /// Detects by method resolution whether a body's value is `Send`, for a call whose future must be.
 #[derive(Debug)]
-pub struct Body<F>(PhantomData<F>, UnsentValue);
+pub struct Body<F>(PhantomData<F>, NotSendValue);
 
 /// The value may be kept until the lock is released.
 #[derive(Clone, Copy, Debug)]
-pub struct SentValue;
+pub struct SendValue;
 
 /// The value must be returned at once.
 #[derive(Clone, Copy, Debug)]
-pub struct UnsentValue;
+pub struct NotSendValue;
 
 impl<F> Body<F> {
     #[must_use]
     pub fn of(_body: &F) -> Self {
-        Self(PhantomData, UnsentValue)
+        Self(PhantomData, NotSendValue)
     }
 }
 
 impl<F: Future<Output: Send>> Body<F> {
     // Preferred to the method that is found by `Deref`.
     #[must_use]
-    pub fn value(&self) -> SentValue {
-        SentValue
+    pub fn value(&self) -> SendValue {
+        SendValue
     }
 }
 
 impl<F> Deref for Body<F> {
-    type Target = UnsentValue;
+    type Target = NotSendValue;
 
-    fn deref(&self) -> &UnsentValue {
+    fn deref(&self) -> &NotSendValue {
         &self.1
     }
 }
 
-impl SentValue {
+impl SendValue {
     pub fn run<F: Future>(self, acquire: Acquire, body: F) -> Running<F> {
         acquire.run(body)
     }
 }
 
-impl UnsentValue {
+impl NotSendValue {
     #[must_use]
     pub fn value(self) -> Self {
         self
     }
 
-    pub fn run<F: Future>(self, acquire: Acquire, body: F) -> RunningUnsent<F> {
-        RunningUnsent::new(acquire, body)
+    pub fn run<F: Future>(self, acquire: Acquire, body: F) -> RunningNotSend<F> {
+        RunningNotSend::new(acquire, body)
     }
 }
 

@@ -8,8 +8,8 @@ use std::task::{Context, Poll, ready};
 
 use super::entries::Entries;
 use super::holding::name_held_keys;
-use super::request::{Begun, NamedKey, Refused, Request, Waiting, refuse_in_turn};
-use super::slots::{HeldSlot, Refusal, Slots};
+use super::request::{Begun, NamedKey, Refused, Request, Waiting, yield_and_refuse};
+use super::slots::{HeldSlot, RefusalSlot, Slots};
 use crate::error::{LockError, LockErrorKind};
 use crate::observe::name::Name;
 use crate::observe::telemetry;
@@ -77,7 +77,7 @@ impl Acquire {
 
     /// Passes a refusal to the body, which must check the returned slot before it does anything
     /// else.
-    pub fn refusal(&mut self) -> Refusal {
+    pub fn refusal(&mut self) -> RefusalSlot {
         self.slots.refusal()
     }
 
@@ -149,7 +149,7 @@ impl Future for Acquire {
                     this.progress = Progress::Done;
                     return Poll::Ready(Ok(this.finish_at_once(entries)));
                 }
-                Begun::Decided(Err(refused)) => refuse_in_turn(refused),
+                Begun::Decided(Err(refused)) => yield_and_refuse(refused),
                 Begun::Waiting(waiting) => waiting,
             };
             this.progress = Progress::Waiting(waiting);

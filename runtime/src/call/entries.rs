@@ -31,12 +31,13 @@ pub struct Entries {
     strict: bool,
 }
 
-/// One entry into a hold.
-// Fields drop in order: a sibling gets its turn only when this entry is over.
+/// A call's share in a hold, which keeps the lock from being released. The body sees the lock
+/// through a [`Frame`].
+// Fields drop in order: a sibling gets the permit only when this entry is over.
 struct Entry {
     hold: Arc<Hold>,
     /// `None` for the entry with which the hold began.
-    turn: Option<NestedPermit>,
+    permit: Option<NestedPermit>,
     /// Records the duration of the entry on drop.
     _stay: Stay,
 }
@@ -64,17 +65,17 @@ impl Entries {
         stay: Stay,
     ) -> Self {
         let frame = Frame::first(&hold, settings, parent);
-        Self::one(settings, Entry { hold, turn: None, _stay: stay }, frame)
+        Self::one(settings, Entry { hold, permit: None, _stay: stay }, frame)
     }
 
-    /// One more entry into `hold`, by a nested call whose `turn` it is.
+    /// One more entry into `hold`, by a nested call.
     pub(crate) fn nested(
         settings: &Settings,
         hold: Arc<Hold>,
         frame: Arc<Frame>,
-        turn: NestedPermit,
+        permit: NestedPermit,
     ) -> Self {
-        Self::one(settings, Entry { hold, turn: Some(turn), _stay: Stay::none() }, frame)
+        Self::one(settings, Entry { hold, permit: Some(permit), _stay: Stay::none() }, frame)
     }
 
     fn one(settings: &Settings, entry: Entry, frame: Arc<Frame>) -> Self {
@@ -178,8 +179,8 @@ impl Entries {
 
     /// Gives up `min_hold` for the holds that these entries acquired.
     pub(crate) fn give_up_min_hold(&self) {
-        let first = self.entries.iter().filter(|entry| entry.turn.is_none());
-        first.for_each(|entry| entry.hold.lease().give_up_minimum());
+        let first = self.entries.iter().filter(|entry| entry.permit.is_none());
+        first.for_each(|entry| entry.hold.lease().give_up_min_hold());
     }
 
     #[cfg(feature = "tower")]
@@ -228,7 +229,7 @@ impl fmt::Debug for Entries {
 impl Leaving {
     /// Ends one entry.
     fn add(&mut self, entry: Entry, release: Release) {
-        let Entry { hold, turn, .. } = entry;
+        let Entry { hold, permit, .. } = entry;
         // Only the last entry releases the hold.
         let Some(mut hold) = Arc::into_inner(hold) else { return };
         if release == Release::Background {
@@ -236,7 +237,7 @@ impl Leaving {
         }
         match hold.leave() {
             Some(outcome) => self.note(outcome),
-            None => self.holds.push((hold, turn)),
+            None => self.holds.push((hold, permit)),
         }
     }
 
@@ -261,7 +262,7 @@ impl Leaving {
 
     /// Releases the holds one after the other. If dropped, releases the rest in the background.
     pub(crate) async fn release(mut self) -> Result<(), LockError> {
-        // The pair stays whole, so that the turn ends after the hold even if this future is
+        // The pair stays whole, so that the permit is dropped after the hold even if this future is
         // dropped.
         while let Some(mut last) = self.holds.pop() {
             let outcome = last.0.release().await;

@@ -32,7 +32,7 @@ pin_project! {
         /// The body waits for its locks, or runs.
         Live { #[pin] body: F, stage: Stage },
         /// The body is gone. Its output waits for the answer to the release.
-        Releasing { output: Option<F::Output>, release: ReleaseAnswer },
+        Releasing { output: Option<F::Output>, release: ReleaseFuture },
         /// Nothing is left to do.
         Done,
     }
@@ -44,7 +44,7 @@ pin_project! {
     /// goes on in the background.
     #[derive(Debug)]
     #[must_use = "futures do nothing unless polled"]
-    pub struct RunningUnsent<F> {
+    pub struct RunningNotSend<F> {
         // `None` once it has ended or was dropped. Dropped before `stage`, which has the locks.
         #[pin]
         body: Option<F>,
@@ -61,8 +61,8 @@ pub enum Stage {
     Locked(Locked),
 }
 
-/// The answer of the store to the release of a call's locks.
-type ReleaseAnswer = BoxFuture<Result<(), LockError>>;
+/// The release of a call's locks.
+type ReleaseFuture = BoxFuture<Result<(), LockError>>;
 
 /// The locks of a body that runs.
 #[derive(Debug)]
@@ -109,7 +109,7 @@ impl Acquire {
     }
 }
 
-impl<F> RunningUnsent<F> {
+impl<F> RunningNotSend<F> {
     /// Runs `body` as soon as the lock is there, then releases in the background.
     pub(crate) fn new(acquire: Acquire, body: F) -> Self {
         Self { body: Some(body), stage: Stage::Acquiring(acquire) }
@@ -171,7 +171,7 @@ impl<F: Future> Future for Running<F> {
     }
 }
 
-impl<F: Future> Future for RunningUnsent<F> {
+impl<F: Future> Future for RunningNotSend<F> {
     type Output = Result<F::Output, Failure>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -239,7 +239,7 @@ impl Drop for Locked {
 
 /// Releases the locks after the body was dropped. Returns a future if the store's answer must be
 /// awaited; dropping that future finishes the release in the background.
-fn release(locks: Option<Entries>) -> Result<Option<ReleaseAnswer>, Failure> {
+fn release(locks: Option<Entries>) -> Result<Option<ReleaseFuture>, Failure> {
     let Some(locks) = locks else { return Ok(None) };
     match locks.leave().into_outcome() {
         Ok(outcome) => outcome.map(|()| None).map_err(Failure::Lost),

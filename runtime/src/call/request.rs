@@ -162,7 +162,7 @@ async fn enter_all(
         settings.set_wait(left);
         some.0.add(match begin_one(&client, &key, &settings, some.0.scope()) {
             Begun::Decided(Ok(entries)) => entries,
-            Begun::Decided(Err(refused)) => refuse_in_turn(refused).await?,
+            Begun::Decided(Err(refused)) => yield_and_refuse(refused).await?,
             Begun::Waiting(waiting) => waiting.await?,
         });
     }
@@ -202,8 +202,8 @@ fn enter_nested(
         return Begun::Decided(Err(refused(LockError::config(reason))));
     }
     let around = match around.try_enter() {
-        Ok(turn) => {
-            return Begun::Decided(enter_in_turn(turn, scope, settings).map_err(refused));
+        Ok(permit) => {
+            return Begun::Decided(enter_with_permit(permit, scope, settings).map_err(refused));
         }
         Err(around) => around,
     };
@@ -213,23 +213,23 @@ fn enter_nested(
         let refused =
             |error| Refused { error, attempt: Attempt::new(&name, &key, clock, &settings) };
         // A drop gives up the place among the siblings.
-        let Ok(turn) = tokio::time::timeout(settings.wait(), around.enter()).await else {
+        let Ok(permit) = tokio::time::timeout(settings.wait(), around.enter()).await else {
             let text = "another call inside the same hold had the lock all the time";
             let error = LockError::new(LockErrorKind::Timeout, text);
             let error = error.with_key(&key).with_waited(settings.wait());
             client.recent.refused(&error, &settings);
             return Err(refused(error));
         };
-        enter_in_turn(turn, scope, &settings).map_err(refused)
+        enter_with_permit(permit, scope, &settings).map_err(refused)
     }))
 }
 
-fn enter_in_turn(
-    turn: NestedPermit,
+fn enter_with_permit(
+    permit: NestedPermit,
     scope: Option<Arc<Frame>>,
     settings: &Settings,
 ) -> Result<Entries, LockError> {
-    let around = turn.frame();
+    let around = permit.frame();
     let error = |over: Ended| over.error(around.lease(), false);
     if let Some(over) = around.over() {
         return Err(error(over));
@@ -237,11 +237,11 @@ fn enter_in_turn(
     // A frame outlives its hold only in a `LockScope` that the user kept.
     let hold = around.hold().ok_or_else(|| error(Ended::Released))?;
     let frame = around.nested(settings, scope);
-    Ok(Entries::nested(settings, hold, frame, turn))
+    Ok(Entries::nested(settings, hold, frame, permit))
 }
 
 /// Uses up task budget before an immediate refusal, so that a retry loop cannot starve other tasks.
-pub(super) fn refuse_in_turn(refused: Refused) -> Waiting {
+pub(super) fn yield_and_refuse(refused: Refused) -> Waiting {
     Box::pin(async move {
         consume_budget().await;
         Err(refused)

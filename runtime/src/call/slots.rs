@@ -12,7 +12,7 @@ pub struct HeldSlot(Arc<OnceLock<HeldLock>>);
 
 /// Passes the error of a refused lock to a body that calls the fallback itself.
 #[derive(Debug)]
-pub struct Refusal(Arc<Mutex<Option<LockError>>>);
+pub struct RefusalSlot(Arc<Mutex<Option<LockError>>>);
 
 /// The writing ends of the slots that the body has asked for.
 #[derive(Debug, Default)]
@@ -40,7 +40,7 @@ impl HeldSlot {
     }
 }
 
-impl Refusal {
+impl RefusalSlot {
     /// The error, if the lock was refused. The body must then only call its fallback.
     #[must_use]
     pub fn take(self) -> Option<LockError> {
@@ -53,8 +53,8 @@ impl Slots {
         HeldSlot(Arc::clone(self.held.get_or_insert_default()))
     }
 
-    pub(crate) fn refusal(&mut self) -> Refusal {
-        Refusal(Arc::clone(self.refusal.get_or_insert_default()))
+    pub(crate) fn refusal(&mut self) -> RefusalSlot {
+        RefusalSlot(Arc::clone(self.refusal.get_or_insert_default()))
     }
 
     /// Tells the body of its lock.

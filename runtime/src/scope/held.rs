@@ -42,7 +42,7 @@ use crate::state::ClientState;
 /// ```
 #[derive(Clone)]
 pub struct HeldLock {
-    /// The entry into the hold. With several keys it is the innermost one, and the others are around it.
+    /// The lock's frame. With several keys it is the innermost one, and the others are around it.
     frame: Arc<Frame>,
     /// The number of keys.
     keys: usize,
@@ -172,7 +172,7 @@ impl HeldLock {
     /// # }
     /// ```
     pub fn give_up_min_hold(&self) {
-        self.frames().for_each(|frame| frame.lease().give_up_minimum());
+        self.frames().for_each(|frame| frame.lease().give_up_min_hold());
     }
 
     /// The fencing token of this hold, which nested calls share. The first call requests it from
@@ -289,7 +289,7 @@ impl HeldLock {
         self.frame.client().ok_or_else(|| self.first().error(Ended::Released))
     }
 
-    /// The entry into the hold of `key`, which lacks the namespace.
+    /// The frame of `key`, which lacks the namespace.
     fn frame_of(&self, key: LockKey) -> Result<&Arc<Frame>, LockError> {
         let stored = key.into_stored(self.client()?.namespace.as_deref(), usize::MAX);
         let (key, _) = stored.map_err(|unusable| unusable.error)?;
@@ -301,12 +301,12 @@ impl HeldLock {
         })
     }
 
-    /// The entries into the holds, the innermost one first.
+    /// The frames of the keys, the innermost one first.
     fn frames(&self) -> Frames<'_> {
         nearest(Some(&self.frame), self.keys)
     }
 
-    /// The entry into the hold of the first key.
+    /// The frame of the first key.
     fn first(&self) -> &Frame {
         self.frames().last().unwrap_or(&self.frame)
     }
@@ -325,11 +325,11 @@ impl Frame {
             return Ok(token);
         }
         let client = self.client().ok_or_else(|| self.error(Ended::Released))?;
-        let drawn = client.issue_token(self.lease().lock()).await;
+        let issued = client.issue_token(self.lease().lock()).await;
         // A token that arrives after the end of the hold must not be used: the lock may have been passed on
         // under the same owner, and the next holder's token may be lower.
         self.check()?;
-        match drawn.map_err(|error| refusal::store(error).with_key(self.lease().key()))? {
+        match issued.map_err(|error| refusal::store(error).with_key(self.lease().key()))? {
             Some(token) => Ok(self.lease().set_token(token)),
             None => Err(self.taken(&client)),
         }

@@ -1,9 +1,9 @@
 //! Reentrancy: which locks are held around the running code.
 //!
-//! A body's locks are in scope while it is polled. They belong to no thread or task. Each entry
-//! into a hold is a [`Frame`], which points to the enclosing frame. A nested call on the same key
-//! enters the nearest frame of that key, without a request to the store. Siblings inside one frame
-//! take turns; a descendant has its own frame, so an ancestor never blocks it.
+//! A body's locks are in scope while it is polled. They belong to no thread or task. Each locked
+//! call adds a [`Frame`], which points to the enclosing frame. A nested call on the same key enters
+//! the nearest frame of that key, without a request to the store. Siblings inside one frame run one
+//! at a time; a descendant has its own frame, so an ancestor never blocks it.
 
 use std::cell::RefCell;
 use std::mem;
@@ -17,8 +17,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use crate::hold::Hold;
 use crate::lease::{Ended, Lease};
 use crate::observe::telemetry;
-use crate::options::LockKind;
-use crate::options::{OnLost, Settings};
+use crate::options::{LockKind, OnLost, Settings};
 use crate::protocol::hold::End;
 use crate::state::ClientState;
 use crate::state::watchdog::HoldId;
@@ -35,14 +34,15 @@ thread_local! {
     static CURRENT: RefCell<Option<Arc<Frame>>> = const { RefCell::new(None) };
 }
 
-/// One entry into a hold, linked to the enclosing entries.
+/// One link in the chain of locks around the running code. It lets that code find and check a lock,
+/// but does not keep the lock from being released.
 #[derive(Debug)]
 pub(crate) struct Frame {
     entered: EnteredHold,
     /// When the `max_hold` of a nested call ends. The lease has the limit of the outermost call.
     limit: Timestamp,
     /// Lets in one nested call at a time. A shared lock lets in all of them.
-    turns: Semaphore,
+    permits: Semaphore,
     on_lost: OnLost,
     /// Whether a drop of this frame's body is not reported: its work goes on in a task, or a nested
     /// body has reported it.
@@ -106,7 +106,7 @@ pub(crate) struct Inside<'a> {
 }
 
 impl Frame {
-    /// The first entry into `hold`, made inside of `parent`.
+    /// The frame of the call that began `hold`, inside of `parent`.
     pub(crate) fn first(
         hold: &Arc<Hold>,
         settings: &Settings,
@@ -121,14 +121,14 @@ impl Frame {
         Arc::new(Self {
             entered: EnteredHold::New(view),
             limit: Timestamp::NEVER,
-            turns: Semaphore::new(turns(hold.lease())),
+            permits: Semaphore::new(permits(hold.lease())),
             on_lost: settings.on_lost,
             is_drop_excused: AtomicBool::new(false),
             parent,
         })
     }
 
-    /// One more entry into the hold of this frame, for `max_hold` at most, made inside of `parent`.
+    /// The frame of a nested call on this frame's lock, inside of `parent`.
     pub(crate) fn nested(
         self: &Arc<Self>,
         settings: &Settings,
@@ -139,7 +139,7 @@ impl Frame {
         Arc::new(Self {
             entered: EnteredHold::Around(Arc::clone(self)),
             limit: limit.min(self.limit),
-            turns: Semaphore::new(turns(self.lease())),
+            permits: Semaphore::new(permits(self.lease())),
             on_lost: settings.on_lost,
             is_drop_excused: AtomicBool::new(false),
             parent,
@@ -158,16 +158,16 @@ impl Frame {
         })
     }
 
-    /// Takes the turn, or gives the frame back if a sibling has it.
+    /// Takes the permit, or gives the frame back if a sibling has it.
     pub(crate) fn try_enter(self: Arc<Self>) -> Result<NestedPermit, Arc<Self>> {
-        let is_free = self.turns.try_acquire().map(SemaphorePermit::forget).is_ok();
+        let is_free = self.permits.try_acquire().map(SemaphorePermit::forget).is_ok();
         if is_free { Ok(NestedPermit(self)) } else { Err(self) }
     }
 
-    /// Waits for the turn. Dropping the future gives up the place in the queue.
+    /// Waits for the permit. Dropping the future gives up the place in the queue.
     pub(crate) async fn enter(self: Arc<Self>) -> NestedPermit {
         // The semaphore is never closed.
-        if let Ok(permit) = self.turns.acquire().await {
+        if let Ok(permit) = self.permits.acquire().await {
             permit.forget();
         }
         NestedPermit(self)
@@ -248,7 +248,7 @@ impl Frame {
 }
 
 /// How many nested calls may run at once.
-fn turns(lease: &Lease) -> usize {
+fn permits(lease: &Lease) -> usize {
     let is_shared = lease.lock().kind == LockKind::Shared;
     if is_shared { Semaphore::MAX_PERMITS } else { 1 }
 }
@@ -262,7 +262,7 @@ impl NestedPermit {
 
 impl Drop for NestedPermit {
     fn drop(&mut self) {
-        self.0.turns.add_permits(1);
+        self.0.permits.add_permits(1);
     }
 }
 

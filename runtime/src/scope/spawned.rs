@@ -84,13 +84,11 @@ pin_project! {
 impl LockScope {
     /// The holds of the scope. Fails if one of them is released or lost.
     fn holds(&self) -> Result<Vec<Arc<Hold>>, LockError> {
-        let mut holds = Vec::new();
-        for frame in nearest(self.frame.as_ref(), usize::MAX) {
-            let over = || frame.over().unwrap_or(Ended::Released);
-            let hold = frame.hold();
-            holds.push(hold.ok_or_else(|| over().error(frame.lease(), false))?);
-        }
-        Ok(holds)
+        let hold_of = |frame: &Arc<Frame>| {
+            let error = || frame.over().unwrap_or(Ended::Released).error(frame.lease(), false);
+            frame.hold().ok_or_else(error)
+        };
+        nearest(self.frame.as_ref(), usize::MAX).map(hold_of).collect()
     }
 }
 
