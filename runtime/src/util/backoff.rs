@@ -15,7 +15,7 @@ pub(crate) fn pause(failures: u32, first: Duration, cap: Duration, chance: Chanc
 pub(crate) struct Chance(f64);
 
 impl Chance {
-    /// Draws a number. UUIDs are the only source of randomness that the crate needs.
+    /// Picks a number at random. UUIDs are the only source of randomness that the crate needs.
     pub(crate) fn roll() -> Self {
         let (_, low) = uuid::Uuid::new_v4().as_u64_pair();
         // The top two bits of this half are fixed; the 32 taken here are random.

@@ -62,7 +62,7 @@ impl Instance {
 
     /// A new owner string with `room` bytes of spare capacity.
     fn write_owner(&self, room: usize) -> String {
-        // Counted up from a random number, because drawing one each time would cost a system call.
+        // Counted up from a random number, because a new one each time would cost a system call.
         let mut id = self.first_id.after(self.ids.given.fetch_add(1, Ordering::Relaxed));
         if self.answers_roll_calls() {
             id = id.with(Mark::Answers);

@@ -5,13 +5,14 @@
 //! get the result.
 
 use std::fmt;
-use std::future::poll_fn;
-use std::pin::Pin;
+use std::hash::Hash;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::task::Poll;
+
+use foldhash::HashMap;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 
 use super::attempt::{Attempt, Report};
-use super::task::{self, Work};
 
 /// Something that takes time to open, and may close by itself.
 pub(crate) trait Pooled: Clone + Send + Sync + 'static {
@@ -19,27 +20,24 @@ pub(crate) trait Pooled: Clone + Send + Sync + 'static {
 }
 
 /// Connections `C` by keys `K`.
-pub(crate) struct Pool<K, C, E>(Mutex<Slots<K, C, E>>);
-
-/// One slot per key. There are few keys, so a linear search is enough.
-type Slots<K, C, E> = Vec<(K, Slot<C, E>)>;
+pub(crate) struct Pool<K, C, E>(Mutex<HashMap<K, Slot<C, E>>>);
 
 enum Slot<C, E> {
     Open(C),
     Opening(Attempt<Result<C, E>>),
 }
 
-type Opening<C, E> = Pin<Box<dyn Future<Output = Result<C, E>> + Send>>;
+type Opening<C, E> = BoxFuture<'static, Result<C, E>>;
 
 impl<K, C, E> Pool<K, C, E>
 where
-    K: Clone + Eq + Send + 'static,
+    K: Clone + Eq + Hash + Send + 'static,
     C: Pooled,
     E: Clone + Send + Sync + 'static,
 {
     /// The connection, if it is open.
     pub(crate) fn get(&self, key: &K) -> Option<C> {
-        match find(&self.slots(), key)? {
+        match self.slots().get(key)? {
             Slot::Open(connection) if connection.is_open() => Some(connection.clone()),
             _ => None,
         }
@@ -58,11 +56,11 @@ where
             Lookup::Opening(attempt) => (attempt, None),
             Lookup::First(attempt, work) => (attempt, Some(work)),
         };
-        if let Some(mut work) = work {
-            // A store in this process is open at once, and needs no task.
-            if poll_fn(|context| Poll::Ready(work.as_mut().poll(context))).await.is_pending() {
-                task::spawn(work);
-            }
+        // A store in this process is open at once, and needs no task.
+        if let Some(mut work) = work
+            && (&mut work).now_or_never().is_none()
+        {
+            tokio::spawn(work);
         }
         attempt.outcome().await
     }
@@ -73,11 +71,11 @@ where
     #[must_use]
     pub(crate) fn remove(&self, key: &K, is_target: impl FnOnce(&C) -> bool) -> Option<C> {
         let mut slots = self.slots();
-        match find(&slots, key)? {
+        match slots.get(key)? {
             Slot::Open(connection) if is_target(connection) => {}
             _ => return None,
         }
-        match take(&mut slots, key)? {
+        match slots.remove(key)? {
             Slot::Open(connection) => Some(connection),
             Slot::Opening(_) => None,
         }
@@ -102,7 +100,7 @@ where
 
     fn join(self: &Arc<Self>, key: K, open: impl FnOnce() -> Opening<C, E>) -> Lookup<C, E> {
         let mut slots = self.slots();
-        match find(&slots, &key) {
+        match slots.get(&key) {
             Some(Slot::Open(connection)) if connection.is_open() => {
                 return Lookup::Open(connection.clone());
             }
@@ -110,8 +108,7 @@ where
             _ => {}
         }
         let (report, attempt) = Attempt::new();
-        let closed = take(&mut slots, &key);
-        slots.push((key.clone(), Slot::Opening(attempt.clone())));
+        let closed = slots.insert(key.clone(), Slot::Opening(attempt.clone()));
         drop(slots);
         let reservation = Reservation { pool: Arc::downgrade(self), key, attempt: attempt.clone() };
         let opening = open();
@@ -123,37 +120,24 @@ where
         Lookup::First(attempt, work)
     }
 
-    fn slots(&self) -> MutexGuard<'_, Slots<K, C, E>> {
-        // Each change is one insertion or removal, so the list is consistent even if the mutex is
+    fn slots(&self) -> MutexGuard<'_, HashMap<K, Slot<C, E>>> {
+        // Each change is one insertion or removal, so the map is consistent even if the mutex is
         // poisoned.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn find<'a, K: Eq, C, E>(slots: &'a Slots<K, C, E>, key: &K) -> Option<&'a Slot<C, E>> {
-    Some(&slots[position(slots, key)?].1)
-}
-
-fn take<K: Eq, C, E>(slots: &mut Slots<K, C, E>, key: &K) -> Option<Slot<C, E>> {
-    let at = position(slots, key)?;
-    Some(slots.swap_remove(at).1)
-}
-
-fn position<K: Eq, C, E>(slots: &Slots<K, C, E>, key: &K) -> Option<usize> {
-    slots.iter().position(|(known, _)| known == key)
-}
-
 enum Lookup<C, E> {
     Open(C),
     Opening(Attempt<Result<C, E>>),
-    /// This caller started the attempt and must run the `Work`.
-    First(Attempt<Result<C, E>>, Work),
+    /// This caller started the attempt and must run it.
+    First(Attempt<Result<C, E>>, BoxFuture<'static, ()>),
 }
 
 /// Reserves a slot for an attempt. Frees the slot if dropped unfilled, as at runtime shutdown.
 struct Reservation<K, C, E>
 where
-    K: Clone + Eq + Send + 'static,
+    K: Clone + Eq + Hash + Send + 'static,
     C: Pooled,
     E: Clone + Send + Sync + 'static,
 {
@@ -164,7 +148,7 @@ where
 
 impl<K, C, E> Reservation<K, C, E>
 where
-    K: Clone + Eq + Send + 'static,
+    K: Clone + Eq + Hash + Send + 'static,
     C: Pooled,
     E: Clone + Send + Sync + 'static,
 {
@@ -172,12 +156,12 @@ where
         if let Some(pool) = self.pool.upgrade() {
             let mut slots = pool.slots();
             // Free the slot before waking the callers, so that a retry starts a new attempt.
-            take(&mut slots, &self.key);
+            slots.remove(&self.key);
             if let Ok(connection) = &outcome
                 && connection.is_open()
             {
                 // A connection that closes after this check finds its slot and can remove it.
-                slots.push((self.key.clone(), Slot::Open(connection.clone())));
+                slots.insert(self.key.clone(), Slot::Open(connection.clone()));
             }
         }
         report.tell(outcome);
@@ -186,17 +170,17 @@ where
 
 impl<K, C, E> Drop for Reservation<K, C, E>
 where
-    K: Clone + Eq + Send + 'static,
+    K: Clone + Eq + Hash + Send + 'static,
     C: Pooled,
     E: Clone + Send + Sync + 'static,
 {
     fn drop(&mut self) {
         let Some(pool) = self.pool.upgrade() else { return };
         let mut slots = pool.slots();
-        if let Some(Slot::Opening(attempt)) = find(&slots, &self.key)
+        if let Some(Slot::Opening(attempt)) = slots.get(&self.key)
             && attempt.is_same_as(&self.attempt)
         {
-            take(&mut slots, &self.key);
+            slots.remove(&self.key);
         }
     }
 }
@@ -210,19 +194,21 @@ impl<K, C, E> Default for Pool<K, C, E> {
 impl<K: fmt::Debug, C, E> fmt::Debug for Pool<K, C, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        f.debug_set().entries(slots.iter().map(|(key, _)| key)).finish()
+        f.debug_set().entries(slots.keys()).finish()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
     use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+    use std::task::Poll;
 
     use tokio::runtime::Builder;
     use tokio::sync::Notify;
 
     use super::*;
-    use crate::util::join::all;
+    use futures_util::future::join_all;
 
     #[derive(Clone, Debug)]
     struct Door(Arc<AtomicBool>);
@@ -263,7 +249,7 @@ mod tests {
         drop(callers.remove(0));
         go.notify_one();
 
-        assert!(all(callers).await.iter().all(|outcome| matches!(outcome, Some(Ok(_)))));
+        assert!(join_all(callers).await.iter().all(|outcome| matches!(outcome, Some(Ok(_)))));
         assert_eq!(attempts.load(Ordering::SeqCst), 1);
     }
 
