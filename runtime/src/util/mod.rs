@@ -4,7 +4,6 @@ pub(crate) mod attempt;
 pub(crate) mod backoff;
 pub(crate) mod clock;
 pub(crate) mod group;
-pub(crate) mod ids;
 pub(crate) mod instance;
 pub(crate) mod join;
 pub(crate) mod owner_id;

@@ -2,9 +2,7 @@
 //! only once.
 
 use std::future::Future;
-use std::io;
 use std::pin::Pin;
-use std::thread;
 
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
@@ -20,9 +18,4 @@ pub(crate) fn spawn(work: Work) -> AbortHandle {
 /// Spawns `work` on `runtime`.
 pub(crate) fn spawn_on(runtime: &Handle, work: Work) {
     drop(runtime.spawn(work));
-}
-
-/// Spawns `work` on a new thread.
-pub(crate) fn spawn_thread(name: &str, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
-    thread::Builder::new().name(name.to_owned()).spawn(work).map(drop)
 }
