@@ -255,10 +255,16 @@ impl Ended {
     #[cold]
     pub(crate) fn error(self, lease: &Lease, completed: bool) -> LockError {
         let (kind, message) = match self {
-            Self::Lost(End::Expired) => {
-                (LockErrorKind::Lost { completed }, "lock lost: not confirmed by its deadline")
-            }
-            Self::Lost(End::Limit) => (LockErrorKind::HoldLimit, "lock held for max_hold"),
+            Self::Lost(End::Expired) => (
+                LockErrorKind::Lost { completed },
+                "lock lost: no renewal was confirmed by its \
+                                                     deadline",
+            ),
+            Self::Lost(End::Limit) => (
+                LockErrorKind::HoldLimit,
+                "lock given up: it was held for \
+                                                                  all of max_hold",
+            ),
             Self::Lost(End::ShutDown) => {
                 (LockErrorKind::ShutDown, "lock given up: the client was shut down")
             }

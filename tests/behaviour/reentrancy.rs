@@ -74,7 +74,7 @@ async fn nested_call_enters_at_once(store: Store) {
             assert!(!inner.is_lost());
             inner.owner().to_owned()
         });
-        assert_eq!(inner.await.unwrap(), outer.owner(), "the same hold");
+        assert_eq!(inner.await.unwrap(), outer.owner(), "the same lock");
         assert!(start.elapsed() <= slack(&store));
         assert_eq!(store.owner_of(&key).await.as_deref(), Some(outer.owner()), "still held");
         // A guard taken inside may outlive the body: then the lock lasts as long as the guard.

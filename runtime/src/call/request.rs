@@ -186,13 +186,14 @@ fn enter_nested(
     let attempt = || Attempt::new(&key.name, &key.text, clock, settings);
     let refused = |error| Refused { error, attempt: attempt() };
     if !settings.reentrant {
-        let text = "the calling chain holds the lock already, and this call is not reentrant";
+        let text = "an outer call already holds the lock, and this call is not reentrant";
         let error = LockError::new(LockErrorKind::Reentrant, text);
         return Begun::Decided(Err(refused(error.with_key(around.lease().key()))));
     }
     if settings.capacity.kind().at_most() < around.lease().lock().kind.at_most() {
-        let text = "the calling chain holds the lock together with others, and this call lets in fewer: it would \
-                    wait for its own caller. Take the stricter lock in the outer call";
+        let text = "an outer call holds the lock together with others, and this call allows fewer \
+                    holders, so it would wait for its own caller: take the stricter lock in the \
+                    outer call";
         let error = LockError::new(LockErrorKind::Reentrant, text);
         return Begun::Decided(Err(refused(error.with_key(around.lease().key()))));
     }
@@ -214,7 +215,7 @@ fn enter_nested(
             |error| Refused { error, attempt: Attempt::new(&name, &key, clock, &settings) };
         // A drop gives up the place among the siblings.
         let Ok(permit) = tokio::time::timeout(settings.wait(), around.enter()).await else {
-            let text = "another call inside the same hold had the lock all the time";
+            let text = "another nested call under the same lock was running for the whole wait";
             let error = LockError::new(LockErrorKind::Timeout, text);
             let error = error.with_key(&key).with_waited(settings.wait());
             client.recent.refused(&error, &settings);

@@ -374,7 +374,7 @@ pub(super) fn leaving_free(
     } else if !store.is_one_redis() {
         FOR_ONE_REDIS
     } else if !backend.capabilities().has_queue {
-        "is not needed beside Redisson, which hears of every release: leave it out"
+        "is not needed with Redisson, which is notified of every release: leave it out"
     } else {
         return Ok(Arc::new(LeaveFreeBackend::new(backend, moment)));
     };

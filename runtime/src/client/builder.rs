@@ -473,7 +473,8 @@ impl LockClientBuilder {
         {
             if value.is_zero() {
                 return Err(LockError::config(format!(
-                    "{name} is zero, so nothing could ever be answered"
+                    "{name} is zero, so every request would time out: set a longer time, or leave \
+                     it out"
                 )));
             }
         }
@@ -488,7 +489,8 @@ impl LockClientBuilder {
             && !is_name(given)
         {
             return Err(LockError::config(format!(
-                "instance is {given:?}, which stands in Redis for several owners: use another name"
+                "instance is {given:?}, which is reserved for shared locks in Redis: use another \
+                 name"
             )));
         }
         // Clients exchange owner strings in line-based messages.

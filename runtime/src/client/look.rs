@@ -162,7 +162,7 @@ impl LockClient {
         let channel = state.channel().await.map_err(refusal::store)?;
         channel
             .into_admin()
-            .ok_or_else(|| LockError::config("this store does not let people look at its locks"))
+            .ok_or_else(|| LockError::config("this store cannot list or inspect its locks"))
     }
 }
 

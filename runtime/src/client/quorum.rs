@@ -56,7 +56,8 @@ impl From<redis::Client> for QuorumNode {
 pub(super) fn check(nodes: &[Store]) -> Result<(), String> {
     if !(LEAST..=MOST).contains(&nodes.len()) {
         return Err(format!(
-            "a quorum of {} nodes: use {LEAST} to {MOST}, better an odd number",
+            "a quorum of {} nodes is not supported: use {LEAST} to {MOST}, preferably an odd \
+             number",
             nodes.len()
         ));
     }
@@ -64,7 +65,7 @@ pub(super) fn check(nodes: &[Store]) -> Result<(), String> {
         let scheme =
             if matches!(node, Store::Quorum(_)) { "redlock".into() } else { node.scheme() };
         if let Some(unfit) = unfit(&scheme) {
-            return Err(format!("a node of a quorum is {unfit}"));
+            return Err(format!("a node of a quorum cannot be {unfit}"));
         }
         let same = |other: &Store| match (node, other) {
             (Store::Memory(one), Store::Memory(other)) => one.is_same(other),
@@ -81,7 +82,7 @@ pub(super) fn check(nodes: &[Store]) -> Result<(), String> {
         };
         if nodes[..index].iter().any(same) {
             return Err(format!(
-                "node {} of the quorum was named before: nodes must be independent stores",
+                "node {} of the quorum is listed twice: nodes must be independent stores",
                 index + 1
             ));
         }
@@ -92,21 +93,19 @@ pub(super) fn check(nodes: &[Store]) -> Result<(), String> {
 /// Why a store with this scheme cannot be a node.
 fn unfit(scheme: &str) -> Option<&'static str> {
     Some(match scheme {
-        "redlock" => "a quorum itself: name all nodes at once",
-        "file" => "a folder: locks in files are for one machine, which would be all nodes at once",
+        "redlock" => "a quorum itself: list all nodes in one quorum",
+        "file" => "a folder: file locks work on one machine only, so use the file: URL alone",
         "postgres" | "postgresql" => {
-            "a PostgreSQL database, which cannot be one: use Redis servers, or let PostgreSQL \
-             replicate to a synchronous standby"
+            "a PostgreSQL database: use Redis servers, or PostgreSQL alone with a synchronous \
+             standby"
         }
         "mysql" | "mariadb" => {
-            "a MariaDB or MySQL database, which has no part in one: use it alone, with semi-synchronous \
-             replication for the loss of a server"
+            "a MariaDB or MySQL database: use it alone, with semi-synchronous replication to \
+             survive the loss of a server"
         }
-        _ if scheme.starts_with("etcd") => {
-            "in etcd, which is a quorum by itself: use its URL alone"
-        }
+        _ if scheme.starts_with("etcd") => "etcd, which is a quorum by itself: use its URL alone",
         _ if scheme.starts_with("zookeeper") => {
-            "a ZooKeeper, which is a quorum itself: use it alone"
+            "ZooKeeper, which is a quorum itself: use its URL alone"
         }
         _ => return None,
     })

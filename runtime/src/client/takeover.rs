@@ -145,7 +145,7 @@ impl Takeover {
 /// The admin channel, if the store [supports one](crate::backend::Capabilities::admin).
 pub(super) async fn admin(client: &ClientState) -> StoreResult<Arc<dyn AdminChannel>> {
     client.channel().await?.into_admin().ok_or_else(|| {
-        let text = "this store does not let anybody change the owner of a lock";
+        let text = "this store cannot change the owner of a lock";
         StoreError::new(StoreErrorKind::Refused, text)
     })
 }

@@ -29,8 +29,8 @@ pub(crate) fn block_on<T: Send + 'static>(
 }
 
 fn no_thread() -> LockError {
-    let text = "the client's thread could not be started, or ended: shut down, or the system has no \
-                threads left";
+    let text = "the client's background thread is not running: the client was shut down, or the \
+                system cannot start more threads";
     LockError::new(LockErrorKind::ShutDown, text)
 }
 

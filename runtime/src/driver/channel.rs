@@ -28,7 +28,7 @@ impl DriverChannel {
         let (this, client) = (Arc::clone(self), Arc::clone(client));
         let open = || Box::pin(this.open(client)) as _;
         self.pool.get_or_open((), open).await.unwrap_or_else(|| {
-            let text = "the attempt to connect ended with its runtime";
+            let text = "the runtime shut down while connecting";
             Err(StoreError::new(StoreErrorKind::Unavailable, text))
         })
     }

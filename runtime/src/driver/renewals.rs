@@ -169,7 +169,7 @@ fn renewed(client: &Arc<ClientState>, batch: &Batch, outcome: &Outcome, sent_at:
     let partial;
     let (replies, failure) = match outcome {
         Ok(replies) => {
-            let text = "a part of the store did not answer";
+            let text = "some of the store's servers did not answer";
             partial = failed(StoreError::new(StoreErrorKind::Unavailable, text));
             (&replies[..], &partial)
         }

@@ -59,7 +59,8 @@ impl Refusal {
             ),
             Self::QueueFull => LockError::new(
                 LockErrorKind::QueueFull,
-                "max_waiters callers of this process wait for the lock already",
+                "max_waiters callers in this process are already waiting for the lock: try again \
+                 later, or raise max_waiters",
             ),
             Self::ShutDown => {
                 LockError::new(LockErrorKind::ShutDown, "the lock client was shut down")
@@ -162,7 +163,7 @@ fn held_by_another(
 
 /// The advice for a caller that `wanted` a lock which another call of this process has as `held`.
 fn self_deadlock(held: LockKind, wanted: LockKind) -> String {
-    let enter = "calls under a guard enter by guard.scope(..), those of a spawned task by \
+    let enter = "to re-enter the lock, wrap this call in guard.scope(..), or its task in \
                  LockScope::current().instrument(..)";
     let (cause, remedy) = match held {
         LockKind::Exclusive => ("", enter),

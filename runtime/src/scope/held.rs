@@ -317,8 +317,8 @@ impl Frame {
     async fn fencing_token(&self) -> Result<u64, LockError> {
         self.check()?;
         if !self.lease().lock().kind.is_exclusive() {
-            let text = "a lock that several hold at once has no fencing tokens, by which each would refuse the \
-                        writes of the others";
+            let text = "a shared or limited lock has no fencing tokens, since its holders would \
+                        fence each other out: use an exclusive lock";
             return Err(LockError::config(text).with_key(self.lease().key()));
         }
         if let Some(token) = self.lease().token() {

@@ -217,7 +217,7 @@ impl ClientState {
     pub(crate) fn may_write(&self) -> Result<(), &'static str> {
         if self.tuning.is_read_only {
             return Err(
-                "this client only looks at locks: make one without read_only() to change them",
+                "this client is read-only: build one without read_only() to take or change locks",
             );
         }
         Ok(())

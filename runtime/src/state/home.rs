@@ -55,5 +55,5 @@ impl Home {
     }
 }
 
-const FORKED: &str = "this client was used before the process forked, and its thread stayed behind: make a \
-                      new client after the fork";
+const FORKED: &str = "this client was used before the process forked, and its background thread \
+                      does not exist in the child: make a new client after the fork";

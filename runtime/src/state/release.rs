@@ -155,7 +155,7 @@ fn expire_after(
             Some(Renewed::Gone) => Ok(Released::Gone),
             Some(Renewed::Taken) => Ok(Released::Taken),
             Some(Renewed::Unanswered) | None => {
-                let text = "the part of the store that has the lock did not answer";
+                let text = "the server that has the lock did not answer";
                 Err(StoreError::new(StoreErrorKind::Unavailable, text))
             }
         }
@@ -202,7 +202,7 @@ impl SentRelease {
 impl Drop for SentRelease {
     fn drop(&mut self) {
         if !self.answered {
-            let text = "the runtime that sent it has ended";
+            let text = "the runtime shut down before the release was answered";
             let silence = Err(StoreError::new(StoreErrorKind::Unavailable, text));
             let now = self.client.now();
             self.client.update(|table| table.releases.answered_directly(self.id, &silence, now));

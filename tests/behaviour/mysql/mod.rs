@@ -87,7 +87,7 @@ fn settings_that_cannot_work_are_refused_when_the_client_is_built() {
     let url = "mysql://app:secret@db.example/shop";
     let refused = [
         (patient(url).min_replicas(1), "semi-synchronous"),
-        (LockClient::builder().quorum([url, "memory:", "memory:"]), "no part in one"),
+        (LockClient::builder().quorum([url, "memory:", "memory:"]), "cannot be a MariaDB"),
         (LockClient::builder().url("mariadb://app:secret@db.example"), "no database"),
     ];
     for (builder, reason) in refused {

@@ -131,7 +131,7 @@ fn node_of_a_quorum_is_recognised_in_any_case() {
         (" REDLOCK://a,b,c", "a quorum itself"),
         ("Postgres://h/shop", "PostgreSQL"),
         ("REDISSON+redis://c", "is for one Redis server"),
-        ("REDIS://a\n", "named before"),
+        ("REDIS://a\n", "listed twice"),
     ] {
         let error = LockClient::builder().quorum(["redis://a", "redis://b", node]).build();
         let error = error.expect_err(node);

@@ -280,10 +280,10 @@ async fn holders(client: &ClientState, key: &Arc<str>) -> StoreResult<Vec<Holder
 
 /// The error for a detached lock that has expired, or that another owner has taken.
 fn too_late(owner: Option<Arc<str>>) -> LockError {
-    let found = if owner.is_some() { "somebody else's" } else { "gone" };
+    let found = if owner.is_some() { "held by another owner" } else { "gone" };
     let text = format!(
-        "the detached lock is {found}: it is too late to attach (it has expired, or was attached to \
-         before), its text was cut short, or it is from another server or database"
+        "the detached lock is {found}: it is too late to attach (it has expired, or another \
+         caller has attached), its text was cut short, or it is from another server or database"
     );
     LockError::new(LockErrorKind::Lost { completed: false }, text).with_owner(owner).refused()
 }

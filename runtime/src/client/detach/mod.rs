@@ -119,13 +119,14 @@ impl LockGuard {
         // `within` has the limits of a lease, but the error must name `within`.
         LockOptions::new().lease(within).resolve().map_err(|_| {
             LockError::config(format!(
-                "a lock cannot be left for {within:?}: give the next process from 100 ms to 365 days"
+                "a lock cannot be detached for {within:?}: use 100 ms to 365 days"
             ))
         })?;
         let key = self.key().into();
         let entries = self.into_entries();
         if entries.len() > 1 {
-            let text = "a guard of several keys cannot be left to another process: take each lock by a call of its own";
+            let text = "a guard of several keys cannot be detached: acquire each lock in a call \
+                        of its own";
             return Err(LockError::config(text));
         }
         entries.into_hold().ok_or_else(|| {
