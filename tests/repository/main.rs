@@ -1,4 +1,5 @@
 //! The repository itself: which files import which, and whether its pages lead where they say.
 
 mod architecture;
+mod libraries;
 mod links;
