@@ -39,12 +39,12 @@ struct Trace {
     under_way: u32,
     /// The time until which a request that got no reply may still take effect.
     doubt_until: Timestamp,
-    stands: bool,
+    is_set: bool,
 }
 
 impl State {
     pub(super) fn new(nodes: usize) -> Self {
-        let nothing = Trace { under_way: 0, doubt_until: Timestamp::ZERO, stands: false };
+        let nothing = Trace { under_way: 0, doubt_until: Timestamp::ZERO, is_set: false };
         Self { over: false, lease: Duration::ZERO, traces: vec![nothing; nodes] }
     }
 
@@ -60,11 +60,11 @@ impl State {
         true
     }
 
-    /// Records the reply to a request from `begin`. `stands` is whether the node now has the value.
-    pub(super) fn answered(&mut self, node: usize, stands: bool) {
+    /// Records the reply to a request from `begin`. `is_set` is whether the node now has the value.
+    pub(super) fn answered(&mut self, node: usize, is_set: bool) {
         let trace = &mut self.traces[node];
         trace.under_way -= 1;
-        trace.stands |= stands;
+        trace.is_set |= is_set;
     }
 
     /// Records that a request will get no reply. It may still take effect within one lease.
@@ -74,7 +74,7 @@ impl State {
         trace.under_way -= 1;
         trace.doubt_until = trace.doubt_until.max(until);
         // If the request takes effect late, the value outlasts `doubt_until`.
-        trace.stands = true;
+        trace.is_set = true;
     }
 
     /// Ends the ballot. No new request may set the value, so it is safe to delete.
@@ -90,12 +90,12 @@ impl State {
     pub(super) fn found_gone(&mut self, node: usize, now: Timestamp) {
         let trace = &mut self.traces[node];
         let may_come = trace.under_way > 0 || trace.doubt_until > now;
-        trace.stands &= may_come;
+        trace.is_set &= may_come;
     }
 
     /// Whether a delete must reach `node` at or after `now`.
-    pub(super) fn may_stand(&self, node: usize, now: Timestamp) -> bool {
-        self.traces[node].stands || !self.is_certain(node, now)
+    pub(super) fn may_exist(&self, node: usize, now: Timestamp) -> bool {
+        self.traces[node].is_set || !self.is_certain(node, now)
     }
 
     /// Whether a delete sent to `node` at `now` is final: no request can set the value afterwards.
@@ -126,7 +126,7 @@ impl Ballot {
         let mut state = State::new(nodes);
         state.over = true;
         state.lease = keep;
-        state.traces.iter_mut().for_each(|trace| trace.stands = true);
+        state.traces.iter_mut().for_each(|trace| trace.is_set = true);
         Arc::new(Self { lock: owner.clone(), state: Mutex::new(state) })
     }
 
@@ -304,7 +304,7 @@ mod tests {
         deletes: Vec<(u64, bool)>,
         sent_deletes: u32,
         /// When the value expires on the node.
-        stands_until: u64,
+        expires_at: u64,
         settled: bool,
     }
 
@@ -327,7 +327,7 @@ mod tests {
                 begun: 0,
                 deletes: Vec::new(),
                 sent_deletes: 0,
-                stands_until: 0,
+                expires_at: 0,
                 settled: false,
             }
         }
@@ -360,9 +360,9 @@ mod tests {
                         // The set arrives. An abandoned set does so within its lease, or never.
                         if given_up.is_none_or(|at| self.clock < at + TTL) {
                             next.push(self.with(|path| {
-                                let free = path.stands_until <= path.clock;
-                                path.stands_until =
-                                    if free { path.clock + TTL } else { path.stands_until };
+                                let free = path.expires_at <= path.clock;
+                                path.expires_at =
+                                    if free { path.clock + TTL } else { path.expires_at };
                                 match given_up {
                                     None => path.sets[index] = SetRequest::Answering(true),
                                     Some(_) => {
@@ -382,9 +382,9 @@ mod tests {
                             }));
                         }
                     }
-                    SetRequest::Answering(stands) => {
+                    SetRequest::Answering(is_set) => {
                         next.push(self.with(|path| {
-                            path.state.answered(0, stands);
+                            path.state.answered(0, is_set);
                             path.sets.remove(index);
                         }));
                         next.push(self.with(|path| {
@@ -401,7 +401,7 @@ mod tests {
                     path.sent_deletes += 1;
                     let certain = path.state.is_certain(0, path.now());
                     path.deletes.push((path.clock, certain));
-                    if !path.state.may_stand(0, path.now()) {
+                    if !path.state.may_exist(0, path.now()) {
                         path.settled = true;
                     }
                 }));
@@ -411,7 +411,7 @@ mod tests {
                 for answered in [true, false] {
                     next.push(self.with(|path| {
                         path.deletes.remove(index);
-                        path.stands_until = 0;
+                        path.expires_at = 0;
                         if answered && certain {
                             path.state.found_gone(0, Timestamp::from_nanos(sent));
                             path.settled = true;
@@ -427,7 +427,7 @@ mod tests {
 
         fn check(&self) {
             if self.settled {
-                assert!(self.stands_until <= self.clock, "stands though settled: {self:?}");
+                assert!(self.expires_at <= self.clock, "stands though settled: {self:?}");
                 let can_come = self.sets.iter().any(|set| {
                     matches!(set, SetRequest::OnItsWay(None))
                         || matches!(set, SetRequest::OnItsWay(Some(at)) if self.clock < at + TTL)

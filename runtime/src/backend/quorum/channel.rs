@@ -1,4 +1,4 @@
-//! The quorum as one store: requests go to all nodes, and come back as one answer.
+//! The quorum as one store: requests go to all nodes, and their replies are combined into one.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::connection::NodeConnection;
 use super::round::{Quorum, Round};
-use super::{draw, inspect, release, renew, take};
+use super::{inspect, release, renew, take, token};
 use crate::backend::{
     Acquired, BoxFuture, Channel, Contended, Holder, Issued, Lock, NodeChannel, Released, Renewal,
     Renewed, StoreError, StoreErrorKind, StoreResult,
@@ -22,18 +22,15 @@ pub(super) struct QuorumChannel {
 impl QuorumChannel {
     pub(super) fn new(quorum: &Arc<Quorum>, connections: Vec<Arc<NodeConnection>>) -> Self {
         for node in &quorum.nodes {
-            node.collect();
+            node.start_deleting();
         }
         Self { quorum: Arc::clone(quorum), connections, closed: OnceLock::new() }
     }
 
     /// Whether a majority of the nodes has an open channel that meets `condition`.
     fn has_majority(&self, condition: fn(&dyn NodeChannel) -> bool) -> bool {
-        let mut count = 0;
-        for connection in &self.connections {
-            count += usize::from(connection.channel().is_some_and(|channel| condition(&*channel)));
-        }
-        count >= self.quorum.majority()
+        let open = self.connections.iter().filter_map(|connection| connection.channel());
+        open.filter(|channel| condition(&**channel)).count() >= self.quorum.majority()
     }
 
     fn round(&self) -> Round {
@@ -84,8 +81,8 @@ impl Channel for QuorumChannel {
 
     fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
         match take {
-            Some(lease) => take::issue_token(self.round(), lock.clone(), lease),
-            None => draw::issue_token(self.round(), lock.clone()),
+            Some(lease) => take::with_token(self.round(), lock.clone(), lease),
+            None => token::issue(self.round(), lock.clone()),
         }
     }
 
@@ -107,10 +104,7 @@ impl Channel for QuorumChannel {
     fn wake(&self, key: &Arc<str>, claim: Duration) -> BoxFuture<StoreResult<bool>> {
         let (round, key) = (self.round(), Arc::clone(key));
         Box::pin(async move {
-            let mut open = Vec::new();
-            for connection in &round.connections {
-                open.push(connection.channel());
-            }
+            let open: Vec<_> = round.connections.iter().map(|it| it.channel()).collect();
             Ok(release::wake(&round, &open, &key, claim).await)
         })
     }

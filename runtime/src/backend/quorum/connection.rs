@@ -9,7 +9,6 @@ use super::node::{Node, as_node};
 use crate::backend::{
     BoxFuture, Channel, Events, NodeChannel, StoreError, StoreErrorKind, StoreResult,
 };
-use crate::util::task;
 
 /// The connection of one channel to one node.
 pub(super) struct NodeConnection {
@@ -29,7 +28,7 @@ struct ConnectionState {
 
 impl NodeConnection {
     /// The connection that the calling runtime has now, open or not.
-    pub(super) fn now(node: &Arc<Node>) -> Arc<Self> {
+    pub(super) fn current(node: &Arc<Node>) -> Arc<Self> {
         let channel = node.backend.channel().and_then(Channel::into_node);
         let connection = Self::new(node, channel, None);
         if connection.channel().is_some() {
@@ -65,7 +64,7 @@ impl NodeConnection {
             && self.node.may_try()
         {
             let connection = Arc::clone(self);
-            task::spawn_on(&runtime, Box::pin(async move { drop(connection.reach().await) }));
+            runtime.spawn(async move { drop(connection.reach().await) });
         }
         channel
     }
@@ -97,18 +96,18 @@ impl NodeConnection {
     }
 
     /// Wraps `request` in the node's timeout, and tracks whether the node replies.
-    pub(super) fn ask<T: 'static>(
+    pub(super) fn with_timeout<T: 'static>(
         self: &Arc<Self>,
-        request: BoxFuture<StoreResult<T>>,
+        request: impl Future<Output = StoreResult<T>> + Send + 'static,
     ) -> BoxFuture<StoreResult<T>> {
         let connection = Arc::clone(self);
         Box::pin(async move {
-            connection.count_request();
-            let answer = connection.node.within(request).await;
-            if !matches!(&answer, Err(StoreError { kind: StoreErrorKind::Unavailable, .. })) {
-                connection.count_answer();
+            connection.state().unanswered += 1;
+            let reply = connection.node.within(request).await;
+            if !matches!(&reply, Err(StoreError { kind: StoreErrorKind::Unavailable, .. })) {
+                connection.state().unanswered = 0;
             }
-            answer
+            reply
         })
     }
 
@@ -121,14 +120,6 @@ impl NodeConnection {
         if let Some(channel) = silent {
             channel.retire(key);
         }
-    }
-
-    fn count_request(&self) {
-        self.state().unanswered += 1;
-    }
-
-    fn count_answer(&self) {
-        self.state().unanswered = 0;
     }
 
     fn state(&self) -> MutexGuard<'_, ConnectionState> {

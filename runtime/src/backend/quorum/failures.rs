@@ -23,11 +23,7 @@ impl Failures {
     }
 
     pub(super) fn count_of(&self, kind: StoreErrorKind) -> usize {
-        let mut count = 0;
-        for error in &self.errors {
-            count += usize::from(error.kind == kind);
-        }
-        count
+        self.errors.iter().filter(|error| error.kind == kind).count()
     }
 
     /// The error for a round without a majority. It is `Refused`, which means that retrying does
@@ -45,14 +41,9 @@ impl Failures {
     /// An error of `kind` that lists the errors of the nodes.
     pub(super) fn error(&self, kind: StoreErrorKind) -> StoreError {
         // List the errors of `kind` first: they are the cause.
-        let mut reasons = Vec::new();
-        for is_reason in [true, false] {
-            for error in &self.errors {
-                if (error.kind == kind) == is_reason {
-                    reasons.push(error.to_string());
-                }
-            }
-        }
+        let mut errors: Vec<_> = self.errors.iter().collect();
+        errors.sort_by_key(|error| error.kind != kind);
+        let reasons: Vec<_> = errors.iter().map(|error| &*error.message).collect();
         let (count, nodes) = (self.errors.len(), self.nodes);
         let text = if reasons.is_empty() {
             format!("fewer than {} of the {nodes} nodes of the quorum agree", majority(nodes))

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::failures::Failures;
-use super::requests::{Decide, early};
+use super::requests::{Decide, return_early};
 use super::round::Round;
 use super::tally::{had_by_majority, majority};
 use crate::backend::{BoxFuture, Holder, StoreErrorKind, StoreResult, contender_of};
 
 pub(super) fn inspect(round: Round, key: Arc<str>) -> BoxFuture<StoreResult<Option<Holder>>> {
-    early(move |mut decide: Decide<Option<Holder>>| async move {
+    return_early(move |mut decide: Decide<Option<Holder>>| async move {
         let mut failures = Failures::new(round.connections.len());
         let mut requests = round.ask_all(&mut failures, |channel| channel.inspect(&key));
         let mut seen = Vec::new();
@@ -20,8 +20,8 @@ pub(super) fn inspect(round: Round, key: Arc<str>) -> BoxFuture<StoreResult<Opti
             } else if let Some(holder) = holder(round.connections.len(), &seen) {
                 decide.decide(Ok(holder));
             }
-            let Some((_, answer)) = requests.next().await else { break };
-            match answer {
+            let Some((_, reply)) = requests.next().await else { break };
+            match reply {
                 Ok(holder) => seen.push(holder),
                 Err(error) => failures.add(error),
             }
@@ -36,19 +36,12 @@ fn holder(nodes: usize, seen: &[Option<Holder>]) -> Option<Option<Holder>> {
     let majority = majority(nodes);
     let unseen = nodes - seen.len();
     let mut most = 0;
-    for holder in seen {
-        let Some(holder) = holder else { continue };
+    for holder in seen.iter().flatten() {
         let owner = contender_of(&holder.owner);
-        let mut remaining = Vec::new();
-        for other in seen {
-            if let Some(other) = other
-                && contender_of(&other.owner) == owner
-            {
-                remaining.push(other.remaining);
-            }
-        }
+        let of_owner = seen.iter().flatten().filter(|other| contender_of(&other.owner) == owner);
+        let remaining: Vec<_> = of_owner.map(|other| other.remaining).collect();
         most = most.max(remaining.len());
-        if let Some(remaining) = had_by_majority(nodes, &remaining) {
+        if let Some(remaining) = had_by_majority(nodes, remaining) {
             return Some(Some(Holder { owner: owner.into(), remaining }));
         }
     }

@@ -22,11 +22,9 @@ use super::{
 };
 use crate::util::clock::Clock;
 
-mod ask;
 mod ballot;
 mod channel;
 mod connection;
-mod draw;
 mod failures;
 mod inspect;
 mod node;
@@ -37,9 +35,11 @@ mod request_guards;
 mod requests;
 mod round;
 mod take;
+mod take_request;
 mod tally;
 #[cfg(test)]
 mod tests;
+mod token;
 
 /// A quorum as one client sees it.
 #[derive(Debug)]
@@ -54,11 +54,9 @@ impl QuorumBackend {
             (None, Some(first)) => (first.clock(), DriverHome::Caller),
             (None, None) => (Clock::tokio(), DriverHome::Caller),
         };
-        let mut all = Vec::new();
-        for backend in nodes {
-            all.push(Arc::new(Node::new(all.len(), backend, clock, timeout)));
-        }
-        Self(Arc::new(Quorum::new(all, clock, driver_home)))
+        let node = |(index, backend)| Arc::new(Node::new(index, backend, clock, timeout));
+        let nodes = nodes.into_iter().enumerate().map(node).collect();
+        Self(Arc::new(Quorum::new(nodes, clock, driver_home)))
     }
 
     fn open_with(
@@ -115,10 +113,6 @@ impl Backend for QuorumBackend {
     }
 
     fn take_warnings(&self) -> Vec<StoreWarning> {
-        let mut warnings = Vec::new();
-        for node in &self.0.nodes {
-            warnings.append(&mut node.backend.take_warnings());
-        }
-        warnings
+        self.0.nodes.iter().flat_map(|node| node.backend.take_warnings()).collect()
     }
 }

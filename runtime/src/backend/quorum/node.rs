@@ -3,17 +3,15 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::runtime::Handle;
+use tokio::time::{sleep, timeout};
 
 use super::ballot::Ballot;
-use super::owed_deletes::{LARGEST_BATCH, OwedDelete, OwedDeletes};
-use super::requests::Requests;
-use crate::backend::{
-    Backend, BoxFuture, Channel, NodeChannel, StoreError, StoreErrorKind, StoreResult,
-};
+use super::owed_deletes::{OwedDelete, OwedDeletes};
+use crate::backend::{Backend, Channel, NodeChannel, StoreError, StoreErrorKind, StoreResult};
 use crate::util::backoff::{self, Chance};
 use crate::util::clock::{Clock, Timestamp};
-use crate::util::task;
 
 /// One node, shared by all channels of a client.
 pub(super) struct Node {
@@ -56,17 +54,17 @@ impl Node {
         self.timeout + OWN_TIMEOUT_FIRST
     }
 
-    /// The answer to `request`, or an error if there is none in time.
-    pub(super) async fn within<T>(&self, request: BoxFuture<StoreResult<T>>) -> StoreResult<T> {
+    /// The reply to `request`, or an error if there is none in time.
+    pub(super) async fn within<T>(
+        &self,
+        request: impl Future<Output = StoreResult<T>>,
+    ) -> StoreResult<T> {
         if Handle::try_current().is_err() {
             // A guard may be dropped outside a runtime, where there are no timers. The request is
             // then polled once, which is enough for an in-process store to reply.
             return request.await;
         }
-        match tokio::time::timeout(self.answers_within(), request).await {
-            Ok(answer) => answer,
-            Err(_) => Err(self.silent()),
-        }
+        timeout(self.answers_within(), request).await.unwrap_or_else(|_| Err(self.silent()))
     }
 
     fn silent(&self) -> StoreError {
@@ -100,25 +98,24 @@ impl Node {
     /// Schedules a background delete of an ended ballot's value on this node.
     pub(super) fn owe(self: &Arc<Self>, ballot: Arc<Ballot>) {
         self.owed_deletes().add(ballot, self.clock.now());
-        self.collect();
+        self.start_deleting();
     }
 
     /// Starts the task that sends the owed deletes, unless it runs or there are none.
-    pub(super) fn collect(self: &Arc<Self>) {
+    pub(super) fn start_deleting(self: &Arc<Self>) {
         // Without a runtime, the deletes wait for the next caller that has one.
         let Ok(runtime) = Handle::try_current() else { return };
         {
             let mut owed_deletes = self.owed_deletes();
-            if owed_deletes.collected || owed_deletes.next_due().is_none() {
+            if owed_deletes.has_task || owed_deletes.next_due().is_none() {
                 return;
             }
-            owed_deletes.collected = true;
+            owed_deletes.has_task = true;
         }
         // Spawn after unlocking: a runtime that is shutting down drops the task at once, and
-        // dropping a `Collector` locks the mutex.
+        // dropping a `DeleteTask` locks the mutex.
         let node = Arc::clone(self);
-        let collector = Collector { node, taken: Vec::new(), ended: false };
-        task::spawn_on(&runtime, Box::pin(collector.run()));
+        runtime.spawn(DeleteTask { node, taken: Vec::new(), ended: false }.run());
     }
 
     #[cfg(test)]
@@ -151,13 +148,13 @@ impl Node {
 
 /// The task that sends the owed deletes of one node, until there are none. If it is dropped, it puts back
 /// those that it had taken, for the next such task.
-struct Collector {
+struct DeleteTask {
     node: Arc<Node>,
     taken: Vec<OwedDelete>,
     ended: bool,
 }
 
-impl Collector {
+impl DeleteTask {
     async fn run(mut self) {
         loop {
             let now = self.node.clock.now();
@@ -173,7 +170,7 @@ impl Collector {
                 continue;
             };
             if self.taken.is_empty() {
-                tokio::time::sleep(next.since(now)).await;
+                sleep(next.since(now)).await;
                 continue;
             }
             self.send().await;
@@ -181,23 +178,17 @@ impl Collector {
     }
 
     async fn send(&mut self) {
-        let mut answered = [false; LARGEST_BATCH];
-        if let Ok(channel) = self.node.command_channel().await {
-            let mut requests = Requests::new();
-            for index in 0..self.taken.len() {
-                let node = Arc::clone(&self.node);
-                let delete = channel.free(&self.taken[index].ballot.lock);
-                requests.add(index, Box::pin(async move { node.within(delete).await }));
+        let replies = match self.node.command_channel().await {
+            Ok(channel) => {
+                let delete = |owed: &OwedDelete| self.node.within(channel.free(&owed.ballot.lock));
+                join_all(self.taken.iter().map(delete)).await
             }
-            while let Some((index, reply)) = requests.next().await {
-                answered[index] = reply.is_ok();
-            }
-        }
+            Err(error) => vec![Err(error); self.taken.len()],
+        };
         let now = self.node.clock.now();
         let mut owed_deletes = self.node.owed_deletes();
-        while let Some(mut owed) = self.taken.pop() {
-            let answered = answered[self.taken.len()];
-            if !owed.answered(self.node.index, answered, now, Chance::roll()) {
+        for (mut owed, reply) in self.taken.drain(..).zip(replies) {
+            if !owed.answered(self.node.index, reply.is_ok(), now, Chance::roll()) {
                 owed_deletes.put_back(owed);
             }
         }
@@ -208,21 +199,21 @@ impl Collector {
     fn ends(&mut self) -> bool {
         let mut owed_deletes = self.node.owed_deletes();
         self.ended = owed_deletes.next_due().is_none();
-        owed_deletes.collected = !self.ended;
+        owed_deletes.has_task = !self.ended;
         self.ended
     }
 }
 
-impl Drop for Collector {
+impl Drop for DeleteTask {
     fn drop(&mut self) {
         if self.ended {
             return;
         }
         let mut owed_deletes = self.node.owed_deletes();
-        while let Some(owed) = self.taken.pop() {
+        for owed in self.taken.drain(..) {
             owed_deletes.put_back(owed);
         }
-        owed_deletes.collected = false;
+        owed_deletes.has_task = false;
     }
 }
 

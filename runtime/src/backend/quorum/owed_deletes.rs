@@ -13,8 +13,8 @@ use crate::util::clock::Timestamp;
 #[derive(Default)]
 pub(super) struct OwedDeletes {
     owed: Vec<OwedDelete>,
-    /// Whether a `Collector` task is running for these deletes.
-    pub(super) collected: bool,
+    /// Whether a `DeleteTask` task is running for these deletes.
+    pub(super) has_task: bool,
 }
 
 /// One delete that the node has not confirmed.
@@ -44,18 +44,12 @@ impl OwedDeletes {
 
     /// Removes and returns up to `LARGEST_BATCH` deletes that are due. The caller sends them now.
     pub(super) fn take_due(&mut self, node: usize, now: Timestamp) -> Vec<OwedDelete> {
-        let (mut due, mut at) = (Vec::new(), 0);
-        while at < self.owed.len() && due.len() < LARGEST_BATCH {
-            if self.owed[at].due > now {
-                at += 1;
-                continue;
-            }
-            let mut owed = self.owed.swap_remove(at);
-            owed.sent_at = now;
-            owed.certain = owed.ballot.state().is_certain(node, now);
-            due.push(owed);
-        }
-        due
+        let due = self.owed.extract_if(.., |owed| owed.due <= now).take(LARGEST_BATCH);
+        due.map(|owed| {
+            let certain = owed.ballot.state().is_certain(node, now);
+            OwedDelete { sent_at: now, certain, ..owed }
+        })
+        .collect()
     }
 
     /// Puts back a delete from `take_due` that needs a retry.
@@ -64,11 +58,7 @@ impl OwedDeletes {
     }
 
     pub(super) fn next_due(&self) -> Option<Timestamp> {
-        let mut next = self.owed.first()?.due;
-        for owed in &self.owed {
-            next = next.min(owed.due);
-        }
-        Some(next)
+        self.owed.iter().map(|owed| owed.due).min()
     }
 
     #[cfg(test)]
@@ -103,7 +93,7 @@ impl OwedDelete {
     }
 }
 
-pub(super) const LARGEST_BATCH: usize = 64;
+const LARGEST_BATCH: usize = 64;
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::failures::Failures;
 use super::request_guards::DeleteRequest;
-use super::requests::{Decide, Requests, early};
+use super::requests::{Decide, Requests, return_early};
 use super::round::Round;
 use super::tally;
 use crate::backend::{BoxFuture, Freed, Lock, NodeChannel, Released, StoreErrorKind, StoreResult};
@@ -16,38 +16,33 @@ pub(super) fn release(
     claim: Duration,
     free: fn(&dyn NodeChannel, &Lock) -> BoxFuture<StoreResult<Freed>>,
 ) -> BoxFuture<StoreResult<Released>> {
-    early(move |mut decide: Decide<Released>| async move {
+    return_early(move |mut decide: Decide<Released>| async move {
         let Round { quorum, connections } = &round;
         // The ballot is over: no renewal sets the lock on a node again.
         let (ballot, places) = quorum.ballots().end(&lock).unzip();
         let places = places.flatten();
         let at_nodes = ballot.as_ref().map_or_else(|| lock.clone(), |ballot| ballot.lock.clone());
-        let mut answers = Vec::with_capacity(connections.len());
+        let mut replies = Vec::with_capacity(connections.len());
         let mut failures = Failures::new(connections.len());
         let mut requests = Requests::new();
         // A node's channel moves from `sent_on` to `answered_by` when the node replies.
-        let (mut sent_on, mut answered_by) = (Vec::new(), Vec::new());
+        let (mut sent_on, mut answered_by) = (Vec::new(), vec![None; connections.len()]);
         for (node, connection) in connections.iter().enumerate() {
             let begin = |ballot| DeleteRequest::begin(quorum, Arc::clone(ballot), node);
-            let deletes = (ballot.as_ref().map(begin), places.as_ref().map(begin));
+            let deletes = [&ballot, &places].map(|ballot| ballot.as_ref().map(begin));
             let channel = connection.channel_or_open();
             if let Some(channel) = &channel {
-                let mut request = connection.ask(free(&**channel, &at_nodes));
-                if let Some(of_value) = deletes.0 {
-                    request = of_value.track(request);
-                }
-                if let Some(of_place) = deletes.1 {
-                    request = of_place.track(request);
-                }
+                let request = connection.with_timeout(free(&**channel, &at_nodes));
+                let request =
+                    deletes.into_iter().flatten().fold(request, |it, delete| delete.track(it));
                 requests.add(node, request);
             } else {
                 // Dropping the guards schedules a retry if the value may exist on the node.
                 drop(deletes);
                 failures.add(connection.node.down());
-                answers.push(None);
+                replies.push(None);
             }
             sent_on.push(channel);
-            answered_by.push(None);
         }
         // Whether a reply since the last wake suggests that contenders are queued.
         let mut must_wake = false;
@@ -55,7 +50,7 @@ pub(super) fn release(
         let mut has_woken = false;
         let mut verdict = None;
         loop {
-            verdict = verdict.or_else(|| tally::released(connections.len(), &answers));
+            verdict = verdict.or_else(|| tally::released(connections.len(), &replies));
             if let Some(known) = &verdict {
                 if known.is_some() && decide.is_open() {
                     quorum.ballots().forget(&lock);
@@ -77,12 +72,12 @@ pub(super) fn release(
                     answered_by[node] = sent_on[node].take();
                     // A node freed by an earlier attempt no longer reports its contenders.
                     must_wake |= is_awaited || (released == Released::Gone && ballot.is_some());
-                    answers.push(Some(released));
+                    replies.push(Some(released));
                 }
                 Some((node, Err(error))) => {
                     sent_on[node] = None;
                     failures.add(error);
-                    answers.push(None);
+                    replies.push(None);
                 }
             }
         }
@@ -100,10 +95,10 @@ pub(super) async fn wake(
     key: &Arc<str>,
     claim: Duration,
 ) -> bool {
-    for (node, connection) in round.connections.iter().enumerate() {
+    for (connection, channel) in round.connections.iter().zip(channels) {
         // If this fails, contenders still poll.
-        if let Some(channel) = &channels[node]
-            && let Ok(true) = connection.ask(channel.wake(key, claim)).await
+        if let Some(channel) = channel
+            && let Ok(true) = connection.with_timeout(channel.wake(key, claim)).await
         {
             return true;
         }

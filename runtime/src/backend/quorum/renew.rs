@@ -7,22 +7,24 @@ use std::time::Duration;
 use tokio::select;
 use tokio::time::sleep;
 
-use super::ask::{Answer, Ask, send};
 use super::ballot::Ballot;
 use super::failures::Failures;
 use super::request_guards::SetRequest;
-use super::requests::{Decide, Requests, early};
+use super::requests::{Decide, Requests, return_early};
 use super::round::Round;
+use super::take_request::{TakeReply, TakeRequest};
 use super::tally;
 use crate::backend::{BoxFuture, NodeChannel, Renewal, Renewed, StoreResult};
 use crate::util::clock::Timestamp;
 
 pub(super) fn renew(round: Round, batch: Vec<Renewal>) -> BoxFuture<StoreResult<Vec<Renewed>>> {
-    early(move |decide| async move { Renewing::begin(round, batch).collect(decide).await })
+    return_early(
+        move |decide| async move { Renewing::begin(round, batch).read_replies(decide).await },
+    )
 }
 
-/// A node's answer to the whole batch, and the channel that it came by.
-type BatchAnswer = StoreResult<(Arc<dyn NodeChannel>, Vec<Renewed>)>;
+/// A node's reply to the whole batch, and the channel that it came by.
+type BatchReply = StoreResult<(Arc<dyn NodeChannel>, Vec<Renewed>)>;
 
 struct Renewing {
     round: Round,
@@ -30,9 +32,9 @@ struct Renewing {
     /// The batch, with each owner replaced by the value of its ballot.
     renewals: Arc<Vec<Renewal>>,
     ballots: Vec<Option<Arc<Ballot>>>,
-    requests: Requests<BatchAnswer>,
+    requests: Requests<BatchReply>,
     /// The replies so far, in order of arrival; `None` for a node that failed.
-    answers: Vec<Option<Vec<Renewed>>>,
+    replies: Vec<Option<Vec<Renewed>>>,
     failures: Failures,
     /// Locks that a node has lost: the node, the channel to it, and the place in the batch.
     gone: Vec<(usize, Arc<dyn NodeChannel>, usize)>,
@@ -66,8 +68,8 @@ impl Renewing {
                     // Wait for the connection, in the background if need be, so that a node that
                     // comes back gets the lock with the next renewal.
                     let channel = connection.reach().await?;
-                    let answers = connection.ask(channel.renew(&renewals)).await?;
-                    Ok((channel, answers))
+                    let replies = connection.with_timeout(channel.renew(&renewals)).await?;
+                    Ok((channel, replies))
                 }),
             );
         }
@@ -78,14 +80,14 @@ impl Renewing {
             renewals,
             ballots,
             requests,
-            answers: Vec::new(),
+            replies: Vec::new(),
             failures,
             gone: Vec::new(),
             restores: Requests::new(),
         }
     }
 
-    async fn collect(&mut self, mut decide: Decide<Vec<Renewed>>) {
+    async fn read_replies(&mut self, mut decide: Decide<Vec<Renewed>>) {
         // A connect may take longer than a request. The caller waits for one node timeout at most,
         // and the connect then continues in the background.
         let mut overdue = pin!(sleep(self.round.connections[0].node.answers_within()));
@@ -95,7 +97,7 @@ impl Renewing {
             select! {
                 biased;
                 Some(_) = self.restores.next() => continue,
-                Some((node, answer)) = self.requests.next() => self.count(node, answer),
+                Some((node, reply)) = self.requests.next() => self.count(node, reply),
                 () = &mut overdue, if decide.is_open() => if_uncertain = Some(Renewed::Unanswered),
                 else => return,
             }
@@ -109,48 +111,42 @@ impl Renewing {
         }
     }
 
-    fn count(&mut self, node: usize, answer: BatchAnswer) {
-        match answer {
-            Ok((channel, answers)) => {
-                for (index, answer) in answers.iter().enumerate() {
-                    if *answer == Renewed::Gone {
+    fn count(&mut self, node: usize, reply: BatchReply) {
+        match reply {
+            Ok((channel, replies)) => {
+                for (index, reply) in replies.iter().enumerate() {
+                    if *reply == Renewed::Gone {
                         self.gone.push((node, Arc::clone(&channel), index));
                     }
                 }
-                self.answers.push(Some(answers));
+                self.replies.push(Some(replies));
             }
             Err(error) => {
                 self.failures.add(error);
-                self.answers.push(None);
+                self.replies.push(None);
             }
         }
     }
 
     /// The verdict on each lock of the batch; `None` if it is not certain yet.
     fn verdicts(&self) -> Vec<Option<Renewed>> {
-        let mut verdicts = Vec::with_capacity(self.renewals.len());
-        for index in 0..self.renewals.len() {
-            let mut answers = Vec::with_capacity(self.answers.len());
-            for node in &self.answers {
-                // A node that cannot tell counts as one that does not answer.
-                let told = node.as_ref().map(|all| all[index]);
-                answers.push(told.filter(|one| *one != Renewed::Unanswered));
-            }
-            verdicts.push(tally::renewed(self.round.connections.len(), &answers));
-        }
-        verdicts
+        let verdict = |index: usize| {
+            let of_nodes = self.replies.iter().map(|node| node.as_ref().map(|all| all[index]));
+            // A node that cannot tell counts as one that does not answer.
+            let known = of_nodes.map(|reply| reply.filter(|it| *it != Renewed::Unanswered));
+            tally::renewed(self.round.connections.len(), &known.collect::<Vec<_>>())
+        };
+        (0..self.renewals.len()).map(verdict).collect()
     }
 
-    /// The answer to the whole batch, once every lock has a verdict or `if_uncertain` stands in for it.
+    /// The reply to the whole batch, once every lock has a verdict or `if_uncertain` stands in for it.
     fn outcome(
         &self,
         verdicts: &[Option<Renewed>],
         if_uncertain: Option<Renewed>,
     ) -> Option<StoreResult<Vec<Renewed>>> {
-        let mut renewed = Vec::with_capacity(verdicts.len());
-        for verdict in verdicts {
-            renewed.push(verdict.or(if_uncertain)?);
-        }
+        let renewed: Vec<_> =
+            verdicts.iter().map(|it| it.or(if_uncertain)).collect::<Option<_>>()?;
         let is_unanswered = renewed.iter().all(|verdict| *verdict == Renewed::Unanswered);
         Some(if is_unanswered { Err(self.failures.no_majority()) } else { Ok(renewed) })
     }
@@ -178,14 +174,14 @@ impl Renewing {
                 continue;
             };
             let owner = Arc::clone(&ballot.lock.owner);
-            let request = send(channel, ballot.lock.clone(), lease, Ask::Acquire);
-            let request = self.round.connections[node].ask(request);
+            let request = TakeRequest::Acquire.send(channel, ballot.lock.clone(), lease);
+            let request = self.round.connections[node].with_timeout(request);
             self.restores.add(
                 node,
                 Box::pin(async move {
                     // A failed request may have taken effect. Dropping `set` records that.
-                    let answer = request.await?;
-                    set.answered(!matches!(answer, Answer::HeldBy(holder) if holder != owner));
+                    let reply = request.await?;
+                    set.answered(!matches!(reply, TakeReply::HeldBy(holder) if holder != owner));
                     Ok(())
                 }),
             );

@@ -35,9 +35,9 @@ impl SetRequest {
         })
     }
 
-    pub(super) fn answered(mut self, stands: bool) {
+    pub(super) fn answered(mut self, is_set: bool) {
         self.answered = true;
-        self.ballot.state().answered(self.node, stands);
+        self.ballot.state().answered(self.node, is_set);
     }
 }
 
@@ -100,8 +100,8 @@ impl DeleteRequest {
 
 impl Drop for DeleteRequest {
     fn drop(&mut self) {
-        let may_stand = || self.ballot.state().may_stand(self.node, self.quorum.now());
-        if !self.settled && may_stand() {
+        let may_exist = || self.ballot.state().may_exist(self.node, self.quorum.now());
+        if !self.settled && may_exist() {
             self.quorum.nodes[self.node].owe(Arc::clone(&self.ballot));
         }
     }

@@ -1,65 +1,55 @@
 //! Concurrent requests to the nodes, and returning to the caller before the last reply.
 
+use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 
 use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
-use crate::util::task;
 
 /// A set of concurrent requests. The first poll of `next` sends them all, in the order in which
-/// they were added.
-pub(super) struct Requests<A> {
-    pending: Vec<(usize, BoxFuture<A>)>,
-    answers: Vec<(usize, A)>,
+/// they were added. `FuturesUnordered` would stop at the first one that is ready.
+pub(super) struct Requests<T> {
+    pending: Vec<(usize, BoxFuture<T>)>,
+    replies: VecDeque<(usize, T)>,
 }
 
-impl<A> Requests<A> {
+impl<T> Requests<T> {
     pub(super) fn new() -> Self {
-        Self { pending: Vec::new(), answers: Vec::new() }
+        Self { pending: Vec::new(), replies: VecDeque::new() }
     }
 
-    pub(super) fn add(&mut self, node: usize, request: BoxFuture<A>) {
+    pub(super) fn add(&mut self, node: usize, request: BoxFuture<T>) {
         self.pending.push((node, request));
     }
 
     /// The next reply and the index of its node; `None` after the last.
-    pub(super) fn next(&mut self) -> impl Future<Output = Option<(usize, A)>> {
+    pub(super) fn next(&mut self) -> impl Future<Output = Option<(usize, T)>> {
         poll_fn(|context| {
             // Poll every request, even after one is ready: a request is sent at its first poll.
-            let mut index = 0;
-            while let Some((node, request)) = self.pending.get_mut(index) {
-                match request.as_mut().poll(context) {
-                    Poll::Pending => index += 1,
-                    Poll::Ready(answer) => {
-                        self.answers.push((*node, answer));
-                        drop(self.pending.remove(index));
-                    }
-                }
-            }
-            if !self.answers.is_empty() {
-                Poll::Ready(Some(self.answers.remove(0)))
-            } else if self.pending.is_empty() {
-                Poll::Ready(None)
-            } else {
-                Poll::Pending
+            self.pending.retain_mut(|(node, request)| {
+                let Poll::Ready(reply) = request.as_mut().poll(context) else { return true };
+                self.replies.push_back((*node, reply));
+                false
+            });
+            match self.replies.pop_front() {
+                None if !self.pending.is_empty() => Poll::Pending,
+                reply => Poll::Ready(reply),
             }
         })
     }
 }
 
 /// Reports the outcome of a piece of work, once.
-pub(super) struct Decide<T>(Option<Arc<Decision<T>>>);
-
-/// The slot for the outcome. It needs no waker: the caller polls the work until the slot is filled.
-type Decision<T> = Mutex<Option<StoreResult<T>>>;
+pub(super) struct Decide<T>(Option<oneshot::Sender<StoreResult<T>>>);
 
 impl<T> Decide<T> {
     pub(super) fn decide(&mut self, outcome: StoreResult<T>) {
-        if let Some(decision) = self.0.take() {
-            *locked(&decision) = Some(outcome);
+        if let Some(caller) = self.0.take() {
+            // The caller may have been cancelled.
+            let _ = caller.send(outcome);
         }
     }
 
@@ -73,27 +63,23 @@ impl<T> Decide<T> {
 ///
 /// Without a runtime, or if it shuts down, the rest is dropped. Cleanup that must survive this is
 /// done by guards ([`request_guards`](super::request_guards)).
-pub(super) fn early<T, F>(work: impl FnOnce(Decide<T>) -> F) -> BoxFuture<StoreResult<T>>
+pub(super) fn return_early<T, F>(work: impl FnOnce(Decide<T>) -> F) -> BoxFuture<StoreResult<T>>
 where
     T: Send + 'static,
     F: Future<Output = ()> + Send + 'static,
 {
-    let decision = Arc::new(Mutex::new(None));
-    let work: BoxFuture<()> = Box::pin(work(Decide(Some(Arc::clone(&decision)))));
+    let (decision, mut decided) = oneshot::channel();
+    let work: BoxFuture<()> = Box::pin(work(Decide(Some(decision))));
     let mut work = Unfinished { work: Some(work), begun: false };
     Box::pin(poll_fn(move |context| {
         let is_over = work.poll(context);
-        let Some(outcome) = locked(&decision).take() else {
+        // This needs no waker: the outcome can only arrive during a poll of the work.
+        let Ok(outcome) = decided.try_recv() else {
             return if is_over { Poll::Ready(Err(undecided())) } else { Poll::Pending };
         };
-        work.leave_the_rest();
+        work.spawn_the_rest();
         Poll::Ready(outcome)
     }))
-}
-
-fn locked<T>(decision: &Decision<T>) -> MutexGuard<'_, Option<StoreResult<T>>> {
-    // Each change is one assignment.
-    decision.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn undecided() -> StoreError {
@@ -119,19 +105,19 @@ impl Unfinished {
         self.work.is_none()
     }
 
-    fn leave_the_rest(&mut self) {
+    fn spawn_the_rest(&mut self) {
         if let Some(rest) = self.work.take()
             && self.begun
             && let Ok(runtime) = Handle::try_current()
         {
-            task::spawn_on(&runtime, rest);
+            runtime.spawn(rest);
         }
     }
 }
 
 impl Drop for Unfinished {
     fn drop(&mut self) {
-        self.leave_the_rest();
+        self.spawn_the_rest();
     }
 }
 
@@ -172,7 +158,7 @@ mod tests {
         let done = Arc::new(Mutex::new(0));
         let work = || {
             let done = Arc::clone(&done);
-            early(|mut decide: Decide<u8>| async move {
+            return_early(|mut decide: Decide<u8>| async move {
                 sleep(Duration::from_millis(10)).await;
                 decide.decide(Ok(7));
                 sleep(Duration::from_millis(10)).await;

@@ -8,7 +8,7 @@ use super::ballot::Ballots;
 use super::connection::NodeConnection;
 use super::failures::Failures;
 use super::node::Node;
-use super::requests::{Requests, early};
+use super::requests::{Requests, return_early};
 use super::tally::majority;
 use crate::backend::{BoxFuture, DriverHome, Events, NodeChannel, StoreResult};
 use crate::util::clock::{Clock, Timestamp};
@@ -38,7 +38,7 @@ impl Round {
         let mut requests = Requests::new();
         for (node, connection) in self.connections.iter().enumerate() {
             match connection.channel_or_open() {
-                Some(channel) => requests.add(node, connection.ask(request(&*channel))),
+                Some(channel) => requests.add(node, connection.with_timeout(request(&*channel))),
                 None => failures.add(connection.node.down()),
             }
         }
@@ -58,14 +58,11 @@ impl Quorum {
         &self,
         events: Option<&Weak<dyn Events>>,
     ) -> Vec<Arc<NodeConnection>> {
-        let mut connections = Vec::with_capacity(self.nodes.len());
-        for node in &self.nodes {
-            connections.push(match events {
-                Some(events) => NodeConnection::listening(node, Weak::clone(events)),
-                None => NodeConnection::now(node),
-            });
-        }
-        connections
+        let connection = |node| match events {
+            Some(events) => NodeConnection::listening(node, Weak::clone(events)),
+            None => NodeConnection::current(node),
+        };
+        self.nodes.iter().map(connection).collect()
     }
 
     /// Opens `connections`, one to each node. Fails as soon as a majority is impossible. Once a
@@ -80,7 +77,7 @@ impl Quorum {
             let connection = Arc::clone(connection);
             requests.add(node, Box::pin(async move { connection.reach().await.map(drop) }));
         }
-        early(move |mut decide| async move {
+        return_early(move |mut decide| async move {
             let (mut open, mut failures) = (0, Failures::new(nodes));
             while open < majority {
                 match requests.next().await {

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::ask::{Answer, Ask, send};
 use super::ballot::Ballot;
 use super::connection::NodeConnection;
-use super::draw::settle;
 use super::failures::Failures;
 use super::request_guards::{DeleteRequest, SetRequest};
-use super::requests::{Decide, Requests, early};
+use super::requests::{Decide, Requests, return_early};
 use super::round::{Quorum, Round};
+use super::take_request::{TakeReply, TakeRequest};
 use super::tally::{Verdict, Vote, Votes, had_by_majority};
+use super::token::raise_counters;
 use crate::backend::{
     Acquired, BoxFuture, Contended, Freed, Holder, Issued, Lock, NodeChannel, StoreErrorKind,
     StoreResult, contender_of,
@@ -24,8 +24,8 @@ pub(super) fn acquire(
     lock: Lock,
     lease: Duration,
 ) -> BoxFuture<StoreResult<Acquired>> {
-    early(move |mut decide| async move {
-        let mut taking = Taking::begin(&round, &lock, lease, Ask::Acquire);
+    return_early(move |mut decide| async move {
+        let mut taking = Taking::begin(&round, &lock, lease, TakeRequest::Acquire);
         let outcome = match taking.verdict().await {
             Verdict::Granted => Ok(Acquired::Granted),
             Verdict::Mine => Ok(Acquired::HeldBy(lock.owner)),
@@ -50,15 +50,15 @@ pub(super) fn contend(
     lease: Duration,
     keep: Duration,
 ) -> BoxFuture<StoreResult<Contended>> {
-    early(move |mut decide: Decide<Contended>| async move {
-        let mut taking = Taking::begin(&round, &lock, lease, Ask::Contend { keep });
+    return_early(move |mut decide: Decide<Contended>| async move {
+        let mut taking = Taking::begin(&round, &lock, lease, TakeRequest::Contend { keep });
         let outcome = match taking.verdict().await {
             Verdict::Granted => Ok(Contended::Granted),
             Verdict::Mine => Ok(Contended::Mine),
-            Verdict::HeldBy { owner, whole } => {
-                let splits = round.quorum.ballots().lost(&lock, !whole);
+            Verdict::HeldBy { owner, has_majority } => {
+                let splits = round.quorum.ballots().lost(&lock, !has_majority);
                 let remaining = match taking.places.last_majority(&owner, &round.quorum) {
-                    Some(remaining) if whole => remaining,
+                    Some(remaining) if has_majority => remaining,
                     // Split vote: no owner has a majority. All contenders release their nodes and
                     // retry after random pauses.
                     _ => backoff::pause(splits, FIRST_PAUSE, LONGEST_PAUSE, Chance::roll()),
@@ -80,16 +80,16 @@ pub(super) fn contend(
 }
 
 /// Takes the lock with a fencing token.
-pub(super) fn issue_token(
+pub(super) fn with_token(
     round: Round,
     lock: Lock,
     lease: Duration,
 ) -> BoxFuture<StoreResult<Issued>> {
-    early(move |mut decide: Decide<Issued>| async move {
-        let mut taking = Taking::begin(&round, &lock, lease, Ask::Draw);
+    return_early(move |mut decide: Decide<Issued>| async move {
+        let mut taking = Taking::begin(&round, &lock, lease, TakeRequest::IssueToken);
         let outcome = match taking.verdict().await {
             Verdict::Granted | Verdict::Mine => match taking.highest_token {
-                Some(token) => settle(&round, &taking.ballot.lock, token).await,
+                Some(token) => raise_counters(&round, &taking.ballot.lock, token).await,
                 None => Ok(Issued::Gone),
             },
             Verdict::HeldBy { owner, .. } => {
@@ -106,8 +106,12 @@ pub(super) fn issue_token(
     })
 }
 
-/// The guard of a request to one node, and the reply with the channel it came from.
-type NodeAnswer = (SetRequest, StoreResult<(Arc<dyn NodeChannel>, Answer)>);
+/// A request to one node that has ended.
+struct Ended {
+    guard: SetRequest,
+    channel: Arc<dyn NodeChannel>,
+    reply: StoreResult<TakeReply>,
+}
 
 /// What a contender learned from the nodes on which it was queued.
 #[derive(Default)]
@@ -121,13 +125,8 @@ struct Places {
 impl Places {
     /// The time until the holder's lease has ended on so many nodes that it has no majority.
     fn last_majority(&self, owner: &Arc<str>, quorum: &Quorum) -> Option<Duration> {
-        let mut of_owner = Vec::new();
-        for holder in &self.holders {
-            if holder.owner == *owner {
-                of_owner.push(holder.remaining);
-            }
-        }
-        had_by_majority(quorum.nodes.len(), &of_owner)
+        let of_owner = self.holders.iter().filter(|holder| holder.owner == *owner);
+        had_by_majority(quorum.nodes.len(), of_owner.map(|holder| holder.remaining).collect())
     }
 
     fn add(&mut self, holder: &str, remaining: Duration, ahead: usize) {
@@ -142,11 +141,11 @@ struct Taking {
     connections: Vec<Arc<NodeConnection>>,
     owner: Lock,
     ballot: Arc<Ballot>,
-    requests: Requests<NodeAnswer>,
+    requests: Requests<Ended>,
     votes: Votes,
     failures: Failures,
     /// The nodes that have the value, each with the channel that set it.
-    standing: Vec<(usize, Arc<dyn NodeChannel>)>,
+    set_on: Vec<(usize, Arc<dyn NodeChannel>)>,
     /// The nodes that did not reply, and may have the value anyway.
     silent: Vec<usize>,
     places: Places,
@@ -161,13 +160,13 @@ struct Taking {
 
 impl Taking {
     /// Prepares a request for each node. The first poll of `verdict` sends them.
-    fn begin(round: &Round, lock: &Lock, lease: Duration, ask: Ask) -> Self {
+    fn begin(round: &Round, lock: &Lock, lease: Duration, request: TakeRequest) -> Self {
         let Round { quorum, connections } = round;
         let now = quorum.now();
         let ballot = {
             let mut ballots = quorum.ballots();
             let ballot = ballots.begin(lock, now + lease, now);
-            if let Ask::Contend { keep } = ask {
+            if let TakeRequest::Contend { keep } = request {
                 ballots.queues(lock, keep, now);
             }
             ballot
@@ -180,7 +179,7 @@ impl Taking {
             requests: Requests::new(),
             votes: Votes::new(connections.len()),
             failures: Failures::new(connections.len()),
-            standing: Vec::new(),
+            set_on: Vec::new(),
             silent: Vec::new(),
             places: Places::default(),
             queued_at: Vec::new(),
@@ -189,65 +188,60 @@ impl Taking {
             given_up: false,
             deletes: Requests::new(),
         };
-        for (node, connection) in connections.iter().enumerate() {
-            taking.ask(node, connection, lease, ask);
+        for node in 0..connections.len() {
+            taking.add_request(node, lease, request);
         }
         taking
     }
 
-    fn ask(&mut self, node: usize, connection: &Arc<NodeConnection>, lease: Duration, ask: Ask) {
+    fn add_request(&mut self, node: usize, lease: Duration, request: TakeRequest) {
+        let connection = &self.connections[node];
         let channel = connection.channel_or_open();
-        let set = channel
+        let guard = channel
             .as_ref()
             .and_then(|_| SetRequest::begin(&self.quorum, &self.ballot, node, lease));
-        let (Some(channel), Some(set)) = (channel, set) else {
+        let (Some(channel), Some(guard)) = (channel, guard) else {
             let down = connection.node.down();
             self.votes.add(Vote::Failed(down.kind));
             self.failures.add(down);
             return;
         };
-        let request = send(Arc::clone(&channel), self.ballot.lock.clone(), lease, ask);
-        let request = connection.ask(request);
-        self.requests.add(
-            node,
-            Box::pin(async move {
-                let answer = request.await;
-                (set, answer.map(|answer| (channel, answer)))
-            }),
-        );
+        let reply = request.send(Arc::clone(&channel), self.ballot.lock.clone(), lease);
+        let reply = connection.with_timeout(reply);
+        self.requests.add(node, Box::pin(async { Ended { reply: reply.await, guard, channel } }));
     }
 
-    /// Collects answers until the outcome is certain.
+    /// Reads replies until the outcome is certain.
     async fn verdict(&mut self) -> Verdict {
         loop {
             if let Some(verdict) = self.votes.verdict() {
                 return verdict;
             }
             // All nodes are either asked or have failed, and so the last vote brings a verdict.
-            let Some((node, answer)) = self.requests.next().await else {
+            let Some((node, ended)) = self.requests.next().await else {
                 return Verdict::Failed(StoreErrorKind::Unavailable);
             };
-            self.count(node, answer);
+            self.count(node, ended);
         }
     }
 
-    fn count(&mut self, node: usize, (set, answer): NodeAnswer) {
-        let vote = match answer {
-            Ok((channel, answer)) => {
-                let stands = matches!(answer, Answer::Granted(_) | Answer::Mine);
-                set.answered(stands);
-                if stands {
-                    self.standing.push((node, channel));
+    fn count(&mut self, node: usize, Ended { guard, channel, reply }: Ended) {
+        let vote = match reply {
+            Ok(reply) => {
+                let is_set = matches!(reply, TakeReply::Granted { .. } | TakeReply::Mine);
+                guard.answered(is_set);
+                if is_set {
+                    self.set_on.push((node, channel));
                     self.give_back();
                 }
-                match answer {
-                    Answer::Granted(token) => {
+                match reply {
+                    TakeReply::Granted { token } => {
                         self.highest_token = self.highest_token.max(token);
                         Vote::Granted
                     }
-                    Answer::Mine => Vote::Mine,
-                    Answer::HeldBy(holder) => self.held_by(&holder),
-                    Answer::Queued { holder, remaining, ahead } => {
+                    TakeReply::Mine => Vote::Mine,
+                    TakeReply::HeldBy(holder) => self.held_by(&holder),
+                    TakeReply::Queued { holder, remaining, ahead } => {
                         self.queued_at.push(node);
                         self.places.add(&holder, remaining, ahead);
                         self.held_by(&holder)
@@ -256,12 +250,12 @@ impl Taking {
             }
             Err(error) => {
                 if error.kind == StoreErrorKind::Unavailable {
-                    drop(set);
+                    drop(guard);
                     self.silent.push(node);
                     self.give_back();
                 } else {
                     // The node rejected the request, so it did not set the value.
-                    set.answered(false);
+                    guard.answered(false);
                 }
                 let vote = Vote::Failed(error.kind);
                 self.failures.add(error);
@@ -305,9 +299,9 @@ impl Taking {
         while let Some(node) = self.silent.pop() {
             self.quorum.nodes[node].owe(Arc::clone(&self.ballot));
         }
-        while let Some((node, channel)) = self.standing.pop() {
+        while let Some((node, channel)) = self.set_on.pop() {
             let delete = DeleteRequest::begin(&self.quorum, Arc::clone(&self.ballot), node);
-            let request = self.connections[node].ask(channel.free(&self.ballot.lock));
+            let request = self.connections[node].with_timeout(channel.free(&self.ballot.lock));
             self.deletes.add(node, delete.track(request));
         }
     }
@@ -321,7 +315,8 @@ impl Taking {
             let connection = &self.connections[node];
             // Without a connection, dropping the guard schedules a retry.
             let Some(channel) = connection.channel() else { continue };
-            self.deletes.add(node, delete.track(connection.ask(channel.free(&self.owner))));
+            self.deletes
+                .add(node, delete.track(connection.with_timeout(channel.free(&self.owner))));
         }
     }
 
@@ -332,8 +327,8 @@ impl Taking {
                 self.leave_queues(keep);
             }
             while self.deletes.next().await.is_some() {}
-            let Some((node, answer)) = self.requests.next().await else { return };
-            self.count(node, answer);
+            let Some((node, ended)) = self.requests.next().await else { return };
+            self.count(node, ended);
         }
     }
 }

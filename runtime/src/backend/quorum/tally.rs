@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend::{Released, Renewed, StoreErrorKind};
-use crate::util::sort::sort_by;
 
 /// How many of `nodes` are more than half.
 pub(super) const fn majority(nodes: usize) -> usize {
@@ -17,10 +16,9 @@ pub(super) const fn majority(nodes: usize) -> usize {
 
 /// How long a majority of `nodes` keeps a lock, given its `remaining` time on each node that has
 /// it. `None` if no majority has it.
-pub(super) fn had_by_majority(nodes: usize, remaining: &[Duration]) -> Option<Duration> {
-    let mut longest_first = remaining.to_vec();
-    sort_by(&mut longest_first, |one, other| other.cmp(one));
-    longest_first.get(majority(nodes) - 1).copied()
+pub(super) fn had_by_majority(nodes: usize, mut remaining: Vec<Duration>) -> Option<Duration> {
+    remaining.sort_unstable();
+    remaining.into_iter().nth_back(majority(nodes) - 1)
 }
 
 /// One node's answer to a round that takes a lock.
@@ -37,14 +35,14 @@ pub(super) enum Vote {
 /// The outcome of a round that takes a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// The store as a whole could not be asked, for this reason.
+    /// The store as a has_majority could not be asked, for this reason.
     Failed(StoreErrorKind),
     Granted,
-    /// Other owners prevent a majority. `owner` holds the most nodes, and `whole` is whether those
+    /// Other owners prevent a majority. `owner` holds the most nodes, and `has_majority` is whether those
     /// are a majority.
     HeldBy {
         owner: Arc<str>,
-        whole: bool,
+        has_majority: bool,
     },
     Mine,
 }
@@ -94,7 +92,7 @@ impl Votes {
         debug_assert!(answering >= pending, "who is pending may answer yet");
         match self.largest_holder() {
             Some((owner, count)) if answering >= majority => {
-                Verdict::HeldBy { owner, whole: count >= majority }
+                Verdict::HeldBy { owner, has_majority: count >= majority }
             }
             _ if refused + majority > self.nodes => Verdict::Failed(StoreErrorKind::Refused),
             _ => Verdict::Failed(StoreErrorKind::Unavailable),
@@ -103,15 +101,13 @@ impl Votes {
 
     /// The other owner with the most nodes, and their number. On a tie, the first one reported.
     fn largest_holder(&self) -> Option<(Arc<str>, usize)> {
-        let mut largest: Option<(&Arc<str>, usize)> = None;
-        for vote in &self.votes {
-            let Vote::HeldBy(owner) = vote else { continue };
-            let count = self.count(vote);
-            if largest.is_none_or(|(_, most)| count > most) {
-                largest = Some((owner, count));
-            }
-        }
-        largest.map(|(owner, count)| (Arc::clone(owner), count))
+        let holders = self.votes.iter().filter_map(|vote| match vote {
+            Vote::HeldBy(owner) => Some((owner, self.count(vote))),
+            _ => None,
+        });
+        // Reversed, because `max_by_key` returns the last of several maxima.
+        let (owner, count) = holders.rev().max_by_key(|(_, count)| *count)?;
+        Some((Arc::clone(owner), count))
     }
 
     fn count(&self, vote: &Vote) -> usize {
@@ -168,11 +164,7 @@ pub(super) fn released(nodes: usize, answers: &[Option<Released>]) -> Option<Opt
 
 /// How often `answer` was given.
 fn times<T: PartialEq>(answers: &[T], answer: &T) -> usize {
-    let mut times = 0;
-    for given in answers {
-        times += usize::from(given == answer);
-    }
-    times
+    answers.iter().filter(|given| *given == answer).count()
 }
 
 #[cfg(test)]
@@ -279,7 +271,8 @@ mod tests {
     fn a_refusal_names_the_holder_if_more_than_half_answer_and_the_trouble_if_not() {
         let held = |owner: &str| Vote::HeldBy(owner.into());
         let down = || Vote::Failed(StoreErrorKind::Unavailable);
-        let by = |owner: &str, whole| Some(Verdict::HeldBy { owner: owner.into(), whole });
+        let by =
+            |owner: &str, has_majority| Some(Verdict::HeldBy { owner: owner.into(), has_majority });
         let failed = |kind| Some(Verdict::Failed(kind));
         for (votes, expected) in [
             (vec![held("b"), held("b")], by("b", true)),

@@ -106,6 +106,6 @@ async fn split_votes_end() {
     for task in tasks {
         task.await.unwrap();
     }
-    // 60 turns, each of a few round trips and pauses.
+    // 60 holds, each of a few round trips and pauses.
     assert!(start.elapsed() < ms(60 * 100), "{:?}", start.elapsed());
 }

@@ -18,6 +18,7 @@ mod client;
 mod faulty;
 mod nemesis;
 mod renew;
+mod tokens;
 mod wake;
 
 const TIMEOUT: Duration = Duration::from_millis(250);
@@ -196,72 +197,6 @@ async fn left_overs_of_an_earlier_round_do_not_block_the_next() {
     assert_eq!(owed(&quorum), 0);
 }
 
-/// The first renewal copies a lock held on a bare majority to the other nodes.
-#[tokio::test(start_paused = true)]
-async fn a_renewal_restores_the_lock_where_it_is_not() {
-    let nodes = nodes::<5>();
-    nodes[3..].iter().for_each(|node| node.cut(true));
-    let (quorum_a, ours) = (quorum(&nodes), lock("k", "a"));
-    let a = channel(&quorum_a).await;
-    assert_eq!(a.acquire(&ours, LEASE).await.unwrap(), Acquired::Granted);
-    assert_eq!(owners(&nodes, "k"), of("a", &[true, true, true, false, false]));
-
-    nodes[3..].iter().for_each(|node| node.cut(false));
-    assert_eq!(renew(&*a, &ours).await, Renewed::Renewed);
-    sleep(ms(1)).await;
-    assert_eq!(owners(&nodes, "k"), of("a", &[true; 5]));
-
-    nodes[2].store.remove("k");
-    let b = channel(&quorum(&nodes)).await;
-    let acquired = b.acquire(&lock("k", "b"), LEASE).await.unwrap();
-    assert_eq!(acquired, Acquired::HeldBy("a".into()));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_lost_majority_is_never_restored() {
-    let nodes = nodes::<3>();
-    let (quorum, ours) = (quorum(&nodes), lock("k", "a"));
-    let channel = channel(&quorum).await;
-    channel.acquire(&ours, LEASE).await.unwrap();
-    nodes[..2].iter().for_each(|node| node.store.remove("k"));
-
-    assert_eq!(renew(&*channel, &ours).await, Renewed::Gone);
-
-    sleep(ms(1_000)).await;
-    assert_eq!(owners(&nodes, "k"), of("a", &[false, false, true]));
-    channel.release(&ours, CLAIM).await.unwrap();
-    assert_eq!(owners(&nodes, "k"), of("", &[false; 3]));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_late_restore_is_deleted_after_the_release() {
-    let nodes = nodes::<3>();
-    nodes[2].cut(true);
-    let (quorum, ours) = (quorum(&nodes), lock("k", "a"));
-    let before = channel(&quorum).await;
-    before.acquire(&ours, LEASE).await.unwrap();
-    nodes[2].cut(false);
-    nodes[2].fates(|what| match what {
-        What::Take => Fate { to_node: Some(ms(200)), back: Some(ms(1)) },
-        _ => Fate::PROMPT,
-    });
-    assert_eq!(renew(&*before, &ours).await, Renewed::Renewed);
-    // Release on a new connection to the third node, which can overtake the old connection.
-    nodes[2].cut(false);
-    let after = channel(&quorum).await;
-
-    assert_eq!(after.release(&ours, CLAIM).await.unwrap(), Released::Freed);
-
-    sleep(ms(199)).await;
-    assert_eq!(owners(&nodes, "k"), of("", &[false; 3]));
-    sleep(ms(2)).await;
-    assert_eq!(owners(&nodes, "k"), of("a", &[false, false, true]), "the restore came late");
-    sleep(ms(2_000)).await;
-    assert_eq!(owners(&nodes, "k"), of("", &[false; 3]));
-    sleep(2 * LEASE).await;
-    assert_eq!(owed(&quorum), 0);
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_late_grant_counts_from_then_on() {
     let nodes = nodes::<3>();
@@ -323,100 +258,4 @@ async fn a_release_that_too_few_answer_is_unknown_and_then_known() {
     nodes[..2].iter().for_each(|node| node.all(Fate::PROMPT));
     assert_eq!(first.release(&ours, CLAIM).await.unwrap(), Released::Gone);
     assert_eq!(owners(&nodes, "k"), of("", &[false; 3]));
-}
-
-#[tokio::test(start_paused = true)]
-async fn one_lock_of_a_batch_may_be_unknown_while_others_are_renewed() {
-    let nodes = nodes::<3>();
-    let (quorum, whole, part) = (quorum(&nodes), lock("whole", "a"), lock("part", "a"));
-    let channel = channel(&quorum).await;
-    channel.acquire(&whole, LEASE).await.unwrap();
-    channel.acquire(&part, LEASE).await.unwrap();
-    nodes[0].store.remove("part");
-    nodes[2].all(Fate::LOST);
-    let batch = [&whole, &part].map(|lock| Renewal::new(lock.clone(), LEASE));
-
-    assert_eq!(channel.renew(&batch).await.unwrap(), [Renewed::Renewed, Renewed::Unanswered]);
-
-    let error = channel.renew(&batch[1..]).await.unwrap_err();
-    assert_eq!(error.kind, StoreErrorKind::Unavailable);
-}
-
-#[tokio::test(start_paused = true)]
-async fn tokens_grow_from_majority_to_majority() {
-    assert_tokens_grow(Some(LEASE)).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn tokens_drawn_after_the_acquire_grow_from_majority_to_majority() {
-    assert_tokens_grow(None).await;
-}
-
-/// With `take`, the first draw of each hold also acquires the lock.
-async fn assert_tokens_grow(take: Option<Duration>) {
-    let nodes = nodes::<3>();
-    let quorum = quorum(&nodes);
-    // Simulate a node whose clock, and thus its token counter, is far ahead.
-    let far = lock("k", "far");
-    let alone = nodes[0].backend().open().await.unwrap().into_node().unwrap();
-    let Issued::Token(drawn) = alone.issue_token(&far, Some(LEASE)).await.unwrap() else {
-        panic!("no token");
-    };
-    let ahead = drawn + 1_000_000_000;
-    alone.raise(&far, ahead).await.unwrap();
-    alone.release(&far, CLAIM).await.unwrap();
-    let mut last = 0;
-    for (round, down) in [2, 0, 1, 0, 2].into_iter().enumerate() {
-        nodes[down].cut(true);
-        let (channel, ours) = (channel(&quorum).await, lock("k", &format!("owner {round}")));
-        if take.is_none() {
-            assert_eq!(channel.acquire(&ours, LEASE).await.unwrap(), Acquired::Granted);
-        }
-        let Issued::Token(token) = channel.issue_token(&ours, take).await.unwrap() else {
-            panic!("no token");
-        };
-        assert!(token > ahead && token > last, "{token} after {last}");
-        let Issued::Token(again) = channel.issue_token(&ours, None).await.unwrap() else {
-            panic!("no token");
-        };
-        assert!(again > token);
-        last = again;
-        channel.release(&ours, CLAIM).await.unwrap();
-        nodes[down].cut(false);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_token_that_no_majority_noted_is_not_handed_out() {
-    let nodes = nodes::<3>();
-    let channel = channel(&quorum(&nodes)).await;
-    nodes[..2].iter().for_each(|node| {
-        node.fates(|what| if what == What::Other { Fate::LOST } else { Fate::PROMPT });
-    });
-    let drawn = channel.issue_token(&lock("k", "a"), Some(LEASE)).await;
-    assert_eq!(drawn.unwrap_err().kind, StoreErrorKind::Unavailable);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_contender_is_queued_on_the_nodes_of_the_holder_and_told_once_they_are_free() {
-    let nodes = nodes::<3>();
-    let (quorum_a, held) = (quorum(&nodes), lock("k", "a"));
-    let a = channel(&quorum_a).await;
-    a.acquire(&held, LEASE).await.unwrap();
-    let waiting = ["b", "c"].map(|owner| lock("k", owner));
-    let contenders = [Contender::on(quorum(&nodes)).await, Contender::on(quorum(&nodes)).await];
-    for (contender, lock) in contenders.iter().zip(&waiting) {
-        let queued = contender.contend(lock).await;
-        assert!(matches!(queued, Contended::Queued { remaining, .. } if remaining > LEASE / 2));
-    }
-    // The first node can no longer notify contenders.
-    nodes[0].cut(true);
-    a.release(&held, CLAIM).await.unwrap();
-    for (contender, (lock, claim)) in
-        contenders.iter().zip(waiting.iter().zip([Duration::ZERO, CLAIM]))
-    {
-        let [key, owner] = [&lock.key, &lock.owner].map(|text| text.as_ref().to_owned());
-        contender.hears(crate::backend::contract::Heard::NextInLine { key, owner, claim }).await;
-    }
-    assert_eq!(contenders[0].contend(&waiting[0]).await, Contended::Granted);
 }

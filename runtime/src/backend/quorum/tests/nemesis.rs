@@ -39,7 +39,7 @@ async fn run(seed: u64, count: usize) {
         node.fates(move |_| fate(&dice));
     }
     let inside = Arc::new(AtomicUsize::new(0));
-    let turns = Arc::new(AtomicUsize::new(0));
+    let holds = Arc::new(AtomicUsize::new(0));
     let quorums: Vec<_> = (0..3).map(|_| quorum(&nodes)).collect();
     let workers: Vec<_> = quorums
         .iter()
@@ -48,17 +48,17 @@ async fn run(seed: u64, count: usize) {
             [client.clone(), client]
         })
         .map(|client| {
-            let (dice, inside, turns) =
-                (Arc::clone(&dice), Arc::clone(&inside), Arc::clone(&turns));
+            let (dice, inside, holds) =
+                (Arc::clone(&dice), Arc::clone(&inside), Arc::clone(&holds));
             tokio::spawn(async move {
                 for _ in 0..15 {
                     let wait = ms(dice.below(3_000));
                     let lock = client.lock(LockKey::literal("k")).lease(SHORT_LEASE).wait(wait);
                     let stay = ms(dice.below(3_000) * dice.below(2));
-                    let (inside, turns) = (Arc::clone(&inside), Arc::clone(&turns));
+                    let (inside, holds) = (Arc::clone(&inside), Arc::clone(&holds));
                     let body = move |_| async move {
                         let _inside = Inside::enter(&inside);
-                        turns.fetch_add(1, Ordering::SeqCst);
+                        holds.fetch_add(1, Ordering::SeqCst);
                         sleep(stay).await;
                     };
                     if dice.below(8) == 0 {
@@ -86,7 +86,7 @@ async fn run(seed: u64, count: usize) {
         worker.await.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
     nemesis.abort();
-    assert!(turns.load(Ordering::SeqCst) > 5, "seed {seed}: {turns:?} turns");
+    assert!(holds.load(Ordering::SeqCst) > 5, "seed {seed}: {holds:?} holds");
     for node in &nodes {
         node.cut(false);
         node.all(Fate::PROMPT);

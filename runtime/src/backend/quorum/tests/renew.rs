@@ -58,3 +58,86 @@ async fn holding_two(nodes: &[Faulty]) -> (Arc<dyn Channel>, [Renewal; 2]) {
     }
     (channel, batch)
 }
+
+/// The first renewal copies a lock held on a bare majority to the other nodes.
+#[tokio::test(start_paused = true)]
+async fn a_renewal_restores_the_lock_where_it_is_not() {
+    let nodes = nodes::<5>();
+    nodes[3..].iter().for_each(|node| node.cut(true));
+    let (quorum_a, ours) = (quorum(&nodes), lock("k", "a"));
+    let a = channel(&quorum_a).await;
+    assert_eq!(a.acquire(&ours, LEASE).await.unwrap(), Acquired::Granted);
+    assert_eq!(owners(&nodes, "k"), of("a", &[true, true, true, false, false]));
+
+    nodes[3..].iter().for_each(|node| node.cut(false));
+    assert_eq!(renew(&*a, &ours).await, Renewed::Renewed);
+    sleep(ms(1)).await;
+    assert_eq!(owners(&nodes, "k"), of("a", &[true; 5]));
+
+    nodes[2].store.remove("k");
+    let b = channel(&quorum(&nodes)).await;
+    let acquired = b.acquire(&lock("k", "b"), LEASE).await.unwrap();
+    assert_eq!(acquired, Acquired::HeldBy("a".into()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_majority_is_never_restored() {
+    let nodes = nodes::<3>();
+    let (quorum, ours) = (quorum(&nodes), lock("k", "a"));
+    let channel = channel(&quorum).await;
+    channel.acquire(&ours, LEASE).await.unwrap();
+    nodes[..2].iter().for_each(|node| node.store.remove("k"));
+
+    assert_eq!(renew(&*channel, &ours).await, Renewed::Gone);
+
+    sleep(ms(1_000)).await;
+    assert_eq!(owners(&nodes, "k"), of("a", &[false, false, true]));
+    channel.release(&ours, CLAIM).await.unwrap();
+    assert_eq!(owners(&nodes, "k"), of("", &[false; 3]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_restore_is_deleted_after_the_release() {
+    let nodes = nodes::<3>();
+    nodes[2].cut(true);
+    let (quorum, ours) = (quorum(&nodes), lock("k", "a"));
+    let before = channel(&quorum).await;
+    before.acquire(&ours, LEASE).await.unwrap();
+    nodes[2].cut(false);
+    nodes[2].fates(|what| match what {
+        What::Take => Fate { to_node: Some(ms(200)), back: Some(ms(1)) },
+        _ => Fate::PROMPT,
+    });
+    assert_eq!(renew(&*before, &ours).await, Renewed::Renewed);
+    // Release on a new connection to the third node, which can overtake the old connection.
+    nodes[2].cut(false);
+    let after = channel(&quorum).await;
+
+    assert_eq!(after.release(&ours, CLAIM).await.unwrap(), Released::Freed);
+
+    sleep(ms(199)).await;
+    assert_eq!(owners(&nodes, "k"), of("", &[false; 3]));
+    sleep(ms(2)).await;
+    assert_eq!(owners(&nodes, "k"), of("a", &[false, false, true]), "the restore came late");
+    sleep(ms(2_000)).await;
+    assert_eq!(owners(&nodes, "k"), of("", &[false; 3]));
+    sleep(2 * LEASE).await;
+    assert_eq!(owed(&quorum), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_lock_of_a_batch_may_be_unknown_while_others_are_renewed() {
+    let nodes = nodes::<3>();
+    let (quorum, whole, part) = (quorum(&nodes), lock("whole", "a"), lock("part", "a"));
+    let channel = channel(&quorum).await;
+    channel.acquire(&whole, LEASE).await.unwrap();
+    channel.acquire(&part, LEASE).await.unwrap();
+    nodes[0].store.remove("part");
+    nodes[2].all(Fate::LOST);
+    let batch = [&whole, &part].map(|lock| Renewal::new(lock.clone(), LEASE));
+
+    assert_eq!(channel.renew(&batch).await.unwrap(), [Renewed::Renewed, Renewed::Unanswered]);
+
+    let error = channel.renew(&batch[1..]).await.unwrap_err();
+    assert_eq!(error.kind, StoreErrorKind::Unavailable);
+}

@@ -54,3 +54,27 @@ impl Events for Woken {
 
     fn interrupted(&self) {}
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_contender_is_queued_on_the_nodes_of_the_holder_and_told_once_they_are_free() {
+    let nodes = nodes::<3>();
+    let (quorum_a, held) = (quorum(&nodes), lock("k", "a"));
+    let a = channel(&quorum_a).await;
+    a.acquire(&held, LEASE).await.unwrap();
+    let waiting = ["b", "c"].map(|owner| lock("k", owner));
+    let contenders = [Contender::on(quorum(&nodes)).await, Contender::on(quorum(&nodes)).await];
+    for (contender, lock) in contenders.iter().zip(&waiting) {
+        let queued = contender.contend(lock).await;
+        assert!(matches!(queued, Contended::Queued { remaining, .. } if remaining > LEASE / 2));
+    }
+    // The first node can no longer notify contenders.
+    nodes[0].cut(true);
+    a.release(&held, CLAIM).await.unwrap();
+    for (contender, (lock, claim)) in
+        contenders.iter().zip(waiting.iter().zip([Duration::ZERO, CLAIM]))
+    {
+        let [key, owner] = [&lock.key, &lock.owner].map(|text| text.as_ref().to_owned());
+        contender.hears(crate::backend::contract::Heard::NextInLine { key, owner, claim }).await;
+    }
+    assert_eq!(contenders[0].contend(&waiting[0]).await, Contended::Granted);
+}

@@ -1,34 +1,38 @@
 //! One fencing token from the counters of several nodes.
 //!
-//! Each node draws a token of its own, and the highest one counts. Before it is handed out, more than half
-//! of the nodes raise their counters to it. Any majority that draws next has one of these nodes in it, and so
-//! gets a higher token.
+//! Each node issues a token of its own, and the highest one counts. Before it is handed out, a
+//! majority of the nodes raise their counters to it. Any later majority includes one of these
+//! nodes, and so yields a higher token.
 
 use super::failures::Failures;
-use super::requests::{Decide, Requests, early};
+use super::requests::{Decide, Requests, return_early};
 use super::round::Round;
 use super::tally::majority;
 use crate::backend::{
     BoxFuture, Issued, Lock, NodeChannel, StoreErrorKind, StoreResult, contender_of,
 };
 
-/// Draws a token for a lock that the owner has.
-pub(super) fn issue_token(round: Round, lock: Lock) -> BoxFuture<StoreResult<Issued>> {
-    early(move |mut decide: Decide<Issued>| async move {
+/// Issues a token for a lock that the owner holds.
+pub(super) fn issue(round: Round, lock: Lock) -> BoxFuture<StoreResult<Issued>> {
+    return_early(move |mut decide: Decide<Issued>| async move {
         let ballot = round.quorum.ballots().live(&lock);
         let at_nodes = ballot.map_or(lock, |ballot| ballot.lock.clone());
-        let mut drawing = Drawing::begin(&round, &|channel| channel.issue_token(&at_nodes, None));
-        decide.decide(match drawing.outcome().await {
-            Ok(Issued::Token(highest)) => settle(&round, &at_nodes, highest).await,
+        let mut issuing = TokenRound::begin(&round, |channel| channel.issue_token(&at_nodes, None));
+        decide.decide(match issuing.outcome().await {
+            Ok(Issued::Token(highest)) => raise_counters(&round, &at_nodes, highest).await,
             other => other,
         });
-        while drawing.requests.next().await.is_some() {}
+        while issuing.requests.next().await.is_some() {}
     })
 }
 
 /// Raises the counters of a majority of the nodes to `token`, so that no later token is lower.
-pub(super) async fn settle(round: &Round, at_nodes: &Lock, token: u64) -> StoreResult<Issued> {
-    let mut raising = Drawing::begin(round, &|channel| channel.raise(at_nodes, token));
+pub(super) async fn raise_counters(
+    round: &Round,
+    at_nodes: &Lock,
+    token: u64,
+) -> StoreResult<Issued> {
+    let mut raising = TokenRound::begin(round, |channel| channel.raise(at_nodes, token));
     // A node that answers late may still raise its counter, which does no harm.
     match raising.outcome().await {
         Ok(Issued::Token(_)) => Ok(Issued::Token(token)),
@@ -36,17 +40,17 @@ pub(super) async fn settle(round: &Round, at_nodes: &Lock, token: u64) -> StoreR
     }
 }
 
-/// A round of `draw` or `raise` requests.
-struct Drawing {
+/// A round of `issue_token` or `raise` requests.
+struct TokenRound {
     nodes: usize,
     requests: Requests<StoreResult<Issued>>,
     failures: Failures,
 }
 
-impl Drawing {
+impl TokenRound {
     fn begin(
         round: &Round,
-        request: &dyn Fn(&dyn NodeChannel) -> BoxFuture<StoreResult<Issued>>,
+        request: impl Fn(&dyn NodeChannel) -> BoxFuture<StoreResult<Issued>>,
     ) -> Self {
         let nodes = round.connections.len();
         let mut failures = Failures::new(nodes);
