@@ -2,7 +2,7 @@
 
 use distlock::LockErrorKind;
 use futures_util::future::join_all;
-use testkit::scripts::{CONTEND, DRAW, call_of};
+use testkit::scripts::{CONTEND, ISSUE_TOKEN, call_of};
 use testkit::{CommandLog, acquire_command};
 use tokio::time::Instant;
 
@@ -109,7 +109,7 @@ async fn slow_token_does_not_let_a_body_start_on_a_lapsed_lock() {
     }));
     queued_at(&scene.server, &scene.key, 1).await;
     // A grant from the queue has no token, so the token takes a separate request.
-    let draw = call_of(DRAW);
+    let draw = call_of(ISSUE_TOKEN);
     scene.proxy.delay_next_reply(&draw, lease + ms(100));
 
     guard.release().await.unwrap();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use testkit::scripts::{DRAW, call_of};
+use testkit::scripts::{ISSUE_TOKEN, call_of};
 use testkit::{Keyless, Proxy, RedisServer, ShardingProxy, eventually, patient, unique_key};
 use tokio::time::sleep;
 
@@ -110,7 +110,10 @@ async fn what_would_make_a_proxy_hang_up_is_refused_with_the_reason() {
 async fn first_token_behind_a_proxy_comes_from_the_counter_of_its_slot() {
     let server = RedisServer::with_arguments(&["--rename-command", "HELLO", ""]);
     let proxy = Proxy::start(server.address());
-    proxy.answer_next(&call_of(DRAW), "-CROSSSLOT Keys in request don't hash to the same slot");
+    proxy.answer_next(
+        &call_of(ISSUE_TOKEN),
+        "-CROSSSLOT Keys in request don't hash to the same slot",
+    );
     let locks = patient(proxy.url()).connect().await.unwrap();
 
     let guard = locks.on("stock").fencing().try_acquire().await.unwrap().unwrap();

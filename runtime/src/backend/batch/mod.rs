@@ -170,7 +170,7 @@ impl<R: Batched> Batcher<R> {
                 if let Some(backup) = self.backup() {
                     task::spawn(Box::pin(backup.run(Arc::clone(connection))));
                 }
-                BatchSender::spawn(self, Arc::clone(connection), TURNS);
+                BatchSender::spawn(self, Arc::clone(connection), MOST_YIELDS);
                 answer
             }
         };
@@ -216,15 +216,15 @@ impl<R: Batched> Batcher<R> {
 }
 
 impl<R: Batched> BatchSender<R> {
-    /// Starts a sender, which first yields to other tasks up to `turns` times.
-    fn spawn(batcher: &Arc<Batcher<R>>, connection: Arc<R::Link>, turns: usize) {
+    /// Starts a sender, which first yields to other tasks up to `yields` times.
+    fn spawn(batcher: &Arc<Batcher<R>>, connection: Arc<R::Link>, yields: usize) {
         let sender = Self { batcher: Arc::clone(batcher), taken: false };
         // The task ends when its batch is answered, or with its runtime.
-        task::spawn(Box::pin(sender.run(connection, turns)));
+        task::spawn(Box::pin(sender.run(connection, yields)));
     }
 
-    async fn run(mut self, connection: Arc<R::Link>, turns: usize) {
-        for _ in 0..turns {
+    async fn run(mut self, connection: Arc<R::Link>, yields: usize) {
+        for _ in 0..yields {
             yield_now().await;
             if !self.batcher.expects_more() {
                 break;
@@ -234,7 +234,7 @@ impl<R: Batched> BatchSender<R> {
             poll_fn(|context| Poll::Ready(self.send_waiting(&connection, context))).await;
         if is_rest {
             // Outside the mutex: a runtime that shuts down drops the task at once, which locks it.
-            Self::spawn(&self.batcher, connection, TURNS);
+            Self::spawn(&self.batcher, connection, MOST_YIELDS);
         }
         let Some(SentBatch { callers, first_poll, answers, _under_way }) = sent else { return };
         let answers = match first_poll {
@@ -372,8 +372,8 @@ pub(crate) const MANY: usize = 5;
 /// requests were last in flight.
 const CROWDED_FOR: usize = 32;
 
-/// How often a small batch yields at most. A turn takes microseconds; more turns gain nothing.
-const TURNS: usize = 4;
+/// How often a small batch yields at most. A yield takes microseconds; more of them gain nothing.
+const MOST_YIELDS: usize = 4;
 
 /// A batch is halved only if each half has at least this many requests.
 const SMALLEST_SHARE: usize = 16;

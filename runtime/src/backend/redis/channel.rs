@@ -20,11 +20,11 @@ use super::command::request::{AcquireMode, Request};
 use super::connection::open::{Opened, open};
 use super::connection::state::Owner;
 use super::connection::{Connection, SendMode};
-use super::draw::{draw_by_script, fence_of};
 use super::list;
 #[cfg(feature = "sentinel")]
 use super::re_release;
 use super::server::Server;
+use super::token::{fence_of, issue_by_script};
 use crate::backend::batch::{Batcher, SENT_WITHIN};
 use crate::backend::roll_call::{Line, RollCall, RollCallChannel, Traffic};
 use crate::backend::{
@@ -191,7 +191,7 @@ impl Channel for RedisChannel {
         let (connection, lock) = (Arc::clone(&self.connection), lock.clone());
         let mode = connection.server.acquire_mode();
         let Some(lease) = take.filter(|_| mode == AcquireMode::Together) else {
-            return draw_by_script(&connection, &lock, take);
+            return issue_by_script(&connection, &lock, take);
         };
         let acquires = Arc::clone(&self.acquires);
         let acquire = Acquire { lock: lock.clone(), lease, mode, fenced: true };
@@ -214,8 +214,8 @@ impl Channel for RedisChannel {
                 // The lock is ours; only the token is missing.
                 Some(_) => None,
             };
-            let drawn = timeout_at(deadline, draw_by_script(&connection, &lock, take)).await;
-            drawn.unwrap_or_else(|_| Err(connection.state().silent()))
+            let issued = timeout_at(deadline, issue_by_script(&connection, &lock, take)).await;
+            issued.unwrap_or_else(|_| Err(connection.state().silent()))
         })
     }
 
@@ -357,7 +357,7 @@ impl NodeChannel for RedisChannel {
 
     fn raise(&self, lock: &Lock, token: u64) -> BoxFuture<StoreResult<Issued>> {
         let request = Request::raise(lock, fence_of(&self.connection, lock), token);
-        self.connection.request(request, reply::drawn)
+        self.connection.request(request, reply::issued)
     }
 }
 

@@ -35,16 +35,16 @@ impl fmt::Debug for Credentials {
 }
 
 /// The error of the credentials callback.
-pub(crate) type AskError = Box<dyn Error + Send + Sync>;
+pub(crate) type CallbackError = Box<dyn Error + Send + Sync>;
 
 /// Asks the user's code for credentials.
 #[derive(Clone)]
-pub(crate) struct AskCredentials(Arc<dyn Fn() -> Answer + Send + Sync>);
+pub(crate) struct AskCredentials(Arc<dyn Fn() -> CredentialsFuture + Send + Sync>);
 
-type Answer = BoxFuture<Result<Credentials, AskError>>;
+type CredentialsFuture = BoxFuture<Result<Credentials, CallbackError>>;
 
 impl AskCredentials {
-    pub(crate) fn new(ask: impl Fn() -> Answer + Send + Sync + 'static) -> Self {
+    pub(crate) fn new(ask: impl Fn() -> CredentialsFuture + Send + Sync + 'static) -> Self {
         Self(Arc::new(ask))
     }
 

@@ -23,11 +23,9 @@ mod channel;
 #[cfg(feature = "cluster")]
 mod cluster;
 mod command;
-mod company;
 mod config;
 mod connection;
 mod credentials;
-mod draw;
 mod endpoint;
 mod examined;
 mod format;
@@ -35,6 +33,7 @@ mod found;
 mod leave_free;
 mod list;
 mod listener;
+mod other_holders;
 mod per_runtime;
 #[cfg(feature = "sentinel")]
 mod re_release;
@@ -45,6 +44,7 @@ mod sentinel;
 mod server;
 #[cfg(test)]
 mod tests;
+mod token;
 mod url;
 
 #[cfg(feature = "cluster")]

@@ -6,13 +6,13 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use super::command::group::Claim;
 use super::command::request::AcquireMode;
-use super::company::Company;
 use super::config::RedisConfig;
 use super::connection::dial::Dialer;
 use super::connection::greeting::Greeting;
 use super::connection::socket::Sockets;
 use super::endpoint::Endpoint;
 use super::found::FoundServer;
+use super::other_holders::OtherHolders;
 #[cfg(feature = "sentinel")]
 use super::sentinel::{MasterWatch, RecentReleases};
 use crate::backend::{StoreResult, StoreWarning};
@@ -25,7 +25,7 @@ pub(crate) struct Server {
     /// Whether a router follows this server's redirects. It may then be a replica, which redirects
     /// every request to its primary.
     pub(crate) is_routed: bool,
-    pub(super) company: Company,
+    pub(super) other_holders: OtherHolders,
     /// The name and version from the latest `HELLO` reply. A failover may change them.
     version: Mutex<String>,
     /// Whether the server is known to be older than Redis 7. Relaxed: after a stale read, the
@@ -84,7 +84,7 @@ impl Server {
             dialer,
             config,
             is_routed: false,
-            company: Company::default(),
+            other_holders: OtherHolders::default(),
             version: Mutex::default(),
             old: AtomicBool::new(false),
             says_new: AtomicBool::new(false),

@@ -1,4 +1,4 @@
-//! Renewals while one node hangs in a restore or in a connect.
+//! Renewals, and how they restore a lock on the nodes that have lost it.
 
 use super::*;
 

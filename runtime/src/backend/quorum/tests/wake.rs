@@ -1,4 +1,4 @@
-//! Tests of which contender a release wakes when the nodes have different queues and one of them
+//! Which contender a release wakes, also when the nodes have different queues and one of them
 //! replies late.
 
 use std::sync::{Mutex, Weak};

@@ -1,7 +1,7 @@
 //! Acquires, several of which go in one pipeline, with their fencing tokens.
 //!
-//! An acquire with a token takes the lock and draws the token in one transaction, so that no other client
-//! draws in between. Acquires of the same moment share the transaction and its token: tokens are only
+//! An acquire with a token takes the lock and issues the token in one transaction, so that no other client
+//! issues in between. Acquires of the same moment share the transaction and its token: tokens are only
 //! compared with others of the same key.
 
 use std::sync::Arc;
@@ -22,14 +22,14 @@ pub(crate) struct Acquire {
     pub(crate) lock: Lock,
     pub(crate) lease: Duration,
     pub(crate) mode: AcquireMode,
-    /// Whether to draw a fencing token as well.
+    /// Whether to issue a fencing token as well.
     pub(crate) fenced: bool,
 }
 
 /// The outcome of an [`Acquire`].
 pub(crate) struct Taken {
     pub(crate) acquired: Acquired,
-    /// The fencing token. It is drawn even if another owner holds the lock.
+    /// The fencing token. It is issued even if another owner holds the lock.
     pub(crate) token: Option<CounterReply>,
 }
 
@@ -129,10 +129,10 @@ fn refused(
         Value::ServerError(error) => Some(failed(&error.clone().into(), connection)),
         _ => None,
     };
-    let [begun, acquires @ .., drawn] = queued else {
+    let [begun, acquires @ .., issued] = queued else {
         return Err(reply::unexpected(refusal, connection.address()));
     };
-    if let Some(error) = error_in(begun).or_else(|| error_in(drawn)) {
+    if let Some(error) = error_in(begun).or_else(|| error_in(issued)) {
         return Err(error);
     }
     let mut answers = Vec::new();

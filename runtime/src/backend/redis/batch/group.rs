@@ -76,7 +76,7 @@ impl Batched for Enter {
     async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Reply> {
         let (Renewal { lock, lease, .. }, server) = (&self.0, &connection.server);
         let mode = server.acquire_mode();
-        if mode == AcquireMode::Script || server.company.is_expected() {
+        if mode == AcquireMode::Script || server.other_holders.are_expected() {
             let request = Request::enter(lock, *lease, server.claim());
             let reply = send_one(connection, &request).await?;
             return reply.map(|it| reply::entered(it, lock, connection.address())).transpose();
@@ -85,7 +85,7 @@ impl Batched for Enter {
         let Some(reply) = send_one(connection, &request).await? else { return Ok(None) };
         match reply::acquired(reply, connection.address())? {
             Acquired::HeldBy(holder) if holder != lock.owner && !is_exclusive_owner(&holder) => {
-                server.company.met();
+                server.other_holders.note_seen();
                 Ok(None)
             }
             acquired => Ok(Some(acquired)),
@@ -148,12 +148,12 @@ impl Batched for Leave {
 }
 
 /// Renews holds at the first poll.
-pub(crate) async fn stay(
+pub(crate) async fn renew(
     connection: &Connection,
     batch: &[Renewal],
 ) -> StoreResult<Vec<Option<Renewed>>> {
-    let replies = send(connection, GroupStep::Stay, batch, connection.server.claim()).await?;
-    let read = |reply| reply::stayed(reply, connection.address());
+    let replies = send(connection, GroupStep::Renew, batch, connection.server.claim()).await?;
+    let read = |reply| reply::renewed_one(reply, connection.address());
     replies.into_iter().map(|reply| reply.map(read).transpose()).collect()
 }
 

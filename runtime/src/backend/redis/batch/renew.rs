@@ -43,15 +43,15 @@ fn shared(connection: &Arc<Connection>, batch: Vec<Renewal>) -> Renewing {
     let connection = Arc::clone(connection);
     Box::pin(async move {
         let (connection, began) = (&*connection, Instant::now());
-        let together = group::stay(connection, &batch).await?;
+        let together = group::renew(connection, &batch).await?;
         let answers = batch.iter().zip(together).map(|(renewal, answer)| {
             Box::pin(async move {
                 if let Some(answer) = answer {
                     return Ok(answer);
                 }
-                let request = Request::stay(renewal, connection.server.claim());
+                let request = Request::renew_in_group(renewal, connection.server.claim());
                 let reply = Box::pin(group::send_again(connection, request, began)).await?;
-                reply::stayed(reply, connection.address())
+                reply::renewed_one(reply, connection.address())
             })
         });
         all(answers.collect()).await.into_iter().collect()

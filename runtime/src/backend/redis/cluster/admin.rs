@@ -18,9 +18,9 @@ pub(super) async fn look(
     key: &str,
     most: usize,
 ) -> Result<Occupancy, RouteError> {
-    let turn = router.nodes.order.turn("", Role::Harmless);
+    let position = router.nodes.order.position("", Role::Harmless);
     let request = Request::look(key, most);
-    let (reply, address) = router.request(slot(key.as_bytes()), &request, turn).await?;
+    let (reply, address) = router.request(slot(key.as_bytes()), &request, position).await?;
     Ok(admin_reply::occupancy(reply, &address)?)
 }
 
@@ -60,8 +60,8 @@ pub(super) fn roll<T: 'static>(
 ) -> BoxFuture<StoreResult<T>> {
     let (router, slot) = (router.clone(), slot(messages::roll_key(id).as_bytes()));
     Box::pin(async move {
-        let turn = router.nodes.order.turn("", request.role);
-        let (reply, address) = router.request(slot, &request, turn).await?;
+        let position = router.nodes.order.position("", request.role);
+        let (reply, address) = router.request(slot, &request, position).await?;
         read(reply, &address)
     })
 }
@@ -84,15 +84,15 @@ pub(super) async fn replace(
     lease: Duration,
 ) -> Result<Replaced, RouteError> {
     let request = Request::replace(former, lock, lease);
-    let turn = router.nodes.order.turn(&lock.owner, request.role);
-    let (reply, address) = router.request(slot(lock.key.as_bytes()), &request, turn).await?;
+    let position = router.nodes.order.position(&lock.owner, request.role);
+    let (reply, address) = router.request(slot(lock.key.as_bytes()), &request, position).await?;
     Ok(admin_reply::replaced(reply, &address)?)
 }
 
 /// Announces a replaced owner. One node is enough: it forwards the message to the others.
 pub(super) async fn announce(router: &ClusterRouter, key: &str) -> Result<(), RouteError> {
     let request = Request::announce(key);
-    let turn = router.nodes.order.turn("", request.role);
-    router.request(slot(key.as_bytes()), &request, turn).await?;
+    let position = router.nodes.order.position("", request.role);
+    router.request(slot(key.as_bytes()), &request, position).await?;
     Ok(())
 }

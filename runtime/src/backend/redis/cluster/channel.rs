@@ -131,8 +131,8 @@ impl Channel for ClusterChannel {
         let (router, request) = (self.0.clone(), Request::wake(key, claim));
         let slot = slot(key.as_bytes());
         Box::pin(async move {
-            let turn = router.nodes.order.turn("", request.role);
-            let (reply, address) = router.request(slot, &request, turn).await?;
+            let position = router.nodes.order.position("", request.role);
+            let (reply, address) = router.request(slot, &request, position).await?;
             reply::woken(reply, &address)
         })
     }
@@ -228,9 +228,9 @@ impl NodeChannel for ClusterChannel {
             (self.0.clone(), Request::raise(lock, FenceKey::in_slot_of(&lock.key), token));
         let slot = slot(lock.key.as_bytes());
         Box::pin(async move {
-            let turn = router.nodes.order.turn("", request.role);
-            let (reply, address) = router.request(slot, &request, turn).await?;
-            reply::drawn(reply, &address)
+            let position = router.nodes.order.position("", request.role);
+            let (reply, address) = router.request(slot, &request, position).await?;
+            reply::issued(reply, &address)
         })
     }
 }

@@ -50,7 +50,7 @@ struct State {
 #[derive(Clone, Copy, Debug)]
 enum Urgency {
     /// After the current backoff: a node is unreachable, or this is a routine poll.
-    InTurn,
+    AfterBackoff,
     /// Immediately: there is no topology yet.
     Now,
     /// Within `FIRST_PAUSE`: a redirect has shown that the topology is outdated.
@@ -110,7 +110,7 @@ impl Discovery {
     pub(super) fn refresh(self: &Arc<Self>, hint: Option<Address>) {
         // Without a runtime there are no requests that need the topology.
         if let Ok(handle) = Handle::try_current() {
-            let urgency = if hint.is_some() { Urgency::Soon } else { Urgency::InTurn };
+            let urgency = if hint.is_some() { Urgency::Soon } else { Urgency::AfterBackoff };
             self.state().failed_at = CLOCK.now();
             drop(self.begin(&handle, hint, urgency));
         }
@@ -136,7 +136,7 @@ impl Discovery {
                     return;
                 }
                 if let Ok(handle) = Handle::try_current() {
-                    drop(discovery.begin(&handle, None, Urgency::InTurn));
+                    drop(discovery.begin(&handle, None, Urgency::AfterBackoff));
                 }
             }
         })));
@@ -156,7 +156,7 @@ impl Discovery {
         let (report, attempt) = Attempt::new();
         state.under_way = Some(attempt.clone());
         let pause = match urgency {
-            Urgency::InTurn => state.pause,
+            Urgency::AfterBackoff => state.pause,
             Urgency::Now => Duration::ZERO,
             Urgency::Soon => state.pause.min(FIRST_PAUSE),
         };
@@ -173,7 +173,7 @@ impl Discovery {
             report.tell(found.map(drop));
             // Keep polling, so that waiting requests see the change as soon as possible.
             if again && let Ok(handle) = Handle::try_current() {
-                drop(discovery.begin(&handle, None, Urgency::InTurn));
+                drop(discovery.begin(&handle, None, Urgency::AfterBackoff));
             }
         };
         task::spawn_on(handle, Box::pin(work));

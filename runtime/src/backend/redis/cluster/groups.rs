@@ -26,9 +26,9 @@ impl ClusterRouter {
             }
         }
         let request = Request::enter(lock, lease, self.claim());
-        let turn = self.nodes.order.turn(&lock.owner, request.role);
+        let position = self.nodes.order.position(&lock.owner, request.role);
         // Boxed, so that this rare path does not enlarge every request's future.
-        let (reply, address) = Box::pin(self.request(slot, &request, turn)).await?;
+        let (reply, address) = Box::pin(self.request(slot, &request, position)).await?;
         Ok(reply::entered(reply, lock, &address)?)
     }
 
@@ -38,15 +38,15 @@ impl ClusterRouter {
         lock: &Lock,
         claim: Duration,
     ) -> Result<Released, RouteError> {
-        let mut turn = self.nodes.order.turn(&lock.owner, Role::Ends);
+        let mut position = self.nodes.order.position(&lock.owner, Role::Ends);
         if let Some((connection, batches)) = self.connections.of_slot(slot(lock.key.as_bytes())) {
             let answer = batches.groups.leave(connection, lock, claim).await;
             if let Some(released) = answer.inspect_err(|error| self.note_failure(error))? {
                 return Ok(released);
             }
-            turn = turn.late();
+            position = position.late();
         }
-        Box::pin(self.leave(lock, claim, turn)).await
+        Box::pin(self.leave(lock, claim, position)).await
     }
 
     /// Removes an owner from the holders and from the queue, and admits waiters.
@@ -54,19 +54,19 @@ impl ClusterRouter {
         &self,
         lock: &Lock,
         claim: Duration,
-        turn: SendPosition<'_>,
+        position: SendPosition<'_>,
     ) -> Result<Released, RouteError> {
         let request = Request::leave(lock, Claim { claim, ..self.claim() });
-        let (reply, address) = self.request(slot(lock.key.as_bytes()), &request, turn).await?;
+        let (reply, address) = self.request(slot(lock.key.as_bytes()), &request, position).await?;
         Ok(reply::left(&reply, &address)?)
     }
 
     /// Renews holds that the topology assigns to one node. Each answer names the node that gave it.
-    pub(super) async fn stay(&self, batch: &[Renewal]) -> Vec<Stayed> {
+    pub(super) async fn renew_in_groups(&self, batch: &[Renewal]) -> Vec<RenewedOnNode> {
         let Some(first) = batch.first() else { return Vec::new() };
         let mut together = vec![None; batch.len()];
         if let Some((connection, _)) = self.connections.of_slot(slot(first.lock.key.as_bytes())) {
-            match group::stay(connection, batch).await {
+            match group::renew(connection, batch).await {
                 Ok(answers) => {
                     let named = |renewed| (renewed, Arc::clone(&connection.server.name));
                     together = answers.into_iter().map(|answer| answer.map(named)).collect();
@@ -81,19 +81,19 @@ impl ClusterRouter {
             Box::pin(async move {
                 match answer {
                     Some(answer) => Ok(answer),
-                    None => Box::pin(self.stay_alone(renewal)).await,
+                    None => Box::pin(self.renew_in_group(renewal)).await,
                 }
             })
         });
         all(answers.collect()).await
     }
 
-    async fn stay_alone(&self, renewal: &Renewal) -> Stayed {
-        let request = Request::stay(renewal, self.claim());
-        let turn = self.nodes.order.turn("", request.role);
+    async fn renew_in_group(&self, renewal: &Renewal) -> RenewedOnNode {
+        let request = Request::renew_in_group(renewal, self.claim());
+        let position = self.nodes.order.position("", request.role);
         let slot = slot(renewal.lock.key.as_bytes());
-        let (reply, address) = self.request(slot, &request, turn).await?;
-        Ok((reply::stayed(reply, &address)?, address))
+        let (reply, address) = self.request(slot, &request, position).await?;
+        Ok((reply::renewed_one(reply, &address)?, address))
     }
 
     pub(super) async fn bring_along(
@@ -101,10 +101,10 @@ impl ClusterRouter {
         holder: &Lock,
         request: &Request,
     ) -> Result<(Renewed, usize), RouteError> {
-        let turn = self.nodes.order.turn(&holder.owner, request.role);
-        let (reply, address) = self.request(slot(holder.key.as_bytes()), request, turn).await?;
+        let position = self.nodes.order.position(&holder.owner, request.role);
+        let (reply, address) = self.request(slot(holder.key.as_bytes()), request, position).await?;
         Ok(reply::brought(&reply, &address)?)
     }
 }
 
-type Stayed = Result<(Renewed, Arc<str>), RouteError>;
+type RenewedOnNode = Result<(Renewed, Arc<str>), RouteError>;

@@ -10,7 +10,7 @@ use super::channel::ClusterChannel;
 use super::router::{ClusterRouter, Reply, RouteError};
 use super::send_order::SendPosition;
 use crate::backend::redis::channel::not_listening;
-use crate::backend::redis::command::reply::drawn;
+use crate::backend::redis::command::reply::issued;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::slot::slot;
@@ -42,8 +42,8 @@ impl RedissonClusterChannel {
             if request.role == Role::Takes {
                 check_slot(&lock.key)?;
             }
-            let turn = router.nodes.order.turn(&lock.owner, request.role);
-            let (reply, node) = send(&router, &lock.key, &request, turn).await?;
+            let position = router.nodes.order.position(&lock.owner, request.role);
+            let (reply, node) = send(&router, &lock.key, &request, position).await?;
             read(reply, &node)
         })
     }
@@ -87,12 +87,12 @@ impl Channel for RedissonClusterChannel {
             }
             check_slot(&lock.key)?;
             let request = Request::redisson_acquire(&lock, lease);
-            let turn = router.nodes.order.turn(&lock.owner, request.role).late();
+            let position = router.nodes.order.position(&lock.owner, request.role).late();
             let channel = channel_of(&lock.key);
             let subscription = router.subscribe(slot(lock.key.as_bytes()), Some(&channel)).await?;
             let contenders = &router.nodes.cluster().contenders;
             contenders.add(&lock, keep);
-            let (reply, node) = send(&router, &lock.key, &request, turn).await?;
+            let (reply, node) = send(&router, &lock.key, &request, position).await?;
             let hears = || subscription.is_some_and(|it| it.hears(&node));
             Ok(contenders.answered(&lock, reply::holder(reply, &node)?, hears))
         })
@@ -102,13 +102,13 @@ impl Channel for RedissonClusterChannel {
         let (router, lock) = (self.router().clone(), lock.clone());
         Box::pin(async move {
             check_slot(&lock.key)?;
-            let request = Request::redisson_draw(&lock, &token_of(&lock.key), take);
-            let turn = router.nodes.order.turn(&lock.owner, request.role);
-            match send(&router, &lock.key, &request, turn).await {
-                Ok((reply, node)) => drawn(reply, &node),
-                Err(RouteError::Split(_)) => {
-                    Ok(router.in_time(draw_in_steps(&router, &lock, take, turn.late())).await?)
-                }
+            let request = Request::redisson_issue_token(&lock, &token_of(&lock.key), take);
+            let position = router.nodes.order.position(&lock.owner, request.role);
+            match send(&router, &lock.key, &request, position).await {
+                Ok((reply, node)) => issued(reply, &node),
+                Err(RouteError::Split(_)) => Ok(router
+                    .in_time(issue_token_in_steps(&router, &lock, take, position.late()))
+                    .await?),
                 Err(error) => Err(error.into()),
             }
         })
@@ -184,28 +184,29 @@ impl PrimaryChannel for RedissonClusterChannel {
     }
 }
 
-/// Draws a token with separate requests, since no script can use both the lock and its counter
-/// while their slot is moving. If the lock is ours after the draw, it was ours during the draw: an
+/// Issues a token with separate requests, since no script can use both the lock and its counter
+/// while their slot is moving. If the lock is ours after that, it was ours while it was issued: an
 /// owner acquires a lock only once.
-async fn draw_in_steps(
+async fn issue_token_in_steps(
     router: &ClusterRouter,
     lock: &Lock,
     take: Option<Duration>,
-    turn: SendPosition<'_>,
+    position: SendPosition<'_>,
 ) -> Result<Issued, RouteError> {
     let key = &lock.key;
     if let Some(lease) = take {
         let (reply, node) =
-            send(router, key, &Request::redisson_acquire(lock, lease), turn).await?;
+            send(router, key, &Request::redisson_acquire(lock, lease), position).await?;
         if let Some(other) = reply::holder(reply, &node)?.filter(|it| it.owner != lock.owner) {
             return Ok(Issued::HeldBy(other.owner));
         }
     }
-    let (token, _) = send(router, key, &Request::redisson_draw_alone(&token_of(key)), turn).await?;
-    let (reply, node) = send(router, key, &Request::redisson_inspect(key), turn).await?;
+    let (token, _) =
+        send(router, key, &Request::redisson_next_token(&token_of(key)), position).await?;
+    let (reply, node) = send(router, key, &Request::redisson_inspect(key), position).await?;
     Ok(match reply::holder(reply, &node)? {
         None => Issued::Gone,
-        Some(holder) if holder.owner == lock.owner => drawn(token, &node)?,
+        Some(holder) if holder.owner == lock.owner => issued(token, &node)?,
         Some(other) => Issued::HeldBy(other.owner),
     })
 }
@@ -215,10 +216,10 @@ async fn send(
     router: &ClusterRouter,
     key: &str,
     request: &Request,
-    turn: SendPosition<'_>,
+    position: SendPosition<'_>,
 ) -> Result<Reply, RouteError> {
     let slot = slot(key.as_bytes());
-    match router.request(slot, request, turn).await {
+    match router.request(slot, request, position).await {
         Err(RouteError::Refused(error)) => {
             Err(reply::explained(error, &router.server(slot)?.name).into())
         }

@@ -120,7 +120,7 @@ async fn renew_each_kind(
         (0..batch.len()).partition(|at| is_group_hold(&batch[*at]));
     let (in_groups, alone) = (pick(batch, &places), pick(batch, &others));
     let (of_places, of_others) =
-        tokio::join!(router.stay(&in_groups), renew_on_node(router, &alone));
+        tokio::join!(router.renew_in_groups(&in_groups), renew_on_node(router, &alone));
     let (mut renewed, mut nodes) = (vec![Renewed::Unanswered; batch.len()], Vec::new());
     let mut failure = None;
     for (at, answer) in places.into_iter().zip(of_places) {
@@ -159,9 +159,9 @@ async fn renew_together(
     batch: &[Renewal],
 ) -> Result<(Vec<Renewed>, Arc<str>), RouteError> {
     let request = Request::renew_together(batch);
-    let turn = router.nodes.order.turn("", request.role);
+    let position = router.nodes.order.position("", request.role);
     let slot = slot(batch[0].lock.key.as_bytes());
-    let (reply, address) = router.request(slot, &request, turn).await?;
+    let (reply, address) = router.request(slot, &request, position).await?;
     let Value::Array(codes) = reply else { return Err(unreadable(&address).into()) };
     let codes = codes.into_iter().map(|code| match code {
         Value::Int(5) => Some(Renewed::Unanswered),
@@ -179,9 +179,9 @@ async fn renew_in_slot(
     batch: &[Renewal],
 ) -> Result<(Vec<Renewed>, Arc<str>), RouteError> {
     let request = Request::renew(batch, router.nodes.cluster().format());
-    let turn = router.nodes.order.turn("", request.role);
+    let position = router.nodes.order.position("", request.role);
     let slot = slot(batch[0].lock.key.as_bytes());
-    let (reply, address) = router.request(slot, &request, turn).await?;
+    let (reply, address) = router.request(slot, &request, position).await?;
     Ok((reply::renewed(&reply, batch.len(), &address)?, address))
 }
 

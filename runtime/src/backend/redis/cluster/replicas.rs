@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::first_success::first_success;
 use super::node_connections::Purpose;
 use super::renew::renew_on_node;
-use super::router::{Answer, ClusterRouter, RouteError};
+use super::router::{ClusterRouter, Outcome, RouteError};
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::connection::{Connection, SendMode};
@@ -58,10 +58,10 @@ async fn wait(
     within: Duration,
 ) -> Result<u32, RouteError> {
     let request = Request::wait(replicas, within);
-    let turn = router.nodes.order.turn("", request.role);
-    match router.send(connection, &request, SendMode::Plain, turn).await? {
-        Answer::Reply((reply, address)) => Ok(reply::acknowledged(reply, &address)?),
-        Answer::Redirect(_) => Err(lost(&connection.server.name).into()),
+    let position = router.nodes.order.position("", request.role);
+    match router.send(connection, &request, SendMode::Plain, position).await? {
+        Outcome::Executed((reply, address)) => Ok(reply::acknowledged(reply, &address)?),
+        Outcome::Redirected(_) => Err(lost(&connection.server.name).into()),
     }
 }
 

@@ -23,17 +23,17 @@ impl ClusterRouter {
         lock: &Lock,
         lease: Duration,
     ) -> Result<Acquired, RouteError> {
-        let mut turn = self.nodes.order.turn(&lock.owner, Role::Takes);
+        let mut position = self.nodes.order.position(&lock.owner, Role::Takes);
         if let Some((connection, batches)) = self.batches_for(lock) {
             let acquire = NodeAcquire { lock: lock.clone(), lease };
             let answer = batches.acquires.request(connection, acquire).await;
             if let Some(acquired) = answer.inspect_err(|error| self.note_failure(error))? {
                 return Ok(acquired);
             }
-            turn = turn.late();
+            position = position.late();
         }
         // Boxed, so that this rare path does not enlarge every request's future.
-        Box::pin(self.acquire(lock, lease, turn)).await
+        Box::pin(self.acquire(lock, lease, position)).await
     }
 
     /// Releases an exclusive lock, batched with concurrent releases for the same node.
@@ -43,11 +43,11 @@ impl ClusterRouter {
         claim: Duration,
     ) -> Result<Freed, RouteError> {
         if let Some((connection, batches)) = self.batches_for(lock) {
-            let turn = self.nodes.order.turn(&lock.owner, Role::Ends);
+            let position = self.nodes.order.position(&lock.owner, Role::Ends);
             let release = NodeRelease { lock: lock.clone(), claim };
             let answer = batches.releases.request(connection, release).await;
             if let Some(freed) = answer.inspect_err(|error| self.note_failure(error))? {
-                self.let_others_in(lock, &freed, turn).await;
+                self.let_others_in(lock, &freed, position).await;
                 return Ok(freed);
             }
         }
@@ -64,11 +64,11 @@ impl ClusterRouter {
         &self,
         lock: &Lock,
         lease: Duration,
-        turn: SendPosition<'_>,
+        position: SendPosition<'_>,
     ) -> Result<Acquired, RouteError> {
         let slot = slot(lock.key.as_bytes());
         let request = Request::acquire(lock, lease, self.server(slot)?.acquire_mode());
-        let (reply, address) = self.request(slot, &request, turn).await?;
+        let (reply, address) = self.request(slot, &request, position).await?;
         Ok(reply::acquired(reply, &address)?)
     }
 
@@ -79,7 +79,7 @@ impl ClusterRouter {
         keep: Duration,
     ) -> Result<Contended, RouteError> {
         let slot = slot(lock.key.as_bytes());
-        let turn = self.nodes.order.turn(&lock.owner, Role::Takes).late();
+        let position = self.nodes.order.position(&lock.owner, Role::Takes).late();
         let subscription = self.subscribe(slot, None).await?;
         let channel = subscription.as_ref().map_or("", |subscription| &subscription.channel);
         let is_alone = lock.kind.is_exclusive();
@@ -88,7 +88,7 @@ impl ClusterRouter {
         } else {
             Request::contend_in_group(lock, lease, (keep, channel), self.claim())
         };
-        match self.request(slot, &request, turn).await {
+        match self.request(slot, &request, position).await {
             Ok((reply, node)) => {
                 let is_heard = subscription.is_none_or(|it| it.hears(&node));
                 Ok(match reply::contended(reply, &node)? {
@@ -101,7 +101,7 @@ impl ClusterRouter {
             }
             // Groups have no such fallback: they need all keys of the lock on one node.
             Err(RouteError::Split(_)) if is_alone => {
-                self.in_time(self.contend_alone(lock, lease, turn)).await
+                self.in_time(self.contend_alone(lock, lease, position)).await
             }
             Err(error) => Err(error),
         }
@@ -113,9 +113,9 @@ impl ClusterRouter {
         &self,
         lock: &Lock,
         lease: Duration,
-        turn: SendPosition<'_>,
+        position: SendPosition<'_>,
     ) -> Result<Contended, RouteError> {
-        let holder = match self.acquire(lock, lease, turn).await? {
+        let holder = match self.acquire(lock, lease, position).await? {
             Acquired::Granted => return Ok(Contended::Granted),
             Acquired::HeldBy(owner) if owner == lock.owner => return Ok(Contended::Mine),
             Acquired::HeldBy(owner) => owner,
@@ -133,60 +133,63 @@ impl ClusterRouter {
         take: Option<Duration>,
     ) -> Result<Issued, RouteError> {
         let request = Request::issue_token(lock, FenceKey::in_slot_of(&lock.key), take);
-        let turn = self.nodes.order.turn(&lock.owner, request.role);
-        match self.request(slot(lock.key.as_bytes()), &request, turn).await {
-            Ok((reply, address)) => Ok(reply::drawn(reply, &address)?),
+        let position = self.nodes.order.position(&lock.owner, request.role);
+        match self.request(slot(lock.key.as_bytes()), &request, position).await {
+            Ok((reply, address)) => Ok(reply::issued(reply, &address)?),
             Err(RouteError::Split(_)) => {
-                let turn = turn.late();
-                self.in_time(self.draw_alone(lock, take, turn)).await
+                let position = position.late();
+                self.in_time(self.issue_token_in_steps(lock, take, position)).await
             }
             Err(error) => Err(error),
         }
     }
 
-    /// Draws a token with separate requests, since no script can use both the lock and its counter
-    /// while their slot is moving. If the lock is ours after the draw, it was ours during the draw:
+    /// Issues a token with separate requests, since no script can use both the lock and its counter
+    /// while their slot is moving. If the lock is ours after that, it was ours while it was issued:
     /// an owner acquires a lock only once.
-    async fn draw_alone(
+    async fn issue_token_in_steps(
         &self,
         lock: &Lock,
         take: Option<Duration>,
-        turn: SendPosition<'_>,
+        position: SendPosition<'_>,
     ) -> Result<Issued, RouteError> {
         if let Some(lease) = take
-            && let Acquired::HeldBy(owner) = self.acquire(lock, lease, turn).await?
+            && let Acquired::HeldBy(owner) = self.acquire(lock, lease, position).await?
             && owner != lock.owner
         {
             return Ok(Issued::HeldBy(owner));
         }
         let slot = slot(lock.key.as_bytes());
-        let request = Request::draw_alone(FenceKey::Slot(slot));
-        let (reply, address) = self.request(slot, &request, turn).await?;
-        let drawn = Issued::Token(reply::drawn_alone(&reply, &address)?);
+        let request = Request::next_token(FenceKey::Slot(slot));
+        let (reply, address) = self.request(slot, &request, position).await?;
+        let issued = Issued::Token(reply::next_token(&reply, &address)?);
         Ok(match self.inspect(&lock.key).await? {
             None => Issued::Gone,
-            Some(holder) if holder.owner == lock.owner => drawn,
+            Some(holder) if holder.owner == lock.owner => issued,
             Some(holder) => Issued::HeldBy(holder.owner),
         })
     }
 
     pub(super) async fn release(&self, lock: &Lock, claim: Duration) -> Result<Freed, RouteError> {
         let slot = slot(lock.key.as_bytes());
-        let turn = self.nodes.order.turn(&lock.owner, Role::Ends);
+        let position = self.nodes.order.position(&lock.owner, Role::Ends);
         if !lock.kind.is_exclusive() {
-            return Ok(Freed { released: self.leave(lock, claim, turn).await?, is_awaited: false });
+            return Ok(Freed {
+                released: self.leave(lock, claim, position).await?,
+                is_awaited: false,
+            });
         }
         let request = Request::release(std::slice::from_ref(lock), claim);
-        match self.request(slot, &request, turn).await {
+        match self.request(slot, &request, position).await {
             Ok((reply, address)) => {
                 let freed = reply::released_one(&reply, &address)?;
-                self.let_others_in(lock, &freed, turn).await;
+                self.let_others_in(lock, &freed, position).await;
                 Ok(freed)
             }
             Err(RouteError::Split(_)) => {
-                let turn = turn.late();
+                let position = position.late();
                 let request = Request::release_alone(lock);
-                let (reply, address) = self.request(slot, &request, turn).await?;
+                let (reply, address) = self.request(slot, &request, position).await?;
                 let freed = reply::released_one(&reply, &address)?;
                 if freed.released == Released::Freed {
                     Box::pin(self.wake(&lock.key, claim)).await;
@@ -199,9 +202,9 @@ impl ClusterRouter {
 
     /// Admits waiters to a group after an exclusive waiter ahead of them has left the queue. If
     /// this request fails, they find out at their next poll.
-    async fn let_others_in(&self, lock: &Lock, freed: &Freed, turn: SendPosition<'_>) {
+    async fn let_others_in(&self, lock: &Lock, freed: &Freed, position: SendPosition<'_>) {
         if freed.released == Released::Taken && freed.is_awaited {
-            drop(Box::pin(self.leave(lock, self.claim().claim, turn.late())).await);
+            drop(Box::pin(self.leave(lock, self.claim().claim, position.late())).await);
         }
     }
 
@@ -209,17 +212,17 @@ impl ClusterRouter {
     /// the contender finds out at its next poll, as it does if the message is lost.
     async fn wake(&self, key: &str, claim: Duration) {
         let request = Request::wake(key, claim);
-        let turn = self.nodes.order.turn("", request.role).late();
-        let asked = self.request(slot(key.as_bytes()), &request, turn);
+        let position = self.nodes.order.position("", request.role).late();
+        let asked = self.request(slot(key.as_bytes()), &request, position);
         drop(within(WAKE_WITHIN, pin!(asked)).await);
     }
 
     pub(super) async fn inspect(&self, key: &Arc<str>) -> Result<Option<Holder>, RouteError> {
         let (slot, request) = (slot(key.as_bytes()), Request::inspect(key));
-        let turn = self.nodes.order.turn("", request.role);
-        let (reply, address) = match self.request(slot, &request, turn).await {
+        let position = self.nodes.order.position("", request.role);
+        let (reply, address) = match self.request(slot, &request, position).await {
             Err(RouteError::Split(_)) => {
-                self.request(slot, &Request::inspect_alone(key), turn.late()).await?
+                self.request(slot, &Request::inspect_alone(key), position.late()).await?
             }
             answer => answer?,
         };

@@ -43,11 +43,10 @@ pub(super) enum RouteError {
     Store(StoreError),
 }
 
-/// The answer of a node to a request.
-pub(super) enum Answer {
-    Reply(Reply),
-    /// The node did not execute the request.
-    Redirect(Redirect),
+/// What one node did with a request.
+pub(super) enum Outcome {
+    Executed(Reply),
+    Redirected(Redirect),
 }
 
 impl ClusterRouter {
@@ -56,7 +55,7 @@ impl ClusterRouter {
         &self,
         slot: u16,
         request: &Request,
-        turn: SendPosition<'_>,
+        position: SendPosition<'_>,
     ) -> Result<Reply, RouteError> {
         let primary = self.primary_of(slot)?;
         let address = &self.connections.topology().primaries()[primary];
@@ -64,15 +63,15 @@ impl ClusterRouter {
         let redirect = match self.connections.primary(primary) {
             None => None,
             Some(connection) => {
-                match self.send(connection, request, SendMode::Plain, turn).await? {
-                    Answer::Reply(reply) => return Ok(reply),
-                    Answer::Redirect(redirect) => Some(redirect),
+                match self.send(connection, request, SendMode::Plain, position).await? {
+                    Outcome::Executed(reply) => return Ok(reply),
+                    Outcome::Redirected(redirect) => Some(redirect),
                 }
             }
         };
         let limit = self.search_limit();
         // Boxed, so that this rare path does not enlarge every request's future.
-        let mut search = Box::pin(self.follow(address, redirect, request, turn.late()));
+        let mut search = Box::pin(self.follow(address, redirect, request, position.late()));
         within(limit, search.as_mut()).await.unwrap_or_else(|| {
             let text =
                 format!("no node of the cluster took the request for slot {slot} within {limit:?}");
@@ -86,7 +85,7 @@ impl ClusterRouter {
         address: &Address,
         mut redirect: Option<Redirect>,
         request: &Request,
-        turn: SendPosition<'_>,
+        position: SendPosition<'_>,
     ) -> Result<Reply, RouteError> {
         let mut address = address.clone();
         for _ in 0..MOST_REDIRECTS {
@@ -103,9 +102,9 @@ impl ClusterRouter {
                 }
             };
             let connection = self.connection(&address).await?;
-            match self.send(&connection, request, mode, turn).await? {
-                Answer::Reply(reply) => return Ok(reply),
-                Answer::Redirect(next) => redirect = Some(next),
+            match self.send(&connection, request, mode, position).await? {
+                Outcome::Executed(reply) => return Ok(reply),
+                Outcome::Redirected(next) => redirect = Some(next),
             }
         }
         let text = format!("the nodes of the cluster do not agree on who serves a slot: {address}");
@@ -118,17 +117,17 @@ impl ClusterRouter {
         connection: &Connection,
         request: &Request,
         mode: SendMode,
-        turn: SendPosition<'_>,
-    ) -> Result<Answer, RouteError> {
-        let sent = turn.send(connection.send(request, mode)).await;
+        position: SendPosition<'_>,
+    ) -> Result<Outcome, RouteError> {
+        let sent = position.send(connection.send(request, mode)).await;
         let failure = match sent.unwrap_or_else(|| Err(overtaken().into())) {
             Ok(reply) => {
-                return Ok(Answer::Reply((reply, Arc::clone(&connection.server.name))));
+                return Ok(Outcome::Executed((reply, Arc::clone(&connection.server.name))));
             }
             Err(failure) => failure,
         };
         match failure.redirect {
-            Some(redirect) => Ok(Answer::Redirect(redirect)),
+            Some(redirect) => Ok(Outcome::Redirected(redirect)),
             None if failure.is_split => Err(RouteError::Split(failure.error)),
             None => {
                 self.note_failure(&failure.error);

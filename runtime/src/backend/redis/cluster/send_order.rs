@@ -38,7 +38,7 @@ impl SendOrder {
         Self { hasher: RandomState::default(), counters }
     }
 
-    pub(super) fn turn(&self, owner: &str, role: Role) -> SendPosition<'_> {
+    pub(super) fn position(&self, owner: &str, role: Role) -> SendPosition<'_> {
         let index = self.hasher.hash_one(owner) as usize % COUNTERS;
         let counter = &self.counters[index];
         let noted = match role {
@@ -92,11 +92,11 @@ mod tests {
     #[tokio::test]
     async fn what_takes_a_lock_is_not_sent_behind_what_gives_it_back() {
         let order = SendOrder::new();
-        let first = order.turn("ours", Role::Takes).late();
+        let first = order.position("ours", Role::Takes).late();
         assert_eq!(first.send(async { 1 }).await, Some(1));
-        order.turn("ours", Role::Ends);
+        order.position("ours", Role::Ends);
         assert_eq!(first.send(async { 1 }).await, None);
-        let later = order.turn("ours", Role::Takes).late();
+        let later = order.position("ours", Role::Takes).late();
         assert_eq!(later.send(async { 1 }).await, Some(1));
     }
 
@@ -104,8 +104,8 @@ mod tests {
     async fn what_does_no_harm_may_come_late() {
         let order = SendOrder::new();
         for role in [Role::Harmless, Role::Ends] {
-            let late = order.turn("ours", role).late();
-            order.turn("ours", Role::Ends);
+            let late = order.position("ours", role).late();
+            order.position("ours", Role::Ends);
             assert_eq!(late.send(async { 1 }).await, Some(1), "{role:?}");
         }
     }

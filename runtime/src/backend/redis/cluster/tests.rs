@@ -250,8 +250,8 @@ async fn the_documented_rights_are_enough() {
             contender.hears(Heard::granted(&second)).await;
             let batch = [Renewal::new(second.clone(), LEASE)];
             assert_eq!(contender.channel().renew(&batch).await.unwrap(), [Renewed::Renewed]);
-            let drawn = contender.channel().issue_token(&second, None).await.unwrap();
-            assert!(matches!(drawn, Issued::Token(_)), "{drawn:?}");
+            let issued = contender.channel().issue_token(&second, None).await.unwrap();
+            assert!(matches!(issued, Issued::Token(_)), "{issued:?}");
             contender.channel().release(&second, CLAIM).await.unwrap();
         }
         if std::mem::take(&mut is_first) {

@@ -22,12 +22,12 @@ pub(crate) enum FenceKey {
     Slot(u16),
 }
 
-/// The answer of a counter to a draw.
+/// The answer of a counter to a request for a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CounterReply {
     Token(u64),
     /// No token: there is no counter yet, or the clock has lagged behind the counter for so long
-    /// that the millisecond has no numbers left. The `DRAW` script repairs both.
+    /// that the millisecond has no numbers left. The `ISSUE_TOKEN` script repairs both.
     Unready,
 }
 
@@ -52,7 +52,7 @@ impl ToRedisArgs for FenceKey {
     }
 }
 
-/// Draws a token from an existing counter, without checking who holds the lock.
+/// Issues a token from an existing counter, without checking who holds the lock.
 pub(crate) fn issue_token(fence: FenceKey) -> Cmd {
     let mut command = Cmd::with_capacity(8, 64);
     command.arg("XADD").arg(fence).arg("NOMKSTREAM");
@@ -60,10 +60,10 @@ pub(crate) fn issue_token(fence: FenceKey) -> Cmd {
     command
 }
 
-/// Draws a token without a script, creating the counter if needed. A new counter starts at the
+/// Issues a token without a script, creating the counter if needed. A new counter starts at the
 /// current millisecond, so a counter deleted in that millisecond may have given higher tokens.
 #[cfg(feature = "cluster")]
-pub(crate) fn draw_or_create(fence: FenceKey) -> Cmd {
+pub(crate) fn issue_token_or_create(fence: FenceKey) -> Cmd {
     let mut command = redis::cmd("XADD");
     command.arg(fence).arg("MAXLEN").arg(0).arg("*").arg("").arg("");
     command
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn the_scripts_count_alike() {
-        for script in [include_str!("../lua/draw.lua"), include_str!("../lua/raise.lua")] {
+        for script in [include_str!("../lua/issue_token.lua"), include_str!("../lua/raise.lua")] {
             assert!(script.contains(&format!("PER_MILLI = {PER_MILLI}\n")), "{script}");
         }
     }

@@ -27,7 +27,7 @@ pub(crate) enum GroupStep {
     /// Releases each lock, and admits waiters.
     Leave,
     /// Renews each hold, and admits waiters.
-    Stay,
+    Renew,
 }
 
 impl GroupStep {
@@ -35,7 +35,7 @@ impl GroupStep {
         match self {
             Self::Enter => Role::Takes,
             Self::Leave => Role::Ends,
-            Self::Stay => Role::Harmless,
+            Self::Renew => Role::Harmless,
         }
     }
 
@@ -43,7 +43,7 @@ impl GroupStep {
         match self {
             Self::Enter => &script::ENTER,
             Self::Leave => &script::LEAVE,
-            Self::Stay => &script::STAY,
+            Self::Renew => &script::RENEW_IN_GROUP,
         }
     }
 }
@@ -80,8 +80,8 @@ impl Request {
         Self::in_groups(GroupStep::Enter, &hold, claim, Declared::All)
     }
 
-    pub(crate) fn stay(renewal: &Renewal, claim: Claim) -> Self {
-        Self::in_groups(GroupStep::Stay, slice::from_ref(renewal), claim, Declared::All)
+    pub(crate) fn renew_in_group(renewal: &Renewal, claim: Claim) -> Self {
+        Self::in_groups(GroupStep::Renew, slice::from_ref(renewal), claim, Declared::All)
     }
 
     pub(crate) fn leave(lock: &Lock, claim: Claim) -> Self {

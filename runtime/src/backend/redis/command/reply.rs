@@ -58,7 +58,7 @@ pub(crate) fn brought(reply: &Value, address: &str) -> StoreResult<(Renewed, usi
         && let [code, Value::Int(brought)] = parts.as_slice()
         && let Ok(brought) = usize::try_from(*brought)
     {
-        return Ok((stayed(code.clone(), address)?, brought));
+        return Ok((renewed_one(code.clone(), address)?, brought));
     }
     Err(unexpected(reply, address))
 }
@@ -79,7 +79,7 @@ pub(crate) fn of_batch(
     }
 }
 
-pub(crate) fn drawn(reply: Value, address: &str) -> StoreResult<Issued> {
+pub(crate) fn issued(reply: Value, address: &str) -> StoreResult<Issued> {
     match reply {
         Value::BulkString(holder) => Ok(Issued::HeldBy(text(&holder))),
         Value::Int(token) if token > 0 => Ok(Issued::Token(token.unsigned_abs())),
@@ -88,9 +88,9 @@ pub(crate) fn drawn(reply: Value, address: &str) -> StoreResult<Issued> {
     }
 }
 
-/// Parses the reply to `Request::draw_alone`.
+/// Parses the reply to `Request::next_token`.
 #[cfg(feature = "cluster")]
-pub(crate) fn drawn_alone(reply: &Value, address: &str) -> StoreResult<u64> {
+pub(crate) fn next_token(reply: &Value, address: &str) -> StoreResult<u64> {
     let Value::BulkString(id) = reply else { return Err(unexpected(reply, address)) };
     match fence::counter_reply(id) {
         Some(CounterReply::Token(token)) => Ok(token),
@@ -113,8 +113,8 @@ pub(crate) fn renewed(reply: &Value, count: usize, address: &str) -> StoreResult
     })
 }
 
-/// Parses the reply to `Request::stay`, which renews a shared hold.
-pub(crate) fn stayed(reply: Value, address: &str) -> StoreResult<Renewed> {
+/// Parses the reply to `Request::renew_in_group`, which renews a shared hold.
+pub(crate) fn renewed_one(reply: Value, address: &str) -> StoreResult<Renewed> {
     let renewed = renewed(&Value::Array(vec![reply]), 1, address)?;
     Ok(renewed.first().copied().unwrap_or(Renewed::Unanswered))
 }

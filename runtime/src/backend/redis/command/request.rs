@@ -84,10 +84,10 @@ impl Request {
     }
 
     pub(crate) fn issue_token(lock: &Lock, fence: FenceKey, take: Option<Duration>) -> Self {
-        let mut command = script::DRAW.call(2);
+        let mut command = script::ISSUE_TOKEN.call(2);
         command.arg(&*lock.key).arg(fence).arg(&*lock.owner).arg(take.map_or(0, millis));
         let role = if take.is_some() { Role::Takes } else { Role::Harmless };
-        Self { command, role, form: Form::Script(&script::DRAW) }
+        Self { command, role, form: Form::Script(&script::ISSUE_TOKEN) }
     }
 
     pub(crate) fn renew(batch: &[Renewal], format: LockFormat) -> Self {
@@ -168,10 +168,14 @@ impl Request {
         Self { command, role: Role::Ends, form: Form::Script(&script::RELEASE_TOGETHER) }
     }
 
-    /// Draws a token without checking the lock.
+    /// Issues a token without checking the lock.
     #[cfg(feature = "cluster")]
-    pub(crate) fn draw_alone(fence: FenceKey) -> Self {
-        Self { command: fence::draw_or_create(fence), role: Role::Harmless, form: Form::Plain }
+    pub(crate) fn next_token(fence: FenceKey) -> Self {
+        Self {
+            command: fence::issue_token_or_create(fence),
+            role: Role::Harmless,
+            form: Form::Plain,
+        }
     }
 
     /// Releases without checking the queue.
@@ -281,16 +285,16 @@ impl Request {
         Self { command, role: Role::Takes, form: Form::Script(&script::REDISSON_ACQUIRE) }
     }
 
-    pub(crate) fn redisson_draw(lock: &Lock, fence: &str, take: Option<Duration>) -> Self {
-        let mut command = script::REDISSON_DRAW.call(2);
+    pub(crate) fn redisson_issue_token(lock: &Lock, fence: &str, take: Option<Duration>) -> Self {
+        let mut command = script::REDISSON_ISSUE_TOKEN.call(2);
         command.arg(&*lock.key).arg(fence).arg(&*lock.owner).arg(take.map_or(0, millis));
         let role = if take.is_some() { Role::Takes } else { Role::Harmless };
-        Self { command, role, form: Form::Script(&script::REDISSON_DRAW) }
+        Self { command, role, form: Form::Script(&script::REDISSON_ISSUE_TOKEN) }
     }
 
-    /// Draws a token without checking the lock.
+    /// Issues a token without checking the lock.
     #[cfg(feature = "cluster")]
-    pub(crate) fn redisson_draw_alone(fence: &str) -> Self {
+    pub(crate) fn redisson_next_token(fence: &str) -> Self {
         let mut command = redis::cmd("INCR");
         command.arg(fence);
         Self { command, role: Role::Harmless, form: Form::Plain }

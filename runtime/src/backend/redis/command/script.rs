@@ -34,7 +34,7 @@ macro_rules! scripts {
 scripts! { OF_DISTLOCK:
     ACQUIRE = "../lua/acquire.lua";
     CONTEND = "../lua/now.lua" "../lua/contend.lua" "../lua/queue.lua";
-    DRAW = "../lua/draw.lua";
+    ISSUE_TOKEN = "../lua/issue_token.lua";
     INSPECT = "../lua/inspect.lua";
     RAISE = "../lua/raise.lua";
     RELEASE = "../lua/now.lua" "../lua/release.lua" "../lua/release_one.lua" "../lua/release_each.lua";
@@ -52,14 +52,14 @@ scripts! { OF_DISTLOCK:
     LEAVE = "../lua/group/batch.lua" "../lua/group/leave_alone.lua" "../lua/now.lua"
         "../lua/release_one.lua" "../lua/group/members.lua" "../lua/group/admit.lua"
         "../lua/group/each.lua" "../lua/group/leave.lua";
-    STAY = "../lua/group/batch.lua" "../lua/now.lua" "../lua/group/members.lua"
+    RENEW_IN_GROUP = "../lua/group/batch.lua" "../lua/now.lua" "../lua/group/members.lua"
         "../lua/group/admit.lua" "../lua/group/renewed.lua" "../lua/group/each.lua"
-        "../lua/group/stay.lua";
+        "../lua/group/renew.lua";
 }
 
 scripts! { OF_REDISSON:
     REDISSON_ACQUIRE = "../lua/redisson/holder.lua" "../lua/redisson/acquire.lua";
-    REDISSON_DRAW = "../lua/redisson/holder.lua" "../lua/redisson/draw.lua";
+    REDISSON_ISSUE_TOKEN = "../lua/redisson/holder.lua" "../lua/redisson/issue_token.lua";
     REDISSON_INSPECT = "../lua/redisson/holder.lua" "../lua/redisson/inspect.lua";
     REDISSON_RELEASE = "../lua/redisson/holder.lua" "../lua/redisson/release.lua";
     REDISSON_RENEW = "../lua/redisson/holder.lua" "../lua/redisson/renew.lua";

@@ -157,7 +157,7 @@ impl InFlight {
 
     /// Sends `request` by polling it once, unless a `Role::Ends` request was sent since the count
     /// was `endings`. The mutex keeps such requests out during the poll.
-    pub(crate) fn send_in_turn<F: Future>(
+    pub(crate) fn send_unless_overtaken<F: Future>(
         &self,
         endings: u64,
         request: Pin<&mut F>,

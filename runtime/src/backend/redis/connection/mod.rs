@@ -285,7 +285,9 @@ impl Connection {
         let first_poll = poll_fn(|context| {
             Poll::Ready(match request.role {
                 // The mutex keeps releases out until this is sent.
-                Role::Takes => self.state.in_flight.send_in_turn(endings, again.as_mut(), context),
+                Role::Takes => {
+                    self.state.in_flight.send_unless_overtaken(endings, again.as_mut(), context)
+                }
                 Role::Ends | Role::Harmless => Some(again.as_mut().poll(context)),
             })
         });

@@ -33,8 +33,9 @@ impl<S> MergingStream<S> {
     }
 
     /// Ready when it is time to write.
-    fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let may_yield = !self.in_flight.take_urgency() && self.is_reply_due && self.yields < TURNS;
+    fn poll_may_write(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let may_yield =
+            !self.in_flight.take_urgency() && self.is_reply_due && self.yields < MOST_YIELDS;
         // Safe while a reply is due: if another task blocks this thread, the reply wakes the I/O
         // task on another thread.
         if may_yield && self.in_flight.under_way() >= MANY {
@@ -71,7 +72,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for MergingStream<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        ready!(self.poll_turn(context));
+        ready!(self.poll_may_write(context));
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
@@ -80,7 +81,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for MergingStream<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        ready!(self.poll_turn(context));
+        ready!(self.poll_may_write(context));
         Pin::new(&mut self.stream).poll_write_vectored(context, slices)
     }
 
@@ -103,7 +104,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for MergingStream<S> {
 const MANY: usize = 10;
 
 /// How often a write yields. Measured: the second yield gains as much as the first.
-const TURNS: u8 = 2;
+const MOST_YIELDS: u8 = 2;
 
 #[cfg(test)]
 mod tests {
@@ -128,7 +129,7 @@ mod tests {
         }
         in_flight.begin(Role::Harmless);
         for _ in 0..2 {
-            for _ in 0..TURNS {
+            for _ in 0..MOST_YIELDS {
                 assert_eq!(write(&mut merging).await, Poll::Pending);
             }
             assert_eq!(write(&mut merging).await, Poll::Ready(4));

@@ -1,5 +1,5 @@
 -- Raises the counter of fencing tokens to a token, if the lock is the owner's. A quorum settles on one of the
--- tokens that its nodes drew, and no node may draw a lower one after that.
+-- tokens that its nodes issued, and no node may issue a lower one after that.
 --
 -- KEYS[1]  lock      string: the owner
 -- KEYS[2]  fence     stream, always empty: its last identifier is the last token

@@ -87,8 +87,8 @@ impl Channel for RedissonChannel {
     }
 
     fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
-        let request = Request::redisson_draw(lock, &token_of(&lock.key), take);
-        self.request(request, redis_reply::drawn)
+        let request = Request::redisson_issue_token(lock, &token_of(&lock.key), take);
+        self.request(request, redis_reply::issued)
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {

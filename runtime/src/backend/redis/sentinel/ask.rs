@@ -12,14 +12,14 @@ use crate::backend::{StoreError, StoreErrorKind};
 
 /// The outcome of asking a sentinel.
 #[derive(Clone, Debug)]
-pub(super) enum Answer {
+pub(super) enum Report {
     Master(Master),
     /// The sentinel does not monitor the service. Lists the services that it does monitor.
     Unknown(Vec<String>),
     Failed(StoreError),
 }
 
-impl Answer {
+impl Report {
     pub(super) fn silent(sentinel: &ConnectionInfo, limit: Duration) -> Self {
         let address = sentinel.addr();
         let text = format!("the sentinel at {address} did not answer within {limit:?}");
@@ -28,16 +28,16 @@ impl Answer {
 }
 
 /// Connects to a sentinel and asks it.
-pub(super) async fn ask_once(dialer: &Dialer, sentinel: &ConnectionInfo, service: &str) -> Answer {
+pub(super) async fn ask_once(dialer: &Dialer, sentinel: &ConnectionInfo, service: &str) -> Report {
     let answer = async {
         let Dialed { redis: mut connection, io_task: _io_task, .. } =
             dialer.dial(sentinel, Observers::default()).await?;
         match ask(&mut connection, service).await? {
-            Some(master) => Ok(Answer::Master(master)),
-            None => Ok(Answer::Unknown(services(&mut connection).await)),
+            Some(master) => Ok(Report::Master(master)),
+            None => Ok(Report::Unknown(services(&mut connection).await)),
         }
     };
-    answer.await.unwrap_or_else(|error| Answer::Failed(explain(&error, sentinel)))
+    answer.await.unwrap_or_else(|error| Report::Failed(explain(&error, sentinel)))
 }
 
 /// Asks for the master of `service`. `None` if the sentinel does not know the service.

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::answers::Answers;
-use super::ask::{Answer, ask_once};
+use super::ask::{Report, ask_once};
 use super::service::Sentinels;
+use super::tally::Tally;
 use crate::backend::StoreResult;
 use crate::backend::redis::connection::dial::Dialer;
 use crate::backend::redis::found::FoundServer;
@@ -26,22 +26,22 @@ impl Sentinels {
             Box::pin(async move {
                 let asked = ask_once(dialer, sentinel, &self.service);
                 let answer = each_trip_within(limit, pin!(asked)).await;
-                answer.unwrap_or_else(|| Answer::silent(sentinel, limit))
+                answer.unwrap_or_else(|| Report::silent(sentinel, limit))
             })
         });
         let mut asking: Vec<_> = asking.collect();
-        let mut answers = Answers::of(asking.len(), newest);
+        let mut tally = Tally::new(asking.len(), newest);
         let mut patience = pin!(sleep(limit / 4));
-        while !answers.suffice() {
+        while !tally.is_complete() {
             tokio::select! {
                 answer = next(&mut asking) => match answer {
-                    Some(answer) => answers.add(answer),
+                    Some(answer) => tally.add(answer),
                     None => break,
                 },
                 // From now on one answer is enough.
-                () = &mut patience, if !answers.is_one_enough() => answers.take_any(),
+                () = &mut patience, if !tally.is_one_enough() => tally.take_any(),
             }
         }
-        answers.master(self).map(|master| self.found(&master))
+        tally.master(self).map(|master| self.found(&master))
     }
 }

@@ -155,21 +155,21 @@ fn a_worker_that_is_blocked_holds_up_no_acquire_of_another_one() {
 
 /// A key without rights must not fail the other fenced acquires of its batch.
 #[tokio::test]
-async fn a_key_without_rights_spoils_no_other_draw() {
+async fn a_key_without_rights_spoils_no_other_token() {
     let server = RedisServer::start();
     let rules = ["+@all", "~mine:*", "~distlock:*", "&*"];
     let channel = server.backend_as("app", &rules).open().await.unwrap();
     let keys = ["mine:0", "mine:1", "theirs", "mine:2"];
     let locks = keys.map(|key| lock(key, "ours"));
 
-    let drawn =
+    let issued =
         all(locks.iter().map(|lock| channel.issue_token(lock, Some(LEASE))).collect()).await;
 
-    for (key, drawn) in keys.into_iter().zip(drawn) {
+    for (key, issued) in keys.into_iter().zip(issued) {
         if key == "theirs" {
-            assert_eq!(kind_of(drawn), StoreErrorKind::Refused);
+            assert_eq!(kind_of(issued), StoreErrorKind::Refused);
         } else {
-            assert!(matches!(drawn, Ok(Issued::Token(_))), "{key}: {drawn:?}");
+            assert!(matches!(issued, Ok(Issued::Token(_))), "{key}: {issued:?}");
         }
     }
 }

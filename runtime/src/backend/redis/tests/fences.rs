@@ -35,8 +35,8 @@ async fn a_counter_that_is_lost_in_the_same_millisecond_goes_on_all_the_same() {
     let mut pipeline = redis::pipe();
     for _ in 0..20 {
         for _ in 0..3 {
-            let draw = include_str!("../lua/draw.lua");
-            pipeline.cmd("EVAL").arg(draw).arg(&["2", "k", FENCE, "ours", "0"]);
+            let script = include_str!("../lua/issue_token.lua");
+            pipeline.cmd("EVAL").arg(script).arg(&["2", "k", FENCE, "ours", "0"]);
         }
         pipeline.cmd("DEL").arg(FENCE).ignore();
     }
@@ -47,23 +47,23 @@ async fn a_counter_that_is_lost_in_the_same_millisecond_goes_on_all_the_same() {
 
 /// Models a clock that was set back: the counter is ahead, and tokens must still grow.
 #[tokio::test]
-async fn tokens_grow_while_the_clock_is_behind_however_many_are_drawn() {
+async fn tokens_grow_while_the_clock_is_behind_however_many_are_issued() {
     let server = RedisServer::start();
     let channel = server.backend().open().await.unwrap();
     let ours = lock("k", "ours");
     let now = token(&*channel, &ours).await;
     server.run::<String>(&["XADD", FENCE, "MAXLEN", "0", "4000000000000-2040", "", ""]);
     let mut last = now;
-    for draw in 0..40 {
-        // Draw both by transaction and by script.
-        let take = (draw % 3 != 0).then_some(LEASE);
+    for round in 0..40 {
+        // Both by transaction and by script.
+        let take = (round % 3 != 0).then_some(LEASE);
         let Issued::Token(next) = channel.issue_token(&ours, take).await.unwrap() else {
             panic!("no token");
         };
         assert!(next > last && next < 1 << 53, "{next} after {last}");
         last = next;
     }
-    // A draw that overflows the millisecond is repeated.
+    // A request that overflows the millisecond is repeated.
     assert!((40..=80).contains(&(last - (4_000_000_000_000 * 2048 + 2040))), "{last}");
 }
 
@@ -82,7 +82,7 @@ async fn all_keys_share_a_counter_that_stays_small() {
 }
 
 #[tokio::test]
-async fn draws_of_one_moment_are_one() {
+async fn concurrent_acquires_share_one_token() {
     let server = RedisServer::start();
     let channel = server.backend().open().await.unwrap();
     server.run::<()>(&["SET", "stock:7", "theirs", "PX", "60000"]);
@@ -92,20 +92,20 @@ async fn draws_of_one_moment_are_one() {
     server.run::<()>(&["CONFIG", "RESETSTAT"]);
     let locks: Vec<_> = (0..20).map(|i| lock(&format!("stock:{i}"), "ours")).collect();
 
-    let drawn =
+    let issued =
         all(locks.iter().map(|lock| channel.issue_token(lock, Some(LEASE))).collect()).await;
 
     let mut tokens = Vec::new();
-    for (index, drawn) in drawn.into_iter().enumerate() {
-        match (index, drawn) {
-            (7, drawn) => assert_eq!(drawn.unwrap(), Issued::HeldBy("theirs".into())),
-            (8, drawn) => assert_eq!(kind_of(drawn), StoreErrorKind::Foreign),
+    for (index, issued) in issued.into_iter().enumerate() {
+        match (index, issued) {
+            (7, issued) => assert_eq!(issued.unwrap(), Issued::HeldBy("theirs".into())),
+            (8, issued) => assert_eq!(kind_of(issued), StoreErrorKind::Foreign),
             (_, Ok(Issued::Token(token))) => tokens.push(token),
-            (_, drawn) => panic!("{drawn:?}"),
+            (_, issued) => panic!("{issued:?}"),
         }
     }
     assert_eq!(tokens.len(), 18);
-    // The first draw is sent alone, at once.
+    // The first request is sent alone, at once.
     assert_eq!(server.calls_of("xadd"), 2);
     for lock in &locks[..7] {
         channel.release(lock, CLAIM).await.unwrap();
@@ -121,17 +121,17 @@ async fn another_type_where_the_counter_should_be_is_named() {
     server.run::<()>(&["LPUSH", FENCE, "a list"]);
     let channel = channel.into_node().unwrap();
     let ours = lock("k", "ours");
-    let drawn = channel.issue_token(&ours, Some(LEASE)).await;
-    for drawn in [drawn, channel.issue_token(&ours, None).await, channel.raise(&ours, 1).await] {
-        let error = drawn.unwrap_err();
+    let issued = channel.issue_token(&ours, Some(LEASE)).await;
+    for issued in [issued, channel.issue_token(&ours, None).await, channel.raise(&ours, 1).await] {
+        let error = issued.unwrap_err();
         assert_eq!(error.kind, StoreErrorKind::Refused);
         assert!(error.message.contains(FENCE), "{error}");
     }
 }
 
-/// No other client may come between a grant and its draw.
+/// No other client may come between a grant and its token.
 #[tokio::test]
-async fn without_the_right_to_draw_nothing_is_taken() {
+async fn without_the_right_to_issue_a_token_nothing_is_taken() {
     let server = RedisServer::start();
     let rules = ["+@all", "-xadd", "~*", "&*"];
     let channel = server.backend_as("app", &rules).open().await.unwrap();
@@ -143,7 +143,7 @@ async fn without_the_right_to_draw_nothing_is_taken() {
 
 /// The first reply says that there is no counter, and the second request gets no reply.
 #[tokio::test]
-async fn a_draw_in_two_steps_takes_no_longer_than_one() {
+async fn a_token_in_two_steps_takes_no_longer_than_one() {
     let server = RedisServer::start();
     let mut config = server.config();
     config.response_timeout = Duration::from_secs(3);
@@ -158,17 +158,17 @@ async fn a_draw_in_two_steps_takes_no_longer_than_one() {
     server.pause();
     let begun = std::time::Instant::now();
     let ours = lock("k", "ours");
-    let drawing = channel.issue_token(&ours, Some(LEASE));
+    let issuing = channel.issue_token(&ours, Some(LEASE));
     let meanwhile = async {
         tokio::time::sleep(Duration::from_millis(500)).await;
-        // The server reads this between the draw's two steps.
+        // The server reads this between the two steps.
         std::io::Write::write_all(&mut pausing, b"CLIENT PAUSE 20000 WRITE\r\n").unwrap();
         tokio::time::sleep(Duration::from_secs(2)).await;
         server.resume();
     };
-    let (drawn, ()) = tokio::join!(biased; drawing, meanwhile);
+    let (issued, ()) = tokio::join!(biased; issuing, meanwhile);
     let took = begun.elapsed();
-    assert_eq!(kind_of(drawn), StoreErrorKind::Unavailable);
+    assert_eq!(kind_of(issued), StoreErrorKind::Unavailable);
     assert_eq!(server.run::<String>(&["GET", "k"]), "ours", "the first step was done");
     assert!(took < channel.answers_within() + Duration::from_millis(1500), "{took:?}");
 }

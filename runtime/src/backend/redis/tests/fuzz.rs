@@ -71,7 +71,7 @@ proptest! {
         // No parser may panic, whatever the reply.
         let _ = reply::acquired(reply.clone(), "h:1");
         let _ = reply::contended(reply.clone(), "h:1");
-        let _ = reply::drawn(reply.clone(), "h:1");
+        let _ = reply::issued(reply.clone(), "h:1");
         let _ = reply::released_one(&reply, "h:1");
         let _ = reply::holder(reply.clone(), "h:1");
         if let Ok(renewed) = reply::renewed(&reply, count, "h:1") {

@@ -86,15 +86,15 @@ async fn the_documented_rights_are_enough() {
         assert!(matches!(contender.contend(&second).await, Contended::Queued { .. }));
         let renewal = Renewal::new(first.clone(), LEASE);
         assert_eq!(contender.channel().renew(&[renewal]).await.unwrap(), [Renewed::Renewed]);
-        let drawn = contender.channel().issue_token(&first, None).await.unwrap();
-        assert!(matches!(drawn, Issued::Token(_)), "{drawn:?}");
+        let issued = contender.channel().issue_token(&first, None).await.unwrap();
+        assert!(matches!(issued, Issued::Token(_)), "{issued:?}");
         assert!(contender.channel().inspect(&first.key).await.unwrap().is_some());
         let released = contender.channel().release(&first, CLAIM).await.unwrap();
         assert_eq!(released, granted_to(&second));
         contender.hears(Heard::granted(&second)).await;
         contender.channel().release(&second, CLAIM).await.unwrap();
-        let drawn = contender.channel().issue_token(&first, Some(LEASE)).await.unwrap();
-        assert!(matches!(drawn, Issued::Token(_)), "{drawn:?}");
+        let issued = contender.channel().issue_token(&first, Some(LEASE)).await.unwrap();
+        assert!(matches!(issued, Issued::Token(_)), "{issued:?}");
         contender.channel().release(&first, CLAIM).await.unwrap();
     }
     several_at_once(contender.channel()).await;

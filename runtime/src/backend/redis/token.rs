@@ -9,24 +9,24 @@ use super::command::request::Request;
 use super::connection::Connection;
 use crate::backend::{BoxFuture, Issued, Lock, StoreErrorKind, StoreResult};
 
-/// Draws a token by one script, which may take the lock first.
-pub(super) fn draw_by_script(
+/// Issues a token by one script, which may take the lock first.
+pub(super) fn issue_by_script(
     connection: &Arc<Connection>,
     lock: &Lock,
     take: Option<Duration>,
 ) -> BoxFuture<StoreResult<Issued>> {
     let (connection, lock) = (Arc::clone(connection), lock.clone());
     Box::pin(async move {
-        let draw =
-            |fence| connection.request(Request::issue_token(&lock, fence, take), reply::drawn);
+        let issue =
+            |fence| connection.request(Request::issue_token(&lock, fence, take), reply::issued);
         let fence = fence_of(&connection, &lock);
-        match draw(fence).await {
+        match issue(fence).await {
             // The server just refused keys of several slots.
             Err(error) if error.kind == StoreErrorKind::Refused => {
                 let in_slot = fence_of(&connection, &lock);
-                if in_slot == fence { Err(error) } else { draw(in_slot).await }
+                if in_slot == fence { Err(error) } else { issue(in_slot).await }
             }
-            drawn => drawn,
+            issued => issued,
         }
     })
 }

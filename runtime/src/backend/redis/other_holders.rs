@@ -7,16 +7,16 @@ use std::sync::atomic::{AtomicU8, Ordering};
 ///
 /// Counts those that are left. Relaxed: a wrong guess only costs time.
 #[derive(Debug, Default)]
-pub(crate) struct Company(AtomicU8);
+pub(crate) struct OtherHolders(AtomicU8);
 
-impl Company {
+impl OtherHolders {
     /// Records that a `SET` has found holders that may have room for more.
-    pub(crate) fn met(&self) {
+    pub(crate) fn note_seen(&self) {
         self.0.store(EXPECTED_FOR, Ordering::Relaxed);
     }
 
     /// Whether this acquire should expect other holders.
-    pub(crate) fn is_expected(&self) -> bool {
+    pub(crate) fn are_expected(&self) -> bool {
         let one_less = |left: u8| left.checked_sub(1);
         self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less).is_ok()
     }

@@ -1,26 +1,26 @@
 //! Collects the sentinels' answers and picks the master from them.
 
-use super::ask::Answer;
+use super::ask::Report;
 use super::service::{Master, Sentinels};
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 
 /// The answers so far.
 #[derive(Debug)]
-pub(super) struct Answers {
+pub(super) struct Tally {
     asked: usize,
-    answers: Vec<Answer>,
+    reports: Vec<Report>,
     is_one_enough: bool,
     /// The latest epoch that this client knows. A sentinel with a lower epoch is stale.
     newest: u64,
 }
 
-impl Answers {
-    pub(super) fn of(asked: usize, newest: u64) -> Self {
-        Self { asked, answers: Vec::with_capacity(asked), is_one_enough: false, newest }
+impl Tally {
+    pub(super) fn new(asked: usize, newest: u64) -> Self {
+        Self { asked, reports: Vec::with_capacity(asked), is_one_enough: false, newest }
     }
 
-    pub(super) fn add(&mut self, answer: Answer) {
-        self.answers.push(answer);
+    pub(super) fn add(&mut self, report: Report) {
+        self.reports.push(report);
     }
 
     pub(super) fn is_one_enough(&self) -> bool {
@@ -36,7 +36,7 @@ impl Answers {
     /// them took part in the last failover, or one answer is enough by now. A majority is not
     /// enough while it is behind `newest`, which this client may have learned from the sentinel
     /// that led the failover.
-    pub(super) fn suffice(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         let named = self.masters().count();
         let up_to_date = self.masters().any(|master| master.epoch >= self.newest);
         (named > self.asked / 2 && up_to_date) || (self.is_one_enough && named > 0)
@@ -51,10 +51,10 @@ impl Answers {
             return Err(unknown);
         }
         let failures: Vec<_> = self
-            .answers
+            .reports
             .iter()
-            .filter_map(|answer| match answer {
-                Answer::Failed(error) => Some(error),
+            .filter_map(|report| match report {
+                Report::Failed(error) => Some(error),
                 _ => None,
             })
             .collect();
@@ -75,18 +75,18 @@ impl Answers {
     }
 
     fn masters(&self) -> impl Iterator<Item = &Master> {
-        self.answers.iter().filter_map(|answer| match answer {
-            Answer::Master(master) => Some(master),
+        self.reports.iter().filter_map(|report| match report {
+            Report::Master(master) => Some(master),
             _ => None,
         })
     }
 
     fn unknown(&self, sentinels: &Sentinels) -> Option<StoreError> {
         let mut known: Vec<_> = self
-            .answers
+            .reports
             .iter()
-            .filter_map(|answer| match answer {
-                Answer::Unknown(known) => Some(known),
+            .filter_map(|report| match report {
+                Report::Unknown(known) => Some(known),
                 _ => None,
             })
             .collect();
@@ -107,41 +107,41 @@ mod tests {
 
     #[test]
     fn the_highest_epoch_of_a_majority_counts() {
-        let mut answers = Answers::of(3, 0);
-        answers.add(named("old", 1));
-        assert!(!answers.suffice());
-        answers.add(named("new", 2));
-        assert!(answers.suffice());
-        assert_eq!(answers.master(&sentinels()).unwrap().host, "new");
+        let mut tally = Tally::new(3, 0);
+        tally.add(named("old", 1));
+        assert!(!tally.is_complete());
+        tally.add(named("new", 2));
+        assert!(tally.is_complete());
+        assert_eq!(tally.master(&sentinels()).unwrap().host, "new");
     }
 
     #[test]
     fn a_majority_that_is_behind_what_is_known_is_not_enough() {
-        let mut answers = Answers::of(3, 2);
-        answers.add(named("old", 1));
-        answers.add(named("old", 1));
-        assert!(!answers.suffice());
-        answers.add(named("new", 2));
-        assert!(answers.suffice());
-        assert_eq!(answers.master(&sentinels()).unwrap().host, "new");
+        let mut tally = Tally::new(3, 2);
+        tally.add(named("old", 1));
+        tally.add(named("old", 1));
+        assert!(!tally.is_complete());
+        tally.add(named("new", 2));
+        assert!(tally.is_complete());
+        assert_eq!(tally.master(&sentinels()).unwrap().host, "new");
     }
 
     #[test]
     fn one_answer_is_enough_only_after_a_while() {
-        let mut answers = Answers::of(3, 0);
-        answers.add(Answer::Failed(failure(StoreErrorKind::Unavailable)));
-        answers.add(named("only", 1));
-        assert!(!answers.suffice());
-        answers.take_any();
-        assert!(answers.suffice());
+        let mut tally = Tally::new(3, 0);
+        tally.add(Report::Failed(failure(StoreErrorKind::Unavailable)));
+        tally.add(named("only", 1));
+        assert!(!tally.is_complete());
+        tally.take_any();
+        assert!(tally.is_complete());
     }
 
     #[test]
     fn an_unknown_service_is_named_with_those_that_are_known() {
-        let mut answers = Answers::of(2, 0);
-        answers.add(Answer::Failed(failure(StoreErrorKind::Unavailable)));
-        answers.add(Answer::Unknown(vec!["orders".into(), "carts".into()]));
-        let error = answers.master(&sentinels()).unwrap_err();
+        let mut tally = Tally::new(2, 0);
+        tally.add(Report::Failed(failure(StoreErrorKind::Unavailable)));
+        tally.add(Report::Unknown(vec!["orders".into(), "carts".into()]));
+        let error = tally.master(&sentinels()).unwrap_err();
         assert_eq!(error.kind, StoreErrorKind::Refused);
         assert!(error.message.contains("\"s\"; they monitor: orders, carts"), "{error}");
     }
@@ -153,9 +153,9 @@ mod tests {
         for (kinds, expected) in
             [([Refused, Refused], Refused), ([Refused, Unavailable], Unavailable)]
         {
-            let mut answers = Answers::of(2, 0);
-            kinds.into_iter().for_each(|kind| answers.add(Answer::Failed(failure(kind))));
-            assert_eq!(answers.master(&sentinels()).unwrap_err().kind, expected);
+            let mut tally = Tally::new(2, 0);
+            kinds.into_iter().for_each(|kind| tally.add(Report::Failed(failure(kind))));
+            assert_eq!(tally.master(&sentinels()).unwrap_err().kind, expected);
         }
     }
 
@@ -163,16 +163,16 @@ mod tests {
     fn errors_show_no_host_or_service_that_may_be_part_of_a_password() {
         let sentinels = read("redis-sentinel://app:p@secret/secret@h/2");
         let unreachable = StoreError::new(StoreErrorKind::Unavailable, "secret:26379 is down");
-        for answer in [Answer::Failed(unreachable), Answer::Unknown(vec!["orders".into()])] {
-            let mut answers = Answers::of(1, 0);
-            answers.add(answer);
-            let error = answers.master(&sentinels).unwrap_err();
+        for answer in [Report::Failed(unreachable), Report::Unknown(vec!["orders".into()])] {
+            let mut tally = Tally::new(1, 0);
+            tally.add(answer);
+            let error = tally.master(&sentinels).unwrap_err();
             assert!(!error.message.contains("secret"), "{error}");
         }
     }
 
-    fn named(host: &str, epoch: u64) -> Answer {
-        Answer::Master(Master { host: host.to_owned(), port: 1, epoch })
+    fn named(host: &str, epoch: u64) -> Report {
+        Report::Master(Master { host: host.to_owned(), port: 1, epoch })
     }
 
     fn failure(kind: StoreErrorKind) -> StoreError {

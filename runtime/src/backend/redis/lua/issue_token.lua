@@ -1,4 +1,4 @@
--- Draws the next fencing token for the owner of a lock. Optionally acquires a free lock first.
+-- Issues the next fencing token for the owner of a lock. Optionally acquires a free lock first.
 --
 -- KEYS[1]  lock      string: the owner
 -- KEYS[2]  fence     stream, always empty: its last identifier is the last token
@@ -32,7 +32,7 @@ if id then
   ms, number = tonumber(ms), tonumber(number)
 else
   -- The counter is missing, and may have been lost within this millisecond. So the new counter
-  -- starts from the clock's microseconds, at two numbers per microsecond: a draw uses one number
+  -- starts from the clock's microseconds, at two numbers per microsecond: a token uses one number
   -- and takes longer than half a microsecond.
   local time = redis.pcall('TIME')
   if not time.err then

@@ -1,4 +1,4 @@
--- Draws the next fencing token for the owner of a lock. Optionally acquires a free lock first.
+-- Issues the next fencing token for the owner of a lock. Optionally acquires a free lock first.
 --
 -- KEYS[1]  lock      hash: owner -> entries
 -- KEYS[2]  fence     string: the last token, counted by Redisson's fenced locks, too
