@@ -9,7 +9,7 @@
 //! nothing. On several threads the ready tasks are spread over them, and bringing their requests together
 //! wakes threads: that pays only for many requests.
 
-use std::future::{Future, poll_fn};
+use std::future::{Future, poll_fn, ready};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -20,7 +20,6 @@ use tokio::task::yield_now;
 use tokio::time::sleep;
 
 use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
-use crate::util::task;
 
 #[cfg(test)]
 mod tests;
@@ -40,10 +39,14 @@ pub(crate) trait Batched: Sized + Send + 'static {
     const OUTLIVES_ITS_CALLER: bool;
 
     /// Whether the server is believed to accept this request in a batch.
-    fn may_join(&self, connection: &Self::Link) -> bool;
+    fn may_join(&self, _connection: &Self::Link) -> bool {
+        true
+    }
 
     /// Whether both can be sent together.
-    fn fits(&self, other: &Self) -> bool;
+    fn fits(&self, _other: &Self) -> bool {
+        true
+    }
 
     /// Sends the request by itself, at the first poll.
     fn alone(
@@ -51,7 +54,7 @@ pub(crate) trait Batched: Sized + Send + 'static {
         connection: &Arc<Self::Link>,
     ) -> impl Future<Output = StoreResult<Self::Reply>> + Send;
 
-    /// Sends a batch at the first poll. Returns one answer for each request, in order.
+    /// Sends a batch at the first poll. Returns one reply for each request, in order.
     fn together(
         requests: Vec<Self>,
         connection: Arc<Self::Link>,
@@ -93,7 +96,7 @@ enum Joined<R: Batched> {
 /// Counts this number of requests as in flight until dropped.
 struct UnderWay<R: Batched>(Arc<Batcher<R>>, usize);
 
-/// On drop, waits for a batch that is being sent at that moment. It is dropped after the answer's
+/// On drop, waits for a batch that is being sent at that moment. It is dropped after the reply's
 /// receiver, so a cancelled request has then either been sent or never will be (unless it
 /// `OUTLIVES_ITS_CALLER`).
 struct Leaving<'a, R: Batched>(&'a Batcher<R>);
@@ -101,8 +104,8 @@ struct Leaving<'a, R: Batched>(&'a Batcher<R>);
 /// A batch that was sent.
 struct SentBatch<R: Batched> {
     callers: Vec<ReplySender<R>>,
-    first_poll: Poll<Vec<StoreResult<R::Reply>>>,
-    answers: BoxFuture<Vec<StoreResult<R::Reply>>>,
+
+    replies: BoxFuture<Vec<StoreResult<R::Reply>>>,
     _under_way: UnderWay<R>,
 }
 
@@ -135,48 +138,36 @@ impl<R: Batched> Default for Batcher<R> {
 }
 
 impl<R: Batched> Batcher<R> {
-    /// Sends `request`, alone or with others, and reads its answer.
+    /// Sends `request`, alone or with others, and returns its reply.
     ///
     /// Dropping the future before its first poll sends nothing. After that the request may still
     /// take effect. Unless it `OUTLIVES_ITS_CALLER`, it does so before any request sent after the
     /// drop.
-    #[cfg(feature = "redis")]
-    pub(crate) fn send<T: Send>(
-        self: &Arc<Self>,
-        connection: &Arc<R::Link>,
-        request: R,
-        read: impl FnOnce(R::Reply, &R::Link) -> StoreResult<T> + Send + 'static,
-    ) -> BoxFuture<StoreResult<T>> {
-        let (batcher, connection) = (Arc::clone(self), Arc::clone(connection));
-        Box::pin(async move { read(batcher.request(&connection, request).await?, &connection) })
-    }
-
-    /// As `send`, inside of the caller's future.
-    pub(crate) async fn request(
+    pub(crate) async fn submit(
         self: &Arc<Self>,
         connection: &Arc<R::Link>,
         request: R,
     ) -> StoreResult<R::Reply> {
         let may_join = request.may_join(connection);
-        let answer = match self.join(request, may_join) {
+        let reply = match self.join(request, may_join) {
             Joined::Alone(request) => {
                 let _under_way = UnderWay(Arc::clone(self), 1);
                 // Boxed so that this large future does not enlarge every batched request.
                 return Box::pin(request.alone(connection)).await;
             }
-            Joined::Batch(answer) => answer,
-            Joined::First(answer) => {
+            Joined::Batch(reply) => reply,
+            Joined::First(reply) => {
                 // Spawn the backup first: other workers can steal all but the last spawned task.
                 if let Some(backup) = self.backup() {
-                    task::spawn(Box::pin(backup.run(Arc::clone(connection))));
+                    tokio::spawn(backup.run(Arc::clone(connection)));
                 }
                 BatchSender::spawn(self, Arc::clone(connection), MOST_YIELDS);
-                answer
+                reply
             }
         };
-        // In this order, since the answer must be dropped first.
-        let (_leaving, answer) = (Leaving(self), answer);
-        answer.await.unwrap_or_else(|_| Err(runtime_ended()))
+        // In this order, since the reply must be dropped first.
+        let (_leaving, reply) = (Leaving(self), reply);
+        reply.await.unwrap_or_else(|_| Err(runtime_ended()))
     }
 
     fn join(&self, request: R, may_join: bool) -> Joined<R> {
@@ -189,12 +180,12 @@ impl<R: Batched> Batcher<R> {
             state.under_way += 1;
             return Joined::Alone(request);
         }
-        let (caller, answer) = oneshot::channel();
+        let (caller, reply) = oneshot::channel();
         if state.waiting.is_empty() {
             state.waiting.reserve(2 * MANY);
         }
         state.waiting.push((request, caller));
-        if state.waiting.len() == 1 { Joined::First(answer) } else { Joined::Batch(answer) }
+        if state.waiting.len() == 1 { Joined::First(reply) } else { Joined::Batch(reply) }
     }
 
     /// Whether the next batch is small, while tasks on other workers may be about to join it.
@@ -220,7 +211,7 @@ impl<R: Batched> BatchSender<R> {
     fn spawn(batcher: &Arc<Batcher<R>>, connection: Arc<R::Link>, yields: usize) {
         let sender = Self { batcher: Arc::clone(batcher), taken: false };
         // The task ends when its batch is answered, or with its runtime.
-        task::spawn(Box::pin(sender.run(connection, yields)));
+        tokio::spawn(sender.run(connection, yields));
     }
 
     async fn run(mut self, connection: Arc<R::Link>, yields: usize) {
@@ -230,20 +221,16 @@ impl<R: Batched> BatchSender<R> {
                 break;
             }
         }
-        let (sent, is_rest) =
+        let (sent, has_rest) =
             poll_fn(|context| Poll::Ready(self.send_waiting(&connection, context))).await;
-        if is_rest {
+        if has_rest {
             // Outside the mutex: a runtime that shuts down drops the task at once, which locks it.
             Self::spawn(&self.batcher, connection, MOST_YIELDS);
         }
-        let Some(SentBatch { callers, first_poll, answers, _under_way }) = sent else { return };
-        let answers = match first_poll {
-            Poll::Ready(answers) => answers,
-            Poll::Pending => answers.await,
-        };
-        for (caller, answer) in callers.into_iter().zip(answers) {
+        let Some(SentBatch { callers, replies, _under_way }) = sent else { return };
+        for (caller, reply) in callers.into_iter().zip(replies.await) {
             // The caller may have been cancelled.
-            let _ = caller.send(answer);
+            let _ = caller.send(reply);
         }
     }
 
@@ -264,18 +251,12 @@ impl<R: Batched> BatchSender<R> {
         let is_idle = connection.is_idle();
         let share = if count >= 2 * SMALLEST_SHARE && is_idle { count / 2 } else { count };
         let rest = state.waiting.split_off(share.min(LARGEST_BATCH));
-        let waiting = std::mem::replace(&mut state.waiting, rest);
-        let is_rest = !state.waiting.is_empty();
-        let mut requests = Vec::with_capacity(waiting.len());
-        let mut callers = Vec::with_capacity(waiting.len());
-        for (request, caller) in waiting {
-            if R::OUTLIVES_ITS_CALLER || !caller.is_closed() {
-                requests.push(request);
-                callers.push(caller);
-            }
-        }
+        let mut waiting = std::mem::replace(&mut state.waiting, rest);
+        let has_rest = !state.waiting.is_empty();
+        waiting.retain(|(_, caller)| R::OUTLIVES_ITS_CALLER || !caller.is_closed());
+        let (requests, callers): (Vec<_>, Vec<_>) = waiting.into_iter().unzip();
         if requests.is_empty() {
-            return (None, is_rest);
+            return (None, has_rest);
         }
         let count = requests.len();
         state.under_way += count;
@@ -285,11 +266,13 @@ impl<R: Batched> BatchSender<R> {
             _ => state.crowded_for.saturating_sub(1),
         };
         state.batches_sent += 1;
-        let mut answers: BoxFuture<_> = Box::pin(R::together(requests, Arc::clone(connection)));
-        let first_poll = answers.as_mut().poll(context);
+        let mut replies: BoxFuture<_> = Box::pin(R::together(requests, Arc::clone(connection)));
+        if let Poll::Ready(early) = replies.as_mut().poll(context) {
+            replies = Box::pin(ready(early));
+        }
         drop(state);
         let _under_way = UnderWay(Arc::clone(&self.batcher), count);
-        (Some(SentBatch { callers, first_poll, answers, _under_way }), is_rest)
+        (Some(SentBatch { callers, replies, _under_way }), has_rest)
     }
 }
 
@@ -354,7 +337,7 @@ fn many_here() -> usize {
     }
 }
 
-/// Answers each of `count` requests with `error`.
+/// Fails each of `count` requests with `error`.
 pub(crate) fn fail_all<T>(error: &StoreError, count: usize) -> Vec<StoreResult<T>> {
     (0..count).map(|_| Err(error.clone())).collect()
 }

@@ -24,14 +24,6 @@ impl Batched for Silent {
 
     const OUTLIVES_ITS_CALLER: bool = false;
 
-    fn may_join(&self, _connection: &Self) -> bool {
-        true
-    }
-
-    fn fits(&self, _other: &Self) -> bool {
-        true
-    }
-
     async fn alone(self, _connection: &Arc<Self>) -> StoreResult<()> {
         pending().await
     }

@@ -34,7 +34,7 @@ impl GroupBatches {
         lease: Duration,
     ) -> StoreResult<Contended> {
         let start = Instant::now();
-        if let Some(answer) = self.enters.request(connection, Enter(lock.clone(), lease)).await? {
+        if let Some(answer) = self.enters.submit(connection, Enter(lock.clone(), lease)).await? {
             return Ok(answer);
         }
         // Both calls together have the time of one request.
@@ -52,7 +52,7 @@ impl GroupBatches {
         lock: &Lock,
         claim: Duration,
     ) -> StoreResult<Released> {
-        match self.leaves.request(connection, Leave(lock.clone(), claim)).await? {
+        match self.leaves.submit(connection, Leave(lock.clone(), claim)).await? {
             Some(answer) => Ok(answer),
             None => release(connection, lock, claim).await,
         }

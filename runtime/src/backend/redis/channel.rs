@@ -4,27 +4,24 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use redis::Value;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
-use super::batch::acquire::{Acquire, Taken};
+use super::batch::acquire::Acquire;
+use super::batch::fenced_acquire::FencedAcquire;
 use super::batch::group::{self, GroupBatches};
 use super::batch::release::{self, Release};
 use super::batch::renew;
-use super::command::admin_reply;
-use super::command::fence::CounterReply;
 use super::command::group::Claim;
-use super::command::messages;
-use super::command::reply;
 use super::command::request::{AcquireMode, Request};
+use super::command::{admin_reply, messages, reply};
+use super::connection::Connection;
 use super::connection::open::{Opened, open};
 use super::connection::state::Owner;
-use super::connection::{Connection, SendMode};
 use super::list;
 #[cfg(feature = "sentinel")]
 use super::re_release;
 use super::server::Server;
-use super::token::{fence_of, issue_by_script};
+use super::token;
 use crate::backend::batch::{Batcher, SENT_WITHIN};
 use crate::backend::roll_call::{Line, RollCall, RollCallChannel, Traffic};
 use crate::backend::{
@@ -38,6 +35,7 @@ pub(crate) struct RedisChannel {
     connection: Arc<Connection>,
     subscription: Subscription,
     acquires: Arc<Batcher<Acquire>>,
+    fenced_acquires: Arc<Batcher<FencedAcquire>>,
     releases: Arc<Batcher<Release>>,
     groups: Arc<GroupBatches>,
 }
@@ -72,6 +70,7 @@ impl RedisChannel {
                 Some(_) => Subscription::Denied,
             },
             acquires: Arc::default(),
+            fenced_acquires: Arc::default(),
             releases: Arc::default(),
             groups: Arc::default(),
         };
@@ -158,14 +157,9 @@ impl Channel for RedisChannel {
         if !lock.kind.is_exclusive() {
             return self.enter(lock, lease);
         }
-        let mode = self.connection.server.acquire_mode();
-        let acquire = Acquire { lock: lock.clone(), lease, mode, fenced: false };
-        self.acquires.send(&self.connection, acquire, |taken, connection| {
-            // Only a transaction yields `None`, and an unfenced acquire uses no transaction.
-            let taken =
-                taken.ok_or_else(|| reply::unexpected(&Value::Nil, connection.address()))?;
-            Ok(taken.acquired)
-        })
+        let (acquires, connection) = (Arc::clone(&self.acquires), Arc::clone(&self.connection));
+        let acquire = Acquire { lock: lock.clone(), lease };
+        Box::pin(async move { acquires.submit(&connection, acquire).await })
     }
 
     fn contend(
@@ -182,7 +176,7 @@ impl Channel for RedisChannel {
         let request = if lock.kind.is_exclusive() {
             Request::contend(lock, lease, keep, name)
         } else {
-            Request::contend_in_group(lock, lease, (keep, name), self.connection.server.claim())
+            Request::contend_in_group(lock, lease, keep, name, self.connection.server.claim())
         };
         self.connection.request(request, reply::contended)
     }
@@ -191,39 +185,17 @@ impl Channel for RedisChannel {
         let (connection, lock) = (Arc::clone(&self.connection), lock.clone());
         let mode = connection.server.acquire_mode();
         let Some(lease) = take.filter(|_| mode == AcquireMode::Together) else {
-            return issue_by_script(&connection, &lock, take);
+            return Box::pin(async move { token::by_script(&connection, &lock, take).await });
         };
-        let acquires = Arc::clone(&self.acquires);
-        let acquire = Acquire { lock: lock.clone(), lease, mode, fenced: true };
-        let limit = self.answers_within();
-        Box::pin(async move {
-            let deadline = Instant::now() + limit;
-            let taken = match acquires.request(&connection, acquire).await {
-                // The server just refused keys of several slots.
-                Err(_) if connection.server.is_clustered() => None,
-                taken => taken?,
-            };
-            let take = match taken {
-                None => take,
-                Some(Taken { acquired: Acquired::HeldBy(owner), .. }) if owner != lock.owner => {
-                    return Ok(Issued::HeldBy(owner));
-                }
-                Some(Taken { token: Some(CounterReply::Token(token)), .. }) => {
-                    return Ok(Issued::Token(token));
-                }
-                // The lock is ours; only the token is missing.
-                Some(_) => None,
-            };
-            let issued = timeout_at(deadline, issue_by_script(&connection, &lock, take)).await;
-            issued.unwrap_or_else(|_| Err(connection.state().silent()))
-        })
+        let (batcher, limit) = (Arc::clone(&self.fenced_acquires), self.answers_within());
+        let acquire = FencedAcquire { lock, lease };
+        Box::pin(async move { token::by_transaction(&batcher, &connection, acquire, limit).await })
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
-        let connection = Arc::clone(&self.connection);
-        let renewing = renew::send(&connection, batch);
+        let (connection, batch) = (Arc::clone(&self.connection), batch.to_vec());
         Box::pin(async move {
-            let renewed = renewing.await?;
+            let renewed = renew::renew(&connection, &batch).await?;
             confirm_losses(&connection, &renewed).await?;
             Ok(renewed)
         })
@@ -237,7 +209,7 @@ impl Channel for RedisChannel {
         let request = Request::bring_along(holder, others, self.connection.server.claim());
         let connection = Arc::clone(&self.connection);
         Box::pin(async move {
-            let reply = connection.send(&request, SendMode::Plain).await?;
+            let reply = connection.send(&request).await?;
             let (renewed, brought) = reply::brought(&reply, connection.address())?;
             confirm_losses(&connection, &[renewed]).await?;
             Ok((renewed, brought))
@@ -248,9 +220,10 @@ impl Channel for RedisChannel {
         if !lock.kind.is_exclusive() {
             return self.remembered(lock, claim, self.leave(lock, claim), |released| released);
         }
+        let (releases, connection) = (Arc::clone(&self.releases), Arc::clone(&self.connection));
         let release = Release { lock: lock.clone(), claim };
         let releasing =
-            self.releases.send(&self.connection, release, |freed, _| Ok(freed.released));
+            Box::pin(async move { Ok(releases.submit(&connection, release).await?.released) });
         self.remembered(lock, claim, releasing, |released| released)
     }
 
@@ -344,8 +317,9 @@ impl RollCallChannel for RedisChannel {
 
 impl NodeChannel for RedisChannel {
     fn free(&self, lock: &Lock) -> BoxFuture<StoreResult<Freed>> {
+        let (releases, connection) = (Arc::clone(&self.releases), Arc::clone(&self.connection));
         let release = Release { lock: lock.clone(), claim: Duration::ZERO };
-        let freeing = self.releases.send(&self.connection, release, |freed, _| Ok(freed));
+        let freeing = Box::pin(async move { releases.submit(&connection, release).await });
         self.remembered(lock, Duration::ZERO, freeing, |freed| &freed.released)
     }
 
@@ -356,7 +330,7 @@ impl NodeChannel for RedisChannel {
     }
 
     fn raise(&self, lock: &Lock, token: u64) -> BoxFuture<StoreResult<Issued>> {
-        let request = Request::raise(lock, fence_of(&self.connection, lock), token);
+        let request = Request::raise(lock, token::fence_of(&self.connection, lock), token);
         self.connection.request(request, reply::issued)
     }
 }
@@ -372,7 +346,7 @@ impl PrimaryChannel for RedisChannel {
         Box::pin(async move {
             // Not pipelined: a script that had to be resent would arrive after the `WAIT`.
             let renewed = renewing.await?;
-            let reply = connection.send(&Request::wait(replicas, within), SendMode::Plain).await?;
+            let reply = connection.send(&Request::wait(replicas, within)).await?;
             Ok((renewed, reply::acknowledged(reply, connection.address())?))
         })
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::command::admin_reply::{self, HeldLocks};
 use super::command::request::{Declared, Request};
 use super::command::slot::slot;
-use super::connection::{Connection, SendMode};
+use super::connection::Connection;
 use crate::backend::{BoxFuture, StoreErrorKind, StoreResult};
 use crate::util::group::{by_group, pick};
 use crate::util::join::all;
@@ -20,7 +20,7 @@ pub(super) async fn page(
     cursor: u64,
 ) -> StoreResult<(HeldLocks, u64)> {
     let format = connection.server.config.format;
-    let reply = connection.send(&Request::scan(prefix, cursor, format), SendMode::Plain).await?;
+    let reply = connection.send(&Request::scan(prefix, cursor, format)).await?;
     let (keys, next) = admin_reply::scanned(&reply, connection.address())?;
     let mut found = Vec::new();
     for keys in keys.chunks(READ_AT_ONCE) {
@@ -47,7 +47,7 @@ async fn held(connection: &Arc<Connection>, keys: &[Arc<str>]) -> StoreResult<He
     let is_sharded = connection.server.is_sharded();
     // Undeclared keys may be in any slots, and the script skips keys that the user may not read.
     if !is_sharded {
-        match connection.send(&Request::held(keys, Declared::None, format), SendMode::Plain).await {
+        match connection.send(&Request::held(keys, Declared::None, format)).await {
             // Some providers refuse scripts that do not declare their keys.
             Err(failure) if failure.error.kind == StoreErrorKind::Refused => {}
             reply => return admin_reply::held(&reply?, keys, connection.address()),
@@ -63,10 +63,7 @@ async fn held(connection: &Arc<Connection>, keys: &[Arc<str>]) -> StoreResult<He
     for (_, positions) in &by_group(&mut keys.iter().enumerate().map(script_of)) {
         let (connection, keys) = (Arc::clone(connection), pick(keys, positions));
         scripts.push(Box::pin(async move {
-            match connection
-                .send(&Request::held(&keys, Declared::All, format), SendMode::Plain)
-                .await
-            {
+            match connection.send(&Request::held(&keys, Declared::All, format)).await {
                 // The slot has moved: the locks are in the list of another node.
                 Err(failure) if is_clustered && failure.error.kind == StoreErrorKind::Refused => {
                     Ok(Vec::new())

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::command::group::Claim;
 use super::command::request::AcquireMode;
@@ -42,7 +42,6 @@ pub(crate) struct Server {
     /// Set once the server said that it would take writes as a replica.
     writable_as_replica: OnceLock<()>,
     /// Set once the server refused a script that uses keys without declaring them.
-    #[cfg(feature = "cluster")]
     declares_keys: OnceLock<()>,
     /// The address at which the user's rights were last checked.
     rights_at: Mutex<Option<Arc<str>>>,
@@ -92,7 +91,6 @@ impl Server {
             proxied: OnceLock::new(),
             sharded: OnceLock::new(),
             writable_as_replica: OnceLock::new(),
-            #[cfg(feature = "cluster")]
             declares_keys: OnceLock::new(),
             rights_at: Mutex::default(),
             hides_role: OnceLock::new(),
@@ -201,12 +199,10 @@ impl Server {
     }
 
     /// Whether scripts must declare all keys that they use, as far as is known.
-    #[cfg(feature = "cluster")]
     pub(crate) fn declares_keys(&self) -> bool {
         self.declares_keys.get().is_some()
     }
 
-    #[cfg(feature = "cluster")]
     pub(crate) fn mark_declares_keys(&self) {
         let _ = self.declares_keys.set(());
     }
@@ -240,7 +236,7 @@ impl Server {
         let _ = self.hides_role.set(());
     }
 
-    fn rights_at(&self) -> std::sync::MutexGuard<'_, Option<Arc<str>>> {
+    fn rights_at(&self) -> MutexGuard<'_, Option<Arc<str>>> {
         // Poisoning is harmless: no update leaves the data inconsistent.
         self.rights_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -274,13 +270,10 @@ impl Server {
     }
 
     pub(crate) fn take_warnings(&self) -> Vec<StoreWarning> {
-        match self.take_warning() {
-            Some(warning) => vec![warning],
-            None => Vec::new(),
-        }
+        self.take_warning().into_iter().collect()
     }
 
-    fn evicting_policy(&self) -> std::sync::MutexGuard<'_, Option<String>> {
+    fn evicting_policy(&self) -> MutexGuard<'_, Option<String>> {
         // Poisoning is harmless: no update leaves the data inconsistent.
         self.evicting_policy.lock().unwrap_or_else(PoisonError::into_inner)
     }

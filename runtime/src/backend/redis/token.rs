@@ -1,34 +1,56 @@
-//! Fencing tokens by script, from the counter that suits the server.
+//! Fencing tokens on one server: by a transaction if it takes one, or else by a script.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::{Instant, timeout_at};
+
+use super::batch::fenced_acquire::{FencedAcquire, Progress};
 use super::command::fence::FenceKey;
 use super::command::reply;
 use super::command::request::Request;
 use super::connection::Connection;
-use crate::backend::{BoxFuture, Issued, Lock, StoreErrorKind, StoreResult};
+use crate::backend::batch::Batcher;
+use crate::backend::{Issued, Lock, StoreErrorKind, StoreResult};
+
+/// Takes a free lock and issues its token. What the transaction leaves undone is done by a script,
+/// all within `limit`.
+pub(super) async fn by_transaction(
+    batcher: &Arc<Batcher<FencedAcquire>>,
+    connection: &Arc<Connection>,
+    acquire: FencedAcquire,
+    limit: Duration,
+) -> StoreResult<Issued> {
+    let (lock, lease, deadline) = (acquire.lock.clone(), acquire.lease, Instant::now() + limit);
+    let take = match batcher.submit(connection, acquire).await {
+        Ok(Progress::Done(issued)) => return Ok(issued),
+        Ok(Progress::NotExecuted) => Some(lease),
+        Ok(Progress::TokenMissing) => None,
+        // The server just refused keys of several slots.
+        Err(_) if connection.server.is_clustered() => Some(lease),
+        Err(error) => return Err(error),
+    };
+    // Boxed so that this rare path does not enlarge every request's future.
+    let issued = timeout_at(deadline, Box::pin(by_script(connection, &lock, take))).await;
+    issued.unwrap_or_else(|_| Err(connection.state().silent()))
+}
 
 /// Issues a token by one script, which may take the lock first.
-pub(super) fn issue_by_script(
+pub(super) async fn by_script(
     connection: &Arc<Connection>,
     lock: &Lock,
     take: Option<Duration>,
-) -> BoxFuture<StoreResult<Issued>> {
-    let (connection, lock) = (Arc::clone(connection), lock.clone());
-    Box::pin(async move {
-        let issue =
-            |fence| connection.request(Request::issue_token(&lock, fence, take), reply::issued);
-        let fence = fence_of(&connection, &lock);
-        match issue(fence).await {
-            // The server just refused keys of several slots.
-            Err(error) if error.kind == StoreErrorKind::Refused => {
-                let in_slot = fence_of(&connection, &lock);
-                if in_slot == fence { Err(error) } else { issue(in_slot).await }
-            }
-            issued => issued,
+) -> StoreResult<Issued> {
+    let issue = |fence| connection.request(Request::issue_token(lock, fence, take), reply::issued);
+    let fence = fence_of(connection, lock);
+    match issue(fence).await {
+        // The server just refused keys of several slots.
+        Err(error) if error.kind == StoreErrorKind::Refused => {
+            let in_slot = fence_of(connection, lock);
+            if in_slot == fence { Err(error) } else { issue(in_slot).await }
         }
-    })
+        issued => issued,
+    }
 }
 
 /// The counter that the lock's tokens come from.

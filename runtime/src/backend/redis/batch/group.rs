@@ -1,6 +1,6 @@
 //! Requests for shared and limited locks, several of which go in one script: for one key or for many.
 //!
-//! The answer `None` says that a request has not taken effect, and that its caller must send the script
+//! The reply `None` says that a request has not taken effect, and that its caller must send the script
 //! for it alone. That joins other holders, or gets the request's own error or redirect.
 
 use std::slice;
@@ -14,7 +14,7 @@ use crate::backend::batch::{Batched, Batcher, fail_all};
 use crate::backend::redis::command::group::{Claim, GroupStep};
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::{AcquireMode, Declared, Request};
-use crate::backend::redis::connection::{Connection, Failure, SendMode};
+use crate::backend::redis::connection::Connection;
 use crate::backend::{Acquired, Lock, Released, Renewal, Renewed, StoreErrorKind, StoreResult};
 use crate::options::LockKind;
 use crate::util::instance::is_owner;
@@ -44,7 +44,7 @@ impl GroupBatches {
         lock: &Lock,
         lease: Duration,
     ) -> StoreResult<Option<Acquired>> {
-        self.enters.request(connection, Enter(Renewal::new(lock.clone(), lease))).await
+        self.enters.submit(connection, Enter(Renewal::new(lock.clone(), lease))).await
     }
 
     /// Releases a lock, batched with concurrent releases.
@@ -54,7 +54,7 @@ impl GroupBatches {
         lock: &Lock,
         claim: Duration,
     ) -> StoreResult<Option<Released>> {
-        self.leaves.request(connection, Leave { lock: lock.clone(), claim }).await
+        self.leaves.submit(connection, Leave { lock: lock.clone(), claim }).await
     }
 }
 
@@ -64,25 +64,17 @@ impl Batched for Enter {
 
     const OUTLIVES_ITS_CALLER: bool = false;
 
-    fn may_join(&self, _connection: &Connection) -> bool {
-        true
-    }
-
-    fn fits(&self, _other: &Self) -> bool {
-        true
-    }
-
     /// Takes a free lock as an exclusive acquire does, and leaves joining others to the second request.
     async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Reply> {
         let (Renewal { lock, lease, .. }, server) = (&self.0, &connection.server);
         let mode = server.acquire_mode();
         if mode == AcquireMode::Script || server.other_holders.are_expected() {
             let request = Request::enter(lock, *lease, server.claim());
-            let reply = send_one(connection, &request).await?;
+            let reply = connection.send_if_served(&request).await?;
             return reply.map(|it| reply::entered(it, lock, connection.address())).transpose();
         }
         let request = Request::acquire(lock, *lease, mode);
-        let Some(reply) = send_one(connection, &request).await? else { return Ok(None) };
+        let Some(reply) = connection.send_if_served(&request).await? else { return Ok(None) };
         match reply::acquired(reply, connection.address())? {
             Acquired::HeldBy(holder) if holder != lock.owner && !is_exclusive_owner(&holder) => {
                 server.other_holders.note_seen();
@@ -101,7 +93,7 @@ impl Batched for Enter {
         let read = |(reply, hold): (Option<Value>, &Renewal)| {
             reply.map(|it| reply::entered(it, &hold.lock, connection.address())).transpose()
         };
-        match send(&connection, GroupStep::Enter, &holds, claim).await {
+        match send_batch(&connection, GroupStep::Enter, &holds, claim).await {
             Ok(replies) => replies.into_iter().zip(&holds).map(read).collect(),
             Err(error) => fail_all(&error, holds.len()),
         }
@@ -114,17 +106,13 @@ impl Batched for Leave {
 
     const OUTLIVES_ITS_CALLER: bool = true;
 
-    fn may_join(&self, _connection: &Connection) -> bool {
-        true
-    }
-
     fn fits(&self, other: &Self) -> bool {
         self.claim == other.claim
     }
 
     async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Reply> {
         let claim = Claim { claim: self.claim, ..connection.server.claim() };
-        let reply = send_one(connection, &Request::leave(&self.lock, claim)).await?;
+        let reply = connection.send_if_served(&Request::leave(&self.lock, claim)).await?;
         reply.map(|it| reply::left(&it, connection.address())).transpose()
     }
 
@@ -140,7 +128,7 @@ impl Batched for Leave {
         let read = |reply: Option<Value>| {
             reply.map(|it| reply::left(&it, connection.address())).transpose()
         };
-        match send(&connection, GroupStep::Leave, &holds, claim).await {
+        match send_batch(&connection, GroupStep::Leave, &holds, claim).await {
             Ok(replies) => replies.into_iter().map(read).collect(),
             Err(error) => fail_all(&error, holds.len()),
         }
@@ -152,12 +140,13 @@ pub(crate) async fn renew(
     connection: &Connection,
     batch: &[Renewal],
 ) -> StoreResult<Vec<Option<Renewed>>> {
-    let replies = send(connection, GroupStep::Renew, batch, connection.server.claim()).await?;
+    let replies =
+        send_batch(connection, GroupStep::Renew, batch, connection.server.claim()).await?;
     let read = |reply| reply::renewed_one(reply, connection.address());
     replies.into_iter().map(|reply| reply.map(read).transpose()).collect()
 }
 
-/// Sends the request that follows an answer `None` on a single server. Both together take no longer
+/// Sends the request that follows a reply `None` on a single server. Both together take no longer
 /// than one may, counted from `began`.
 pub(crate) async fn send_again(
     connection: &Connection,
@@ -165,7 +154,7 @@ pub(crate) async fn send_again(
     began: Instant,
 ) -> StoreResult<Value> {
     let deadline = began + connection.server.config.response_timeout + READING_TIME;
-    match timeout_at(deadline, connection.send(&request, SendMode::Plain)).await {
+    match timeout_at(deadline, connection.send(&request)).await {
         Ok(reply) => Ok(reply?),
         Err(_) => Err(connection.state().silent()),
     }
@@ -177,7 +166,7 @@ fn is_exclusive_owner(holder: &str) -> bool {
 }
 
 /// Sends a batch at the first poll: in one script if the server takes that, or else in a pipeline.
-async fn send(
+async fn send_batch(
     connection: &Connection,
     step: GroupStep,
     holds: &[Renewal],
@@ -185,25 +174,24 @@ async fn send(
 ) -> StoreResult<Vec<Option<Value>>> {
     let request = |holds, declared| Request::in_groups(step, holds, claim, declared);
     if holds.len() == 1 {
-        return Ok(vec![send_one(connection, &request(holds, Declared::All)).await?]);
+        return Ok(vec![connection.send_if_served(&request(holds, Declared::All)).await?]);
     }
     let is_one_key = holds.windows(2).all(|pair| pair[0].lock.key == pair[1].lock.key);
     if is_one_key || connection.server.takes_several_locks() {
-        return match connection.send(&request(holds, Declared::All), SendMode::Plain).await {
+        return match connection.send(&request(holds, Declared::All)).await {
             Ok(reply) => reply::of_batch(reply, holds.len(), connection.address()),
             // A refusal may be about one of the keys, and comes before the script runs.
             Err(failure)
                 if failure.error.kind == StoreErrorKind::Refused
-                    || is_for_router(&failure, connection) =>
+                    || connection.is_misrouted(&failure) =>
             {
                 Ok(vec![None; holds.len()])
             }
             Err(failure) => Err(failure.error),
         };
     }
-    #[cfg(feature = "cluster")]
     if connection.server.is_routed && !connection.server.declares_keys() {
-        return match connection.send(&request(holds, Declared::None), SendMode::Plain).await {
+        return match connection.send(&request(holds, Declared::None)).await {
             Ok(reply) => reply::of_batch(reply, holds.len(), connection.address()),
             Err(failure) if failure.is_refusal => {
                 // Some providers refuse scripts that do not declare their keys.
@@ -222,23 +210,4 @@ async fn send(
     let replies = connection.send_all(&pipeline, step.role()).await?;
     let is_executed = |reply: &Value| !matches!(reply, Value::ServerError(_));
     Ok(replies.into_iter().map(|reply| Some(reply).filter(is_executed)).collect())
-}
-
-/// `None` if a node of a cluster has not executed the request, since it does not serve all of the slot.
-async fn send_one(connection: &Connection, request: &Request) -> StoreResult<Option<Value>> {
-    match connection.send(request, SendMode::Plain).await {
-        Ok(reply) => Ok(Some(reply)),
-        Err(failure) if is_for_router(&failure, connection) => Ok(None),
-        Err(failure) => Err(failure.error),
-    }
-}
-
-#[cfg(feature = "cluster")]
-fn is_for_router(failure: &Failure, connection: &Connection) -> bool {
-    connection.server.is_routed && (failure.redirect.is_some() || failure.is_split)
-}
-
-#[cfg(not(feature = "cluster"))]
-fn is_for_router(_failure: &Failure, _connection: &Connection) -> bool {
-    false
 }

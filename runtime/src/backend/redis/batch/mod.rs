@@ -1,10 +1,12 @@
-//! The requests that go to a server together with others of their moment.
+//! The requests that are batched with concurrent ones.
 
 use super::connection::Connection;
 use crate::backend::batch::Link;
 
 pub(crate) mod acquire;
+pub(crate) mod fenced_acquire;
 pub(crate) mod group;
+pub(crate) mod parts;
 pub(crate) mod release;
 pub(crate) mod renew;
 

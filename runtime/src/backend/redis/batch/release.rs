@@ -4,13 +4,14 @@ use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use crate::backend::batch::{Batched, fail_all};
 use crate::backend::redis::command::group::Claim;
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
-use crate::backend::redis::connection::{Connection, SendMode};
+use crate::backend::redis::connection::Connection;
 use crate::backend::{BoxFuture, Freed, Lock, Released, StoreErrorKind, StoreResult};
-use crate::util::join::all;
 
 /// Ends one owner's exclusive hold, even if the caller is cancelled before the batch is sent.
 pub(crate) struct Release {
@@ -35,10 +36,7 @@ impl Batched for Release {
     async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Freed> {
         let Self { lock, claim } = &self;
         let request = Request::release(slice::from_ref(lock), *claim);
-        let freed = reply::released_one(
-            &connection.send(&request, SendMode::Plain).await?,
-            connection.address(),
-        )?;
+        let freed = reply::released_one(&connection.send(&request).await?, connection.address())?;
         let_others_in(connection, lock, &freed).await;
         Ok(freed)
     }
@@ -47,36 +45,24 @@ impl Batched for Release {
     async fn together(releases: Vec<Self>, connection: Arc<Connection>) -> Vec<StoreResult<Freed>> {
         // `fits` ensures that all have the same claim.
         let claim = releases.first().map_or(Duration::ZERO, |release| release.claim);
-        let mut locks = Vec::with_capacity(releases.len());
-        for release in releases {
-            locks.push(release.lock);
-        }
+        let locks: Vec<_> = releases.into_iter().map(|release| release.lock).collect();
         let refused = match several(&connection, &locks, claim).await {
-            Ok(answers) => {
-                let mut results = Vec::with_capacity(answers.len());
-                for (lock, freed) in locks.iter().zip(answers) {
-                    let_others_in(&connection, lock, &freed).await;
-                    results.push(Ok(freed));
+            Ok(replies) => {
+                for (lock, freed) in locks.iter().zip(&replies) {
+                    let_others_in(&connection, lock, freed).await;
                 }
-                return results;
+                return replies.into_iter().map(Ok).collect();
             }
             Err(error) if error.kind == StoreErrorKind::Refused => error,
             Err(error) => return fail_all(&error, locks.len()),
         };
-        let mut alone = Vec::new();
-        for lock in &locks {
-            alone.push(one(&connection, lock, claim));
-        }
-        let mut answers = all(alone).await;
-        for answer in &mut answers {
-            if let Ok(Freed { released, .. }) = answer
-                && matches!(released, Released::Foreign | Released::Gone | Released::Taken)
-            {
-                // Perhaps the refused script had released it.
-                *answer = Err(refused.clone());
-            }
-        }
-        answers
+        let results = join_all(locks.iter().map(|lock| one(&connection, lock, claim))).await;
+        let unless_in_doubt = |freed: Freed| match freed.released {
+            // Perhaps the refused script had released it.
+            Released::Foreign | Released::Gone | Released::Taken => Err(refused.clone()),
+            Released::Freed | Released::Granted { .. } => Ok(freed),
+        };
+        results.into_iter().map(|result| result.and_then(unless_in_doubt)).collect()
     }
 }
 
@@ -113,6 +99,6 @@ pub(crate) async fn several(
     locks: &[Lock],
     claim: Duration,
 ) -> StoreResult<Vec<Freed>> {
-    let reply = connection.send(&Request::release(locks, claim), SendMode::Plain).await?;
+    let reply = connection.send(&Request::release(locks, claim)).await?;
     reply::released(&reply, locks.len(), connection.address())
 }

@@ -15,7 +15,7 @@ use crate::backend::redis::batch::group::GroupBatches;
 use crate::backend::redis::command::request::{AcquireMode, Request};
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::{error, reply};
-use crate::backend::redis::connection::{Connection, Failure, SendMode};
+use crate::backend::redis::connection::Connection;
 use crate::backend::{Acquired, Freed, Lock, Released, StoreResult};
 
 /// The pending batches of one node.
@@ -49,13 +49,9 @@ impl Batched for NodeAcquire {
         connection.server.acquire_mode() != AcquireMode::Script
     }
 
-    fn fits(&self, _other: &Self) -> bool {
-        true
-    }
-
     async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Reply> {
         let request = Request::acquire(&self.lock, self.lease, connection.server.acquire_mode());
-        let reply = if_executed(connection.send(&request, SendMode::Plain).await)?;
+        let reply = connection.send_if_served(&request).await?;
         reply.map(|reply| reply::acquired(reply, connection.address())).transpose()
     }
 
@@ -90,17 +86,13 @@ impl Batched for NodeRelease {
 
     const OUTLIVES_ITS_CALLER: bool = true;
 
-    fn may_join(&self, _connection: &Connection) -> bool {
-        true
-    }
-
     fn fits(&self, other: &Self) -> bool {
         self.claim == other.claim
     }
 
     async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Reply> {
         let request = Request::release(slice::from_ref(&self.lock), self.claim);
-        let reply = if_executed(connection.send(&request, SendMode::Plain).await)?;
+        let reply = connection.send_if_served(&request).await?;
         reply.map(|reply| reply::released_one(&reply, connection.address())).transpose()
     }
 
@@ -127,15 +119,6 @@ impl Batched for NodeRelease {
     }
 }
 
-/// `None` if the node did not execute the request, since it does not serve all of the slot.
-fn if_executed(reply: Result<Value, Failure>) -> StoreResult<Option<Value>> {
-    match reply {
-        Ok(reply) => Ok(Some(reply)),
-        Err(failure) if failure.redirect.is_some() || failure.is_split => Ok(None),
-        Err(failure) => Err(failure.error),
-    }
-}
-
 /// Releases `locks` with one script, or with a pipeline if the node refuses scripts that do not
 /// declare their keys.
 async fn release_all(
@@ -144,7 +127,7 @@ async fn release_all(
     claim: Duration,
 ) -> StoreResult<Value> {
     if !connection.server.declares_keys() {
-        match connection.send(&Request::release_together(locks, claim), SendMode::Plain).await {
+        match connection.send(&Request::release_together(locks, claim)).await {
             Err(failure) if failure.is_refusal => {}
             reply => return reply.map_err(|failure| failure.error),
         }

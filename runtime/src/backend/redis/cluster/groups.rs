@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use super::router::{ClusterRouter, RouteError};
 use super::send_order::SendPosition;
 use crate::backend::redis::batch::group;
@@ -13,7 +15,6 @@ use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::slot::slot;
 use crate::backend::{Acquired, Lock, Released, Renewal, Renewed};
-use crate::util::join::all;
 
 impl ClusterRouter {
     /// Tries to acquire a lock, batched with concurrent acquires for the same node.
@@ -77,15 +78,13 @@ impl ClusterRouter {
                 }
             }
         }
-        let answers = batch.iter().zip(together).map(|(renewal, answer)| {
-            Box::pin(async move {
-                match answer {
-                    Some(answer) => Ok(answer),
-                    None => Box::pin(self.renew_in_group(renewal)).await,
-                }
-            })
+        let results = batch.iter().zip(together).map(|(renewal, renewed)| async move {
+            match renewed {
+                Some(renewed) => Ok(renewed),
+                None => Box::pin(self.renew_in_group(renewal)).await,
+            }
         });
-        all(answers.collect()).await
+        join_all(results).await
     }
 
     async fn renew_in_group(&self, renewal: &Renewal) -> RenewedOnNode {

@@ -9,44 +9,28 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use redis::Value;
 
 use super::router::{ClusterRouter, RouteError};
+use crate::backend::redis::batch::parts::{is_unanswered, renew_parts, split};
+use crate::backend::redis::batch::renew::is_shared;
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::slot::slot;
 use crate::backend::redis::format::LockFormat;
 use crate::backend::{Renewal, Renewed, StoreError, StoreErrorKind, StoreResult};
-use crate::util::group::{by_group, pick};
-use crate::util::join::all;
 use crate::util::timeout::within;
 
 /// Renews `batch` on all nodes concurrently, and returns the answers in the batch's order.
 pub(super) async fn renew(router: &ClusterRouter, batch: &[Renewal]) -> StoreResult<Vec<Renewed>> {
     let topology = router.connections.topology();
-    let node_of = |renewal: &Renewal| topology.owner(slot(renewal.lock.key.as_bytes()));
-    let nodes = by_group(&mut batch.iter().map(|renewal| node_of(renewal).unwrap_or(usize::MAX)));
-    let parts = nodes.iter().map(|(_, positions)| {
-        let part = pick(batch, positions);
-        Box::pin(async move { renew_on_node(router, &part).await })
-    });
-    let answers = all(parts.collect()).await;
-    let mut renewed = vec![Renewed::Unanswered; batch.len()];
-    let mut failure = None;
-    for ((_, positions), answer) in nodes.iter().zip(answers) {
-        match answer {
-            Ok((part, _)) => {
-                positions.iter().zip(part).for_each(|(position, code)| renewed[*position] = code);
-            }
-            Err(error) => failure = Some(error),
-        }
-    }
-    if !batch.is_empty() && renewed.iter().all(|code| *code == Renewed::Unanswered) {
-        let nobody = || {
-            let text = "no node of the cluster answered for any of these locks";
-            StoreError::new(StoreErrorKind::Unavailable, text)
-        };
-        return Err(failure.unwrap_or_else(nobody));
+    let nodes = split(batch, batch.iter().map(|renewal| topology.owner(slot_of(renewal))));
+    let renew = |_, part| async move { Ok(renew_on_node(router, part).await?.0) };
+    let renewed = renew_parts(&nodes, renew).await?;
+    if !batch.is_empty() && is_unanswered(&renewed) {
+        let text = "no node of the cluster answered for any of these locks";
+        return Err(StoreError::new(StoreErrorKind::Unavailable, text));
     }
     Ok(renewed)
 }
@@ -57,10 +41,10 @@ pub(super) async fn renew_on_node(
     batch: &[Renewal],
 ) -> StoreResult<(Vec<Renewed>, Vec<Arc<str>>)> {
     let Some(first) = batch.first() else { return Ok(Default::default()) };
-    if batch.iter().any(is_group_hold) {
+    if batch.iter().any(is_shared) {
         return Box::pin(renew_each_kind(router, batch)).await;
     }
-    let slot_of = |renewal: &Renewal| slot(renewal.lock.key.as_bytes());
+
     if batch.iter().all(|renewal| slot_of(renewal) == slot_of(first)) {
         let (renewed, node) = renew_in_slot(router, batch).await?;
         return Ok((renewed, vec![node]));
@@ -78,21 +62,22 @@ pub(super) async fn renew_on_node(
             Err(error) => return Err(error.into()),
         }
     }
-    let left = (0..batch.len()).filter(|index| renewed[*index] == Renewed::Unanswered);
-    let left: Vec<usize> = left.collect();
-    let slots = by_group(&mut left.iter().map(|index| slot_of(&batch[*index]).into()));
+    let slot_if_left = |(renewal, renewed): (_, &Renewed)| {
+        (*renewed == Renewed::Unanswered).then(|| slot_of(renewal))
+    };
+    let mut slots = split(batch, batch.iter().zip(&renewed).map(slot_if_left));
+    slots.remove(&None);
     // Bound the wait for each slot, so that it cannot delay the answers for the other locks.
     let patience = batch.iter().map(|renewal| renewal.lease / 8).min().unwrap_or(Duration::ZERO);
-    let scripts = slots.iter().map(|(_, positions)| {
-        let part = pick(batch, &pick(&left, positions));
-        Box::pin(async move { within(patience, pin!(renew_in_slot(router, &part))).await })
+    let scripts = slots.values().map(|part| async move {
+        within(patience, pin!(renew_in_slot(router, &part.renewals))).await
     });
+    let results = join_all(scripts).await;
     let mut failure = None;
-    for ((_, positions), answer) in slots.iter().zip(all(scripts.collect()).await) {
-        match answer {
-            Some(Ok((codes, node))) => {
-                let indexes = positions.iter().map(|position| left[*position]);
-                indexes.zip(codes).for_each(|(index, code)| renewed[index] = code);
+    for (part, result) in slots.values().zip(results) {
+        match result {
+            Some(Ok((results, node))) => {
+                part.put_back(results, &mut renewed);
                 if !nodes.contains(&node) {
                     nodes.push(node);
                 }
@@ -111,30 +96,31 @@ pub(super) async fn renew_on_node(
     Ok((renewed, nodes))
 }
 
-/// Renews all group holds together, and all exclusive holds together.
+/// Renews all shared holds together, and all exclusive holds together.
 async fn renew_each_kind(
     router: &ClusterRouter,
     batch: &[Renewal],
 ) -> StoreResult<(Vec<Renewed>, Vec<Arc<str>>)> {
-    let (places, others): (Vec<_>, Vec<_>) =
-        (0..batch.len()).partition(|at| is_group_hold(&batch[*at]));
-    let (in_groups, alone) = (pick(batch, &places), pick(batch, &others));
-    let (of_places, of_others) =
-        tokio::join!(router.renew_in_groups(&in_groups), renew_on_node(router, &alone));
+    let mut kinds = split(batch, batch.iter().map(is_shared));
+    let [shared, exclusive] = [true, false].map(|kind| kinds.remove(&kind).unwrap_or_default());
+    let (of_shared, of_exclusive) = tokio::join!(
+        router.renew_in_groups(&shared.renewals),
+        renew_on_node(router, &exclusive.renewals)
+    );
     let (mut renewed, mut nodes) = (vec![Renewed::Unanswered; batch.len()], Vec::new());
     let mut failure = None;
-    for (at, answer) in places.into_iter().zip(of_places) {
-        match answer {
-            Ok((answer, node)) => {
-                renewed[at] = answer;
+    for (position, result) in shared.positions.into_iter().zip(of_shared) {
+        match result {
+            Ok((result, node)) => {
+                renewed[position] = result;
                 nodes.push(node);
             }
             Err(error) => failure = Some(error.into()),
         }
     }
-    match of_others {
-        Ok((answers, more)) => {
-            others.into_iter().zip(answers).for_each(|(at, answer)| renewed[at] = answer);
+    match of_exclusive {
+        Ok((results, more)) => {
+            exclusive.put_back(results, &mut renewed);
             nodes.extend(more);
         }
         Err(error) => failure = Some(error),
@@ -147,9 +133,8 @@ async fn renew_each_kind(
     }
 }
 
-/// Whether the renewal is for a member of a group of holders.
-fn is_group_hold(renewal: &Renewal) -> bool {
-    !renewal.lock.kind.is_exclusive()
+fn slot_of(renewal: &Renewal) -> u16 {
+    slot(renewal.lock.key.as_bytes())
 }
 
 /// Renews with one script that declares no keys. `Unanswered` for the keys that the node could not
@@ -165,7 +150,7 @@ async fn renew_together(
     let Value::Array(codes) = reply else { return Err(unreadable(&address).into()) };
     let codes = codes.into_iter().map(|code| match code {
         Value::Int(5) => Some(Renewed::Unanswered),
-        code => reply::renewed(&Value::Array(vec![code]), 1, &address).ok()?.pop(),
+        code => reply::renewed_one(code, &address).ok(),
     });
     // Require exactly one code per lock: a missing code would shift the others.
     let codes: Option<Vec<_>> = codes.collect();

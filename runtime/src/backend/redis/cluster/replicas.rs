@@ -9,7 +9,7 @@ use super::renew::renew_on_node;
 use super::router::{ClusterRouter, Outcome, RouteError};
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
-use crate::backend::redis::connection::{Connection, SendMode};
+use crate::backend::redis::connection::Connection;
 use crate::backend::{BoxFuture, Renewal, Renewed, StoreError, StoreErrorKind, StoreResult};
 use crate::util::join::all;
 
@@ -59,7 +59,7 @@ async fn wait(
 ) -> Result<u32, RouteError> {
     let request = Request::wait(replicas, within);
     let position = router.nodes.order.position("", request.role);
-    match router.send(connection, &request, SendMode::Plain, position).await? {
+    match router.send(connection, &request, position).await? {
         Outcome::Executed((reply, address)) => Ok(reply::acknowledged(reply, &address)?),
         Outcome::Redirected(_) => Err(lost(&connection.server.name).into()),
     }

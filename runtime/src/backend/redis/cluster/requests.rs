@@ -26,7 +26,7 @@ impl ClusterRouter {
         let mut position = self.nodes.order.position(&lock.owner, Role::Takes);
         if let Some((connection, batches)) = self.batches_for(lock) {
             let acquire = NodeAcquire { lock: lock.clone(), lease };
-            let answer = batches.acquires.request(connection, acquire).await;
+            let answer = batches.acquires.submit(connection, acquire).await;
             if let Some(acquired) = answer.inspect_err(|error| self.note_failure(error))? {
                 return Ok(acquired);
             }
@@ -45,7 +45,7 @@ impl ClusterRouter {
         if let Some((connection, batches)) = self.batches_for(lock) {
             let position = self.nodes.order.position(&lock.owner, Role::Ends);
             let release = NodeRelease { lock: lock.clone(), claim };
-            let answer = batches.releases.request(connection, release).await;
+            let answer = batches.releases.submit(connection, release).await;
             if let Some(freed) = answer.inspect_err(|error| self.note_failure(error))? {
                 self.let_others_in(lock, &freed, position).await;
                 return Ok(freed);
@@ -86,7 +86,7 @@ impl ClusterRouter {
         let request = if is_alone {
             Request::contend(lock, lease, keep, channel)
         } else {
-            Request::contend_in_group(lock, lease, (keep, channel), self.claim())
+            Request::contend_in_group(lock, lease, keep, channel, self.claim())
         };
         match self.request(slot, &request, position).await {
             Ok((reply, node)) => {

@@ -18,7 +18,7 @@ use super::topology::Address;
 use crate::backend::redis::command::error::Redirect;
 use crate::backend::redis::command::group::Claim;
 use crate::backend::redis::command::request::Request;
-use crate::backend::redis::connection::{Connection, SendMode};
+use crate::backend::redis::connection::Connection;
 use crate::backend::redis::server::Server;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::timeout::{READING_TIME, within};
@@ -62,12 +62,10 @@ impl ClusterRouter {
         // Almost always the connection is open, and the node serves the slot.
         let redirect = match self.connections.primary(primary) {
             None => None,
-            Some(connection) => {
-                match self.send(connection, request, SendMode::Plain, position).await? {
-                    Outcome::Executed(reply) => return Ok(reply),
-                    Outcome::Redirected(redirect) => Some(redirect),
-                }
-            }
+            Some(connection) => match self.send(connection, request, position).await? {
+                Outcome::Executed(reply) => return Ok(reply),
+                Outcome::Redirected(redirect) => Some(redirect),
+            },
         };
         let limit = self.search_limit();
         // Boxed, so that this rare path does not enlarge every request's future.
@@ -89,20 +87,22 @@ impl ClusterRouter {
     ) -> Result<Reply, RouteError> {
         let mut address = address.clone();
         for _ in 0..MOST_REDIRECTS {
-            let mode = match redirect {
-                None => SendMode::Plain,
+            let asking;
+            let request = match redirect {
+                None => request,
                 Some(Redirect::Moved(to)) => {
                     address = redirected(&to, &address)?;
                     self.nodes.discovery.refresh(Some(address.clone()));
-                    SendMode::Plain
+                    request
                 }
                 Some(Redirect::Ask(to)) => {
                     address = redirected(&to, &address)?;
-                    SendMode::Asking
+                    asking = request.after_asking();
+                    &asking
                 }
             };
             let connection = self.connection(&address).await?;
-            match self.send(&connection, request, mode, position).await? {
+            match self.send(&connection, request, position).await? {
                 Outcome::Executed(reply) => return Ok(reply),
                 Outcome::Redirected(next) => redirect = Some(next),
             }
@@ -116,10 +116,10 @@ impl ClusterRouter {
         &self,
         connection: &Connection,
         request: &Request,
-        mode: SendMode,
+
         position: SendPosition<'_>,
     ) -> Result<Outcome, RouteError> {
-        let sent = position.send(connection.send(request, mode)).await;
+        let sent = position.send(connection.send(request)).await;
         let failure = match sent.unwrap_or_else(|| Err(overtaken().into())) {
             Ok(reply) => {
                 return Ok(Outcome::Executed((reply, Arc::clone(&connection.server.name))));

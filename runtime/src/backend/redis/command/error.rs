@@ -174,7 +174,6 @@ pub(crate) fn is_unknown_command(error: &RedisError) -> bool {
 }
 
 /// A cluster node's reply that another node must execute the request.
-#[cfg(feature = "cluster")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Redirect {
     /// `ASK`: send only this request to the node that is importing the slot.
@@ -183,7 +182,6 @@ pub(crate) enum Redirect {
     Moved(String),
 }
 
-#[cfg(feature = "cluster")]
 pub(crate) fn redirect(error: &RedisError) -> Option<Redirect> {
     let (address, _slot) = error.redirect_node()?;
     match code(error) {
@@ -194,13 +192,11 @@ pub(crate) fn redirect(error: &RedisError) -> Option<Redirect> {
 }
 
 /// Whether a cluster node has only some of the request's keys, because their slot is migrating.
-#[cfg(feature = "cluster")]
 pub(crate) fn is_split(error: &RedisError) -> bool {
     code(error) == "TRYAGAIN"
 }
 
 /// Whether the error reply is about this request, rather than about the server's state.
-#[cfg(feature = "cluster")]
 pub(crate) fn is_about_request(error: &RedisError) -> bool {
     !matches!(code(error), "" | "BUSY" | "CLUSTERDOWN" | "LOADING" | "MASTERDOWN")
 }

@@ -93,7 +93,8 @@ impl Request {
     pub(crate) fn contend_in_group(
         lock: &Lock,
         lease: Duration,
-        (keep, channel): (Duration, &str),
+        keep: Duration,
+        channel: &str,
         claim: Claim,
     ) -> Self {
         let mut command = for_one_lock(&script::CONTEND_IN_GROUP, &lock.key, claim);

@@ -5,6 +5,7 @@ pub(crate) mod error;
 pub(crate) mod fence;
 pub(crate) mod group;
 pub(crate) mod messages;
+mod redisson;
 pub(crate) mod reply;
 pub(crate) mod request;
 pub(crate) mod role;

@@ -22,6 +22,8 @@ use crate::backend::{Lock, Renewal};
 pub(crate) struct Request {
     pub(crate) command: Cmd,
     pub(crate) role: Role,
+    /// Whether `ASKING` goes before it, to a cluster node that is importing the slot.
+    pub(crate) needs_asking: bool,
     form: Form,
 }
 
@@ -43,7 +45,7 @@ pub(crate) enum Declared {
     None,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 enum Form {
     /// `SET` with `NX` and `GET`.
     SetGet,
@@ -53,18 +55,27 @@ enum Form {
 }
 
 impl Request {
+    fn new(command: Cmd, role: Role, form: Form) -> Self {
+        Self { command, role, form, needs_asking: false }
+    }
+
+    /// A command that every server has, and that takes no lock and ends none.
+    pub(super) fn plain(command: Cmd) -> Self {
+        Self::new(command, Role::Harmless, Form::Plain)
+    }
+
     pub(super) fn script(script: &'static Script, command: Cmd, role: Role) -> Self {
-        Self { command, role, form: Form::Script(script) }
+        Self::new(command, role, Form::Script(script))
     }
 
     /// Acquires a free lock, or returns its holder.
     pub(crate) fn acquire(lock: &Lock, lease: Duration, mode: AcquireMode) -> Self {
         if mode != AcquireMode::Script {
-            return Self { command: Self::set(lock, lease), role: Role::Takes, form: Form::SetGet };
+            return Self::new(Self::set(lock, lease), Role::Takes, Form::SetGet);
         }
         let mut command = script::ACQUIRE.call(1);
         command.arg(&*lock.key).arg(&*lock.owner).arg(millis(lease));
-        Self { command, role: Role::Takes, form: Form::Script(&script::ACQUIRE) }
+        Self::script(&script::ACQUIRE, command, Role::Takes)
     }
 
     /// The bare `SET` command of [`acquire`](Self::acquire).
@@ -80,14 +91,14 @@ impl Request {
         let mut command = script::CONTEND.call(4);
         add_keys(&mut command, &lock.key);
         command.arg(&*lock.owner).arg(millis(lease)).arg(millis(keep)).arg(channel);
-        Self { command, role: Role::Takes, form: Form::Script(&script::CONTEND) }
+        Self::script(&script::CONTEND, command, Role::Takes)
     }
 
     pub(crate) fn issue_token(lock: &Lock, fence: FenceKey, take: Option<Duration>) -> Self {
         let mut command = script::ISSUE_TOKEN.call(2);
         command.arg(&*lock.key).arg(fence).arg(&*lock.owner).arg(take.map_or(0, millis));
         let role = if take.is_some() { Role::Takes } else { Role::Harmless };
-        Self { command, role, form: Form::Script(&script::ISSUE_TOKEN) }
+        Self::script(&script::ISSUE_TOKEN, command, role)
     }
 
     pub(crate) fn renew(batch: &[Renewal], format: LockFormat) -> Self {
@@ -102,7 +113,7 @@ impl Request {
         for renewal in batch {
             command.arg(&*renewal.lock.owner).arg(renewal_millis(renewal));
         }
-        Self { command, role: Role::Harmless, form: Form::Script(script) }
+        Self::script(script, command, Role::Harmless)
     }
 
     /// Releases locks. With a `claim` of zero, no waiter is granted a lock or notified.
@@ -123,13 +134,13 @@ impl Request {
         for lock in locks {
             command.arg(&*lock.owner);
         }
-        Self { command, role: Role::Ends, form: Form::Script(&script::RELEASE) }
+        Self::script(&script::RELEASE, command, Role::Ends)
     }
 
     pub(crate) fn raise(lock: &Lock, fence: FenceKey, token: u64) -> Self {
         let mut command = script::RAISE.call(2);
         command.arg(&*lock.key).arg(fence).arg(&*lock.owner).arg(token);
-        Self { command, role: Role::Harmless, form: Form::Script(&script::RAISE) }
+        Self::script(&script::RAISE, command, Role::Harmless)
     }
 
     /// Tells the next contender that the lock may be free.
@@ -137,14 +148,14 @@ impl Request {
         let mut command = script::WAKE.call(2);
         let [queue, waiters] = SideKey::both(key);
         command.arg(queue).arg(waiters).arg(key).arg(millis(claim));
-        Self { command, role: Role::Harmless, form: Form::Script(&script::WAKE) }
+        Self::script(&script::WAKE, command, Role::Harmless)
     }
 
     /// Waits at most `within` for `replicas` replicas to acknowledge this connection's writes.
     pub(crate) fn wait(replicas: u32, within: Duration) -> Self {
         let mut command = redis::cmd("WAIT");
         command.arg(replicas).arg(millis(within));
-        Self { command, role: Role::Harmless, form: Form::Plain }
+        Self::plain(command)
     }
 
     /// Renews locks in any slots of one node of a cluster.
@@ -154,7 +165,7 @@ impl Request {
         for renewal in batch {
             command.arg(&*renewal.lock.key).arg(&*renewal.lock.owner).arg(renewal_millis(renewal));
         }
-        Self { command, role: Role::Harmless, form: Form::Script(&script::RENEW_TOGETHER) }
+        Self::script(&script::RENEW_TOGETHER, command, Role::Harmless)
     }
 
     /// Releases locks in any slots of one node of a cluster.
@@ -165,17 +176,13 @@ impl Request {
         for lock in locks {
             command.arg(&*lock.key).arg(SideKey::queue(&lock.key)).arg(&*lock.owner);
         }
-        Self { command, role: Role::Ends, form: Form::Script(&script::RELEASE_TOGETHER) }
+        Self::script(&script::RELEASE_TOGETHER, command, Role::Ends)
     }
 
     /// Issues a token without checking the lock.
     #[cfg(feature = "cluster")]
     pub(crate) fn next_token(fence: FenceKey) -> Self {
-        Self {
-            command: fence::issue_token_or_create(fence),
-            role: Role::Harmless,
-            form: Form::Plain,
-        }
+        Self::plain(fence::issue_token_or_create(fence))
     }
 
     /// Releases without checking the queue.
@@ -183,13 +190,13 @@ impl Request {
     pub(crate) fn release_alone(lock: &Lock) -> Self {
         let mut command = script::RELEASE_ALONE.call(1);
         command.arg(&*lock.key).arg(&*lock.owner);
-        Self { command, role: Role::Ends, form: Form::Script(&script::RELEASE_ALONE) }
+        Self::script(&script::RELEASE_ALONE, command, Role::Ends)
     }
 
     pub(crate) fn inspect(key: &str) -> Self {
         let mut command = script::INSPECT.call(2);
         command.arg(key).arg(SideKey::holders(key));
-        Self { command, role: Role::Harmless, form: Form::Script(&script::INSPECT) }
+        Self::script(&script::INSPECT, command, Role::Harmless)
     }
 
     /// Inspects only the lock's own key, so a shared lock yields its group instead of a holder.
@@ -197,7 +204,7 @@ impl Request {
     pub(crate) fn inspect_alone(key: &str) -> Self {
         let mut command = script::INSPECT.call(1);
         command.arg(key);
-        Self { command, role: Role::Harmless, form: Form::Script(&script::INSPECT) }
+        Self::script(&script::INSPECT, command, Role::Harmless)
     }
 
     /// Asks for the holders and waiters of a lock, at most `most` of each.
@@ -205,7 +212,7 @@ impl Request {
         let mut command = script::LOOK.call(4);
         add_keys(&mut command, key);
         command.arg(most);
-        Self { command, role: Role::Harmless, form: Form::Script(&script::LOOK) }
+        Self::script(&script::LOOK, command, Role::Harmless)
     }
 
     /// Scans for the next page of keys that start with `prefix`, and have the type of a lock.
@@ -214,7 +221,7 @@ impl Request {
         let mut command = redis::cmd("SCAN");
         command.arg(cursor).arg("MATCH").arg(format!("{}*", escape(prefix)));
         command.arg("COUNT").arg(SCANNED_AT_ONCE).arg("TYPE").arg(of_type);
-        Self { command, role: Role::Harmless, form: Form::Plain }
+        Self::plain(command)
     }
 
     /// Asks which of `keys` are locks. On a cluster node, `declared` keys must share a slot.
@@ -232,13 +239,13 @@ impl Request {
         for key in keys {
             command.arg(&**key);
         }
-        Self { command, role: Role::Harmless, form: Form::Script(script) }
+        Self::script(script, command, Role::Harmless)
     }
 
     pub(crate) fn call_roll(call: &RollCall) -> Self {
         let mut command = redis::cmd("PUBLISH");
         command.arg(messages::ALL_CLIENTS).arg(messages::roll_call(call));
-        Self { command, role: Role::Harmless, form: Form::Plain }
+        Self::plain(command)
     }
 
     pub(crate) fn answer_roll(id: &str, lines: &[Line]) -> Self {
@@ -247,20 +254,20 @@ impl Request {
         for (age, line) in lines {
             command.arg(millis(*age)).arg(&**line);
         }
-        Self { command, role: Role::Harmless, form: Form::Script(&script::ROLL) }
+        Self::script(&script::ROLL, command, Role::Harmless)
     }
 
     pub(crate) fn read_roll(id: &str, most: usize) -> Self {
         let mut command = redis::cmd("ZREVRANGE");
         command.arg(messages::roll_key(id)).arg(0).arg(most.saturating_sub(1));
-        Self { command, role: Role::Harmless, form: Form::Plain }
+        Self::plain(command)
     }
 
     /// Asks for the server's statistics.
     pub(crate) fn statistics() -> Self {
         let mut command = redis::cmd("INFO");
         command.arg("stats");
-        Self { command, role: Role::Harmless, form: Form::Plain }
+        Self::plain(command)
     }
 
     /// Transfers the hold of `former`, or of any holder if `None`, to the owner in `lock`.
@@ -268,57 +275,20 @@ impl Request {
         let mut command = script::REPLACE.call(2);
         command.arg(&*lock.key).arg(SideKey::holders(&lock.key));
         command.arg(former.unwrap_or_default()).arg(&*lock.owner).arg(millis(lease));
-        Self { command, role: Role::Takes, form: Form::Script(&script::REPLACE) }
+        Self::script(&script::REPLACE, command, Role::Takes)
     }
 
     /// Tells all clients that a key has another owner.
     pub(crate) fn announce(key: &str) -> Self {
         let mut command = redis::cmd("PUBLISH");
         command.arg(messages::ALL_CLIENTS).arg(messages::replaced(key));
-        Self { command, role: Role::Harmless, form: Form::Plain }
+        Self::plain(command)
     }
 
-    /// Acquires a free Redisson lock, or returns its holder.
-    pub(crate) fn redisson_acquire(lock: &Lock, lease: Duration) -> Self {
-        let mut command = script::REDISSON_ACQUIRE.call(1);
-        command.arg(&*lock.key).arg(&*lock.owner).arg(millis(lease));
-        Self { command, role: Role::Takes, form: Form::Script(&script::REDISSON_ACQUIRE) }
-    }
-
-    pub(crate) fn redisson_issue_token(lock: &Lock, fence: &str, take: Option<Duration>) -> Self {
-        let mut command = script::REDISSON_ISSUE_TOKEN.call(2);
-        command.arg(&*lock.key).arg(fence).arg(&*lock.owner).arg(take.map_or(0, millis));
-        let role = if take.is_some() { Role::Takes } else { Role::Harmless };
-        Self { command, role, form: Form::Script(&script::REDISSON_ISSUE_TOKEN) }
-    }
-
-    /// Issues a token without checking the lock.
+    /// The same request, for the node that an `ASK` redirect names.
     #[cfg(feature = "cluster")]
-    pub(crate) fn redisson_next_token(fence: &str) -> Self {
-        let mut command = redis::cmd("INCR");
-        command.arg(fence);
-        Self { command, role: Role::Harmless, form: Form::Plain }
-    }
-
-    pub(crate) fn redisson_inspect(key: &str) -> Self {
-        let mut command = script::REDISSON_INSPECT.call(1);
-        command.arg(key);
-        Self { command, role: Role::Harmless, form: Form::Script(&script::REDISSON_INSPECT) }
-    }
-
-    /// Transfers a Redisson lock from `former`, or from any holder if `None`, to the owner in `lock`.
-    pub(crate) fn redisson_replace(former: Option<&str>, lock: &Lock, lease: Duration) -> Self {
-        let mut command = script::REDISSON_REPLACE.call(1);
-        command.arg(&*lock.key).arg(former.unwrap_or_default());
-        command.arg(&*lock.owner).arg(millis(lease));
-        Self { command, role: Role::Takes, form: Form::Script(&script::REDISSON_REPLACE) }
-    }
-
-    /// Releases a Redisson lock, and notifies the waiters on `channel` with the command `publish`.
-    pub(crate) fn redisson_release(lock: &Lock, channel: &str, publish: &str) -> Self {
-        let mut command = script::REDISSON_RELEASE.call(1);
-        command.arg(&*lock.key).arg(&*lock.owner).arg(channel).arg(publish);
-        Self { command, role: Role::Ends, form: Form::Script(&script::REDISSON_RELEASE) }
+    pub(crate) fn after_asking(&self) -> Self {
+        Self { command: self.command.clone(), needs_asking: true, ..*self }
     }
 
     /// The call of a script as `EVAL_RO`, if `error` forbids the usual call: that needs the right to

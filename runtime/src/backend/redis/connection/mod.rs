@@ -12,11 +12,11 @@
 
 use std::fmt;
 use std::future::{Future, poll_fn};
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll, ready};
+use std::task::Poll;
 
-use pin_project_lite::pin_project;
+use futures_util::future::poll_immediate;
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, Pipeline, RedisError, RedisResult, Value};
 use tokio::task::unconstrained;
@@ -24,9 +24,7 @@ use tokio::task::unconstrained;
 use self::dial::Dialect;
 use self::io_task::IoTask;
 use self::state::{ConnectionState, UnderWay};
-use super::command::error;
-#[cfg(feature = "cluster")]
-use super::command::error::Redirect;
+use super::command::error::{self, Redirect};
 use super::command::request::Request;
 use super::command::role::Role;
 use super::server::Server;
@@ -63,9 +61,8 @@ pub(crate) struct Connection {
 
 /// How a request is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SendMode {
+enum SendMode {
     /// After `ASKING`, to a cluster node that is importing the slot.
-    #[cfg(feature = "cluster")]
     Asking,
     Plain,
     /// The reply counts only if the server is still a master after it.
@@ -77,13 +74,10 @@ pub(crate) enum SendMode {
 pub(crate) struct Failure {
     pub(crate) error: StoreError,
     /// The redirect that a cluster node returned instead of executing the request.
-    #[cfg(feature = "cluster")]
     pub(crate) redirect: Option<Redirect>,
     /// A node of a cluster has only some of the keys, and did not execute the request.
-    #[cfg(feature = "cluster")]
     pub(crate) is_split: bool,
     /// The server answered with an error that is about this request, and not about its own state.
-    #[cfg(feature = "cluster")]
     pub(crate) is_refusal: bool,
 }
 
@@ -108,39 +102,46 @@ impl Connection {
         self.dialect == Dialect::Resp3
     }
 
-    /// Sends `request` at the first poll, and parses its reply with `read`.
-    ///
-    /// In async code prefer `send`, which is not compiled again for each `T`.
+    /// Like [`send`](Self::send), in the form that a `Channel` returns: boxed, and with the reply
+    /// parsed by `read`.
     pub(crate) fn request<T: 'static>(
         self: &Arc<Self>,
         request: Request,
         read: fn(Value, &str) -> StoreResult<T>,
     ) -> BoxFuture<StoreResult<T>> {
-        Box::pin(Reading { reply: Arc::clone(self).reply(request), read })
-    }
-
-    #[expect(clippy::manual_async_fn, reason = "an async function keeps its arguments twice")]
-    fn reply(self: Arc<Self>, request: Request) -> impl Future<Output = Reply> + Send {
-        async move {
-            match self.send(&request, SendMode::Plain).await {
-                Ok(reply) => Ok((reply, self)),
-                Err(failure) => Err(failure.error),
-            }
-        }
+        let connection = Arc::clone(self);
+        Box::pin(async move { read(connection.send(&request).await?, connection.address()) })
     }
 
     /// Sends `request` at the first poll, and waits for the reply. Redirects are returned in the
     /// `Failure`, not followed.
-    pub(crate) async fn send(&self, request: &Request, mode: SendMode) -> Result<Value, Failure> {
-        if self.dialect == Dialect::KeysOnly && request.has_no_key() {
-            return Err(self.needs_keys().into());
-        }
-        let is_doubtful = request.only_reads() || self.server.is_writable_as_replica();
-        let mode = if is_doubtful && self.tells_role() { SendMode::ToMaster } else { mode };
+    pub(crate) async fn send(&self, request: &Request) -> Result<Value, Failure> {
+        let mode = self.mode_for(request)?;
         let under_way = self.state.begin(request.role)?;
-        // Pinned here so that the future is not copied into each enclosing future.
-        let reply = pin!(self.send_or_resend(request, mode, under_way.sent.endings));
-        self.wait_for(under_way, reply).await?.ok_or_else(|| self.overtaken().into())
+        // Unconstrained: otherwise a task that has used up its coop budget would not send at the
+        // first poll, and a later request could overtake this one.
+        let round_trip = pin!(unconstrained(self.round_trip(&request.command, mode)));
+        match under_way.wait(round_trip).await? {
+            // Boxed so that this rare path does not enlarge every request's future.
+            Err(error) => Box::pin(self.fall_back(request, mode, error, under_way)).await,
+            reply => self.finish(under_way, reply),
+        }
+    }
+
+    /// Like [`send`](Self::send), but returns `None` if the request was
+    /// [misrouted](Self::is_misrouted).
+    pub(crate) async fn send_if_served(&self, request: &Request) -> StoreResult<Option<Value>> {
+        match self.send(request).await {
+            Ok(reply) => Ok(Some(reply)),
+            Err(failure) if self.is_misrouted(&failure) => Ok(None),
+            Err(failure) => Err(failure.error),
+        }
+    }
+
+    /// Whether a node of a cluster did not execute a request, since it does not serve all of the
+    /// slot. The router must then send it again.
+    pub(crate) fn is_misrouted(&self, failure: &Failure) -> bool {
+        self.server.is_routed && (failure.redirect.is_some() || failure.is_split)
     }
 
     /// Sends all commands at the first poll. Returns one reply each, which may be an error reply.
@@ -157,8 +158,8 @@ impl Connection {
             }
             redis.send_packed_commands(pipeline, 0, pipeline.len()).await
         });
-        let replies = self.wait_for(under_way, pin!(unconstrained(replies))).await;
-        replies.map_err(|failure| failure.error)
+        let replies = under_way.wait(pin!(unconstrained(replies))).await?;
+        Ok(self.finish(under_way, replies)?)
     }
 
     /// Fails if the server says that it has become a replica.
@@ -167,7 +168,8 @@ impl Connection {
             let under_way = self.state.begin(Role::Harmless)?;
             let mut redis = self.redis.clone();
             let asking = pin!(demotion::send_to_master(&mut redis, redis::pipe()));
-            self.wait_for(under_way, asking).await?;
+            let reply = under_way.wait(asking).await?;
+            self.finish(under_way, reply)?;
         }
         Ok(())
     }
@@ -180,9 +182,8 @@ impl Connection {
         let connection = Arc::clone(self);
         async move {
             let mut request = pin!(request);
-            let first_poll = poll_fn(|context| Poll::Ready(request.as_mut().poll(context)));
-            if let Poll::Ready(answer) = first_poll.await {
-                return answer;
+            if let Some(reply) = poll_immediate(request.as_mut()).await {
+                return reply;
             }
             connection.io_task.flush(|| connection.state.in_flight.hurry());
             request.await
@@ -227,83 +228,78 @@ impl Connection {
         self.dialect == Dialect::Resp3 && !self.server.is_routed && !self.server.hides_role()
     }
 
-    async fn wait_for<T>(
-        &self,
-        mut under_way: UnderWay<'_>,
-        reply: Pin<&mut impl Future<Output = RedisResult<T>>>,
-    ) -> Result<T, Failure> {
-        match self.state.in_flight.within_limit(under_way.sent, reply).await {
-            Some(Ok(reply)) => {
-                under_way.answered();
-                Ok(reply)
-            }
-            Some(Err(error)) => {
-                if error.code().is_some() {
-                    // An error reply also proves that the server is alive.
-                    under_way.answered();
-                }
-                Err(Failure {
-                    #[cfg(feature = "cluster")]
-                    redirect: error::redirect(&error),
-                    #[cfg(feature = "cluster")]
-                    is_split: error::is_split(&error),
-                    #[cfg(feature = "cluster")]
-                    is_refusal: error::is_about_request(&error),
-                    error: self.failed(&error),
-                })
-            }
-            // If the connection was closed in the meantime, that is the more useful error.
-            None => Err(self.state.check().err().unwrap_or_else(|| self.state.silent()).into()),
+    fn mode_for(&self, request: &Request) -> StoreResult<SendMode> {
+        if self.dialect == Dialect::KeysOnly && request.has_no_key() {
+            return Err(self.needs_keys());
         }
+        let is_doubtful = request.only_reads() || self.server.is_writable_as_replica();
+        Ok(if is_doubtful && self.tells_role() {
+            SendMode::ToMaster
+        } else if request.needs_asking {
+            SendMode::Asking
+        } else {
+            SendMode::Plain
+        })
     }
 
-    /// Sends the request, and then its fallback if the server does not know the command or script.
+    /// Records the end of a request, and converts its error.
+    fn finish<T>(&self, mut under_way: UnderWay<'_>, reply: RedisResult<T>) -> Result<T, Failure> {
+        // An error reply also proves that the server is alive.
+        if reply.as_ref().err().is_none_or(|error| error.code().is_some()) {
+            under_way.answered();
+        }
+        reply.map_err(|error| Failure {
+            redirect: error::redirect(&error),
+            is_split: error::is_split(&error),
+            is_refusal: error::is_about_request(&error),
+            error: self.failed(&error),
+        })
+    }
+
+    /// Sends the request in another form, if `error` says that the server does not know the command
+    /// or script. Otherwise fails with `error`.
     ///
     /// The fallback is sent out of order. An acquire must not follow a release of the same owner,
     /// or nobody would release the lock. So if any release was sent in between, a `Role::Takes`
-    /// request is not resent and the result is `None`.
-    async fn send_or_resend(
+    /// request fails instead.
+    async fn fall_back(
         &self,
         request: &Request,
         mode: SendMode,
-        endings: u64,
-    ) -> RedisResult<Option<Value>> {
-        // Unconstrained: otherwise a task that has used up its coop budget would not send at the
-        // first poll, and a later request could overtake this one.
-        let error = match unconstrained(self.transmit(&request.command, mode)).await {
-            Ok(reply) => return Ok(Some(reply)),
-            Err(error) => error,
-        };
+        error: RedisError,
+        mut under_way: UnderWay<'_>,
+    ) -> Result<Value, Failure> {
         let for_reader =
             || request.for_reader(&error).filter(|_| self.server.has_read_only_scripts());
-        let Some(command) = request.fallback(&error).or_else(for_reader) else { return Err(error) };
+        let Some(command) = request.fallback(&error).or_else(for_reader) else {
+            return self.finish(under_way, Err(error));
+        };
         if error::is_syntax_error(&error) {
             self.server.mark_old();
         }
-        // Boxed so that this rare path does not enlarge every request's future.
-        let mut again = Box::pin(unconstrained(self.transmit(&command, mode)));
+        let (in_flight, endings) = (&self.state.in_flight, under_way.sent.endings);
+        let mut again = pin!(unconstrained(self.round_trip(&command, mode)));
         let first_poll = poll_fn(|context| {
             Poll::Ready(match request.role {
-                // The mutex keeps releases out until this is sent.
-                Role::Takes => {
-                    self.state.in_flight.send_unless_overtaken(endings, again.as_mut(), context)
-                }
+                Role::Takes => in_flight.send_unless_overtaken(endings, again.as_mut(), context),
                 Role::Ends | Role::Harmless => Some(again.as_mut().poll(context)),
             })
         });
         let reply = match first_poll.await {
-            None => return Ok(None),
             Some(Poll::Ready(reply)) => reply,
-            Some(Poll::Pending) => again.await,
+            Some(Poll::Pending) => under_way.wait(again).await?,
+            None => {
+                under_way.answered();
+                return Err(self.overtaken().into());
+            }
         };
-        reply.map(Some)
+        self.finish(under_way, reply)
     }
 
     /// Hands the command to the `redis` crate at the first poll. Turns an error reply into `Err`.
-    async fn transmit(&self, command: &Cmd, mode: SendMode) -> RedisResult<Value> {
+    async fn round_trip(&self, command: &Cmd, mode: SendMode) -> RedisResult<Value> {
         let mut redis = self.redis.clone();
         let reply = match mode {
-            #[cfg(feature = "cluster")]
             SendMode::Asking => {
                 // In one write: ASKING holds for the next command of the connection and no other.
                 let mut both = redis::pipe();
@@ -349,31 +345,6 @@ impl Connection {
     }
 }
 
-/// A reply, and the connection by which it came.
-type Reply = StoreResult<(Value, Arc<Connection>)>;
-
-pin_project! {
-    /// The future of [`Connection::request`]. Written by hand because it is compiled for each reply
-    /// type, and an async block takes several times as long to compile.
-    struct Reading<F, T> {
-        #[pin]
-        reply: F,
-        read: fn(Value, &str) -> StoreResult<T>,
-    }
-}
-
-impl<F: Future<Output = Reply>, T> Future for Reading<F, T> {
-    type Output = StoreResult<T>;
-
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let this = self.project();
-        Poll::Ready(match ready!(this.reply.poll(context)) {
-            Ok((reply, connection)) => (this.read)(reply, connection.address()),
-            Err(error) => Err(error),
-        })
-    }
-}
-
 impl fmt::Debug for Connection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Connection").field(&self.address()).finish()
@@ -388,14 +359,6 @@ impl From<Failure> for StoreError {
 
 impl From<StoreError> for Failure {
     fn from(error: StoreError) -> Self {
-        Self {
-            error,
-            #[cfg(feature = "cluster")]
-            redirect: None,
-            #[cfg(feature = "cluster")]
-            is_split: false,
-            #[cfg(feature = "cluster")]
-            is_refusal: false,
-        }
+        Self { error, redirect: None, is_split: false, is_refusal: false }
     }
 }

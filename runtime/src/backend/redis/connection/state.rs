@@ -1,6 +1,7 @@
 //! Tracks whether a connection is usable, and notifies its owner when it closes.
 
 use std::fmt;
+use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
 use redis::aio::{AsyncPushSender, SendError};
@@ -122,6 +123,13 @@ pub(crate) struct UnderWay<'a> {
 }
 
 impl UnderWay<'_> {
+    /// Waits for `reply`, until the request times out.
+    pub(crate) async fn wait<F: Future>(&self, reply: Pin<&mut F>) -> StoreResult<F::Output> {
+        let reply = self.state.in_flight.within_limit(self.sent, reply).await;
+        // If the connection was closed in the meantime, that is the more useful error.
+        reply.ok_or_else(|| self.state.check().err().unwrap_or_else(|| self.state.silent()))
+    }
+
     pub(crate) fn answered(&mut self) {
         self.answered = true;
         self.state.in_flight.answered(self.sent);

@@ -12,7 +12,6 @@ use super::reply;
 use crate::backend::redis::channel::{RedisChannel, not_listening};
 use crate::backend::redis::command::reply as redis_reply;
 use crate::backend::redis::command::request::Request;
-use crate::backend::redis::connection::SendMode;
 use crate::backend::roll_call::RollCallChannel;
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
@@ -38,7 +37,7 @@ impl RedissonChannel {
     ) -> BoxFuture<StoreResult<T>> {
         let connection = Arc::clone(self.redis.connection());
         Box::pin(async move {
-            match connection.send(&request, SendMode::Plain).await {
+            match connection.send(&request).await {
                 Ok(reply) => read(reply, connection.address()),
                 Err(failure) => Err(reply::explained(failure.error, connection.address())),
             }

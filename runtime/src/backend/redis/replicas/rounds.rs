@@ -2,6 +2,8 @@
 //!
 //! There is one round at a time for each shard of the store. Locks that come during a round share the next one.
 
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -10,20 +12,17 @@ use tokio::runtime::{self, Handle};
 use tokio::sync::oneshot;
 
 use crate::backend::per_runtime::current_runtime;
-use crate::backend::redis::batch::renew::{Renewing, groups};
+use crate::backend::redis::batch::parts::{is_unanswered, renew_parts, split};
 use crate::backend::{
     Backend, BoxFuture, Lock, PrimaryChannel, Renewal, Renewed, StoreError, StoreErrorKind,
     StoreResult,
 };
-use crate::util::group::{pick, put_back};
-use crate::util::join::all;
-use crate::util::task;
 
 /// The connections for `WAIT`: one for each runtime.
 pub(crate) struct WaitConnections {
     backend: Arc<dyn Backend>,
     requirement: Requirement,
-    connections: Mutex<Vec<(runtime::Id, Arc<WaitConnection>)>>,
+    connections: Mutex<HashMap<runtime::Id, Arc<WaitConnection>>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -60,19 +59,14 @@ impl WaitConnections {
             rounds: Mutex::default(),
         });
         // Remove closed connections, such as those of ended runtimes. Drop them outside the mutex.
-        let mut closed = Vec::new();
-        for index in (0..connections.len()).rev() {
-            if !connections[index].1.channel.is_open() {
-                closed.push(connections.swap_remove(index));
-            }
-        }
-        connections.push((runtime, Arc::clone(&connection)));
+        let closed: Vec<_> = connections.extract_if(|_, it| !it.channel.is_open()).collect();
+        connections.insert(runtime, Arc::clone(&connection));
         drop(connections);
         drop(closed);
         Ok(connection)
     }
 
-    fn connections(&self) -> MutexGuard<'_, Vec<(runtime::Id, Arc<WaitConnection>)>> {
+    fn connections(&self) -> MutexGuard<'_, HashMap<runtime::Id, Arc<WaitConnection>>> {
         // Poisoning is harmless: no update leaves the data inconsistent.
         self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -80,13 +74,10 @@ impl WaitConnections {
 
 /// The open connection of `runtime`.
 fn find(
-    connections: &[(runtime::Id, Arc<WaitConnection>)],
+    connections: &HashMap<runtime::Id, Arc<WaitConnection>>,
     runtime: runtime::Id,
 ) -> Option<Arc<WaitConnection>> {
-    let (_, connection) = connections
-        .iter()
-        .find(|(known, connection)| *known == runtime && connection.channel.is_open())?;
-    Some(Arc::clone(connection))
+    connections.get(&runtime).filter(|connection| connection.channel.is_open()).cloned()
 }
 
 /// A connection for `WAIT`, and the locks that wait for replicas on it.
@@ -94,7 +85,7 @@ pub(crate) struct WaitConnection {
     pub(crate) channel: Arc<dyn PrimaryChannel>,
     requirement: Requirement,
     /// The callers that wait for the next round of each shard. A shard is in here as long as its rounds go on.
-    rounds: Mutex<Vec<(usize, Vec<Waiter>)>>,
+    rounds: Mutex<HashMap<usize, Vec<Waiter>>>,
 }
 
 struct Waiter {
@@ -124,7 +115,7 @@ impl WaitConnection {
     }
 
     /// Waits until enough replicas have a lock that was just granted.
-    async fn replicate(self: Arc<Self>, renewal: Renewal) -> StoreResult<()> {
+    async fn replicate(self: &Arc<Self>, renewal: Renewal) -> StoreResult<()> {
         let shard = self.channel.shard(&renewal.lock.key);
         match self.acknowledge_on(shard, vec![renewal]).await?.first() {
             Some(renewed) if renewed.is_renewed() => Ok(()),
@@ -134,45 +125,34 @@ impl WaitConnection {
 
     /// Renews locks, and returns once enough replicas have the renewal and everything before it. A lock that
     /// they do not get in time is [`Unanswered`](Renewed::Unanswered).
-    pub(crate) fn acknowledge(self: &Arc<Self>, renewals: Vec<Renewal>) -> Renewing {
+    pub(crate) fn acknowledge(
+        self: &Arc<Self>,
+        renewals: Vec<Renewal>,
+    ) -> BoxFuture<StoreResult<Vec<Renewed>>> {
         let connection = Arc::clone(self);
         Box::pin(async move {
-            let shards = groups(&renewals, &|renewal| connection.channel.shard(&renewal.lock.key));
-            if let [(shard, _)] = shards[..] {
-                return connection.acknowledge_on(shard, renewals).await;
+            let shard_of = |renewal: &Renewal| connection.channel.shard(&renewal.lock.key);
+            let shards: Vec<_> = renewals.iter().map(shard_of).collect();
+            if let [first, others @ ..] = &shards[..]
+                && others.iter().all(|shard| shard == first)
+            {
+                return connection.acknowledge_on(*first, renewals).await;
             }
-            let mut parts: Vec<Renewing> = Vec::new();
-            for (shard, positions) in &shards {
-                let part = pick(&renewals, positions);
-                parts.push(Box::pin(Arc::clone(&connection).acknowledge_on(*shard, part)));
-            }
-            let answers = all(parts).await;
-            let mut renewed = vec![Renewed::Unanswered; renewals.len()];
-            let mut failure = None;
-            for ((_, positions), answer) in shards.iter().zip(answers) {
-                match answer {
-                    Ok(part) => put_back(&mut renewed, positions, part),
-                    Err(error) => failure = Some(error),
-                }
-            }
-            match failure {
-                Some(error) if is_unanswered(&renewed) => Err(error),
-                _ => Ok(renewed),
-            }
+            let parts = split(&renewals, shards);
+            renew_parts(&parts, |shard, part| connection.acknowledge_on(shard, part.to_vec())).await
         })
     }
 
     /// [Acknowledges](Self::acknowledge) locks of one shard.
     async fn acknowledge_on(
-        self: Arc<Self>,
+        self: &Arc<Self>,
         shard: usize,
         renewals: Vec<Renewal>,
     ) -> StoreResult<Vec<Renewed>> {
         let (report, outcome) = oneshot::channel();
         if self.wait_for_round(shard, Waiter { renewals, report }) {
             // Use a separate task, since this caller may be cancelled while others still wait.
-            let rounds = Rounds { connection: Arc::clone(&self), shard, ended: false };
-            task::spawn(Box::pin(rounds.run()));
+            tokio::spawn(Rounds { connection: Arc::clone(self), shard, ended: false }.run());
         }
         outcome.await.unwrap_or_else(|_| Err(ended()))
     }
@@ -180,41 +160,31 @@ impl WaitConnection {
     /// Adds a caller to the next round. Returns whether it must start the shard's `Rounds` task.
     fn wait_for_round(&self, shard: usize, waiter: Waiter) -> bool {
         let mut rounds = self.rounds();
-        if let Some(at) = position(&rounds, shard) {
-            rounds[at].1.push(waiter);
-            return false;
-        }
-        rounds.push((shard, vec![waiter]));
-        true
+        let is_first = !rounds.contains_key(&shard);
+        rounds.entry(shard).or_default().push(waiter);
+        is_first
     }
 
     /// Takes the callers for the next round. If there are none, removes the shard's entry.
     fn take_round(&self, shard: usize) -> Vec<Waiter> {
         let mut rounds = self.rounds();
-        let Some(at) = position(&rounds, shard) else {
-            return Vec::new();
-        };
-        let next = &mut rounds[at].1;
+        let Entry::Occupied(mut entry) = rounds.entry(shard) else { return Vec::new() };
+        let next = entry.get_mut();
         if next.is_empty() {
-            return rounds.swap_remove(at).1;
+            return entry.remove();
         }
         let (mut count, mut size) = (1, next[0].renewals.len());
         while count < next.len() && size + next[count].renewals.len() <= LARGEST_ROUND {
             size += next[count].renewals.len();
             count += 1;
         }
-        let rest = next.split_off(count);
-        std::mem::replace(next, rest)
+        next.drain(..count).collect()
     }
 
-    fn rounds(&self) -> MutexGuard<'_, Vec<(usize, Vec<Waiter>)>> {
+    fn rounds(&self) -> MutexGuard<'_, HashMap<usize, Vec<Waiter>>> {
         // Poisoning is harmless: no update leaves the data inconsistent.
         self.rounds.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-fn position(rounds: &[(usize, Vec<Waiter>)], shard: usize) -> Option<usize> {
-    rounds.iter().position(|(known, _)| *known == shard)
 }
 
 /// The task that runs the rounds of a shard. If it is dropped, the callers that wait get an error.
@@ -228,33 +198,26 @@ impl Rounds {
     async fn run(mut self) {
         let WaitConnection { channel, requirement, .. } = &*Arc::clone(&self.connection);
         loop {
-            let waiters = self.connection.take_round(self.shard);
+            let mut waiters = self.connection.take_round(self.shard);
             if waiters.is_empty() {
                 // The next caller starts a new task.
                 self.ended = true;
                 return;
             }
-            let (mut round, mut all) = (Vec::new(), Vec::new());
-            for waiter in waiters {
-                // Some callers may have been cancelled.
-                if !waiter.report.is_closed() {
-                    for renewal in &waiter.renewals {
-                        all.push(renewal.clone());
-                    }
-                    round.push(waiter);
-                }
-            }
+            // Some callers may have been cancelled.
+            waiters.retain(|waiter| !waiter.report.is_closed());
+            let all: Vec<_> = waiters.iter().flat_map(|waiter| &waiter.renewals).cloned().collect();
             if all.is_empty() {
                 continue;
             }
             let reply =
                 channel.renew_on_replicas(&all, requirement.replicas, requirement.within).await;
             let mut begin = 0;
-            for Waiter { renewals, report } in round {
+            for Waiter { renewals, report } in waiters {
                 let part = begin..begin + renewals.len();
                 begin = part.end;
                 // If the caller is gone, it has given its lock up.
-                let _ = report.send(answer_for(&reply, *requirement, part));
+                let _ = report.send(result_for(&reply, *requirement, part));
             }
         }
     }
@@ -265,16 +228,14 @@ impl Drop for Rounds {
         if self.ended {
             return;
         }
-        let mut rounds = self.connection.rounds();
-        let at = position(&rounds, self.shard);
-        let stranded = at.map(|at| rounds.swap_remove(at));
-        drop(rounds);
+        let stranded = self.connection.rounds().remove(&self.shard);
+        // Not under the mutex: it wakes the callers.
         drop(stranded);
     }
 }
 
-/// The answer for one caller's part of a round.
-fn answer_for(
+/// The result for one caller's part of a round.
+fn result_for(
     reply: &StoreResult<(Vec<Renewed>, u32)>,
     requirement: Requirement,
     part: Range<usize>,
@@ -296,10 +257,6 @@ fn answer_for(
         return Err(too_few(requirement, *acknowledged));
     }
     Ok(part)
-}
-
-fn is_unanswered(part: &[Renewed]) -> bool {
-    part.iter().all(|renewed| *renewed == Renewed::Unanswered)
 }
 
 fn gone() -> StoreError {
@@ -344,5 +301,5 @@ fn forbidden(error: StoreError) -> StoreError {
     }
 }
 
-/// The number of renewals at which a round is full. Equal to the watchdog's largest batch.
+/// The number of renewals at which a round is full. Equal to the driver's largest batch.
 const LARGEST_ROUND: usize = 100;

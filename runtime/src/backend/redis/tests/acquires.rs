@@ -3,9 +3,10 @@
 use std::future::poll_fn;
 use std::task::Poll;
 
+use futures_util::future::join_all;
+
 use super::*;
 use crate::backend::batch::MANY;
-use crate::util::join::all;
 
 #[tokio::test]
 async fn acquires_of_one_moment_share_a_pipeline() {
@@ -15,7 +16,7 @@ async fn acquires_of_one_moment_share_a_pipeline() {
     server.run::<()>(&["SET", "stock:7", "theirs", "PX", "60000"]);
     server.run::<()>(&["LPUSH", "stock:8", "a list"]);
 
-    let answers = all(locks.iter().map(|lock| channel.acquire(lock, LEASE)).collect()).await;
+    let answers = join_all(locks.iter().map(|lock| channel.acquire(lock, LEASE))).await;
 
     for (index, answer) in answers.into_iter().enumerate() {
         match index {
@@ -45,7 +46,7 @@ async fn an_acquire_that_is_dropped_is_sent_before_its_release_or_never() {
         drop(acquires.remove(leaving));
         channel.release_in_order(&locks[leaving], CLAIM).await.unwrap();
 
-        for answer in all(acquires).await {
+        for answer in join_all(acquires).await {
             assert_eq!(answer.unwrap(), Acquired::Granted);
         }
         // A channel answers its requests in order.
@@ -64,7 +65,7 @@ async fn a_key_without_rights_spoils_no_other_acquire() {
     let keys = ["mine:0", "mine:1", "theirs", "mine:2"];
     let locks = keys.map(|key| lock(key, "ours"));
 
-    let answers = all(locks.iter().map(|lock| channel.acquire(lock, LEASE)).collect()).await;
+    let answers = join_all(locks.iter().map(|lock| channel.acquire(lock, LEASE))).await;
 
     let kinds = answers.into_iter().map(|answer| answer.map_err(|error| error.kind));
     let granted = || Ok(Acquired::Granted);
@@ -162,8 +163,7 @@ async fn a_key_without_rights_spoils_no_other_token() {
     let keys = ["mine:0", "mine:1", "theirs", "mine:2"];
     let locks = keys.map(|key| lock(key, "ours"));
 
-    let issued =
-        all(locks.iter().map(|lock| channel.issue_token(lock, Some(LEASE))).collect()).await;
+    let issued = join_all(locks.iter().map(|lock| channel.issue_token(lock, Some(LEASE)))).await;
 
     for (key, issued) in keys.into_iter().zip(issued) {
         if key == "theirs" {

@@ -1,8 +1,9 @@
 //! A node of a cluster: it refuses every command and script whose keys lie in several slots.
 
+use futures_util::future::join_all;
+
 use super::releases::held;
 use super::*;
-use crate::util::join::all;
 
 /// A cluster of one node, so that no request is redirected.
 pub(super) async fn cluster() -> RedisServer {
@@ -56,7 +57,7 @@ async fn releases_of_one_moment_may_span_slots() {
     let channel = server.backend().open().await.unwrap();
     for _ in 0..2 {
         let locks = held(&*channel, "stock", 5).await;
-        let answers = all(locks.iter().map(|lock| channel.release(lock, CLAIM)).collect()).await;
+        let answers = join_all(locks.iter().map(|lock| channel.release(lock, CLAIM))).await;
         assert!(answers.iter().all(|answer| matches!(answer, Ok(Released::Freed))), "{answers:?}");
     }
 }

@@ -1,9 +1,10 @@
 //! Fencing tokens from a server's counter.
 
+use futures_util::future::join_all;
+
 use super::*;
 use crate::backend::redis::command::fence::FENCE;
 use crate::backend::{Channel, Lock};
-use crate::util::join::all;
 
 async fn token(channel: &dyn Channel, lock: &Lock) -> u64 {
     match channel.issue_token(lock, Some(LEASE)).await.unwrap() {
@@ -92,8 +93,7 @@ async fn concurrent_acquires_share_one_token() {
     server.run::<()>(&["CONFIG", "RESETSTAT"]);
     let locks: Vec<_> = (0..20).map(|i| lock(&format!("stock:{i}"), "ours")).collect();
 
-    let issued =
-        all(locks.iter().map(|lock| channel.issue_token(lock, Some(LEASE))).collect()).await;
+    let issued = join_all(locks.iter().map(|lock| channel.issue_token(lock, Some(LEASE)))).await;
 
     let mut tokens = Vec::new();
     for (index, issued) in issued.into_iter().enumerate() {

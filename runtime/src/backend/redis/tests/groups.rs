@@ -3,10 +3,11 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
+use futures_util::future::join_all;
+
 use super::*;
 use crate::backend::{Channel, Lock};
 use crate::util::instance::Instance;
-use crate::util::join::all;
 
 /// An owner of this release.
 fn member(key: &str, limit: u32) -> Lock {
@@ -14,7 +15,7 @@ fn member(key: &str, limit: u32) -> Lock {
 }
 
 async fn hold_all(channel: &dyn Channel, locks: &[Lock]) {
-    for answer in all(locks.iter().map(|lock| channel.acquire(lock, LEASE)).collect()).await {
+    for answer in join_all(locks.iter().map(|lock| channel.acquire(lock, LEASE))).await {
         assert_eq!(answer.unwrap(), Acquired::Granted);
     }
 }
@@ -25,7 +26,7 @@ async fn renew_all(channel: &dyn Channel, locks: &[Lock]) {
 }
 
 async fn release_all(channel: &dyn Channel, locks: &[Lock]) {
-    for answer in all(locks.iter().map(|lock| channel.release(lock, CLAIM)).collect()).await {
+    for answer in join_all(locks.iter().map(|lock| channel.release(lock, CLAIM))).await {
         assert_eq!(answer.unwrap(), Released::Freed);
     }
 }
@@ -183,8 +184,8 @@ async fn a_key_that_fails_in_a_batch_harms_no_other() {
     for (key, kind) in [("k:broken", StoreErrorKind::Foreign), ("denied", StoreErrorKind::Refused)]
     {
         let locks = ["k1", "k2", key, "k2", "k3"].map(|key| member(key, 0));
-        let entered = all(locks.iter().map(|lock| channel.acquire(lock, LEASE)).collect()).await;
-        let left = all(locks.iter().map(|lock| channel.release(lock, CLAIM)).collect()).await;
+        let entered = join_all(locks.iter().map(|lock| channel.acquire(lock, LEASE))).await;
+        let left = join_all(locks.iter().map(|lock| channel.release(lock, CLAIM))).await;
         for ((lock, entered), left) in locks.iter().zip(entered).zip(left) {
             if *lock.key == *key {
                 assert_eq!((kind_of(entered), kind_of(left)), (kind, kind));

@@ -3,9 +3,10 @@
 use std::future::poll_fn;
 use std::task::Poll;
 
+use futures_util::future::join_all;
+
 use super::*;
 use crate::backend::Lock;
-use crate::util::join::all;
 
 #[tokio::test]
 async fn releases_of_one_moment_share_a_command() {
@@ -14,7 +15,7 @@ async fn releases_of_one_moment_share_a_command() {
     let locks = held(&*channel, "stock", 20).await;
     server.run::<()>(&["CONFIG", "RESETSTAT"]);
 
-    let answers = all(locks.iter().map(|lock| channel.release(lock, CLAIM)).collect()).await;
+    let answers = join_all(locks.iter().map(|lock| channel.release(lock, CLAIM))).await;
 
     assert!(answers.iter().all(|answer| matches!(answer, Ok(Released::Freed))), "{answers:?}");
     // The first release is sent alone, at once.
@@ -130,7 +131,7 @@ async fn a_caller_that_leaves_takes_no_other_release_with_it() {
     // Cancel the release that started the batch.
     drop(releases.remove(1));
 
-    for answer in all(releases).await {
+    for answer in join_all(releases).await {
         assert_eq!(answer.unwrap(), Released::Freed);
     }
     eventually("all are free", || server.run::<u64>(&["DBSIZE"]) == 0).await;
@@ -144,7 +145,7 @@ async fn a_key_without_rights_spoils_no_other_release() {
     let mut locks = held(&*channel, "mine", 3).await;
     locks.insert(2, lock("theirs", "ours"));
 
-    let answers = all(locks.iter().map(|lock| channel.release(lock, CLAIM)).collect()).await;
+    let answers = join_all(locks.iter().map(|lock| channel.release(lock, CLAIM))).await;
 
     let kinds: Vec<_> =
         answers.into_iter().map(|answer| answer.map_err(|error| error.kind)).collect();
@@ -154,7 +155,7 @@ async fn a_key_without_rights_spoils_no_other_release() {
 
 /// Releases all locks concurrently. All but the first share a command.
 pub(super) async fn release_at_once(channel: &dyn Channel, locks: &[Lock]) -> Vec<Released> {
-    let answers = all(locks.iter().map(|lock| channel.release(lock, CLAIM)).collect()).await;
+    let answers = join_all(locks.iter().map(|lock| channel.release(lock, CLAIM))).await;
     answers.into_iter().map(Result::unwrap).collect()
 }
 
@@ -189,8 +190,9 @@ fn releases_gathered_on_a_runtime_that_ends_are_answered() {
     // The release that was sent alone belongs to the ended runtime.
     drop(releases.remove(0));
     releases.push(late);
-    let answers = runtime()
-        .block_on(async { tokio::time::timeout(Duration::from_secs(10), all(releases)).await });
+    let answers = runtime().block_on(async {
+        tokio::time::timeout(Duration::from_secs(10), join_all(releases)).await
+    });
 
     let answers = answers.expect("nobody waits for ever");
     assert!(answers.iter().all(|answer| answer.is_err()), "{answers:?}");
