@@ -10,7 +10,6 @@ use super::connection::dial::{Dialed, ask};
 use super::connection::open::explain;
 use super::found::FoundServer;
 use super::server::Server;
-use crate::util::task;
 use crate::util::timeout::each_trip_within;
 
 /// A server, with the login and the certificates that a client would use for it.
@@ -48,10 +47,10 @@ impl ExaminedServer {
         let dialed = dialed.ok_or_else(|| format!("no answer within {limit:?}"))?;
         let Dialed { mut redis, io_task, .. } =
             dialed.map_err(|error| explain(&error, &self.found).to_string())?;
-        task::spawn(Box::pin(async move {
+        tokio::spawn(async move {
             let _io_task = io_task;
             pending::<()>().await;
-        }));
+        });
         redis.set_response_timeout(limit);
         Ok(redis)
     }

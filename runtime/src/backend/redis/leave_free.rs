@@ -93,7 +93,7 @@ impl LeaveFreeChannel {
         &self,
         lock: &Lock,
         claim: Duration,
-        release: &dyn Fn(Duration) -> BoxFuture<StoreResult<Released>>,
+        release: impl FnOnce(Duration) -> BoxFuture<StoreResult<Released>>,
     ) -> BoxFuture<StoreResult<Released>> {
         if !lock.kind.is_exclusive() {
             return release(claim);
@@ -185,14 +185,14 @@ impl Channel for LeaveFreeChannel {
     }
 
     fn release(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
-        self.free(lock, claim, &|claim| self.store.release(lock, claim))
+        self.free(lock, claim, |claim| self.store.release(lock, claim))
     }
 
     fn release_in_order(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
         // The reply may never be read, for example if the program exits. So also notify the next
         // contender in the same write; it asks for the lock only after the pause.
         let telling = self.store.wake(&lock.key, claim + self.pauses.length);
-        let freeing = self.free(lock, claim, &|claim| self.store.release_in_order(lock, claim));
+        let freeing = self.free(lock, claim, |claim| self.store.release_in_order(lock, claim));
         Box::pin(async move { tokio::join!(biased; telling, freeing).1 })
     }
 

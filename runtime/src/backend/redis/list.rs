@@ -3,15 +3,16 @@
 //! `SCAN` finds the strings, or in Redisson's format the hashes. A value may be anything, and very large, so a script
 //! picks out the locks and returns only those.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use futures_util::future::join_all;
 
 use super::command::admin_reply::{self, HeldLocks};
 use super::command::request::{Declared, Request};
 use super::command::slot::slot;
 use super::connection::Connection;
-use crate::backend::{BoxFuture, StoreErrorKind, StoreResult};
-use crate::util::group::{by_group, pick};
-use crate::util::join::all;
+use crate::backend::{StoreErrorKind, StoreResult};
 
 /// Returns one page of locks, and the cursor of the next page: 0 after the last page.
 pub(super) async fn page(
@@ -26,19 +27,17 @@ pub(super) async fn page(
     for keys in keys.chunks(READ_AT_ONCE) {
         found.append(&mut held(connection, keys).await?);
     }
-    let mut requests: Vec<BoxFuture<_>> = Vec::new();
-    for (key, mut holders) in found {
-        let connection = Arc::clone(connection);
-        requests.push(Box::pin(async move {
-            if is_group(&holders[0].owner) {
-                let request = Request::look(&key, HOLDERS_IN_LIST);
-                holders = connection.request(request, admin_reply::occupancy).await?.holders;
-            }
-            // All holders of a shared lock may have left in the meantime.
-            Ok(if holders.is_empty() { Vec::new() } else { vec![(key, holders)] })
-        }));
-    }
-    Ok((concat(all(requests).await)?, next))
+    let locks = found.into_iter().map(|(key, mut holders)| async move {
+        if is_group(&holders[0].owner) {
+            let request = Request::look(&key, HOLDERS_IN_LIST);
+            holders = connection.request(request, admin_reply::occupancy).await?.holders;
+        }
+        Ok((key, holders))
+    });
+    let mut locks = join_all(locks).await.into_iter().collect::<StoreResult<HeldLocks>>()?;
+    // All holders of a shared lock may have left in the meantime.
+    locks.retain(|(_, holders)| !holders.is_empty());
+    Ok((locks, next))
 }
 
 /// Finds the locks among `keys`, each with the value under its key as its only holder.
@@ -54,33 +53,26 @@ async fn held(connection: &Arc<Connection>, keys: &[Arc<str>]) -> StoreResult<He
         }
     }
     let is_clustered = connection.server.is_clustered();
-    let script_of = |(index, key): (usize, &Arc<str>)| match (is_sharded, is_clustered) {
-        (true, _) => index,
-        (false, true) => slot(key.as_bytes()).into(),
-        (false, false) => 0,
-    };
-    let mut scripts: Vec<BoxFuture<_>> = Vec::new();
-    for (_, positions) in &by_group(&mut keys.iter().enumerate().map(script_of)) {
-        let (connection, keys) = (Arc::clone(connection), pick(keys, positions));
-        scripts.push(Box::pin(async move {
-            match connection.send(&Request::held(&keys, Declared::All, format)).await {
-                // The slot has moved: the locks are in the list of another node.
-                Err(failure) if is_clustered && failure.error.kind == StoreErrorKind::Refused => {
-                    Ok(Vec::new())
-                }
-                reply => admin_reply::held(&reply?, &keys, connection.address()),
+    let mut keys_by_script = BTreeMap::<usize, Vec<_>>::new();
+    for (index, key) in keys.iter().enumerate() {
+        let script = match (is_sharded, is_clustered) {
+            (true, _) => index,
+            (false, true) => slot(key.as_bytes()).into(),
+            (false, false) => 0,
+        };
+        keys_by_script.entry(script).or_default().push(Arc::clone(key));
+    }
+    let scripts = keys_by_script.into_values().map(|keys| async move {
+        match connection.send(&Request::held(&keys, Declared::All, format)).await {
+            // The slot has moved: the locks are in the list of another node.
+            Err(failure) if is_clustered && failure.error.kind == StoreErrorKind::Refused => {
+                Ok(Vec::new())
             }
-        }));
-    }
-    concat(all(scripts).await)
-}
-
-fn concat(parts: Vec<StoreResult<HeldLocks>>) -> StoreResult<HeldLocks> {
-    let mut locks = Vec::new();
-    for part in parts {
-        locks.append(&mut part?);
-    }
-    Ok(locks)
+            reply => admin_reply::held(&reply?, &keys, connection.address()),
+        }
+    });
+    let parts: StoreResult<Vec<_>> = join_all(scripts).await.into_iter().collect();
+    Ok(parts?.concat())
 }
 
 /// Whether the value under a key names a group of holders: `shared+<limit>/<id>`.

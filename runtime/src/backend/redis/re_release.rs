@@ -10,7 +10,6 @@ use super::format::LockFormat;
 use super::redisson::names::channel_of;
 use crate::backend::batch::LARGEST_BATCH;
 use crate::backend::{Lock, Released, StoreError, StoreErrorKind, StoreResult};
-use crate::util::task;
 
 /// Records a release made on `connection`. Fails if its server had been replaced by then.
 pub(crate) fn remember(
@@ -38,7 +37,7 @@ pub(crate) fn release_again(connection: &Arc<Connection>) {
         return;
     }
     let connection = Arc::clone(connection);
-    task::spawn(Box::pin(async move {
+    tokio::spawn(async move {
         let is_redisson = connection.server.config.format == LockFormat::Redisson;
         let (singly, locks): (Vec<_>, Vec<_>) =
             locks.into_iter().partition(|lock| is_redisson || !lock.kind.is_exclusive());
@@ -57,5 +56,5 @@ pub(crate) fn release_again(connection: &Arc<Connection>) {
                 connection.server.recent_releases.put_back(locks, claim);
             }
         }
-    }));
+    });
 }

@@ -142,7 +142,7 @@ pub(crate) async fn renew(
 ) -> StoreResult<Vec<Option<Renewed>>> {
     let replies =
         send_batch(connection, GroupStep::Renew, batch, connection.server.claim()).await?;
-    let read = |reply| reply::renewed_one(reply, connection.address());
+    let read = |reply| reply::renewed_one(&reply, connection.address());
     replies.into_iter().map(|reply| reply.map(read).transpose()).collect()
 }
 

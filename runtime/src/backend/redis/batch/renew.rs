@@ -37,7 +37,7 @@ async fn shared(connection: &Connection, batch: &[Renewal]) -> StoreResult<Vec<R
         }
         let request = Request::renew_in_group(renewal, connection.server.claim());
         let reply = Box::pin(group::send_again(connection, request, began)).await?;
-        reply::renewed_one(reply, connection.address())
+        reply::renewed_one(&reply, connection.address())
     });
     join_all(results).await.into_iter().collect()
 }

@@ -1,28 +1,14 @@
-//! Admin requests on a cluster: listing and inspecting locks, and replacing their owners.
+//! Admin requests on a cluster: listing locks, and replacing their owners.
 
 use std::time::Duration;
 
-use redis::Value;
-
 use super::router::{ClusterRouter, RouteError};
+use crate::backend::redis::command::admin_reply;
 use crate::backend::redis::command::request::Request;
-use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::slot::slot;
-use crate::backend::redis::command::{admin_reply, messages};
 use crate::backend::redis::list;
 use crate::backend::roll_call::Traffic;
-use crate::backend::{BoxFuture, ListPage, Lock, Occupancy, Replaced, StoreResult};
-
-pub(super) async fn look(
-    router: &ClusterRouter,
-    key: &str,
-    most: usize,
-) -> Result<Occupancy, RouteError> {
-    let position = router.nodes.order.position("", Role::Harmless);
-    let request = Request::look(key, most);
-    let (reply, address) = router.request(slot(key.as_bytes()), &request, position).await?;
-    Ok(admin_reply::occupancy(reply, &address)?)
-}
+use crate::backend::{ListPage, Lock, Replaced};
 
 /// Returns the next page of locks. Nodes are scanned in address order, so that a listing can resume
 /// after the topology has changed.
@@ -51,21 +37,6 @@ fn read_position(position: &str) -> (u64, &str) {
     (cursor.parse().unwrap_or(0), node)
 }
 
-/// Sends a request of the roll call `id` to the node that stores its answers.
-pub(super) fn roll<T: 'static>(
-    router: &ClusterRouter,
-    id: &str,
-    request: Request,
-    read: fn(Value, &str) -> StoreResult<T>,
-) -> BoxFuture<StoreResult<T>> {
-    let (router, slot) = (router.clone(), slot(messages::roll_key(id).as_bytes()));
-    Box::pin(async move {
-        let position = router.nodes.order.position("", request.role);
-        let (reply, address) = router.request(slot, &request, position).await?;
-        read(reply, &address)
-    })
-}
-
 /// Returns the traffic of the node that a listing has reached, or none if that node is gone.
 pub(super) async fn traffic(router: &ClusterRouter, position: &str) -> Result<Traffic, RouteError> {
     let (_, node) = read_position(position);
@@ -85,14 +56,6 @@ pub(super) async fn replace(
 ) -> Result<Replaced, RouteError> {
     let request = Request::replace(former, lock, lease);
     let position = router.nodes.order.position(&lock.owner, request.role);
-    let (reply, address) = router.request(slot(lock.key.as_bytes()), &request, position).await?;
+    let (reply, address) = router.route(slot(lock.key.as_bytes()), &request, position).await?;
     Ok(admin_reply::replaced(reply, &address)?)
-}
-
-/// Announces a replaced owner. One node is enough: it forwards the message to the others.
-pub(super) async fn announce(router: &ClusterRouter, key: &str) -> Result<(), RouteError> {
-    let request = Request::announce(key);
-    let position = router.nodes.order.position("", request.role);
-    router.request(slot(key.as_bytes()), &request, position).await?;
-    Ok(())
 }

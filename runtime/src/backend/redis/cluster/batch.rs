@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use redis::{Pipeline, Value};
 
-use crate::backend::batch::{Batched, Batcher};
+use crate::backend::batch::{Batched, Batcher, fail_all};
 use crate::backend::redis::batch::group::GroupBatches;
 use crate::backend::redis::command::request::{AcquireMode, Request};
 use crate::backend::redis::command::role::Role;
@@ -74,7 +74,7 @@ impl Batched for NodeAcquire {
         };
         match connection.send_all(&pipeline, Role::Takes).await {
             Ok(replies) => replies.into_iter().map(read).collect(),
-            Err(error) => vec![Err(error); acquires.len()],
+            Err(error) => fail_all(&error, acquires.len()),
         }
     }
 }

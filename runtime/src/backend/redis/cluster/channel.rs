@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use redis::Value;
+
 use super::admin;
 use super::connection_set::ConnectionSet;
 use super::nodes::Nodes;
@@ -13,6 +15,7 @@ use super::router::ClusterRouter;
 use crate::backend::redis::channel::not_listening;
 use crate::backend::redis::command::admin_reply;
 use crate::backend::redis::command::fence::FenceKey;
+use crate::backend::redis::command::messages::roll_key;
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::slot::slot;
@@ -30,12 +33,24 @@ impl ClusterChannel {
     pub(super) fn new(nodes: Arc<Nodes>, connections: Arc<ConnectionSet>) -> Self {
         Self(ClusterRouter { nodes, connections })
     }
-}
 
-impl ClusterChannel {
     /// The connection to the node that serves `key`, if there is one.
     fn connection_of(&self, key: &str) -> Option<&Arc<Connection>> {
         Some(self.0.connections.of_slot(slot(key.as_bytes()))?.0)
+    }
+
+    /// Sends a `Role::Harmless` request to the node of `key`, and parses its reply with `read`.
+    fn request<T: 'static>(
+        &self,
+        key: &Arc<str>,
+        request: Request,
+        read: fn(Value, &str) -> StoreResult<T>,
+    ) -> BoxFuture<StoreResult<T>> {
+        let (router, key) = (self.0.clone(), Arc::clone(key));
+        Box::pin(async move {
+            let (reply, address) = router.route_harmless(&key, &request).await?;
+            read(reply, &address)
+        })
     }
 
     /// Wraps a request for `key` so that it is written at its first poll.
@@ -128,13 +143,7 @@ impl Channel for ClusterChannel {
     }
 
     fn wake(&self, key: &Arc<str>, claim: Duration) -> BoxFuture<StoreResult<bool>> {
-        let (router, request) = (self.0.clone(), Request::wake(key, claim));
-        let slot = slot(key.as_bytes());
-        Box::pin(async move {
-            let position = router.nodes.order.position("", request.role);
-            let (reply, address) = router.request(slot, &request, position).await?;
-            reply::woken(reply, &address)
-        })
+        self.request(key, Request::wake(key, claim), reply::woken)
     }
 
     fn inspect(&self, key: &Arc<str>) -> BoxFuture<StoreResult<Option<Holder>>> {
@@ -161,8 +170,7 @@ impl Channel for ClusterChannel {
 
 impl AdminChannel for ClusterChannel {
     fn look(&self, key: &Arc<str>, most: usize) -> BoxFuture<StoreResult<Occupancy>> {
-        let (router, key) = (self.0.clone(), Arc::clone(key));
-        Box::pin(async move { Ok(admin::look(&router, &key, most).await?) })
+        self.request(key, Request::look(key, most), admin_reply::occupancy)
     }
 
     fn list(&self, prefix: &Arc<str>, from: Arc<str>) -> BoxFuture<StoreResult<ListPage>> {
@@ -181,8 +189,8 @@ impl AdminChannel for ClusterChannel {
     }
 
     fn announce(&self, key: &Arc<str>) -> BoxFuture<StoreResult<()>> {
-        let (router, key) = (self.0.clone(), Arc::clone(key));
-        Box::pin(async move { Ok(admin::announce(&router, &key).await?) })
+        // One node is enough: it forwards the message to the others.
+        self.request(key, Request::announce(key), |_, _| Ok(()))
     }
 
     fn roll_call(&self) -> Option<&dyn RollCallChannel> {
@@ -196,15 +204,15 @@ impl RollCallChannel for ClusterChannel {
     }
 
     fn call(&self, call: &RollCall) -> BoxFuture<StoreResult<()>> {
-        admin::roll(&self.0, &call.id, Request::call_roll(call), |_, _| Ok(()))
+        self.request(&roll_key(&call.id).into(), Request::call_roll(call), |_, _| Ok(()))
     }
 
     fn answer(&self, id: &str, lines: &[Line]) -> BoxFuture<StoreResult<()>> {
-        admin::roll(&self.0, id, Request::answer_roll(id, lines), |_, _| Ok(()))
+        self.request(&roll_key(id).into(), Request::answer_roll(id, lines), |_, _| Ok(()))
     }
 
     fn answers(&self, id: &str, most: usize) -> BoxFuture<StoreResult<Vec<Arc<str>>>> {
-        admin::roll(&self.0, id, Request::read_roll(id, most), admin_reply::roll)
+        self.request(&roll_key(id).into(), Request::read_roll(id, most), admin_reply::roll)
     }
 
     fn traffic(&self, position: &str) -> BoxFuture<StoreResult<Traffic>> {
@@ -224,14 +232,8 @@ impl NodeChannel for ClusterChannel {
     }
 
     fn raise(&self, lock: &Lock, token: u64) -> BoxFuture<StoreResult<Issued>> {
-        let (router, request) =
-            (self.0.clone(), Request::raise(lock, FenceKey::in_slot_of(&lock.key), token));
-        let slot = slot(lock.key.as_bytes());
-        Box::pin(async move {
-            let position = router.nodes.order.position("", request.role);
-            let (reply, address) = router.request(slot, &request, position).await?;
-            reply::issued(reply, &address)
-        })
+        let request = Request::raise(lock, FenceKey::in_slot_of(&lock.key), token);
+        self.request(&lock.key, request, reply::issued)
     }
 }
 

@@ -18,10 +18,9 @@ use super::node_connections::{NodeConnections, Purpose};
 use super::topology::{Address, Layout};
 use crate::backend::per_runtime::{current_runtime, given_up};
 use crate::backend::redis::command::error;
-use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::attempt::Attempt;
 use crate::util::clock::{Clock, Timestamp};
-use crate::util::task;
 use crate::util::timeout::within;
 
 #[derive(Debug)]
@@ -100,8 +99,7 @@ impl Discovery {
             return Ok(());
         }
         current_runtime()?;
-        let handle = Handle::current();
-        let attempt = self.begin(&handle, None, Urgency::Now);
+        let attempt = self.begin(None, Urgency::Now);
         attempt.outcome().await.unwrap_or_else(|| Err(given_up()))
     }
 
@@ -109,10 +107,10 @@ impl Discovery {
     /// first.
     pub(super) fn refresh(self: &Arc<Self>, hint: Option<Address>) {
         // Without a runtime there are no requests that need the topology.
-        if let Ok(handle) = Handle::try_current() {
+        if Handle::try_current().is_ok() {
             let urgency = if hint.is_some() { Urgency::Soon } else { Urgency::AfterBackoff };
             self.state().failed_at = CLOCK.now();
-            drop(self.begin(&handle, hint, urgency));
+            drop(self.begin(hint, urgency));
         }
     }
 
@@ -128,24 +126,23 @@ impl Discovery {
             return;
         }
         let discovery = Arc::downgrade(self);
-        state.timer = Some(task::spawn(Box::pin(async move {
+        let timer = tokio::spawn(async move {
             loop {
                 sleep(SUBSCRIBED_INTERVAL).await;
                 let Some(discovery) = discovery.upgrade() else { return };
                 if CLOCK.now().since(discovery.state().subscribed_at) > SUBSCRIBED_FOR {
                     return;
                 }
-                if let Ok(handle) = Handle::try_current() {
-                    drop(discovery.begin(&handle, None, Urgency::AfterBackoff));
-                }
+                drop(discovery.begin(None, Urgency::AfterBackoff));
             }
-        })));
+        });
+        state.timer = Some(timer.abort_handle());
     }
 
-    /// Begins an attempt, or joins the one under way.
+    /// Begins an attempt, or joins the one under way. Must be called on a runtime.
     fn begin(
         self: &Arc<Self>,
-        handle: &Handle,
+
         hint: Option<Address>,
         urgency: Urgency,
     ) -> Attempt<StoreResult<()>> {
@@ -165,27 +162,23 @@ impl Discovery {
         state.count += 1;
         drop(state);
         let discovery = Arc::downgrade(self);
-        let work = async move {
+        tokio::spawn(async move {
             sleep(begin_at.since(CLOCK.now())).await;
             let Some(discovery) = discovery.upgrade() else { return };
             let found = discovery.ask_nodes(hint, count).await;
             let again = discovery.state().ended(&found);
             report.tell(found.map(drop));
             // Keep polling, so that waiting requests see the change as soon as possible.
-            if again && let Ok(handle) = Handle::try_current() {
-                drop(discovery.begin(&handle, None, Urgency::AfterBackoff));
+            if again {
+                drop(discovery.begin(None, Urgency::AfterBackoff));
             }
-        };
-        task::spawn_on(handle, Box::pin(work));
+        });
         attempt
     }
 
     async fn ask_nodes(&self, hint: Option<Address>, count: usize) -> StoreResult<Found> {
         let cluster = self.connections.cluster();
-        let ask = |address| {
-            let connections = Arc::clone(&self.connections);
-            Box::pin(async move { ask_node(&connections, &address).await }) as BoxFuture<_>
-        };
+        let ask = |address| ask_node(&self.connections, address);
         // Each question ends by its own timeouts.
         let layout = first_success(self.candidates(hint, count), ask).await?;
         Ok(if cluster.update(layout) { Found::Changes } else { Found::Nothing })
@@ -217,8 +210,8 @@ impl Discovery {
     }
 }
 
-async fn ask_node(connections: &Arc<NodeConnections>, address: &Address) -> StoreResult<Layout> {
-    let mut redis = connections.get(address, Purpose::Requests).await?.redis();
+async fn ask_node(connections: &Arc<NodeConnections>, address: Address) -> StoreResult<Layout> {
+    let mut redis = connections.get(&address, Purpose::Requests).await?.redis();
     let mut command = redis::cmd("CLUSTER");
     command.arg("SLOTS");
     let limit = connections.cluster().config().node.response_timeout;
@@ -238,7 +231,7 @@ async fn ask_node(connections: &Arc<NodeConnections>, address: &Address) -> Stor
         }
         error::explain(&error, &address.to_string())
     })?;
-    Layout::read(&reply, address).ok_or_else(|| {
+    Layout::read(&reply, &address).ok_or_else(|| {
         let text = format!("redis at {address} reports no slots: its cluster is not set up");
         StoreError::new(StoreErrorKind::Unavailable, text)
     })

@@ -2,28 +2,28 @@
 
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::sleep;
 
 use super::topology::Address;
 use crate::backend::per_runtime::given_up;
-use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
-use crate::util::join::next;
+use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 
 /// Returns the first successful result. The next attempt starts after a failure or after
 /// `HEAD_START`, so that an unresponsive node does not block the others.
-pub(super) async fn first_success<T>(
+pub(super) async fn first_success<T, F: Future<Output = StoreResult<T>>>(
     candidates: Vec<Address>,
-    attempt: impl Fn(Address) -> BoxFuture<StoreResult<T>>,
+    attempt: impl Fn(Address) -> F,
 ) -> StoreResult<T> {
     let mut candidates = candidates.into_iter();
-    let mut attempts = Vec::new();
+    let mut attempts = FuturesUnordered::new();
     let mut failure = None;
     loop {
         let candidate = candidates.next();
         let is_last = candidate.is_none();
         attempts.extend(candidate.map(&attempt));
         let finished = tokio::select! {
-            finished = next(&mut attempts) => finished,
+            finished = attempts.next() => finished,
             () = sleep(HEAD_START), if !is_last => continue,
         };
         match finished {

@@ -29,7 +29,7 @@ impl ClusterRouter {
         let request = Request::enter(lock, lease, self.claim());
         let position = self.nodes.order.position(&lock.owner, request.role);
         // Boxed, so that this rare path does not enlarge every request's future.
-        let (reply, address) = Box::pin(self.request(slot, &request, position)).await?;
+        let (reply, address) = Box::pin(self.route(slot, &request, position)).await?;
         Ok(reply::entered(reply, lock, &address)?)
     }
 
@@ -58,7 +58,7 @@ impl ClusterRouter {
         position: SendPosition<'_>,
     ) -> Result<Released, RouteError> {
         let request = Request::leave(lock, Claim { claim, ..self.claim() });
-        let (reply, address) = self.request(slot(lock.key.as_bytes()), &request, position).await?;
+        let (reply, address) = self.route(slot(lock.key.as_bytes()), &request, position).await?;
         Ok(reply::left(&reply, &address)?)
     }
 
@@ -89,10 +89,8 @@ impl ClusterRouter {
 
     async fn renew_in_group(&self, renewal: &Renewal) -> RenewedOnNode {
         let request = Request::renew_in_group(renewal, self.claim());
-        let position = self.nodes.order.position("", request.role);
-        let slot = slot(renewal.lock.key.as_bytes());
-        let (reply, address) = self.request(slot, &request, position).await?;
-        Ok((reply::renewed_one(reply, &address)?, address))
+        let (reply, address) = self.route_harmless(&renewal.lock.key, &request).await?;
+        Ok((reply::renewed_one(&reply, &address)?, address))
     }
 
     pub(super) async fn bring_along(
@@ -101,7 +99,7 @@ impl ClusterRouter {
         request: &Request,
     ) -> Result<(Renewed, usize), RouteError> {
         let position = self.nodes.order.position(&holder.owner, request.role);
-        let (reply, address) = self.request(slot(holder.key.as_bytes()), request, position).await?;
+        let (reply, address) = self.route(slot(holder.key.as_bytes()), request, position).await?;
         Ok(reply::brought(&reply, &address)?)
     }
 }

@@ -23,7 +23,6 @@ use crate::backend::{
     Backend, BoxFuture, Capabilities, Channel, Events, StoreError, StoreErrorKind, StoreResult,
     StoreWarning,
 };
-use crate::util::task;
 
 mod admin;
 mod batch;
@@ -113,7 +112,7 @@ impl Backend for ClusterBackend {
             {
                 tokio::join!(subscriptions.probe(), listening);
             } else {
-                task::spawn(Box::pin(listening));
+                tokio::spawn(listening);
             }
             channel_of(nodes).ok_or_else(no_topology)
         })

@@ -113,10 +113,8 @@ impl NodeConnections {
         if topology.primaries().iter().any(|address| self.reaches(address)) {
             return;
         }
-        let open = |address| {
-            let connections = Arc::clone(&self);
-            Box::pin(async move { connections.get(&address, Purpose::Requests).await }) as _
-        };
+        let connections = &self;
+        let open = |address| async move { connections.get(&address, Purpose::Requests).await };
         drop(first_success(topology.primaries().to_vec(), open).await);
     }
 

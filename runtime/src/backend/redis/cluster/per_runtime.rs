@@ -2,23 +2,24 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use foldhash::HashMap;
 use tokio::runtime::{self, Handle};
 
 use super::channel::ClusterChannel;
 use super::nodes::Nodes;
-use super::redisson::RedissonClusterChannel;
+use super::redisson::InCluster;
 use super::state::ClusterState;
 use crate::backend::per_runtime::current_runtime;
 use crate::backend::redis::format::LockFormat;
+use crate::backend::redis::redisson::channel::RedissonChannel;
 use crate::backend::{Channel, StoreResult};
 
-/// The nodes of each runtime. A `Vec` is enough, since there are few runtimes.
+/// The nodes of each runtime.
 #[derive(Debug, Default)]
-pub(super) struct RuntimeNodes(Mutex<Vec<OfRuntime>>);
+pub(super) struct RuntimeNodes(Mutex<HashMap<runtime::Id, OfRuntime>>);
 
 #[derive(Debug)]
 struct OfRuntime {
-    runtime: runtime::Id,
     nodes: Arc<Nodes>,
     /// The latest channel, which serves every call while it is open.
     channel: Option<Arc<dyn Channel>>,
@@ -28,7 +29,7 @@ impl RuntimeNodes {
     /// The channel of the calling runtime, if it has joined and the topology is known.
     pub(super) fn channel(&self) -> Option<Arc<dyn Channel>> {
         let runtime = Handle::try_current().ok()?.id();
-        let nodes = match self.runtimes().iter().find(|it| it.runtime == runtime)? {
+        let nodes = match self.runtimes().get(&runtime)? {
             OfRuntime { channel: Some(channel), .. } if channel.is_open() => {
                 return Some(Arc::clone(channel));
             }
@@ -38,7 +39,7 @@ impl RuntimeNodes {
         // callbacks.
         let channel = channel_of(nodes)?;
         let replace = |it: &mut OfRuntime| it.channel.replace(Arc::clone(&channel));
-        let before = self.runtimes().iter_mut().find(|it| it.runtime == runtime).map(replace);
+        let before = self.runtimes().get_mut(&runtime).map(replace);
         drop(before);
         Some(channel)
     }
@@ -47,26 +48,26 @@ impl RuntimeNodes {
     pub(super) fn join(&self, cluster: &Arc<ClusterState>) -> StoreResult<Arc<Nodes>> {
         let runtime = current_runtime()?;
         let mut runtimes = self.runtimes();
-        if let Some(known) = runtimes.iter().find(|it| it.runtime == runtime) {
+        if let Some(known) = runtimes.get(&runtime) {
             return Ok(Arc::clone(&known.nodes));
         }
-        let ended: Vec<_> = runtimes.extract_if(.., |it| it.is_unused()).collect();
+        let ended: Vec<_> = runtimes.extract_if(|_, it| it.is_unused()).collect();
         let nodes = Nodes::new(cluster, None, runtime);
-        runtimes.push(OfRuntime { runtime, nodes: Arc::clone(&nodes), channel: None });
+        runtimes.insert(runtime, OfRuntime { nodes: Arc::clone(&nodes), channel: None });
         drop(runtimes);
         drop(ended);
         Ok(nodes)
     }
 
-    fn runtimes(&self) -> MutexGuard<'_, Vec<OfRuntime>> {
-        // Poisoning is harmless: every update leaves the list valid.
+    fn runtimes(&self) -> MutexGuard<'_, HashMap<runtime::Id, OfRuntime>> {
+        // Poisoning is harmless: every update leaves the map valid.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// How many runtimes have connections.
     #[cfg(test)]
     pub(super) fn connected(&self) -> usize {
-        self.runtimes().iter().filter(|it| it.nodes.connections.len() > 0).count()
+        self.runtimes().values().filter(|it| it.nodes.connections.len() > 0).count()
     }
 }
 
@@ -86,6 +87,6 @@ pub(super) fn channel_of(nodes: Arc<Nodes>) -> Option<Arc<dyn Channel>> {
     let channel = ClusterChannel::new(nodes, connections);
     Some(match channel.0.nodes.cluster().format() {
         LockFormat::Distlock => Arc::new(channel),
-        LockFormat::Redisson => Arc::new(RedissonClusterChannel(channel)),
+        LockFormat::Redisson => Arc::new(RedissonChannel(InCluster(channel))),
     })
 }

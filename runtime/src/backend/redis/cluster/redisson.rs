@@ -1,7 +1,6 @@
 //! Redisson's locks in a cluster. Sharded channels do not support patterns, so a contender
 //! subscribes to the channel of its key before it tries to acquire.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use redis::Value;
@@ -14,24 +13,29 @@ use crate::backend::redis::command::reply::issued;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::slot::slot;
+use crate::backend::redis::redisson::channel::Deployment;
 use crate::backend::redis::redisson::names::{channel_of, token_of};
 use crate::backend::redis::redisson::reply;
-use crate::backend::roll_call::RollCallChannel;
 use crate::backend::{
-    Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
-    Occupancy, PrimaryChannel, Released, Renewal, Renewed, Replaced, StoreError, StoreErrorKind,
-    StoreResult,
+    AdminChannel, BoxFuture, Contended, Issued, Lock, PrimaryChannel, Released, StoreError,
+    StoreErrorKind, StoreResult,
 };
 
 #[derive(Debug)]
-pub(super) struct RedissonClusterChannel(pub(super) ClusterChannel);
+pub(super) struct InCluster(pub(super) ClusterChannel);
 
-impl RedissonClusterChannel {
+impl InCluster {
     fn router(&self) -> &ClusterRouter {
         &self.0.0
     }
+}
 
-    fn request<T: 'static>(
+impl Deployment for InCluster {
+    fn inner(&self) -> &(impl AdminChannel + PrimaryChannel) {
+        &self.0
+    }
+
+    fn request<T: Send + 'static>(
         &self,
         lock: &Lock,
         request: Request,
@@ -46,32 +50,6 @@ impl RedissonClusterChannel {
             let (reply, node) = send(&router, &lock.key, &request, position).await?;
             read(reply, &node)
         })
-    }
-}
-
-impl Channel for RedissonClusterChannel {
-    fn is_open(&self) -> bool {
-        self.0.is_open()
-    }
-
-    fn answers_within(&self) -> Duration {
-        self.0.answers_within()
-    }
-
-    fn retire(&self, key: &str) {
-        self.0.retire(key);
-    }
-
-    fn shard(&self, key: &str) -> usize {
-        self.0.shard(key)
-    }
-
-    fn delivers_events(&self) -> bool {
-        self.0.delivers_events()
-    }
-
-    fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
-        self.request(lock, Request::redisson_acquire(lock, lease), reply::acquired)
     }
 
     fn contend(
@@ -114,10 +92,6 @@ impl Channel for RedissonClusterChannel {
         })
     }
 
-    fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
-        self.0.renew(batch)
-    }
-
     fn release(&self, lock: &Lock, _claim: Duration) -> BoxFuture<StoreResult<Released>> {
         let cluster = self.router().nodes.cluster();
         cluster.contenders.remove(lock);
@@ -128,59 +102,6 @@ impl Channel for RedissonClusterChannel {
 
     fn release_in_order(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
         self.0.at_once(&lock.key, self.release(lock, claim))
-    }
-
-    fn inspect(&self, key: &Arc<str>) -> BoxFuture<StoreResult<Option<Holder>>> {
-        let nobodys = Lock::new(Arc::clone(key), Arc::default());
-        self.request(&nobodys, Request::redisson_inspect(key), reply::holder)
-    }
-
-    fn into_primary(self: Arc<Self>) -> Option<Arc<dyn PrimaryChannel>> {
-        Some(self)
-    }
-
-    fn into_admin(self: Arc<Self>) -> Option<Arc<dyn AdminChannel>> {
-        Some(self)
-    }
-}
-
-impl AdminChannel for RedissonClusterChannel {
-    fn look(&self, key: &Arc<str>, _most: usize) -> BoxFuture<StoreResult<Occupancy>> {
-        let nobodys = Lock::new(Arc::clone(key), Arc::default());
-        self.request(&nobodys, Request::redisson_inspect(key), reply::occupancy)
-    }
-
-    fn list(&self, prefix: &Arc<str>, from: Arc<str>) -> BoxFuture<StoreResult<ListPage>> {
-        self.0.list(prefix, from)
-    }
-
-    fn replace(
-        &self,
-        former: Option<&Arc<str>>,
-        lock: &Lock,
-        lease: Duration,
-    ) -> BoxFuture<StoreResult<Replaced>> {
-        let request = Request::redisson_replace(former.map(|former| &**former), lock, lease);
-        self.request(lock, request, reply::replaced)
-    }
-
-    fn announce(&self, key: &Arc<str>) -> BoxFuture<StoreResult<()>> {
-        self.0.announce(key)
-    }
-
-    fn roll_call(&self) -> Option<&dyn RollCallChannel> {
-        self.0.roll_call()
-    }
-}
-
-impl PrimaryChannel for RedissonClusterChannel {
-    fn renew_on_replicas(
-        &self,
-        batch: &[Renewal],
-        replicas: u32,
-        within: Duration,
-    ) -> BoxFuture<StoreResult<(Vec<Renewed>, u32)>> {
-        self.0.renew_on_replicas(batch, replicas, within)
     }
 }
 
@@ -219,7 +140,7 @@ async fn send(
     position: SendPosition<'_>,
 ) -> Result<Reply, RouteError> {
     let slot = slot(key.as_bytes());
-    match router.request(slot, request, position).await {
+    match router.route(slot, request, position).await {
         Err(RouteError::Refused(error)) => {
             Err(reply::explained(error, &router.server(slot)?.name).into())
         }

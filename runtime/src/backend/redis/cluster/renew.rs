@@ -144,13 +144,11 @@ async fn renew_together(
     batch: &[Renewal],
 ) -> Result<(Vec<Renewed>, Arc<str>), RouteError> {
     let request = Request::renew_together(batch);
-    let position = router.nodes.order.position("", request.role);
-    let slot = slot(batch[0].lock.key.as_bytes());
-    let (reply, address) = router.request(slot, &request, position).await?;
+    let (reply, address) = router.route_harmless(&batch[0].lock.key, &request).await?;
     let Value::Array(codes) = reply else { return Err(unreadable(&address).into()) };
     let codes = codes.into_iter().map(|code| match code {
         Value::Int(5) => Some(Renewed::Unanswered),
-        code => reply::renewed_one(code, &address).ok(),
+        code => reply::renewed_one(&code, &address).ok(),
     });
     // Require exactly one code per lock: a missing code would shift the others.
     let codes: Option<Vec<_>> = codes.collect();
@@ -164,9 +162,7 @@ async fn renew_in_slot(
     batch: &[Renewal],
 ) -> Result<(Vec<Renewed>, Arc<str>), RouteError> {
     let request = Request::renew(batch, router.nodes.cluster().format());
-    let position = router.nodes.order.position("", request.role);
-    let slot = slot(batch[0].lock.key.as_bytes());
-    let (reply, address) = router.request(slot, &request, position).await?;
+    let (reply, address) = router.route_harmless(&batch[0].lock.key, &request).await?;
     Ok((reply::renewed(&reply, batch.len(), &address)?, address))
 }
 

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use super::first_success::first_success;
 use super::node_connections::Purpose;
 use super::renew::renew_on_node;
@@ -10,8 +12,7 @@ use super::router::{ClusterRouter, Outcome, RouteError};
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::connection::Connection;
-use crate::backend::{BoxFuture, Renewal, Renewed, StoreError, StoreErrorKind, StoreResult};
-use crate::util::join::all;
+use crate::backend::{Renewal, Renewed, StoreError, StoreErrorKind, StoreResult};
 
 /// Renews the locks of one node, then waits for the replicas of every node that answered. Also
 /// returns the lowest number of acknowledgements among these nodes.
@@ -25,13 +26,11 @@ pub(super) async fn renew_on_replicas(
     if !renewed.iter().any(|renewed| renewed.is_renewed()) {
         return Ok((renewed, 0));
     }
-    let counts = nodes.iter().map(|node| {
-        Box::pin(async move {
-            let connection = router.connections.by_name(node).ok_or_else(|| lost(node))?;
-            wait(router, &connection, replicas, within).await
-        })
+    let counts = nodes.iter().map(|node| async move {
+        let connection = router.connections.by_name(node).ok_or_else(|| lost(node))?;
+        wait(router, &connection, replicas, within).await
     });
-    let counts: Result<Vec<u32>, RouteError> = all(counts.collect()).await.into_iter().collect();
+    let counts: Result<Vec<u32>, RouteError> = join_all(counts).await.into_iter().collect();
     Ok((renewed, counts?.into_iter().min().unwrap_or(0)))
 }
 
@@ -40,13 +39,10 @@ pub(super) async fn try_to_wait(router: &ClusterRouter) -> StoreResult<()> {
     let nodes = &router.nodes.connections;
     let mut primaries = router.connections.topology().primaries().to_vec();
     primaries.sort_by_key(|address| !nodes.reaches(address));
-    let ask = |address| {
-        let nodes = nodes.clone();
-        Box::pin(async move {
-            let connection = nodes.get(&address, Purpose::Requests).await?;
-            let request = Request::wait(0, Duration::from_millis(1));
-            connection.request(request, reply::acknowledged).await.map(drop)
-        }) as BoxFuture<_>
+    let ask = |address| async move {
+        let connection = nodes.get(&address, Purpose::Requests).await?;
+        let request = Request::wait(0, Duration::from_millis(1));
+        connection.request(request, reply::acknowledged).await.map(drop)
     };
     first_success(primaries, ask).await
 }

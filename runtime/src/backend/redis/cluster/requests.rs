@@ -68,7 +68,7 @@ impl ClusterRouter {
     ) -> Result<Acquired, RouteError> {
         let slot = slot(lock.key.as_bytes());
         let request = Request::acquire(lock, lease, self.server(slot)?.acquire_mode());
-        let (reply, address) = self.request(slot, &request, position).await?;
+        let (reply, address) = self.route(slot, &request, position).await?;
         Ok(reply::acquired(reply, &address)?)
     }
 
@@ -88,7 +88,7 @@ impl ClusterRouter {
         } else {
             Request::contend_in_group(lock, lease, keep, channel, self.claim())
         };
-        match self.request(slot, &request, position).await {
+        match self.route(slot, &request, position).await {
             Ok((reply, node)) => {
                 let is_heard = subscription.is_none_or(|it| it.hears(&node));
                 Ok(match reply::contended(reply, &node)? {
@@ -134,7 +134,7 @@ impl ClusterRouter {
     ) -> Result<Issued, RouteError> {
         let request = Request::issue_token(lock, FenceKey::in_slot_of(&lock.key), take);
         let position = self.nodes.order.position(&lock.owner, request.role);
-        match self.request(slot(lock.key.as_bytes()), &request, position).await {
+        match self.route(slot(lock.key.as_bytes()), &request, position).await {
             Ok((reply, address)) => Ok(reply::issued(reply, &address)?),
             Err(RouteError::Split(_)) => {
                 let position = position.late();
@@ -161,7 +161,7 @@ impl ClusterRouter {
         }
         let slot = slot(lock.key.as_bytes());
         let request = Request::next_token(FenceKey::Slot(slot));
-        let (reply, address) = self.request(slot, &request, position).await?;
+        let (reply, address) = self.route(slot, &request, position).await?;
         let issued = Issued::Token(reply::next_token(&reply, &address)?);
         Ok(match self.inspect(&lock.key).await? {
             None => Issued::Gone,
@@ -180,7 +180,7 @@ impl ClusterRouter {
             });
         }
         let request = Request::release(std::slice::from_ref(lock), claim);
-        match self.request(slot, &request, position).await {
+        match self.route(slot, &request, position).await {
             Ok((reply, address)) => {
                 let freed = reply::released_one(&reply, &address)?;
                 self.let_others_in(lock, &freed, position).await;
@@ -189,7 +189,7 @@ impl ClusterRouter {
             Err(RouteError::Split(_)) => {
                 let position = position.late();
                 let request = Request::release_alone(lock);
-                let (reply, address) = self.request(slot, &request, position).await?;
+                let (reply, address) = self.route(slot, &request, position).await?;
                 let freed = reply::released_one(&reply, &address)?;
                 if freed.released == Released::Freed {
                     Box::pin(self.wake(&lock.key, claim)).await;
@@ -213,16 +213,16 @@ impl ClusterRouter {
     async fn wake(&self, key: &str, claim: Duration) {
         let request = Request::wake(key, claim);
         let position = self.nodes.order.position("", request.role).late();
-        let asked = self.request(slot(key.as_bytes()), &request, position);
+        let asked = self.route(slot(key.as_bytes()), &request, position);
         drop(within(WAKE_WITHIN, pin!(asked)).await);
     }
 
     pub(super) async fn inspect(&self, key: &Arc<str>) -> Result<Option<Holder>, RouteError> {
         let (slot, request) = (slot(key.as_bytes()), Request::inspect(key));
         let position = self.nodes.order.position("", request.role);
-        let (reply, address) = match self.request(slot, &request, position).await {
+        let (reply, address) = match self.route(slot, &request, position).await {
             Err(RouteError::Split(_)) => {
-                self.request(slot, &Request::inspect_alone(key), position.late()).await?
+                self.route(slot, &Request::inspect_alone(key), position.late()).await?
             }
             answer => answer?,
         };

@@ -18,6 +18,7 @@ use super::topology::Address;
 use crate::backend::redis::command::error::Redirect;
 use crate::backend::redis::command::group::Claim;
 use crate::backend::redis::command::request::Request;
+use crate::backend::redis::command::slot::slot;
 use crate::backend::redis::connection::Connection;
 use crate::backend::redis::server::Server;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
@@ -51,7 +52,7 @@ pub(super) enum Outcome {
 
 impl ClusterRouter {
     /// Sends `request` to the node of `slot`, and follows redirects.
-    pub(super) async fn request(
+    pub(super) async fn route(
         &self,
         slot: u16,
         request: &Request,
@@ -75,6 +76,17 @@ impl ClusterRouter {
                 format!("no node of the cluster took the request for slot {slot} within {limit:?}");
             Err(StoreError::new(StoreErrorKind::Unavailable, text).into())
         })
+    }
+
+    /// [Routes](Self::route) a `Role::Harmless` request about `key`. It may come late, so its owner
+    /// does not matter.
+    pub(super) async fn route_harmless(
+        &self,
+        key: &str,
+        request: &Request,
+    ) -> Result<Reply, RouteError> {
+        let position = self.nodes.order.position("", request.role);
+        self.route(slot(key.as_bytes()), request, position).await
     }
 
     /// Opens a connection to the node at `address` if there is none, and follows redirects.
@@ -206,7 +218,7 @@ impl ClusterRouter {
     }
 
     /// The node that serves `slot`, by its index among the primaries.
-    pub(super) fn primary_of(&self, slot: u16) -> Result<usize, RouteError> {
+    fn primary_of(&self, slot: u16) -> Result<usize, RouteError> {
         self.connections.topology().owner(slot).ok_or_else(|| {
             self.nodes.discovery.refresh(None);
             let text = format!("no node of the cluster serves slot {slot}");

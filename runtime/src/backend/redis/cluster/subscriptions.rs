@@ -26,9 +26,8 @@ use crate::backend::redis::command::error::{self, Redirect};
 use crate::backend::redis::command::slot::shard_channel;
 use crate::backend::redis::connection::Connection;
 use crate::backend::redis::format::LockFormat;
-use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::clock::{Clock, Timestamp};
-use crate::util::task;
 use crate::util::timeout::within;
 
 /// The subscriptions of the driver.
@@ -101,16 +100,12 @@ impl Subscriptions {
     /// contender finds out instead.
     pub(super) async fn probe(self: &Arc<Self>) {
         let Some(topology) = self.connections.cluster().topology() else { return };
-        let primaries = topology.primaries().to_vec();
         let attempt = |address: Address| {
-            let (subscriptions, topology) = (Arc::clone(self), Arc::clone(&topology));
-            Box::pin(async move {
-                let index = topology.primaries().iter().position(|primary| *primary == address);
-                let slot = index.and_then(|index| topology.slot_of(index)).unwrap_or_default();
-                subscriptions.subscribe(&address, slot, None).await
-            }) as BoxFuture<_>
+            let index = topology.primaries().iter().position(|primary| *primary == address);
+            let slot = index.and_then(|index| topology.slot_of(index)).unwrap_or_default();
+            async move { self.subscribe(&address, slot, None).await }
         };
-        drop(first_success(primaries, attempt).await);
+        drop(first_success(topology.primaries().to_vec(), attempt).await);
     }
 
     /// Subscribes at `address`, which serves `slot`, to the channel `named` or else to the grants
@@ -197,7 +192,7 @@ impl Subscriptions {
             return;
         }
         let (subscriptions, kept_for) = (Arc::downgrade(self), self.kept_for);
-        used.timer = Some(task::spawn(Box::pin(async move {
+        let timer = tokio::spawn(async move {
             let mut rest = kept_for;
             while !rest.is_zero() {
                 sleep(rest).await;
@@ -207,7 +202,8 @@ impl Subscriptions {
                     subscriptions.end_all();
                 }
             }
-        })));
+        });
+        used.timer = Some(timer.abort_handle());
     }
 
     fn end_all(&self) {
@@ -270,14 +266,14 @@ impl Node {
                 format!("redis at {address} did not confirm a subscription within {limit:?}");
             return Err(Refusal::Store(StoreError::new(StoreErrorKind::Unavailable, text)));
         };
+        let is_ours =
+            |name: &Value| matches!(name, Value::BulkString(it) if it == channel.as_bytes());
         let error = match reply.and_then(Value::extract_error) {
-            Ok(Value::Push { kind, data }) => {
-                let is_ours = |name: &Value| matches!(name, Value::BulkString(name) if **name == *channel.as_bytes());
-                if kind == confirmation && data.first().is_some_and(is_ours) {
-                    // The connection may have closed meanwhile, which ends its subscriptions.
-                    return state.check().map_err(Refusal::Store);
-                }
-                return Err(Refusal::Store(self.close_out_of_sync(address)));
+            Ok(Value::Push { kind, data })
+                if kind == confirmation && data.first().is_some_and(is_ours) =>
+            {
+                // The connection may have closed meanwhile, which ends its subscriptions.
+                return state.check().map_err(Refusal::Store);
             }
             Ok(_) => return Err(Refusal::Store(self.close_out_of_sync(address))),
             Err(error) => error,

@@ -18,15 +18,11 @@ pub(crate) fn occupancy(reply: Value, address: &str) -> StoreResult<Occupancy> {
             else {
                 return None;
             };
-            let waiting_total = usize::try_from(*total).unwrap_or(0);
-            let mut seen = Occupancy { holders: Vec::new(), waiting: Vec::new(), waiting_total };
-            for one in holders.chunks(2) {
-                seen.holders.push(holder(one)?);
-            }
-            for one in waiting {
-                seen.waiting.push(owner(one)?);
-            }
-            Some(seen)
+            Some(Occupancy {
+                holders: holders.chunks(2).map(holder).collect::<Option<_>>()?,
+                waiting: waiting.iter().map(owner).collect::<Option<_>>()?,
+                waiting_total: usize::try_from(*total).unwrap_or(0),
+            })
         }),
     }
 }
@@ -39,15 +35,11 @@ pub(crate) fn scanned(reply: &Value, address: &str) -> StoreResult<(Vec<Arc<str>
         return Err(unexpected(cursor, address));
     };
     let Ok(next) = text(digits).parse() else { return Err(unexpected(cursor, address)) };
-    let mut texts = Vec::new();
-    for key in keys {
-        if let Value::BulkString(key) = key
-            && let Ok(key) = from_utf8(key)
-        {
-            texts.push(key.into());
-        }
-    }
-    Ok((texts, next))
+    let texts = keys.iter().filter_map(|key| match key {
+        Value::BulkString(key) => from_utf8(key).ok(),
+        _ => None,
+    });
+    Ok((texts.map(Arc::from).collect(), next))
 }
 
 /// The lines of the answers to a roll call.

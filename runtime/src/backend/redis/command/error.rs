@@ -130,7 +130,7 @@ pub(crate) fn is_not_ready(error: &RedisError) -> bool {
 }
 
 /// Whether the server has refused `AUTH` or `SELECT`, and would do so again.
-pub(crate) fn is_for_good(error: &RedisError) -> bool {
+pub(crate) fn is_permanent(error: &RedisError) -> bool {
     let may_pass = is_not_ready(error)
         || is_from_replica(error)
         || matches!(code(error), "" | "CLUSTERDOWN" | "TRYAGAIN")
@@ -232,15 +232,11 @@ pub(crate) fn code(error: &RedisError) -> &str {
     {
         return "NOPERM";
     }
-    if from_script {
-        for word in detail.split([' ', '-']) {
-            let codes = ["MASTERDOWN", "MISCONF", "NOREPLICAS", "OOM", "READONLY", "WRONGTYPE"];
-            if codes.contains(&word) {
-                return word;
-            }
-        }
+    if !from_script {
+        return code;
     }
-    code
+    let codes = ["MASTERDOWN", "MISCONF", "NOREPLICAS", "OOM", "READONLY", "WRONGTYPE"];
+    detail.split([' ', '-']).find(|word| codes.contains(word)).unwrap_or(code)
 }
 
 /// The server's words, without the arguments that it repeats: one of them may be a password.

@@ -58,7 +58,7 @@ pub(crate) fn brought(reply: &Value, address: &str) -> StoreResult<(Renewed, usi
         && let [code, Value::Int(brought)] = parts.as_slice()
         && let Ok(brought) = usize::try_from(*brought)
     {
-        return Ok((renewed_one(code.clone(), address)?, brought));
+        return Ok((renewed_one(code, address)?, brought));
     }
     Err(unexpected(reply, address))
 }
@@ -103,20 +103,23 @@ pub(crate) fn next_token(reply: &Value, address: &str) -> StoreResult<u64> {
 }
 
 pub(crate) fn renewed(reply: &Value, count: usize, address: &str) -> StoreResult<Vec<Renewed>> {
-    each(reply, count, address, |code| match code {
+    each(reply, count, address, renewal_found)
+}
+
+/// Parses the reply to a single renewal, which is not wrapped in an array.
+pub(crate) fn renewed_one(reply: &Value, address: &str) -> StoreResult<Renewed> {
+    renewal_found(reply).ok_or_else(|| unexpected(reply, address))
+}
+
+fn renewal_found(code: &Value) -> Option<Renewed> {
+    match code {
         Value::Int(1) => Some(Renewed::Renewed),
         Value::Int(2) => Some(Renewed::Gone),
         Value::Int(3) => Some(Renewed::Taken),
         Value::Int(4) => Some(Renewed::Foreign),
         Value::Int(6) => Some(Renewed::RenewedForLonger),
         _ => None,
-    })
-}
-
-/// Parses the reply to `Request::renew_in_group`, which renews a shared hold.
-pub(crate) fn renewed_one(reply: Value, address: &str) -> StoreResult<Renewed> {
-    let renewed = renewed(&Value::Array(vec![reply]), 1, address)?;
-    Ok(renewed.first().copied().unwrap_or(Renewed::Unanswered))
+    }
 }
 
 /// Parses the reply to a single release, which is not wrapped in an array.
@@ -150,16 +153,11 @@ fn each<T>(
     address: &str,
     read: impl Fn(&Value) -> Option<T>,
 ) -> StoreResult<Vec<T>> {
-    let Value::Array(answers) = reply else { return Err(unexpected(reply, address)) };
-    if answers.len() != count {
-        return Err(unexpected(reply, address));
-    }
-    let mut all = Vec::with_capacity(count);
-    for answer in answers {
-        let Some(answer) = read(answer) else { return Err(unexpected(reply, address)) };
-        all.push(answer);
-    }
-    Ok(all)
+    let all = match reply {
+        Value::Array(answers) if answers.len() == count => answers.iter().map(read).collect(),
+        _ => None,
+    };
+    all.ok_or_else(|| unexpected(reply, address))
 }
 
 /// Parses the reply to `WAIT`: the number of replicas that acknowledged.
@@ -199,12 +197,7 @@ pub(crate) fn holder(reply: Value, address: &str) -> StoreResult<Option<Holder>>
 
 /// The value in the line of an `INFO` reply that starts with `label`.
 pub(crate) fn info_field<'a>(info: &'a str, label: &str) -> Option<&'a str> {
-    for line in info.lines() {
-        if let Some(value) = line.strip_prefix(label) {
-            return Some(value.trim());
-        }
-    }
-    None
+    info.lines().find_map(|line| line.strip_prefix(label)).map(str::trim)
 }
 
 /// Whether `text` is a UUID without hyphens: 32 hex digits.
@@ -214,6 +207,7 @@ pub(super) fn is_hex_id(text: &str) -> bool {
 
 /// Decodes an owner string. Ours are always UTF-8; other programs may write any bytes.
 pub(crate) fn text(bytes: &[u8]) -> Arc<str> {
+    // `from_utf8` is several times faster for valid text.
     match std::str::from_utf8(bytes) {
         Ok(text) => text.into(),
         Err(_) => String::from_utf8_lossy(bytes).into(),

@@ -233,10 +233,7 @@ impl Request {
             Declared::None => &[],
         };
         let mut command = script.call(declared.len());
-        for key in declared {
-            command.arg(&**key);
-        }
-        for key in keys {
+        for key in declared.iter().chain(keys) {
             command.arg(&**key);
         }
         Self::script(script, command, Role::Harmless)

@@ -50,9 +50,11 @@ impl<'a> SideKey<'a> {
     pub(crate) fn holders(lock: &'a str) -> Self {
         Self { name: "holders", ..Self::queue(lock) }
     }
+}
 
-    fn write(self, out: &mut (impl RedisWrite + ?Sized)) {
-        let Self { lock, form, name } = self;
+impl ToRedisArgs for SideKey<'_> {
+    fn write_redis_args<W: ?Sized + RedisWrite>(&self, out: &mut W) {
+        let Self { lock, form, name } = *self;
         match form {
             Form::Braced => write(out, ["distlock:{", lock, "}:", name]),
             Form::Numbered => {
@@ -64,22 +66,13 @@ impl<'a> SideKey<'a> {
     }
 }
 
-impl ToRedisArgs for SideKey<'_> {
-    fn write_redis_args<W>(&self, out: &mut W)
-    where
-        W: ?Sized + RedisWrite,
-    {
-        self.write(out);
-    }
-}
-
 /// Writes the pieces as one argument. Every release writes two side keys, so keys of usual length
 /// are assembled on the stack: formatting would cost ten times as much.
 fn write(out: &mut (impl RedisWrite + ?Sized), pieces: [&str; 4]) {
     let length = pieces.iter().map(|piece| piece.len()).sum();
     let mut short = [0; SHORT];
     let Some(whole) = short.get_mut(..length) else {
-        return out.write_arg(&together(&pieces));
+        return out.write_arg(pieces.concat().as_bytes());
     };
     let mut at = 0;
     for piece in pieces {
@@ -87,14 +80,6 @@ fn write(out: &mut (impl RedisWrite + ?Sized), pieces: [&str; 4]) {
         at += piece.len();
     }
     out.write_arg(whole);
-}
-
-fn together(pieces: &[&str]) -> Vec<u8> {
-    let mut whole = Vec::new();
-    for piece in pieces {
-        whole.extend_from_slice(piece.as_bytes());
-    }
-    whole
 }
 
 /// The size of the stack buffer: longer than most keys.

@@ -6,7 +6,7 @@
 //! itself a master afterwards.
 
 use redis::aio::MultiplexedConnection;
-use redis::{Cmd, Pipeline, RedisResult, Value};
+use redis::{Pipeline, RedisResult, Value};
 
 use super::greeting::Greeting;
 
@@ -16,16 +16,10 @@ pub(super) async fn send_to_master(
     redis: &mut MultiplexedConnection,
     mut pipeline: Pipeline,
 ) -> RedisResult<Vec<Value>> {
-    pipeline.add_command(question());
+    pipeline.cmd("HELLO").arg(3);
     let mut replies = redis.send_packed_commands(&pipeline, 0, pipeline.len()).await?;
     if replies.pop().is_some_and(|hello| Greeting::read(&hello).is_replica) {
         return Err(redis::make_extension_error("READONLY".to_owned(), None));
     }
     Ok(replies)
-}
-
-fn question() -> Cmd {
-    let mut hello = redis::cmd("HELLO");
-    hello.arg(3);
-    hello
 }

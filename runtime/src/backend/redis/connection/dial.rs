@@ -46,7 +46,7 @@ pub(crate) struct Dialed {
     pub(crate) dialect: Dialect,
 }
 
-/// Who takes an interest in a connection.
+/// The parts of the client that watch a connection.
 #[derive(Default)]
 pub(crate) struct Observers {
     /// Gets the messages, and is dropped when the connection ends.
@@ -164,7 +164,7 @@ impl<'a> Login<'a> {
 /// Starts the protocol on a new socket. The `redis` crate sends only `HELLO`: it would report any
 /// reply to `AUTH` as a wrong password, and drop the code of a reply to `SELECT`.
 async fn begin(
-    (mut stream, peer): Socket,
+    Socket { mut stream, peer }: Socket,
     dialect: Dialect,
     login: Option<Login<'_>>,
     observers: &Observers,
@@ -212,7 +212,7 @@ async fn sign_in(
     let name = (!is_default).then_some(user);
     let mut reply = ask(redis, redis::cmd("AUTH").arg(name).arg(password)).await;
     // A server without a password refuses that form, but takes this one as `HELLO` does.
-    if is_default && dialect == Dialect::Resp2 && reply.as_ref().is_err_and(error::is_for_good) {
+    if is_default && dialect == Dialect::Resp2 && reply.as_ref().is_err_and(error::is_permanent) {
         reply = ask(redis, redis::cmd("AUTH").arg(user).arg(password)).await;
     }
     match reply {
@@ -221,7 +221,7 @@ async fn sign_in(
             Err((ErrorKind::InvalidClientConfig, NO_USERS).into())
         }
         // Without the reply's text, which may repeat the password.
-        Err(error) if error::is_for_good(&error) && error::code(&error) != "DENIED" => {
+        Err(error) if error::is_permanent(&error) && error::code(&error) != "DENIED" => {
             Err((ErrorKind::AuthenticationFailed, "AUTH was refused").into())
         }
         Err(error) => Err(error),

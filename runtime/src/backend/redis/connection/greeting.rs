@@ -35,7 +35,8 @@ impl Greeting {
     }
 }
 
-fn field<'a>(reply: &'a Value, name: &str) -> Option<&'a str> {
+/// The text under `name` in a map.
+pub(crate) fn field<'a>(reply: &'a Value, name: &str) -> Option<&'a str> {
     let has_name = |field: &Value| text(field) == Some(name);
     match reply {
         Value::Map(fields) => text(&fields.iter().find(|(field, _)| has_name(field))?.1),

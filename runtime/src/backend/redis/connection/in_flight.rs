@@ -19,7 +19,6 @@ use tokio::time::sleep;
 
 use crate::backend::redis::command::role::Role;
 use crate::util::clock::{Clock, Timestamp};
-use crate::util::task;
 use crate::util::timeout::READING_TIME;
 
 #[cfg(test)]
@@ -136,7 +135,7 @@ impl InFlight {
         let _ = self.on_silence.set(check);
     }
 
-    /// The number of reads from the socket so far. Relaxed: it orders nothing.
+    /// The number of reads from the socket so far.
     pub(crate) fn reads(&self) -> u64 {
         self.reads.load(Ordering::Relaxed)
     }
@@ -182,7 +181,7 @@ impl InFlight {
         drop(state);
         if !has_timer {
             // The task ends within one timeout of the last request, or with its runtime.
-            task::spawn(Box::pin(self.timer().run()));
+            tokio::spawn(self.timer().run());
         }
         Sent { number, sent_at, endings }
     }
@@ -269,7 +268,7 @@ impl InFlight {
         let has_timer = std::mem::replace(&mut self.state().has_timer, true);
         if !has_timer {
             // Outside the mutex: a runtime that shuts down drops the timer at once, which locks it.
-            task::spawn_on(&here, Box::pin(self.timer().run()));
+            here.spawn(self.timer().run());
         }
     }
 
@@ -310,7 +309,7 @@ impl InFlight {
         while let Some(oldest) = state.under_way.front_mut()
             && oldest.sent_at + self.limit <= now
         {
-            oldest.move_waker_to(&mut wakers);
+            wakers.extend(oldest.take_waker());
             state.under_way.pop_front();
             state.first += 1;
         }
@@ -348,11 +347,10 @@ impl State {
 }
 
 impl Waiting {
-    fn move_waker_to(&mut self, wakers: &mut Vec<Waker>) {
-        if let Phase::Waits(waker) = &mut self.phase
-            && let Some(waker) = waker.take()
-        {
-            wakers.push(waker);
+    fn take_waker(&mut self) -> Option<Waker> {
+        match &mut self.phase {
+            Phase::Ended => None,
+            Phase::Waits(waker) => waker.take(),
         }
     }
 }
@@ -392,10 +390,7 @@ impl Drop for Timer {
         for has_timer in [true, false] {
             let mut state = self.in_flight.state();
             state.has_timer = has_timer;
-            let mut wakers = Vec::new();
-            for waiting in &mut state.under_way {
-                waiting.move_waker_to(&mut wakers);
-            }
+            let wakers = state.under_way.iter_mut().filter_map(Waiting::take_waker).collect();
             drop(state);
             wake_all(wakers);
         }

@@ -19,13 +19,14 @@ use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 
 /// The role of a server in replication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum ServerRole {
     Master,
     Replica,
 }
 
 /// The commands, and where the replies to each question are. A question that is not asked has an
 /// empty range.
+#[derive(Default)]
 struct Questions {
     pipeline: Pipeline,
     database: Range<usize>,
@@ -41,7 +42,7 @@ pub(super) async fn introduce(
     server: &Server,
     dialed: &mut Dialed,
     found: &FoundServer,
-) -> StoreResult<Standing> {
+) -> StoreResult<ServerRole> {
     let (address, dialect) = (&found.address, dialed.dialect);
     if dialect != Dialect::Resp3 {
         server.mark_proxied();
@@ -63,7 +64,7 @@ pub(super) async fn introduce(
     let others = replies.iter().enumerate().filter(|(index, _)| !asked.hello.contains(index));
     let refusals: Vec<_> = others.filter_map(|(_, reply)| error::in_reply(reply)).collect();
     if !server.is_routed && (greeting.is_replica || refusals.iter().any(error::is_from_replica)) {
-        return Ok(Standing::Replica);
+        return Ok(ServerRole::Replica);
     }
     let ends_attempt = |it: &&RedisError| error::is_not_ready(it) || error::code(it) == "NOAUTH";
     if let Some(refusal) = refusals.iter().find(ends_attempt) {
@@ -83,14 +84,14 @@ pub(super) async fn introduce(
     if let [memory] = to(&asked.eviction) {
         server.note_eviction(evicting_policy(memory));
     }
-    let [in_full, by_hash] = to(&asked.rights) else { return Ok(Standing::Master) };
+    let [in_full, by_hash] = to(&asked.rights) else { return Ok(ServerRole::Master) };
     let rights = if server.config.is_read_only {
         Rights::read_for_looking(in_full, address)?
     } else {
-        Rights::read([in_full, by_hash], address)?
+        Rights::read(in_full, by_hash, address)?
     };
     if rights.is_read_only && !server.is_routed {
-        return Ok(Standing::Replica);
+        return Ok(ServerRole::Replica);
     }
     let mut replicas = to(&asked.replicas).first().cloned();
     if replicas.is_none() && rights.reads_settings && minds_replicas(server, dialect) {
@@ -102,42 +103,51 @@ pub(super) async fn introduce(
     }
     server.note_publishing(!rights.denies("publish"), !rights.denies("spublish"));
     server.note_rights(address);
-    Ok(Standing::Master)
+    Ok(ServerRole::Master)
 }
 
 impl Questions {
     fn new(server: &Server, found: &FoundServer, dialect: Dialect) -> Self {
         let settings = found.info.redis_settings();
-        let mut pipeline = redis::pipe();
-        let mut ask = |is_wanted: bool, commands: &mut dyn Iterator<Item = Cmd>| {
-            let start = pipeline.len();
-            for command in commands.take_while(|_| is_wanted) {
-                pipeline.add_command(command);
-            }
-            start..pipeline.len()
-        };
-        let one = |name: &str, argument: Option<String>| {
-            let mut command = redis::cmd(name);
-            command.arg(argument);
-            [command].into_iter()
-        };
         let (takes_any, is_resp3) = (dialect != Dialect::KeysOnly, dialect == Dialect::Resp3);
-        let database = ask(settings.db() != 0, &mut one("SELECT", Some(settings.db().to_string())));
-        let hello = ask(takes_any, &mut one("HELLO", is_resp3.then(|| "3".to_owned())));
-        // A call of an unknown script is resent in full, out of order; loading keeps that rare.
-        ask(takes_any, &mut script::loaded_for(server.config.format).iter().map(|it| it.load()));
         // Once per address: after a failover the new server may have other rights and settings.
         let is_first = server.wants_rights(&found.address);
-        let rights = ask(is_first, &mut rights::questions(server.is_clustered()).into_iter());
         let may_be_proxy = !server.is_routed && !server.follows_sentinels();
-        let sharding = ask(is_first && may_be_proxy, &mut sharding::questions());
         // Other users are asked once their rights are known, so that `ACL LOG` stays empty.
         let is_default_user = settings.username().is_none_or(|user| user == DEFAULT_USER);
         let wants_replicas = is_first && is_default_user && minds_replicas(server, dialect);
-        let replicas = ask(wants_replicas, &mut [replicas_question()].into_iter());
-        let wants_eviction = takes_any && server.wants_eviction();
-        let eviction = ask(wants_eviction, &mut one("INFO", Some("memory".to_owned())));
-        Self { pipeline, database, hello, rights, sharding, replicas, eviction }
+
+        let mut asked = Self::default();
+        if settings.db() != 0 {
+            asked.database = asked.add([redis::cmd("SELECT").arg(settings.db()).take()]);
+        }
+        if takes_any {
+            asked.hello = asked.add([redis::cmd("HELLO").arg(is_resp3.then_some(3)).take()]);
+            // A call of an unknown script is resent in full, out of order; loading keeps that rare.
+            asked.add(script::loaded_for(server.config.format).iter().map(|script| script.load()));
+        }
+        if is_first {
+            asked.rights = asked.add(rights::questions(server.is_clustered()));
+        }
+        if is_first && may_be_proxy {
+            asked.sharding = asked.add(sharding::questions());
+        }
+        if wants_replicas {
+            asked.replicas = asked.add([replicas_question()]);
+        }
+        if takes_any && server.wants_eviction() {
+            asked.eviction = asked.add([redis::cmd("INFO").arg("memory").take()]);
+        }
+        asked
+    }
+
+    /// Adds the commands of one question, and returns where their replies will be.
+    fn add(&mut self, commands: impl IntoIterator<Item = Cmd>) -> Range<usize> {
+        let start = self.pipeline.len();
+        for command in commands {
+            self.pipeline.add_command(command);
+        }
+        start..self.pipeline.len()
     }
 }
 
@@ -148,13 +158,11 @@ fn minds_replicas(server: &Server, dialect: Dialect) -> bool {
 }
 
 fn replicas_question() -> Cmd {
-    let mut command = redis::cmd("CONFIG");
-    command.arg("GET").arg("replica-read-only");
-    command
+    redis::cmd("CONFIG").arg("GET").arg("replica-read-only").take()
 }
 
 fn no_database(refusal: &RedisError, found: &FoundServer) -> StoreError {
-    if !error::is_for_good(refusal) || error::is_forbidden(refusal) {
+    if !error::is_permanent(refusal) || error::is_forbidden(refusal) {
         return error::explain(refusal, &found.address);
     }
     let text = format!(

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use tokio::task::{AbortHandle, unconstrained};
 
-use crate::util::task::{self, Work as BoxedWork};
+use crate::backend::BoxFuture;
 
 /// Keeps the task alive: the connection ends when this is dropped.
 pub(crate) struct IoTask {
@@ -27,7 +27,7 @@ pub(crate) struct IoTask {
 /// Invariant: once `ended` is set, the last thread to unlock `future` drops it. So the future ends
 /// with its runtime, even if another thread is polling it at that moment.
 struct Work {
-    future: Mutex<Option<BoxedWork>>,
+    future: Mutex<Option<BoxFuture<()>>>,
     ended: AtomicBool,
     /// Wakes the task.
     waker: OnceLock<Waker>,
@@ -38,14 +38,14 @@ struct Worker(Arc<Work>);
 
 impl IoTask {
     /// Spawns `work` on the current runtime.
-    pub(crate) fn spawn(work: BoxedWork) -> Self {
+    pub(crate) fn spawn(work: BoxFuture<()>) -> Self {
         let work = Arc::new(Work {
             future: Mutex::new(Some(work)),
             ended: AtomicBool::new(false),
             waker: OnceLock::new(),
         });
         let worker = Worker(Arc::clone(&work));
-        let handle = task::spawn(Box::pin(poll_fn(move |context| worker.poll(context))));
+        let handle = tokio::spawn(poll_fn(move |context| worker.poll(context))).abort_handle();
         Self { handle, work }
     }
 
@@ -140,7 +140,7 @@ impl Work {
     }
 
     /// Returns `None` while the future is being polled, perhaps further up this thread's stack.
-    fn try_lock(&self) -> Option<MutexGuard<'_, Option<BoxedWork>>> {
+    fn try_lock(&self) -> Option<MutexGuard<'_, Option<BoxFuture<()>>>> {
         match self.future.try_lock() {
             Ok(future) => Some(future),
             Err(TryLockError::Poisoned(poisoned)) => {

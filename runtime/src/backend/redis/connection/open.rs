@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::dial::{Dialect, Dialed, Observers};
 use super::in_flight::InFlight;
-use super::introduction::{Standing, introduce};
+use super::introduction::{ServerRole, introduce};
 use super::state::{ConnectionState, Owner, PushReceiver};
 use super::{Connection, silence};
 use crate::backend::redis::command::error;
@@ -71,9 +71,7 @@ pub(crate) async fn open(
                 return Err(error);
             }
             last = Some(error);
-            if let Some(replica) = replica {
-                replicas.push(replica);
-            }
+            replicas.extend(replica);
             sleep(NEXT_TRY).await;
         }
     };
@@ -104,10 +102,10 @@ async fn attempt(
     let mut dialed = dialed.map_err(|error| explain(&error, found))?;
     // Count the handshake as a request, to get a first round-trip time.
     let sent = state.in_flight.begin(Role::Harmless);
-    let standing = introduce(server, &mut dialed, found).await;
+    let role = introduce(server, &mut dialed, found).await;
     state.in_flight.answered(sent);
     let Dialed { mut redis, io_task, peer, dialect } = dialed;
-    if standing? == Standing::Replica {
+    if role? == ServerRole::Replica {
         return Err(Failed::Replica(peer));
     }
     let is_subscribed = !channels.is_empty()
@@ -128,14 +126,8 @@ async fn subscribe(
     channels: &[&str],
     address: &str,
 ) -> StoreResult<bool> {
-    let (mut patterns, mut names) = (Vec::new(), Vec::new());
-    for &channel in channels {
-        if channel.ends_with('*') {
-            patterns.push(channel);
-        } else {
-            names.push(channel);
-        }
-    }
+    let (patterns, names): (Vec<&str>, Vec<&str>) =
+        channels.iter().partition(|channel| channel.ends_with('*'));
     let mut subscribed = redis.subscribe(names).await;
     if subscribed.is_ok() && !patterns.is_empty() {
         subscribed = redis.psubscribe(patterns).await;

@@ -35,14 +35,10 @@ pub(crate) fn questions(is_node: bool) -> [Cmd; 2] {
 
 impl Rights {
     /// Reads the replies to the [`questions`]. Fails if the user lacks a right that every lock needs.
-    pub(crate) fn read([in_full, by_hash]: [&Value; 2], address: &str) -> StoreResult<Self> {
+    pub(crate) fn read(in_full: &Value, by_hash: &Value, address: &str) -> StoreResult<Self> {
         let rights = Self::found(in_full).unwrap_or_default();
-        let mut missing = String::new();
-        for name in &rights.denied {
-            if !OPTIONAL.contains(&name.as_str()) {
-                missing = format!("{missing} +{name}");
-            }
-        }
+        let missing = rights.denied.iter().filter(|name| !OPTIONAL.contains(&name.as_str()));
+        let missing: String = missing.map(|name| format!(" +{name}")).collect();
         if !missing.is_empty() {
             let text = format!(
                 "redis at {address} denies this user rights that every lock needs: grant{missing}"
@@ -81,14 +77,12 @@ impl Rights {
         let [Value::Int(read_only), Value::Array(denied), rest @ ..] = parts.as_slice() else {
             return None;
         };
-        let reads_settings = rest == [Value::Int(1)];
-        let mut rights = Self { is_read_only: *read_only == 1, reads_settings, denied: Vec::new() };
-        for name in denied {
-            if let Value::BulkString(name) = name {
-                rights.denied.push(String::from_utf8_lossy(name).to_lowercase());
-            }
-        }
-        Some(rights)
+        let denied = denied.iter().filter_map(|name| match name {
+            Value::BulkString(name) => Some(String::from_utf8_lossy(name).to_lowercase()),
+            _ => None,
+        });
+        let (is_read_only, reads_settings) = (*read_only == 1, rest == [Value::Int(1)]);
+        Some(Self { is_read_only, reads_settings, denied: denied.collect() })
     }
 }
 
@@ -109,9 +103,9 @@ mod tests {
             let name = |name: &&str| Value::BulkString(name.as_bytes().to_vec());
             Value::Array(vec![Value::Int(0), Value::Array(denied.iter().map(name).collect())])
         };
-        let rights = Rights::read([&reply(&["PUBLISH"]), &Value::Nil], "h:1").unwrap();
+        let rights = Rights::read(&reply(&["PUBLISH"]), &Value::Nil, "h:1").unwrap();
         assert!(rights.denies("publish") && !rights.denies("spublish"));
-        let error = Rights::read([&reply(&["DEL", "PUBLISH", "GET"]), &Value::Nil], "h:1");
+        let error = Rights::read(&reply(&["DEL", "PUBLISH", "GET"]), &Value::Nil, "h:1");
         let error = error.unwrap_err();
         assert_eq!(error.kind, StoreErrorKind::Refused);
         assert!(error.message.ends_with("grant +del +get"), "{error}");
@@ -120,7 +114,7 @@ mod tests {
     #[test]
     fn a_server_that_does_not_say_allows_everything() {
         for reply in [Value::Nil, Value::Okay, Value::Array(Vec::new())] {
-            assert_eq!(Rights::read([&reply, &Value::Nil], "h:1").unwrap(), Rights::default());
+            assert_eq!(Rights::read(&reply, &Value::Nil, "h:1").unwrap(), Rights::default());
         }
     }
 }

@@ -11,14 +11,13 @@ use redis::{Cmd, ConnectionInfo};
 
 use super::Connection;
 use super::dial::{Dialect, Dialed, Observers};
-use crate::util::task;
 use crate::util::timeout::{READING_TIME, each_trip_within};
 
 /// Watches over `connection`, which leads to the server at `info`.
 pub(crate) fn watch(connection: &Arc<Connection>, info: ConnectionInfo) {
     let weak = Arc::downgrade(connection);
     connection.state().in_flight.on_silence(Box::new(move || {
-        task::spawn(Box::pin(check(Weak::clone(&weak), info.clone())));
+        tokio::spawn(check(Weak::clone(&weak), info.clone()));
     }));
 }
 

@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 
+use futures_util::future::select_ok;
 use redis::aio::AsyncStream;
 use redis::io::tcp::TcpSettings;
 use redis::io::tcp::socket2::SockRef;
@@ -14,7 +15,6 @@ use tokio::net::{TcpStream, lookup_host};
 
 #[cfg(feature = "tls")]
 use super::tls::Encryption;
-use crate::util::join::next;
 
 /// Opens sockets, in clear or encrypted.
 #[derive(Clone, Debug, Default)]
@@ -25,15 +25,16 @@ pub(crate) struct Sockets {
     pub(crate) avoided: Vec<SocketAddr>,
 }
 
-/// One type for all streams, so that the `redis` crate's connection code is compiled only once.
-pub(super) type Stream = Pin<Box<dyn AsyncStream + Send>>;
-
-/// A stream, and the address of its peer unless it is a Unix socket.
-pub(super) type Socket = (Stream, Option<SocketAddr>);
+/// An open socket of any kind.
+pub(super) struct Socket {
+    pub(super) stream: Pin<Box<dyn AsyncStream + Send>>,
+    /// `None` for a Unix socket.
+    pub(super) peer: Option<SocketAddr>,
+}
 
 impl Sockets {
     pub(super) async fn open(&self, info: &ConnectionInfo) -> RedisResult<Socket> {
-        let no_way = || {
+        let unsupported = || {
             let text = "this kind of address is not supported";
             RedisError::from((ErrorKind::InvalidClientConfig, text, info.addr().to_string()))
         };
@@ -41,19 +42,21 @@ impl Sockets {
             ConnectionAddr::Tcp(host, port) => {
                 let stream = self.connect(host, *port, info.tcp_settings()).await?;
                 let peer = stream.peer_addr().ok();
-                Ok((Box::pin(stream), peer))
+                Ok(Socket { stream: Box::pin(stream), peer })
             }
             #[cfg(feature = "tls")]
             ConnectionAddr::TcpTls { host, port, .. } => {
-                let encryption = self.encryption.as_ref().ok_or_else(no_way)?;
+                let encryption = self.encryption.as_ref().ok_or_else(unsupported)?;
                 let connect = || self.connect(host, *port, info.tcp_settings());
                 let stream = encryption.connect(host, connect).await?;
                 let peer = stream.get_ref().0.peer_addr().ok();
-                Ok((Box::pin(stream), peer))
+                Ok(Socket { stream: Box::pin(stream), peer })
             }
             #[cfg(unix)]
-            ConnectionAddr::Unix(path) => Ok((Box::pin(UnixStream::connect(path).await?), None)),
-            _ => Err(no_way()),
+            ConnectionAddr::Unix(path) => {
+                Ok(Socket { stream: Box::pin(UnixStream::connect(path).await?), peer: None })
+            }
+            _ => Err(unsupported()),
         }
     }
 
@@ -65,22 +68,14 @@ impl Sockets {
         port: u16,
         settings: &TcpSettings,
     ) -> io::Result<TcpStream> {
-        let addresses: Vec<_> = lookup_host((host, port)).await?.collect();
-        let is_wanted = |address: &SocketAddr| !self.avoided.contains(address);
-        let has_wanted = addresses.iter().any(is_wanted);
-        let mut attempts = Vec::new();
-        for address in addresses {
-            if is_wanted(&address) || !has_wanted {
-                attempts.push(Box::pin(TcpStream::connect(address)));
-            }
+        let (avoided, wanted): (Vec<_>, Vec<_>) =
+            lookup_host((host, port)).await?.partition(|address| self.avoided.contains(address));
+        let addresses = if wanted.is_empty() { avoided } else { wanted };
+        if addresses.is_empty() {
+            return Err(io::Error::new(io::ErrorKind::NotFound, "the host has no address"));
         }
-        let mut outcome = Err(io::Error::new(io::ErrorKind::NotFound, "the host has no address"));
-        while outcome.is_err()
-            && let Some(attempt) = next(&mut attempts).await
-        {
-            outcome = attempt;
-        }
-        let stream = outcome?;
+        let attempts = addresses.into_iter().map(|address| Box::pin(TcpStream::connect(address)));
+        let (stream, _) = select_ok(attempts).await?;
         stream.set_nodelay(settings.nodelay())?;
         if let Some(keepalive) = settings.keepalive() {
             SockRef::from(&stream).set_tcp_keepalive(keepalive)?;

@@ -1,4 +1,4 @@
-//! Implements `Channel` for Redisson's locks on one Redis connection.
+//! Implements the `Channel` traits for Redisson's locks.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,11 +6,7 @@ use std::time::Duration;
 
 use redis::Value;
 
-use super::contenders::Contenders;
-use super::names::{channel_of, token_of};
 use super::reply;
-use crate::backend::redis::channel::{RedisChannel, not_listening};
-use crate::backend::redis::command::reply as redis_reply;
 use crate::backend::redis::command::request::Request;
 use crate::backend::roll_call::RollCallChannel;
 use crate::backend::{
@@ -18,52 +14,59 @@ use crate::backend::{
     Occupancy, PrimaryChannel, Released, Renewal, Renewed, Replaced, StoreResult,
 };
 
-pub(super) struct RedissonChannel {
-    redis: Arc<RedisChannel>,
-    /// The local waiters, if the channel was opened with `open_listening`.
-    contenders: Option<Arc<Contenders>>,
-}
+#[derive(Debug)]
+pub(crate) struct RedissonChannel<D>(pub(crate) D);
 
-impl RedissonChannel {
-    pub(super) fn new(redis: Arc<RedisChannel>, contenders: Option<Arc<Contenders>>) -> Self {
-        Self { redis, contenders }
-    }
+/// What differs between one server and a cluster. The requests are those of [`Channel`].
+pub(crate) trait Deployment: fmt::Debug + Send + Sync + 'static {
+    /// The channel for the requests that do not depend on the format, or choose it themselves.
+    fn inner(&self) -> &(impl AdminChannel + PrimaryChannel);
 
-    /// Sends a request, and rewords a `WRONGTYPE` error for Redisson's format.
+    /// Sends a request about `lock`, and rewords a `WRONGTYPE` error for Redisson's format.
     fn request<T: Send + 'static>(
         &self,
+        lock: &Lock,
         request: Request,
         read: fn(Value, &str) -> StoreResult<T>,
-    ) -> BoxFuture<StoreResult<T>> {
-        let connection = Arc::clone(self.redis.connection());
-        Box::pin(async move {
-            match connection.send(&request).await {
-                Ok(reply) => read(reply, connection.address()),
-                Err(failure) => Err(reply::explained(failure.error, connection.address())),
-            }
-        })
-    }
+    ) -> BoxFuture<StoreResult<T>>;
+
+    fn contend(
+        &self,
+        lock: &Lock,
+        lease: Duration,
+        keep: Duration,
+    ) -> BoxFuture<StoreResult<Contended>>;
+
+    fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>>;
+
+    fn release(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>>;
+
+    fn release_in_order(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>>;
 }
 
-impl Channel for RedissonChannel {
+impl<D: Deployment> Channel for RedissonChannel<D> {
     fn is_open(&self) -> bool {
-        self.redis.is_open()
+        self.0.inner().is_open()
     }
 
     fn answers_within(&self) -> Duration {
-        self.redis.answers_within()
+        self.0.inner().answers_within()
     }
 
     fn retire(&self, key: &str) {
-        self.redis.retire(key);
+        self.0.inner().retire(key);
+    }
+
+    fn shard(&self, key: &str) -> usize {
+        self.0.inner().shard(key)
     }
 
     fn delivers_events(&self) -> bool {
-        self.redis.delivers_events()
+        self.0.inner().delivers_events()
     }
 
     fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
-        self.request(Request::redisson_acquire(lock, lease), reply::acquired)
+        self.0.request(lock, Request::redisson_acquire(lock, lease), reply::acquired)
     }
 
     fn contend(
@@ -72,43 +75,27 @@ impl Channel for RedissonChannel {
         lease: Duration,
         keep: Duration,
     ) -> BoxFuture<StoreResult<Contended>> {
-        let Some(contenders) = self.contenders.clone() else {
-            return Box::pin(async { Err(not_listening()) });
-        };
-        let acquiring = self.request(Request::redisson_acquire(lock, lease), reply::holder);
-        let (lock, hears) = (lock.clone(), self.delivers_events());
-        Box::pin(async move {
-            if hears {
-                contenders.add(&lock, keep);
-            }
-            Ok(contenders.answered(&lock, acquiring.await?, || hears))
-        })
+        self.0.contend(lock, lease, keep)
     }
 
     fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
-        let request = Request::redisson_issue_token(lock, &token_of(&lock.key), take);
-        self.request(request, redis_reply::issued)
+        self.0.issue_token(lock, take)
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
-        self.redis.renew(batch)
+        self.0.inner().renew(batch)
     }
 
     fn release(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
-        if let Some(contenders) = &self.contenders {
-            contenders.remove(lock);
-        }
-        let request = Request::redisson_release(lock, &channel_of(&lock.key), "PUBLISH");
-        let releasing = self.request(request, reply::released);
-        self.redis.remembered(lock, claim, releasing, |released| released)
+        self.0.release(lock, claim)
     }
 
     fn release_in_order(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
-        Box::pin(self.redis.connection().at_once(self.release(lock, claim)))
+        self.0.release_in_order(lock, claim)
     }
 
     fn inspect(&self, key: &Arc<str>) -> BoxFuture<StoreResult<Option<Holder>>> {
-        self.request(Request::redisson_inspect(key), reply::holder)
+        self.0.request(&without_owner(key), Request::redisson_inspect(key), reply::holder)
     }
 
     fn into_primary(self: Arc<Self>) -> Option<Arc<dyn PrimaryChannel>> {
@@ -120,13 +107,13 @@ impl Channel for RedissonChannel {
     }
 }
 
-impl AdminChannel for RedissonChannel {
+impl<D: Deployment> AdminChannel for RedissonChannel<D> {
     fn look(&self, key: &Arc<str>, _most: usize) -> BoxFuture<StoreResult<Occupancy>> {
-        self.request(Request::redisson_inspect(key), reply::occupancy)
+        self.0.request(&without_owner(key), Request::redisson_inspect(key), reply::occupancy)
     }
 
     fn list(&self, prefix: &Arc<str>, from: Arc<str>) -> BoxFuture<StoreResult<ListPage>> {
-        self.redis.list(prefix, from)
+        self.0.inner().list(prefix, from)
     }
 
     fn replace(
@@ -136,31 +123,30 @@ impl AdminChannel for RedissonChannel {
         lease: Duration,
     ) -> BoxFuture<StoreResult<Replaced>> {
         let request = Request::redisson_replace(former.map(|former| &**former), lock, lease);
-        self.request(request, reply::replaced)
+        self.0.request(lock, request, reply::replaced)
     }
 
     fn announce(&self, key: &Arc<str>) -> BoxFuture<StoreResult<()>> {
-        self.redis.announce(key)
+        self.0.inner().announce(key)
     }
 
     fn roll_call(&self) -> Option<&dyn RollCallChannel> {
-        self.redis.roll_call()
+        self.0.inner().roll_call()
     }
 }
 
-impl PrimaryChannel for RedissonChannel {
+impl<D: Deployment> PrimaryChannel for RedissonChannel<D> {
     fn renew_on_replicas(
         &self,
         batch: &[Renewal],
         replicas: u32,
         within: Duration,
     ) -> BoxFuture<StoreResult<(Vec<Renewed>, u32)>> {
-        self.redis.renew_on_replicas(batch, replicas, within)
+        self.0.inner().renew_on_replicas(batch, replicas, within)
     }
 }
 
-impl fmt::Debug for RedissonChannel {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("RedissonChannel").field(&self.redis).finish()
-    }
+/// Stands for `key` in a request that has no owner.
+fn without_owner(key: &Arc<str>) -> Lock {
+    Lock::new(Arc::clone(key), Arc::default())
 }

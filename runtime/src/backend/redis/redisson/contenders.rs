@@ -35,13 +35,13 @@ impl Contenders {
         let mut waiting = self.lock();
         if waiting.by_channel.len() >= waiting.tidy_at.max(TIDY_FROM) {
             waiting.by_channel.retain(|_, places| {
-                retain(places, &|place| place.until > now);
+                places.retain(|place| place.until > now);
                 !places.is_empty()
             });
             waiting.tidy_at = 2 * waiting.by_channel.len();
         }
         let places = waiting.by_channel.entry(channel_of(&lock.key)).or_default();
-        retain(places, &|place| place.lock != *lock && place.until > now);
+        places.retain(|place| place.lock != *lock && place.until > now);
         places.push(WaitingOwner { lock: lock.clone(), until: now + keep });
     }
 
@@ -74,7 +74,7 @@ impl Contenders {
         let mut waiting = self.lock();
         let channel = channel_of(&lock.key);
         if let Some(places) = waiting.by_channel.get_mut(&channel) {
-            retain(places, &|place| place.lock != *lock);
+            places.retain(|place| place.lock != *lock);
             if places.is_empty() {
                 waiting.by_channel.remove(&channel);
             }
@@ -86,12 +86,10 @@ impl Contenders {
     pub(crate) fn wake(&self, push: &[Value], events: &dyn Events) {
         let [.., Value::BulkString(channel), _text] = push else { return };
         let Ok(channel) = str::from_utf8(channel) else { return };
-        let mut locks = Vec::new();
-        if let Some(places) = self.lock().by_channel.get_mut(channel) {
-            for place in places {
-                locks.push(place.lock.clone());
-            }
-        }
+        let locks: Vec<_> = match self.lock().by_channel.get(channel) {
+            Some(places) => places.iter().map(|place| place.lock.clone()).collect(),
+            None => return,
+        };
         for lock in &locks {
             events.next_in_line(&lock.key, &lock.owner, Duration::ZERO);
         }
@@ -101,11 +99,6 @@ impl Contenders {
         // Poisoning is harmless: no update leaves the data inconsistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// `Vec::retain`, compiled once for all conditions.
-fn retain(places: &mut Vec<WaitingOwner>, keep: &dyn Fn(&WaitingOwner) -> bool) {
-    places.retain(keep);
 }
 
 const TIDY_FROM: usize = 1000;

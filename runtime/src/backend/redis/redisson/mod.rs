@@ -6,7 +6,6 @@
 
 use std::sync::{Arc, Weak};
 
-use self::channel::RedissonChannel;
 use self::contenders::Contenders;
 use super::channel::RedisChannel;
 use super::config::RedisConfig;
@@ -18,9 +17,10 @@ use crate::backend::{
     Backend, BoxFuture, Capabilities, Channel, Events, StoreResult, StoreWarning,
 };
 
-mod channel;
+pub(super) mod channel;
 pub(super) mod contenders;
 pub(super) mod names;
+mod one_server;
 pub(super) mod reply;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -45,12 +45,12 @@ impl Backend for RedissonBackend {
     }
 
     fn channel(&self) -> Option<Arc<dyn Channel>> {
-        self.runtimes.current().map(|redis| Arc::new(RedissonChannel::new(redis, None)) as _)
+        self.runtimes.current().map(|redis| one_server::channel(redis, None))
     }
 
     fn open(&self) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
         let opening = self.runtimes.open_to(&self.server);
-        Box::pin(async move { Ok(Arc::new(RedissonChannel::new(opening.await?, None)) as _) })
+        Box::pin(async move { Ok(one_server::channel(opening.await?, None)) })
     }
 
     fn open_listening(&self, events: Weak<dyn Events>) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
@@ -61,7 +61,7 @@ impl Backend for RedissonBackend {
             let listener = Arc::new(Listener::new(events, Some(Arc::clone(&contenders))));
             let every_lock = Arc::from(names::EVERY_CHANNEL);
             let redis = RedisChannel::open(server, listener, Some(every_lock)).await?;
-            Ok(Arc::new(RedissonChannel::new(redis, Some(contenders))) as _)
+            Ok(one_server::channel(redis, Some(contenders)))
         })
     }
 

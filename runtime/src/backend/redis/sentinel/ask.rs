@@ -8,6 +8,7 @@ use redis::{ConnectionInfo, RedisError, RedisResult, Value};
 use super::service::Master;
 use crate::backend::redis::command::error;
 use crate::backend::redis::connection::dial::{Dialed, Dialer, Observers};
+use crate::backend::redis::connection::greeting::field;
 use crate::backend::{StoreError, StoreErrorKind};
 
 /// The outcome of asking a sentinel.
@@ -62,29 +63,11 @@ async fn services(connection: &mut MultiplexedConnection) -> Vec<String> {
     masters.arg("MASTERS");
     let reply = connection.send_packed_command(&masters).await.unwrap_or(Value::Nil);
     let Value::Array(masters) = reply else { return Vec::new() };
-    masters.iter().filter_map(|master| field(master, "name")).collect()
+    masters.iter().filter_map(|master| Some(field(master, "name")?.to_owned())).collect()
 }
 
 fn epoch(master: &Value) -> Option<u64> {
     field(master, "config-epoch")?.parse().ok()
-}
-
-/// Reads a field from a sentinel's description of a master. Older sentinels answer with a list
-/// instead of a map.
-fn field(master: &Value, name: &str) -> Option<String> {
-    let text = |value: &Value| redis::from_redis_value::<String>(value.clone()).ok();
-    match master {
-        Value::Map(fields) => {
-            let (_, value) = fields.iter().find(|(key, _)| text(key).as_deref() == Some(name))?;
-            text(value)
-        }
-        Value::Array(fields) => {
-            let pair =
-                fields.chunks_exact(2).find(|pair| text(&pair[0]).as_deref() == Some(name))?;
-            text(&pair[1])
-        }
-        _ => None,
-    }
 }
 
 fn explain(error: &RedisError, sentinel: &ConnectionInfo) -> StoreError {

@@ -3,6 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::sleep;
 
 use super::ask::{Report, ask_once};
@@ -11,7 +12,6 @@ use super::tally::Tally;
 use crate::backend::StoreResult;
 use crate::backend::redis::connection::dial::Dialer;
 use crate::backend::redis::found::FoundServer;
-use crate::util::join::next;
 use crate::util::timeout::each_trip_within;
 
 impl Sentinels {
@@ -22,20 +22,18 @@ impl Sentinels {
         limit: Duration,
         newest: u64,
     ) -> StoreResult<FoundServer> {
-        let asking = self.sentinels.iter().map(|sentinel| {
-            Box::pin(async move {
-                let asked = ask_once(dialer, sentinel, &self.service);
-                let answer = each_trip_within(limit, pin!(asked)).await;
-                answer.unwrap_or_else(|| Report::silent(sentinel, limit))
-            })
+        let asking = self.sentinels.iter().map(|sentinel| async move {
+            let asked = ask_once(dialer, sentinel, &self.service);
+            let report = each_trip_within(limit, pin!(asked)).await;
+            report.unwrap_or_else(|| Report::silent(sentinel, limit))
         });
-        let mut asking: Vec<_> = asking.collect();
+        let mut asking: FuturesUnordered<_> = asking.collect();
         let mut tally = Tally::new(asking.len(), newest);
         let mut patience = pin!(sleep(limit / 4));
         while !tally.is_complete() {
             tokio::select! {
-                answer = next(&mut asking) => match answer {
-                    Some(answer) => tally.add(answer),
+                report = asking.next() => match report {
+                    Some(report) => tally.add(report),
                     None => break,
                 },
                 // From now on one answer is enough.

@@ -82,15 +82,10 @@ impl Tally {
     }
 
     fn unknown(&self, sentinels: &Sentinels) -> Option<StoreError> {
-        let mut known: Vec<_> = self
-            .reports
-            .iter()
-            .filter_map(|report| match report {
-                Report::Unknown(known) => Some(known),
-                _ => None,
-            })
-            .collect();
-        let known = known.pop()?;
+        let known = self.reports.iter().rev().find_map(|report| match report {
+            Report::Unknown(known) => Some(known),
+            _ => None,
+        })?;
         let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
         let service = if sentinels.may_show_password { "***" } else { &sentinels.service };
         let text = format!(

@@ -25,7 +25,6 @@ use crate::backend::redis::connection::dial::{Dialect, Dialed, Dialer, Observers
 use crate::backend::redis::connection::state::ConnectionState;
 use crate::backend::redis::found::FoundServer;
 use crate::util::clock::Clock;
-use crate::util::task;
 use crate::util::timeout::{each_trip_within, within};
 
 /// Tracks the master of a client's service.
@@ -97,7 +96,7 @@ impl MasterWatch {
         }
         let asking = Arc::new(Asking { watch: Arc::clone(self), by_driver });
         for sentinel in self.sentinels.sentinels.iter() {
-            task::spawn(Box::pin(Arc::clone(&asking).run(sentinel.clone())));
+            tokio::spawn(Arc::clone(&asking).run(sentinel.clone()));
         }
     }
 
