@@ -323,8 +323,8 @@ async fn stores_without_such_locks_say_so() {
     let files = patient(url).build().unwrap();
     let quorum = Store::quorum().client();
     for (client, options, reason) in [
-        (&quorum, SHARED, "a quorum has no locks that several hold"),
-        (&quorum, limited(3), "a quorum has no locks that several hold"),
+        (&quorum, SHARED, "a quorum does not support shared or limited locks"),
+        (&quorum, limited(3), "a quorum does not support shared or limited locks"),
         (&files, SHARED, "locks in files have one holder"),
         (&files, LockOptions::new().min_hold(RENEWED), "locks in files end with their process"),
     ] {

@@ -49,7 +49,7 @@ impl Failures {
             format!("fewer than {} of the {nodes} nodes of the quorum agree", majority(nodes))
         } else {
             format!(
-                "{count} of the {nodes} nodes of the quorum gave no answer, {} are needed: {}",
+                "{count} of the {nodes} nodes of the quorum failed, and {} must succeed: {}",
                 majority(nodes),
                 reasons.join("; ")
             )

@@ -76,15 +76,15 @@ impl Backend for QuorumBackend {
     fn capabilities(&self) -> Capabilities {
         Capabilities {
             shared: Err(
-                "a quorum has no locks that several hold at once: its nodes could let in more than the limit \
-                 together, and keep no order in which one who wants the lock alone would get it. Use one server, \
-                 Sentinel or a cluster",
+                "a quorum does not support shared or limited locks, because its nodes together \
+                 could exceed the limit or starve an exclusive waiter: use one server, Sentinel \
+                 or a cluster",
             ),
             min_hold: Ok(()),
             detach: Ok(()),
             admin: Err(
-                "a quorum has no order in which all of its servers see requests, so two of them could give the lock to \
-                 two owners: use one server, Sentinel or a cluster for this",
+                "a quorum does not support this, because its nodes may see requests in different \
+                 orders and give the lock to two owners: use one server, Sentinel or a cluster",
             ),
             has_queue: true,
             ..Capabilities::NONE

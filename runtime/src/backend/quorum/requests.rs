@@ -83,7 +83,7 @@ where
 }
 
 fn undecided() -> StoreError {
-    StoreError::new(StoreErrorKind::Unavailable, "the quorum came to no decision")
+    StoreError::new(StoreErrorKind::Unavailable, "the nodes of the quorum reached no decision")
 }
 
 /// Work that goes on in the background when this is dropped.

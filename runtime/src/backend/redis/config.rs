@@ -130,7 +130,7 @@ impl RedisConfig {
         if pem.is_empty() {
             return Ok(self);
         }
-        let text = "certificates are set, but the store is not asked for TLS: write rediss://, \
+        let text = "certificates are set, but the URL does not enable TLS: write rediss://, \
                     rediss-sentinel:// or rediss-cluster://";
         Err(StoreError::new(StoreErrorKind::Refused, text))
     }
@@ -138,8 +138,8 @@ impl RedisConfig {
 
 fn on_host(reader: &mut Reader<'_>) -> Result<ConnectionInfo, String> {
     let Ok([host]) = <[_; 1]>::try_from(reader.hosts(PORT)?) else {
-        let reason = "it has several hosts, as only redis-cluster://, redis-sentinel:// and \
-                      redlock:// may";
+        let reason = "it has several hosts, which only redis-cluster://, redis-sentinel:// and \
+                      redlock:// allow";
         return Err(reader.unusable(reason));
     };
     let path = reader.url.encoded_path().to_owned();

@@ -21,14 +21,16 @@ impl LockFormat {
             Self::Distlock => Capabilities { groups_by_renewal: true, ..Capabilities::FULL },
             Self::Redisson => Capabilities {
                 shared: Err(
-                    "a lock that is shared with Redisson has one holder at a time: for others use a client without \
-                     redisson+ or LockFormat::Redisson",
+                    "shared and limited locks are not supported in Redisson's format: use a client \
+                     without redisson+ or LockFormat::Redisson",
                 ),
                 min_hold: Err(
-                    "min_hold is not supported for locks shared with Redisson: use a client without redisson+ or LockFormat::Redisson",
+                    "min_hold is not supported in Redisson's format: use a client without \
+                     redisson+ or LockFormat::Redisson",
                 ),
                 detach: Err(
-                    "a lock that is shared with Redisson cannot be handed over: use a client without redisson+ or LockFormat::Redisson",
+                    "detach is not supported in Redisson's format: use a client without redisson+ \
+                     or LockFormat::Redisson",
                 ),
                 admin: Ok(()),
                 ..Capabilities::NONE

@@ -25,8 +25,8 @@ impl Reader<'_> {
 
     pub(super) fn hosts(&self, default_port: u16) -> Result<Vec<Host>, String> {
         if self.url.encoded_hosts().contains('=') {
-            let reason = "settings after a comma are not read (host:6380,password=..,ssl=True is \
-                          rediss://:password@host:6380)";
+            let reason = "settings after a comma are not supported (write \
+                          host:6380,password=..,ssl=True as rediss://:password@host:6380)";
             return Err(self.unusable(reason));
         }
         let hosts = self.url.hosts(default_port).map_err(|reason| self.unusable(&reason))?;
@@ -60,8 +60,8 @@ impl Reader<'_> {
         if let Some(other) = self.other_database(in_use)? {
             return Err(format!(
                 "the {}: URL has a parameter for database {other}, but its locks are in database \
-                 {in_use}: write /{other} after the {place}, or /{in_use} to stay beside running \
-                 instances, and leave the parameter out",
+                 {in_use}: write /{other} after the {place}, or /{in_use} to share locks with \
+                 running instances, and remove the parameter",
                 self.url.scheme()
             ));
         }

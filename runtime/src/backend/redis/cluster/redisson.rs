@@ -153,7 +153,7 @@ fn check_slot(key: &str) -> StoreResult<()> {
     if !key.contains(['{', '}']) || slot(channel_of(key).as_bytes()) == slot(key.as_bytes()) {
         return Ok(());
     }
-    let text = "in a cluster Redisson cannot lock a key whose braces make no hash tag: leave them out, or write \
-                them as a pair with something in between";
+    let text = "in a cluster, Redisson cannot lock a key whose braces do not form a hash tag: \
+                remove them, or write them as in {tag}";
     Err(StoreError::new(StoreErrorKind::Refused, text))
 }

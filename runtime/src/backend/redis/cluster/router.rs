@@ -119,7 +119,7 @@ impl ClusterRouter {
                 Outcome::Redirected(next) => redirect = Some(next),
             }
         }
-        let text = format!("the nodes of the cluster do not agree on who serves a slot: {address}");
+        let text = format!("too many redirects in the cluster, the last to {address}");
         Err(StoreError::new(StoreErrorKind::Unavailable, text).into())
     }
 
@@ -261,8 +261,8 @@ fn redirected(to: &str, by: &Address) -> StoreResult<Address> {
 }
 
 fn overtaken() -> StoreError {
-    let text = "the request waited for a node of the cluster, and a release was sent \
-                meanwhile: try again";
+    let text = "the request was cancelled, because a release overtook it while it waited for a \
+                cluster node: try again";
     StoreError::new(StoreErrorKind::Unavailable, text)
 }
 

@@ -209,7 +209,7 @@ impl Subscriptions {
     fn end_all(&self) {
         let nodes: Vec<_> = self.nodes().drain().collect();
         for (_, node) in nodes {
-            node.connection.state().close("nobody waits for a grant any more");
+            node.connection.state().close("its subscriptions were idle");
         }
     }
 

@@ -82,7 +82,7 @@ fn denied(detail: &str, address: &str) -> String {
         }
         _ => "grant the commands and keys that the lock needs".to_owned(),
     };
-    format!("redis at {address} denies this user a right: {remedy} ({detail})")
+    format!("permission denied by redis at {address}: {remedy} ({detail})")
 }
 
 /// The error for a fencing counter whose key holds a value of another type.

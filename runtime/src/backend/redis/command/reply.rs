@@ -96,7 +96,7 @@ pub(crate) fn next_token(reply: &Value, address: &str) -> StoreResult<u64> {
         Some(CounterReply::Token(token)) => Ok(token),
         Some(CounterReply::Unready) => Err(StoreError::new(
             StoreErrorKind::Unavailable,
-            format!("the clock of redis at {address} has long been behind its fencing tokens"),
+            format!("the clock of redis at {address} is too far behind to issue a fencing token"),
         )),
         None => Err(unexpected(reply, address)),
     }
@@ -242,8 +242,8 @@ fn without_ttl(value: &str, address: &str) -> StoreError {
         return foreign(address);
     }
     let text = format!(
-        "at redis {address} the key holds {value:?} without TTL, as a lock of redis-py without a timeout does: \
-         give that lock a timeout, and it is waited for"
+        "at redis {address} the key holds {value:?} without TTL, like a redis-py lock without a \
+         timeout: give that lock a timeout, so that this client can wait for it"
     );
     StoreError::new(StoreErrorKind::Foreign, text)
 }

@@ -328,8 +328,8 @@ impl Connection {
 
     fn needs_keys(&self) -> StoreError {
         let message = format!(
-            "redis at {} is a proxy that takes only commands with a key, as twemproxy does: to list \
-             locks or wait for replicas, name a server behind it",
+            "redis at {} is a proxy that takes only commands with a key, as twemproxy does: to \
+             list locks or wait for replicas, connect to a server behind it",
             self.address()
         );
         StoreError::new(StoreErrorKind::Refused, message)
@@ -337,8 +337,8 @@ impl Connection {
 
     fn overtaken(&self) -> StoreError {
         let message = format!(
-            "redis at {} had forgotten the script, and a release was sent before the request could \
-             be repeated: try again",
+            "redis at {} did not have the script cached, and a release overtook the request before \
+             it could be resent: try again",
             self.address()
         );
         StoreError::new(StoreErrorKind::Unavailable, message)

@@ -148,7 +148,7 @@ pub(crate) fn explain(error: &RedisError, found: &FoundServer) -> StoreError {
         // A TLS port drops a plaintext connection in this way.
         "does it speak TLS on this port? then write rediss://"
     } else if error::is_wrong_password(error) && login.password().is_none() {
-        "it names a user and no password; a password alone is written redis://:password@host"
+        "the URL has a user but no password; write a password alone as redis://:password@host"
     } else {
         return explained;
     };

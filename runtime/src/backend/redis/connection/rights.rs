@@ -41,7 +41,8 @@ impl Rights {
         let missing: String = missing.map(|name| format!(" +{name}")).collect();
         if !missing.is_empty() {
             let text = format!(
-                "redis at {address} denies this user rights that every lock needs: grant{missing}"
+                "the user lacks permissions that every lock needs on redis at {address}: \
+                 grant{missing}"
             );
             return Err(StoreError::new(StoreErrorKind::Refused, text));
         }

@@ -82,8 +82,7 @@ fn explain(error: &RedisError, sentinel: &ConnectionInfo) -> StoreError {
         }
         "NOAUTH" => "asks for a password: write it into the URL as ?sentinel_password=..",
         "NOPERM" => {
-            "denies this user a right: grant HELLO, SENTINEL GET-MASTER-ADDR-BY-NAME and SENTINEL \
-             MASTER"
+            "denied permission: grant HELLO, SENTINEL GET-MASTER-ADDR-BY-NAME and SENTINEL MASTER"
         }
         _ => return error::explain(error, &format!("{address} (a sentinel)")),
     };

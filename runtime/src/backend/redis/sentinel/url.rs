@@ -10,10 +10,10 @@ use crate::backend::url::StoreUrl;
 pub(crate) fn read(url: &mut StoreUrl) -> Result<Sentinels, String> {
     let mut reader = Reader { url, form: FORM };
     if reader.url.fragment().is_some() {
-        return Err(reader.unusable("a # has no meaning in it"));
+        return Err(reader.unusable("it must not contain a #"));
     }
     if reader.url.encoded_login().is_some_and(|login| login.contains('@')) {
-        return Err(reader.unusable("user and password stand once, before the first host"));
+        return Err(reader.unusable("write user and password only once, before the first host"));
     }
     // Only the name of a service may have one.
     if reader.url.untaken().any(|(name, value)| name.contains('@') || value.contains('@')) {
@@ -41,7 +41,7 @@ pub(crate) fn read(url: &mut StoreUrl) -> Result<Sentinels, String> {
         Some(_) => return Err(reader.unusable("sentinel_tls must be yes or no")),
     };
     if !reader.untaken(|name| name.starts_with("sentin")).is_empty() {
-        return Err(reader.unusable("a parameter for the sentinels is unknown"));
+        return Err(reader.unusable("it has an unknown sentinel parameter"));
     }
     let at = |host| info(address(host, sentinels_have_tls), login.clone());
     Ok(Sentinels {
@@ -115,13 +115,13 @@ mod tests {
             ("h/", "service is missing"),
             ("/s", "host is missing"),
             ("h,,i/s", "host is missing"),
-            ("u:p@h,u:p@i/s", "stand once"),
+            ("u:p@h,u:p@i/s", "only once"),
             ("h/s/x", "database is not a number"),
             ("h:99999/s", "port is not a number"),
             ("h/s?sentinel_tls=maybe", "yes or no"),
-            ("h/s?sentinal_user=x", "for the sentinels is unknown"),
+            ("h/s?sentinal_user=x", "unknown sentinel parameter"),
             ("h/s?sentinel_password=a@b", "an @ among its parameters"),
-            ("h/s#insecure", "no meaning"),
+            ("h/s#insecure", "must not contain a #"),
         ] {
             let error = sentinels(&format!("redis-sentinel://{rest}")).unwrap_err();
             assert!(error.contains(text), "{rest}: {error}");
