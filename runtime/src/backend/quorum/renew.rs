@@ -139,7 +139,8 @@ impl Renewing {
         (0..self.renewals.len()).map(verdict).collect()
     }
 
-    /// The reply to the whole batch, once every lock has a verdict or `if_uncertain` stands in for it.
+    /// The reply to the whole batch, once every lock has a verdict or `if_uncertain` stands in
+    /// for it.
     fn outcome(
         &self,
         verdicts: &[Option<Renewed>],

@@ -38,8 +38,8 @@ pub(super) enum Verdict {
     /// The store as a has_majority could not be asked, for this reason.
     Failed(StoreErrorKind),
     Granted,
-    /// Other owners prevent a majority. `owner` holds the most nodes, and `has_majority` is whether those
-    /// are a majority.
+    /// Other owners prevent a majority. `owner` holds the most nodes, and `has_majority` is whether
+    /// those are a majority.
     HeldBy {
         owner: Arc<str>,
         has_majority: bool,

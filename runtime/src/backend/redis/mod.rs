@@ -7,6 +7,9 @@
 //! for the driver (`listener`). A `channel` sends each request on its `connection`, some of them in
 //! a `batch`. `command` builds requests and parses replies. The server's address (`endpoint`) is
 //! resolved again for each connection.
+//!
+//! The acquire of a free lock passes `RedisChannel::acquire`, `Batcher::submit`, `Acquire::alone`
+//! and `Connection::send`. Its reply is parsed once, by `reply::acquired`.
 
 use std::sync::{Arc, Weak};
 

@@ -1,7 +1,7 @@
 //! Requests for shared and limited locks, several of which go in one script: for one key or for many.
 //!
-//! The reply `None` says that a request has not taken effect, and that its caller must send the script
-//! for it alone. That joins other holders, or gets the request's own error or redirect.
+//! A reply of `None` means that the request has not taken effect, and that its caller must send the
+//! script for it alone. That joins other holders, or gets the request's own error or redirect.
 
 use std::slice;
 use std::sync::Arc;

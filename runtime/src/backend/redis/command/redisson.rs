@@ -36,7 +36,7 @@ impl Request {
         Self::script(&script::REDISSON_INSPECT, command, Role::Harmless)
     }
 
-    /// Transfers a Redisson lock from `former`, or from any holder if `None`, to the owner in `lock`.
+    /// Transfers a lock from `former`, or from any holder if `None`, to the owner in `lock`.
     pub(crate) fn redisson_replace(former: Option<&str>, lock: &Lock, lease: Duration) -> Self {
         let mut command = script::REDISSON_REPLACE.call(1);
         command.arg(&*lock.key).arg(former.unwrap_or_default());

@@ -1,8 +1,8 @@
 //! Finds the master of a service through Redis Sentinel, once for each new connection.
 //!
-//! The `redis` crate's Sentinel support asks the sentinels one by one, without a timeout for each, and
-//! trusts the first answer. This module asks all of them at once, waits for a majority and takes
-//! the highest epoch, since a partitioned sentinel may report an old master. `watch` closes
+//! The `redis` crate's Sentinel support asks the sentinels one by one, without a timeout for each,
+//! and trusts the first answer. This module asks all of them at once, waits for a majority and
+//! takes the highest epoch, since a partitioned sentinel may report an old master. `watch` closes
 //! connections to a master that was replaced.
 
 mod ask;
