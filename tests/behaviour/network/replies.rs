@@ -109,8 +109,8 @@ async fn slow_token_does_not_let_a_body_start_on_a_lapsed_lock() {
     }));
     queued_at(&scene.server, &scene.key, 1).await;
     // A grant from the queue has no token, so the token takes a separate request.
-    let draw = call_of(ISSUE_TOKEN);
-    scene.proxy.delay_next_reply(&draw, lease + ms(100));
+    let issue_token = call_of(ISSUE_TOKEN);
+    scene.proxy.delay_next_reply(&issue_token, lease + ms(100));
 
     guard.release().await.unwrap();
 
