@@ -64,7 +64,7 @@ pub(crate) struct RunArguments {
     #[arg(short, long, aliases = ["nb", "nonblocking"], conflicts_with = "wait")]
     pub(crate) nonblock: bool,
 
-    /// Wait at most TIME, such as 5s or 2m, connecting included; by default, wait until the lock is free
+    /// Wait at most TIME, such as 5s or 2m, connecting and the token included; by default, wait until the lock is free
     #[arg(short, long, visible_alias = "timeout", value_name = "TIME", value_parser = duration::parse)]
     pub(crate) wait: Option<Duration>,
 

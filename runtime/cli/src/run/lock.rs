@@ -20,7 +20,7 @@ pub(super) struct Lock {
     pub(super) outer: Outer,
 }
 
-/// How long the user wants to wait. Connecting is a part of it.
+/// How long the user wants to wait. Connecting and getting the token are a part of it.
 #[derive(Clone, Copy)]
 pub(super) struct Patience {
     start: Instant,
@@ -92,15 +92,18 @@ pub(super) async fn obtain(
     let guard =
         acquire(locks, options, patience).await.map_err(|error| refusal(&error, options))?;
     let is_ours_alone = !options.shared && options.max_holders.is_none_or(|most| most == 1);
-    let token = if is_ours_alone { token(&guard).await? } else { None };
+    let token = if is_ours_alone { token(&guard, patience).await? } else { None };
     let outer = Outer::new(guard.owner(), token);
     Ok(Lock { own: Some(guard), outer })
 }
 
-/// Draws the fencing token. The command still runs if the store has no tokens or forbids them.
-async fn token(guard: &LockGuard) -> Result<Option<String>, Outcome> {
-    // Counted anew: the wait may be used up, and the lock is ours by now.
-    let patience = Patience { start: Instant::now(), wait: None };
+/// Gets the fencing token, trying at least once. The command still runs if the store has no tokens
+/// or forbids them.
+async fn token(guard: &LockGuard, mut patience: Patience) -> Result<Option<String>, Outcome> {
+    if patience.wait.is_none() {
+        // A wait without a limit may have used up the time that the store has to answer.
+        patience.start = Instant::now();
+    }
     match patience.repeat(async || guard.fencing_token().await).await {
         Ok(token) => Ok(Some(token.get().to_string())),
         Err(error) if error.is_retryable() => {

@@ -4,6 +4,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
+use testkit::Proxy;
 
 use crate::kit::{Place, Running, code, output, text, until};
 
@@ -122,6 +123,29 @@ fn command_finds_key_owner_and_token() {
     assert!(words[2].parse::<u64>().unwrap() > 0);
     let token = text(&output(&mut place.run("--shared", "echo ${DISTLOCK_TOKEN-none}")).stdout);
     assert_eq!(token, "none\n");
+}
+
+#[test]
+fn wait_also_limits_getting_the_token() {
+    let place = Place::shared();
+    let proxy = Proxy::start(place.server.address());
+    // A first run shows which script issues tokens.
+    assert_eq!(code(place.run("", "true").env("DISTLOCK_URL", proxy.url())), 0);
+    let is_for_token =
+        |request: &String| request.starts_with("EVALSHA") && request.contains(":fence");
+    let request = proxy.requests().into_iter().find(is_for_token).unwrap();
+    let script: Vec<_> = request.split(' ').take(2).collect();
+    proxy.answer_all(&script.join(" "), "-LOADING Redis is loading the dataset in memory");
+    let mut run = place.run("-w 5 --status status", "echo > wrong");
+
+    let start = Instant::now();
+    let failed = output(run.env("DISTLOCK_URL", proxy.url()));
+
+    assert!(start.elapsed() < Duration::from_secs(20), "{:?} {failed:?}", start.elapsed());
+    assert_eq!((failed.status.code(), &*place.read("status")), (Some(125), "failed\n"));
+    assert_eq!(place.read("wrong"), "");
+    assert!(text(&failed.stderr).contains("loading"), "{failed:?}");
+    assert!(place.is_free());
 }
 
 #[test]
