@@ -2,10 +2,10 @@
 
 use std::process::ExitCode;
 
-use distlock::LockClient;
+use distlock::{LockClient, LockClientBuilder};
 use tokio::runtime::Builder;
 
-use crate::args::{Command, StoreArguments};
+use crate::args::Command;
 use crate::say::{say, written};
 
 mod args;
@@ -33,48 +33,46 @@ fn main() -> ExitCode {
         Err(code) => return code.into(),
     };
     let store = &arguments.store;
+    let writer = || store::builder(store);
+    // For a user who may have no right to write.
+    let reader = || writer().map(LockClientBuilder::read_only);
     let code = match &arguments.command {
         Command::Run(options) => run::run(store, options),
-        Command::Ls(options) => read(store, async |locks| ls::list(locks, options).await),
+        Command::Ls(options) => with_client(reader(), async |locks| ls::list(locks, options).await),
         Command::Inspect(options) => {
-            read(store, async |locks| inspect::inspect(locks, options).await)
+            with_client(reader(), async |locks| inspect::inspect(locks, options).await)
         }
         Command::Watch(options) => {
-            read(store, async |locks| watch::watch(locks, store, options).await)
+            with_client(reader(), async |locks| watch::watch(locks, store, options).await)
         }
-        Command::Unlock(options) => look(store, async |locks| unlock::unlock(locks, options).await),
-        Command::Doctor(options) => finish(doctor::examine(store, options)),
-        Command::Migrate => look(store, async |locks| {
+        Command::Unlock(options) => {
+            with_client(writer(), async |locks| unlock::unlock(locks, options).await)
+        }
+        Command::Doctor(options) => block_on(doctor::examine(store, options)),
+        Command::Migrate => with_client(writer(), async |locks| {
             locks.migrate().await.map_err(|error| error.to_string())?;
             Ok(0)
         }),
         Command::Completions { shell } => {
-            finish(async { written(generate::completions(*shell)).map(|()| 0) })
+            block_on(async { written(generate::completions(*shell)).map(|()| 0) })
         }
         Command::Man { folder } => {
-            finish(async { written(generate::man(folder.as_deref())).map(|()| 0) })
+            block_on(async { written(generate::man(folder.as_deref())).map(|()| 0) })
         }
     };
     code.into()
 }
 
 /// Connects to the store and runs `action`. Returns the exit code.
-fn look(store: &StoreArguments, action: impl AsyncFnOnce(&LockClient) -> Result<u8, String>) -> u8 {
-    finish(async {
-        let locks = store::builder(store)?.connect().await.map_err(|error| error.to_string())?;
-        action(&locks).await
-    })
+fn with_client(
+    builder: Result<LockClientBuilder, String>,
+    action: impl AsyncFnOnce(&LockClient) -> Result<u8, String>,
+) -> u8 {
+    block_on(async { action(&builder?.connect().await.map_err(|error| error.to_string())?).await })
 }
 
-/// Like [`look`], for a user who may have no right to write.
-fn read(store: &StoreArguments, action: impl AsyncFnOnce(&LockClient) -> Result<u8, String>) -> u8 {
-    finish(async {
-        let locks = store::builder(store)?.read_only().connect().await;
-        action(&locks.map_err(|error| error.to_string())?).await
-    })
-}
-
-fn finish(action: impl Future<Output = Result<u8, String>>) -> u8 {
+/// Runs `action` and prints its error, if any. Returns the exit code.
+fn block_on(action: impl Future<Output = Result<u8, String>>) -> u8 {
     let runtime = Builder::new_current_thread().enable_all().build();
     let done =
         runtime.map_err(|error| error.to_string()).and_then(|runtime| runtime.block_on(action));

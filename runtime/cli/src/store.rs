@@ -15,7 +15,7 @@ pub(crate) fn builder(arguments: &StoreArguments) -> Result<LockClientBuilder, S
 }
 
 /// Rejects a URL that needs features missing from this build, and names them.
-fn built_in(url: String) -> Result<String, String> {
+fn check_features(url: String) -> Result<String, String> {
     let scheme = url.split(':').next().unwrap_or_default().to_ascii_lowercase();
     let scheme = &*scheme.trim_start_matches("redisson+").replace("valkey", "redis");
     let missing =
@@ -32,10 +32,10 @@ fn built_in(url: String) -> Result<String, String> {
 
 /// The URL that the user has configured.
 pub(crate) fn url(arguments: &StoreArguments) -> Result<String, String> {
-    set_url(arguments).and_then(built_in)
+    configured_url(arguments).and_then(check_features)
 }
 
-fn set_url(arguments: &StoreArguments) -> Result<String, String> {
+fn configured_url(arguments: &StoreArguments) -> Result<String, String> {
     if let Some(file) = &arguments.url_file {
         return read(file);
     }

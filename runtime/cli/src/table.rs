@@ -27,11 +27,8 @@ pub(crate) fn rows(locks: &[LockReport]) -> Vec<Row<'_>> {
             }
             holders => {
                 rows.push(Row { lock, holder: None, is_below: false });
-                rows.extend(holders.iter().map(|it| Row {
-                    lock,
-                    holder: Some(it),
-                    is_below: true,
-                }));
+                let below = |holder| Row { lock, holder: Some(holder), is_below: true };
+                rows.extend(holders.iter().map(below));
             }
         }
     }

@@ -39,7 +39,7 @@ impl Finding {
         Self { what, state: State::Wrong, text: text.into(), remedy: None }
     }
 
-    pub(super) fn mend(self, remedy: impl Into<String>) -> Self {
+    pub(super) fn remedy(self, remedy: impl Into<String>) -> Self {
         Self { remedy: Some(remedy.into()), ..self }
     }
 
@@ -74,11 +74,8 @@ pub(super) fn print(findings: &[Finding], as_json: bool) -> io::Result<()> {
         if as_json {
             let Finding { what, text, remedy, .. } = finding;
             let sign = finding.sign().to_lowercase();
-            writeln!(
-                out,
-                "{}",
-                json!({ "what": what, "state": sign, "text": text, "mend": remedy })
-            )?;
+            let line = json!({ "what": what, "state": sign, "text": text, "mend": remedy });
+            writeln!(out, "{line}")?;
         } else {
             finding.lines(columns).iter().try_for_each(|line| writeln!(out, "{line}"))?;
         }
@@ -113,7 +110,7 @@ mod tests {
     #[test]
     fn long_text_goes_on_below_and_the_remedy_stays_whole() {
         let finding = Finding::wrong("eviction", "locks may be deleted when the memory is full");
-        let lines = finding.mend("redis-cli CONFIG SET maxmemory-policy noeviction").lines(50);
+        let lines = finding.remedy("redis-cli CONFIG SET maxmemory-policy noeviction").lines(50);
         assert_eq!(
             lines,
             [

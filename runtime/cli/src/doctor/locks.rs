@@ -10,22 +10,15 @@ use super::finding::Finding;
 use crate::text::time;
 
 /// Checks that a lock passes from one client to another, and times that and a round trip.
-pub(super) async fn check(
-    builder: impl Fn() -> Result<LockClientBuilder, String>,
-) -> Result<Vec<Finding>, String> {
-    let connect = async || -> Result<Result<LockClient, LockError>, String> {
-        Ok(builder()?.connect().await)
-    };
-    let locks = match connect().await? {
-        Ok(locks) => locks,
-        Err(error) => return Ok(vec![Finding::wrong("connection", error.to_string())]),
+pub(super) async fn check(first: LockClientBuilder, second: LockClientBuilder) -> Vec<Finding> {
+    let connecting =
+        async { Ok::<_, LockError>((first.connect().await?, second.connect().await?)) };
+    let (locks, other) = match connecting.await {
+        Ok(clients) => clients,
+        Err(error) => return vec![Finding::wrong("connection", error.to_string())],
     };
     let key = LockKey::verbatim(format!("{KEYS}{}", locks.instance()));
-    let other = match connect().await? {
-        Ok(other) => other,
-        Err(error) => return Ok(vec![Finding::wrong("connection", error.to_string())]),
-    };
-    let mut findings = match usual_hand_over(&locks, &other, &key).await {
+    let mut findings = match median_hand_over(&locks, &other, &key).await {
         Ok(took) => {
             vec![
                 Finding::right("locks", "one was taken, waited for and released"),
@@ -40,14 +33,14 @@ pub(super) async fn check(
             Finding::right("round trip", text)
         } else {
             Finding::wrong("round trip", format!("{text}: each lock takes as long at least"))
-                .mend("run this, and what takes locks, nearer to the store")
+                .remedy("run this, and what takes locks, nearer to the store")
         });
     }
-    Ok(findings)
+    findings
 }
 
 /// The median time of three hand-overs, since a busy machine is occasionally slow.
-async fn usual_hand_over(
+async fn median_hand_over(
     locks: &LockClient,
     other: &LockClient,
     key: &LockKey,
@@ -106,7 +99,7 @@ fn messages(locks: &LockClient, took: Duration) -> Finding {
         return Finding::right("messages", format!("{text} at most"));
     }
     Finding::wrong("messages", format!("{text}: waiters get no message, and poll instead"))
-        .mend("see \"messages\" in the line of rights above, or the page on servers")
+        .remedy("see \"messages\" in the line of rights above, or the page on servers")
 }
 
 async fn round_trip(locks: &LockClient, key: &LockKey) -> Result<Duration, LockError> {

@@ -11,10 +11,10 @@ use super::redis::compare_clocks;
 use crate::text::time;
 
 pub(super) async fn check(url: &str) -> Vec<Finding> {
-    let reason = match timeout(PATIENCE, check_server(url)).await {
+    let reason = match timeout(TIMEOUT, check_server(url)).await {
         Ok(Ok(findings)) => return findings,
         Ok(Err(error)) => error,
-        Err(_) => format!("no answer within {}", time(PATIENCE)),
+        Err(_) => format!("no answer within {}", time(TIMEOUT)),
     };
     vec![Finding::note("server", format!("not checked: {reason}"))]
 }
@@ -30,13 +30,13 @@ async fn check_server(url: &str) -> Result<Vec<Finding>, String> {
     if is_replica && server.demotion().is_none() {
         let text = "this server has a source of replication, yet grants locks: if clients use its source too, a lock has two holders";
         findings
-            .push(Finding::note("role", text).mend("SET GLOBAL read_only = 1 on every replica"));
+            .push(Finding::note("role", text).remedy("SET GLOBAL read_only = 1 on every replica"));
     }
     findings.extend([server.durability(), server.replicas()]);
     findings.extend([server.binlog(), server.packets(), server.primaries()].into_iter().flatten());
     findings.extend(transactions.iter().filter_map(|row| row.first()).map(|session| {
         let text = format!("session {session} has kept rows locked for over a minute: a lock among them cannot be used");
-        Finding::note("transactions", text).mend(format!("KILL {session}"))
+        Finding::note("transactions", text).remedy(format!("KILL {session}"))
     }));
     let micros = session.ask(CLOCK).await?.concat().concat().parse();
     findings.extend(micros.ok().map(|micros| compare_clocks(Duration::from_micros(micros))));
@@ -73,7 +73,7 @@ impl Settings {
         let text = format!(
             "{product} {number}: before {major}.{minor}, one locked row delays a client's other locks"
         );
-        Finding::note("version", text).mend("update the server")
+        Finding::note("version", text).remedy("update the server")
     }
 
     fn demotion(&self) -> Option<&'static str> {
@@ -91,7 +91,7 @@ impl Settings {
             "innodb_read_only" => "start it without innodb_read_only".to_owned(),
             _ => format!("SET GLOBAL {setting} = 0"),
         };
-        Finding::wrong("role", text).mend(remedy)
+        Finding::wrong("role", text).remedy(remedy)
     }
 
     fn durability(&self) -> Finding {
@@ -108,7 +108,7 @@ impl Settings {
             "durability",
             "a crash can lose the latest locks, which may then have two holders",
         )
-        .mend(format!("SET GLOBAL {}", remedies.join(", ")))
+        .remedy(format!("SET GLOBAL {}", remedies.join(", ")))
     }
 
     fn replicas(&self) -> Finding {
@@ -123,12 +123,12 @@ impl Settings {
                 "replicas",
                 "sql_log_bin is off in this user's sessions, so no replica gets the locks",
             )
-            .mend("remove sql_log_bin from init_connect")
+            .remedy("remove sql_log_bin from init_connect")
         } else if let Some(name) = semi_sync {
             if !self.is_on(&format!("{name}_status")) {
                 let text = "semi-synchronous replication has stopped waiting: a failover can lose the latest locks";
                 return Finding::wrong("replicas", text)
-                    .mend("bring a replica back, and let it catch up");
+                    .remedy("bring a replica back, and let it catch up");
             }
             let limit = self.get(&format!("{name}_timeout"));
             Finding::right("replicas", format!("a commit waits up to {limit} ms for a replica"))
@@ -137,7 +137,7 @@ impl Settings {
                 "replicas",
                 "a commit waits for no replica: a failover can lose the latest locks",
             )
-            .mend("switch semi-synchronous replication on")
+            .remedy("switch semi-synchronous replication on")
         }
     }
 
@@ -145,14 +145,14 @@ impl Settings {
         let text =
             "it has statements: a late replica gets wrong leases from clients of earlier releases";
         (self.is_on("log_bin") && self.get("binlog_format") == "STATEMENT")
-            .then(|| Finding::note("binlog", text).mend("SET GLOBAL binlog_format = 'ROW'"))
+            .then(|| Finding::note("binlog", text).remedy("SET GLOBAL binlog_format = 'ROW'"))
     }
 
     fn packets(&self) -> Option<Finding> {
         let limit: u64 = self.get("max_allowed_packet").parse().ok()?;
         let text = format!("max_allowed_packet is {limit}: a busy client loses its connection");
         (limit < 1 << 20).then(|| {
-            Finding::wrong("packets", text).mend("SET GLOBAL max_allowed_packet = 16777216")
+            Finding::wrong("packets", text).remedy("SET GLOBAL max_allowed_packet = 16777216")
         })
     }
 
@@ -161,7 +161,7 @@ impl Settings {
             && !self.is_on("group_replication_single_primary_mode");
         let text = "each node of this cluster grants locks, and ends leases by its own clock";
         (is_group || self.is_on("wsrep_on"))
-            .then(|| Finding::note("primaries", text).mend("point all clients at the same node"))
+            .then(|| Finding::note("primaries", text).remedy("point all clients at the same node"))
     }
 }
 
@@ -169,7 +169,7 @@ impl Settings {
 fn tables(found: &[Vec<String>]) -> Finding {
     if found.len() < 2 {
         return Finding::wrong("tables", "they are not there, or this user has no right on them")
-            .mend("distlock migrate, as a user who may create tables");
+            .remedy("distlock migrate, as a user who may create tables");
     }
     match found
         .iter()
@@ -180,7 +180,7 @@ fn tables(found: &[Vec<String>]) -> Finding {
             "tables",
             format!("{table} is in {engine}, not in InnoDB: a crash can lose locks"),
         )
-        .mend(format!("ALTER TABLE {table} ENGINE = InnoDB")),
+        .remedy(format!("ALTER TABLE {table} ENGINE = InnoDB")),
         _ => Finding::right("tables", "there, in InnoDB"),
     }
 }
@@ -195,7 +195,7 @@ const OLD_TRANSACTIONS: &str = "SELECT trx_mysql_thread_id FROM information_sche
     WHERE trx_rows_locked > 0 AND trx_started < CONVERT_TZ(NOW(), '+00:00', 'SYSTEM') - INTERVAL 1 MINUTE \
     ORDER BY trx_started LIMIT 3";
 const CLOCK: &str = "SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {

@@ -43,7 +43,7 @@ pub(super) async fn check(url: &str) -> Vec<Finding> {
     findings.extend(roles(&hosts));
     if let Some(host) = hosts.iter().min_by_key(|host| host.role) {
         // One limit for all checks: a query that timed out alone would look like a missing right.
-        let checked = timeout(PATIENCE, check_server(host)).await;
+        let checked = timeout(TIMEOUT, check_server(host)).await;
         findings
             .extend(checked.unwrap_or_else(|_| vec![not_checked(&silence(host.server.name()))]));
     }
@@ -62,7 +62,7 @@ async fn reach(mut server: Server) -> Result<Host, String> {
         let started = server.ask("SELECT extract(epoch FROM pg_postmaster_start_time())").await;
         Ok(Host { server, role, started })
     };
-    timeout(PATIENCE, reaching).await.unwrap_or(Err(silence))
+    timeout(TIMEOUT, reaching).await.unwrap_or(Err(silence))
 }
 
 fn roles(hosts: &[Host]) -> Option<Finding> {
@@ -80,13 +80,15 @@ fn roles(hosts: &[Host]) -> Option<Finding> {
     Some(match best.role {
         Role::Primary if hosts.iter().any(is_another) => {
             Finding::wrong("hosts", format!("{text}: locks on one exclude nobody on the other"))
-                .mend("stop the former primary, or take it out of the URL")
+                .remedy("stop the former primary, or take it out of the URL")
         }
         Role::Primary => Finding::right("hosts", text),
         Role::ReadOnly => Finding::note("hosts", format!("{text}, as a former primary may be"))
-            .mend("if this is the primary, switch default_transaction_read_only off for this user"),
+            .remedy(
+                "if this is the primary, switch default_transaction_read_only off for this user",
+            ),
         Role::Standby => Finding::wrong("hosts", format!("{text}, which grants no locks"))
-            .mend("name the primary in the URL, or all servers with commas"),
+            .remedy("name the primary in the URL, or all servers with commas"),
     })
 }
 
@@ -112,7 +114,7 @@ async fn version(server: &Server) -> Option<Finding> {
         Finding::right("version", text)
     } else {
         Finding::wrong("version", format!("{text}: {OLDEST} or later is needed"))
-            .mend("update the server")
+            .remedy("update the server")
     })
 }
 
@@ -120,16 +122,16 @@ async fn rights(server: &Server) -> Vec<Finding> {
     let user = server.ask("SELECT quote_ident(current_user)").await.unwrap_or_default();
     if server.ask("SELECT 1 FROM pg_namespace WHERE nspname = 'distlock'").await.is_none() {
         let finding = Finding::wrong("rights", "the tables of distlock are not there");
-        return vec![finding.mend("distlock migrate, as a user who may create schemas")];
+        return vec![finding.remedy("distlock migrate, as a user who may create schemas")];
     }
     if !holds(server, "has_schema_privilege('distlock', 'USAGE')").await {
         let finding = Finding::wrong("rights", format!("{user} may not use the schema distlock"));
-        return vec![finding.mend(format!("psql -c 'GRANT USAGE ON SCHEMA distlock TO {user}'"))];
+        return vec![finding.remedy(format!("psql -c 'GRANT USAGE ON SCHEMA distlock TO {user}'"))];
     }
     let mut findings = vec![Finding::right("rights", "all that are needed")];
     if !holds(server, &format!("distlock.version() >= {}", Server::SCHEMA_VERSION)).await {
         let finding = Finding::note("tables", "they are from an earlier release of distlock");
-        findings.push(finding.mend("distlock migrate, as their owner"));
+        findings.push(finding.remedy("distlock migrate, as their owner"));
     }
     findings
 }
@@ -145,7 +147,7 @@ async fn replicas(server: &Server) -> Finding {
         ),
         None if waits => {
             Finding::wrong("replicas", "commits wait for a standby, and none is connected")
-                .mend("bring the standby back, or change synchronous_standby_names")
+                .remedy("bring the standby back, or change synchronous_standby_names")
         }
         None => Finding::note("replicas", "no standby is connected"),
     }
@@ -156,7 +158,7 @@ async fn settings(server: &Server) -> Vec<Finding> {
     if let Some(table) = server.ask(UNLOGGED).await {
         let text = format!("{table} is unlogged: a crash or a failover empties it");
         let remedy = format!("psql -c 'ALTER TABLE {table} SET LOGGED'");
-        findings.push(Finding::wrong("durability", text).mend(remedy));
+        findings.push(Finding::wrong("durability", text).remedy(remedy));
     }
     let noted = [
         (
@@ -195,7 +197,7 @@ async fn settings(server: &Server) -> Vec<Finding> {
     ];
     for (what, condition, text, remedy) in noted {
         if holds(server, condition).await {
-            findings.push(Finding::note(what, text).mend(remedy));
+            findings.push(Finding::note(what, text).remedy(remedy));
         }
     }
     findings
@@ -209,7 +211,7 @@ async fn old_transaction(server: &Server) -> Finding {
             "transactions",
             format!("{oldest} keeps old rows from being removed: busy locks become slower"),
         )
-        .mend("end it; idle_in_transaction_session_timeout ends forgotten transactions"),
+        .remedy("end it; idle_in_transaction_session_timeout ends forgotten transactions"),
     }
 }
 
@@ -222,7 +224,7 @@ fn not_checked(reason: &str) -> Finding {
 }
 
 fn silence(name: &str) -> String {
-    format!("no answer within {} from {name}", time(PATIENCE))
+    format!("no answer within {} from {name}", time(TIMEOUT))
 }
 
 const ROLE: &str = "SELECT CASE WHEN pg_is_in_recovery() THEN 'standby' \
@@ -254,4 +256,4 @@ const OLDEST_SNAPSHOT: &str = "SELECT coalesce((
 ), '')";
 
 const OLDEST: u32 = 14;
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,5 +1,6 @@
 //! A Redis server: version, rights, eviction, replicas, clock.
 
+use std::collections::HashMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use distlock::__private::{ExaminedServer, redis_servers};
@@ -39,14 +40,10 @@ async fn check_server(server: &ExaminedServer, scheme: &str) -> Vec<Finding> {
                     behind it one by one";
         return vec![Finding::note("settings", text)];
     }
-    let mut findings = Vec::new();
-    if let Ok(info) = &info {
-        findings.extend(info.version());
-    }
+    let mut findings = Vec::from_iter(info.as_ref().ok().and_then(Info::version));
     findings.push(rights::check(server, scheme, &mut connection).await);
     if let Ok(info) = &info {
-        findings.push(info.eviction());
-        findings.push(info.replicas());
+        findings.extend([info.eviction(), info.replicas()]);
     }
     // The replicas of a cluster redirect writes in any case.
     if !scheme.ends_with("-cluster") {
@@ -83,7 +80,7 @@ impl Info {
                 "version",
                 format!("{text}: {}.{} or later is needed", OLDEST.0, OLDEST.1),
             )
-            .mend("update the server")
+            .remedy("update the server")
         })
     }
 
@@ -95,13 +92,13 @@ impl Info {
         let text = format!(
             "maxmemory-policy is {policy}: once the memory is full, locks that are held may be deleted"
         );
-        Finding::wrong("eviction", text).mend("redis-cli CONFIG SET maxmemory-policy noeviction")
+        Finding::wrong("eviction", text).remedy("redis-cli CONFIG SET maxmemory-policy noeviction")
     }
 
     fn replicas(&self) -> Finding {
         if self.get("role") != Some("master") {
             return Finding::wrong("replicas", "this server is a replica, which grants no locks")
-                .mend("name the master in the URL");
+                .remedy("name the master in the URL");
         }
         let written = self.number("master_repl_offset").unwrap_or_default();
         let replicas: Vec<_> = (0..self.number("connected_slaves").unwrap_or_default())
@@ -113,19 +110,21 @@ impl Info {
                 "none: if this server loses its data, its locks are free",
             );
         }
-        let behind = |replica: &Replica| written.saturating_sub(replica.has);
+        let behind = |replica: &Replica| written.saturating_sub(replica.offset);
         let texts = replicas.iter().map(|replica| {
             let Replica { name, state, seconds, .. } = replica;
             format!("{name} is {state}, {} bytes and {seconds} s behind", behind(replica))
         });
         let text = texts.collect::<Vec<_>>().join("; ");
         let is_late = |replica: &Replica| {
-            replica.state != "online" || replica.seconds > LATE || behind(replica) > MUCH
+            replica.state != "online"
+                || replica.seconds > MAX_LAG_SECONDS
+                || behind(replica) > MAX_LAG_BYTES
         };
         if replicas.iter().any(is_late) {
             let text = format!("{text}. A failover would forget the latest locks");
             return Finding::wrong("replicas", text)
-                .mend("redis-cli INFO replication, and look at the replica's log");
+                .remedy("redis-cli INFO replication, and look at the replica's log");
         }
         Finding::right("replicas", text)
     }
@@ -136,23 +135,20 @@ struct Replica {
     name: String,
     state: String,
     /// The replication offset that the replica has acknowledged, in bytes.
-    has: u64,
+    offset: u64,
     /// Seconds since its last acknowledgement.
     seconds: u64,
 }
 
 impl Replica {
     fn parse(line: &str) -> Option<Self> {
-        let get = |name: &str| {
-            line.split(',')
-                .filter_map(|part| part.split_once('='))
-                .find(|(key, _)| *key == name)
-                .map(|(_, value)| value)
-        };
+        let fields: HashMap<_, _> =
+            line.split(',').filter_map(|part| part.split_once('=')).collect();
+        let get = |name: &str| fields.get(name).copied();
         Some(Self {
             name: format!("{}:{}", get("ip")?, get("port")?),
             state: get("state")?.to_owned(),
-            has: get("offset")?.parse().ok()?,
+            offset: get("offset")?.parse().ok()?,
             seconds: get("lag")?.parse().ok()?,
         })
     }
@@ -160,13 +156,13 @@ impl Replica {
 
 /// Reports a server that would take writes as a replica, if the user may read that setting.
 async fn demotion(connection: &mut MultiplexedConnection) -> Option<Finding> {
-    let mut question = cmd("CONFIG");
-    question.arg("GET").arg("replica-read-only");
-    let (_, value): (String, String) = question.query_async(connection).await.ok()?;
+    let mut command = cmd("CONFIG");
+    command.arg("GET").arg("replica-read-only");
+    let (_, value): (String, String) = command.query_async(connection).await.ok()?;
     let text = "replica-read-only is no: after a failover this server would go on granting locks \
                 to clients that may not run CONFIG GET";
-    let mend = "redis-cli CONFIG SET replica-read-only yes";
-    (value == "no").then(|| Finding::wrong("failover", text).mend(mend))
+    let remedy = "redis-cli CONFIG SET replica-read-only yes";
+    (value == "no").then(|| Finding::wrong("failover", text).remedy(remedy))
 }
 
 async fn clock(connection: &mut MultiplexedConnection) -> Option<Finding> {
@@ -179,19 +175,19 @@ async fn clock(connection: &mut MultiplexedConnection) -> Option<Finding> {
 /// tokens after a failover, and comparing logs.
 pub(super) fn compare_clocks(theirs: Duration) -> Finding {
     let ours = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let apart = ours.abs_diff(theirs);
-    if apart < APART {
-        return Finding::right("clock", format!("{} from ours", time(apart)));
+    let skew = ours.abs_diff(theirs);
+    if skew < MAX_SKEW {
+        return Finding::right("clock", format!("{} from ours", time(skew)));
     }
-    let text = format!("{} from ours: after a failover, fencing tokens may go back", time(apart));
-    Finding::wrong("clock", text).mend("timedatectl set-ntp true")
+    let text = format!("{} from ours: after a failover, fencing tokens may go back", time(skew));
+    Finding::wrong("clock", text).remedy("timedatectl set-ntp true")
 }
 
 const OLDEST: (u32, u32) = (6, 2);
-/// The highest acceptable lag in seconds. Replicas report their offset once a second.
-const LATE: u64 = 3;
-const MUCH: u64 = 1 << 20;
-const APART: Duration = Duration::from_secs(1);
+/// Replicas report their offset once a second.
+const MAX_LAG_SECONDS: u64 = 3;
+const MAX_LAG_BYTES: u64 = 1 << 20;
+const MAX_SKEW: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {

@@ -70,7 +70,7 @@ pub(super) async fn check(
         let user: RedisResult<String> = cmd("ACL").arg("WHOAMI").query_async(connection).await;
         let user = user.unwrap_or_else(|_| "NAME".to_owned());
         return Finding::wrong("rights", format!("missing: {missing}"))
-            .mend(format!("redis-cli ACL SETUSER {user} {words}"));
+            .remedy(format!("redis-cli ACL SETUSER {user} {words}"));
     }
     let mut notes = Vec::new();
     for (right, command, note) in OPTIONAL {
@@ -88,11 +88,8 @@ async fn attempt(
     key: &str,
 ) -> RedisResult<()> {
     let mut words = command.split(' ').map(|word| if word == "K" { key } else { word });
-    let mut request = cmd(words.next().unwrap_or_default());
-    words.for_each(|word| {
-        request.arg(word);
-    });
-    request.exec_async(connection).await
+    let name = words.next().unwrap_or_default();
+    cmd(name).arg(words.collect::<Vec<_>>()).exec_async(connection).await
 }
 
 /// The rights that a store with this scheme needs.
@@ -124,8 +121,8 @@ fn needed(scheme: &str) -> Vec<(&'static str, &'static str)> {
 
 /// Returns the right to grant if the reply is `NOPERM`. Any other reply means the command is
 /// allowed.
-fn refusal<'r>(answer: &RedisResult<()>, right: &'r str) -> Option<&'r str> {
-    let error = answer.as_ref().err().filter(|error| error.code() == Some("NOPERM"))?;
+fn refusal<'r>(reply: &RedisResult<()>, right: &'r str) -> Option<&'r str> {
+    let error = reply.as_ref().err().filter(|error| error.code() == Some("NOPERM"))?;
     let text = error.detail().unwrap_or_default();
     Some(if !right.starts_with('+') {
         right

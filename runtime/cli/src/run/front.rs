@@ -29,7 +29,7 @@ enum Stage {
     Ended,
 }
 
-pub(super) fn stand(options: &RunArguments) -> u8 {
+pub(super) fn run(options: &RunArguments) -> u8 {
     let terminal = Terminal::remember();
     // Listen before starting the keeper, so that no signal is missed.
     let started = signals::listen().and_then(|signals| Ok((signals, start_keeper()?)));
@@ -108,7 +108,7 @@ fn next(stage: Stage, keeper: Pid) -> Stage {
 /// handler is exempt: if it got the first signal, it would stop again right after `fg`. If it did
 /// not, the user must press the key again.
 fn repeat_ctrl_z(keeper: Pid) {
-    let job = processes::below(&processes::all(), |one| one.parent == keeper);
+    let job = processes::with_descendants(&processes::all(), |one| one.parent == keeper);
     if !job.iter().any(|one| signals::is_caught_by(one.id, Signal::SIGTSTP)) {
         let _ = killpg(getpgrp(), Signal::SIGTSTP);
     }
@@ -120,7 +120,7 @@ fn stop(keeper: Pid) {
     let processes = processes::all();
     let mut commands = processes.iter().filter(|one| one.parent == keeper);
     if signals::is_pending(Signal::SIGTSTP) {
-        if commands.any(|one| one.is_stopped || processes::is_held_by_child(one.id)) {
+        if commands.any(|one| one.is_stopped || processes::is_blocked_by_child(one.id)) {
             // Stopping by SIGTSTP tells the shell that Ctrl-Z was typed, so it leaves its loop.
             let typed = SigSet::from(Signal::SIGTSTP);
             let _ = typed.thread_unblock();
@@ -158,7 +158,7 @@ fn end(status: ExitStatus, options: &RunArguments) -> u8 {
     if let Some(code) = status.code() {
         return u8::try_from(code).unwrap_or(exit::FAILED);
     }
-    let left = || processes::below(&processes::all(), |one| one.parent == Pid::this());
+    let left = || processes::with_descendants(&processes::all(), |one| one.parent == Pid::this());
     kill_all(left, |_, _| ());
     let signal = status.signal().unwrap_or_default();
     say(format_args!(

@@ -86,12 +86,12 @@ impl Job {
     }
 
     /// Whether the command is blocked on a stopped child, so that it can neither run nor stop.
-    pub(super) fn is_held(&self) -> bool {
-        processes::is_held_by_child(self.command)
+    pub(super) fn is_blocked(&self) -> bool {
+        processes::is_blocked_by_child(self.command)
     }
 
     /// Collects the status changes of all children, without blocking.
-    pub(super) fn look(&mut self) {
+    pub(super) fn reap(&mut self) {
         while let Some((child, status)) = next_change() {
             self.note(child, status);
         }
@@ -124,7 +124,7 @@ impl Job {
     /// Sends SIGHUP to the stopped processes that the command left behind, as the kernel does for
     /// an orphaned process group. The kernel does not do so here, since the keeper could still
     /// resume them.
-    pub(super) fn end_what_is_stopped(&self) {
+    pub(super) fn hang_up_stopped(&self) {
         let stopped: Vec<_> = self.members().into_iter().filter(|one| one.is_stopped).collect();
         processes::signal(&stopped, Signal::SIGHUP);
         processes::signal(&stopped, Signal::SIGCONT);
@@ -157,7 +157,7 @@ async fn spawn(mut command: Command) -> io::Result<Child> {
         started
     });
     loop {
-        if let Ok(started) = timeout(TO_START, &mut starting).await {
+        if let Ok(started) = timeout(SPAWN_TIMEOUT, &mut starting).await {
             return started?;
         }
         // Ctrl-Z may have stopped the child before `exec`. Resume it: the front got the signal too,
@@ -171,7 +171,7 @@ async fn spawn(mut command: Command) -> io::Result<Child> {
 /// The processes of the job. All descend from this process, which adopts orphans as a subreaper.
 fn members(command: Pid) -> Vec<Process> {
     let session = getsid(None);
-    processes::below(&processes::all(), |one| {
+    processes::with_descendants(&processes::all(), |one| {
         one.parent == Pid::this() && (one.id == command || getsid(Some(one.id)) == session)
     })
 }
@@ -201,4 +201,4 @@ fn next_change() -> Option<(Pid, WaitStatus)> {
 }
 
 /// Longer than a spawn takes, unless the child is stopped.
-const TO_START: Duration = Duration::from_millis(100);
+const SPAWN_TIMEOUT: Duration = Duration::from_millis(100);

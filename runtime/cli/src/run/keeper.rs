@@ -11,7 +11,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{sleep, timeout};
 
 use super::job::Job;
-use super::lock::{Lock, Patience, endangered, obtain, telling_if_slow};
+use super::lock::{Lock, Patience, acquire_or_join, until_at_risk, with_notice_if_slow};
 use super::names::FRONT;
 use super::nested::variables;
 use super::outcome::{Outcome, StatusFile};
@@ -30,7 +30,7 @@ struct Keeper<'a> {
     is_front_told: bool,
 }
 
-pub(super) fn keep(store: &StoreArguments, options: &RunArguments) -> u8 {
+pub(super) fn run(store: &StoreArguments, options: &RunArguments) -> u8 {
     // A background process that writes to the terminal may be stopped, which would halt renewals.
     // Threads started later inherit this signal mask.
     let _ = stopping().thread_block();
@@ -106,7 +106,7 @@ impl Keeper<'_> {
         })?;
         let connecting = builder.instance(instance).wait(patience.for_store()).connect();
         let connecting =
-            telling_if_slow(connecting, async || say("waiting for the store to answer"));
+            with_notice_if_slow(connecting, async || say("waiting for the store to answer"));
         tokio::select! {
             biased;
             signal = ending(&mut self.signals, self.front) => Err(Outcome::Interrupted(signal)),
@@ -121,7 +121,7 @@ impl Keeper<'_> {
         let obtained = tokio::select! {
             biased;
             signal = ending(&mut self.signals, self.front) => Err(Outcome::Interrupted(signal)),
-            obtained = obtain(locks, self.options, patience) => obtained,
+            obtained = acquire_or_join(locks, self.options, patience) => obtained,
         };
         let lock = match obtained {
             Ok(lock) => lock,
@@ -145,7 +145,7 @@ impl Keeper<'_> {
         // Ask the front whether to start. It forwards earlier signals first, and cannot reply while
         // stopped.
         let _ = kill(self.front, NOTICE);
-        if let Some(signal) = self.answer().await {
+        if let Some(signal) = self.wait_for_start().await {
             return Outcome::Interrupted(signal);
         }
         if let Some(Err(error)) = lock.own.as_ref().map(|guard| guard.check()) {
@@ -170,7 +170,7 @@ impl Keeper<'_> {
     }
 
     /// Waits until the front allows the start. Returns the signal if one ends the run first.
-    async fn answer(&mut self) -> Option<Signal> {
+    async fn wait_for_start(&mut self) -> Option<Signal> {
         loop {
             match next(&mut self.signals, self.front).await {
                 Some(received) if received.is_ending() => return Some(received.signal),
@@ -186,14 +186,14 @@ impl Keeper<'_> {
         let lease = self.options.lease;
         let mut is_lost = false;
         let mut kill_at: Option<Instant> = None;
-        let mut told_of_the_rest = false;
+        let mut has_reported_leftovers = false;
         loop {
-            job.look();
+            job.reap();
             if let Some(end) = job.end() {
                 return if is_lost { Outcome::Lost } else { end };
             }
             if job.has_command_ended() {
-                job.end_what_is_stopped();
+                job.hang_up_stopped();
             }
             if !self.is_front_told && job.has_stopped_again() {
                 self.tell_of_stop();
@@ -210,7 +210,7 @@ impl Keeper<'_> {
             tokio::select! {
                 biased;
                 Some(received) = self.signals.recv() => self.pass_on(received, job),
-                left = endangered(lock.map(|guard| &**guard), lease), if !is_lost => {
+                left = until_at_risk(lock.map(|guard| &**guard), lease), if !is_lost => {
                     is_lost = true;
                     self.say_why(lock);
                     job.signal(Signal::SIGTERM);
@@ -220,11 +220,11 @@ impl Keeper<'_> {
                     let at = Instant::now() + left;
                     kill_at = Some(kill_at.map_or(at, |earlier| earlier.min(at)));
                 }
-                () = sleep(left.unwrap_or(LOOK_EVERY).min(LOOK_EVERY)) => {
+                () = sleep(left.unwrap_or(POLL_INTERVAL).min(POLL_INTERVAL)) => {
                     if job.has_command_ended() {
                         let _ = kill(self.front, NOTICE);
                     }
-                    let stands_still = job.is_stopped() || job.is_held();
+                    let stands_still = job.is_stopped() || job.is_blocked();
                     if stands_still && !self.is_front_told {
                         // No SIGCHLD reports a command that is blocked on a stopped child.
                         self.tell_of_stop();
@@ -232,8 +232,8 @@ impl Keeper<'_> {
                         // The command was resumed without the front.
                         let _ = kill(self.front, Signal::SIGCONT);
                     }
-                    if job.has_command_ended() && !told_of_the_rest && kill_at.is_none() {
-                        told_of_the_rest = true;
+                    if job.has_command_ended() && !has_reported_leftovers && kill_at.is_none() {
+                        has_reported_leftovers = true;
                         say(format_args!(
                             "the command has ended, but what it has started still runs, and keeps the lock of {:?}",
                             self.options.key
@@ -265,7 +265,7 @@ impl Keeper<'_> {
         match received.signal {
             Signal::SIGCONT if received.sender == Some(self.front) => {
                 self.is_front_told = false;
-                job.look();
+                job.reap();
                 if job.has_stopped_again() {
                     self.tell_of_stop();
                 } else if job.is_stopped() {
@@ -283,7 +283,7 @@ impl Keeper<'_> {
 /// The next signal. `None` if the front has gone.
 async fn next(signals: &mut UnboundedReceiver<Received>, front: Pid) -> Option<Received> {
     loop {
-        let received = timeout(LOOK_EVERY, signals.recv()).await;
+        let received = timeout(POLL_INTERVAL, signals.recv()).await;
         if is_orphaned(front) {
             return None;
         }
@@ -310,4 +310,4 @@ fn is_orphaned(front: Pid) -> bool {
 }
 
 /// The polling interval for changes that no signal reports.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);

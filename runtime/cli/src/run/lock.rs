@@ -71,7 +71,7 @@ fn is_outage(error: &LockError) -> bool {
 }
 
 /// Acquires the lock, or joins the hold of an enclosing `distlock run`.
-pub(super) async fn obtain(
+pub(super) async fn acquire_or_join(
     locks: &LockClient,
     options: &RunArguments,
     patience: Patience,
@@ -140,7 +140,7 @@ async fn acquire(
     loop {
         let acquiring = request(locks, options).wait(wait.unwrap_or(A_YEAR)).acquire();
         let acquired =
-            telling_if_slow(acquiring, async || tell_who_has_it(locks, &options.key).await).await;
+            with_notice_if_slow(acquiring, async || report_holder(locks, &options.key).await).await;
         match acquired {
             Err(error) if wait.is_none() && error.kind() == LockErrorKind::Timeout => {}
             acquired => return acquired,
@@ -149,7 +149,7 @@ async fn acquire(
 }
 
 /// Awaits `work`. If that takes a while and a user is at the terminal, calls `tell` meanwhile.
-pub(super) async fn telling_if_slow<T>(
+pub(super) async fn with_notice_if_slow<T>(
     work: impl Future<Output = T>,
     tell: impl AsyncFnOnce(),
 ) -> T {
@@ -178,7 +178,7 @@ fn request(locks: &LockClient, options: &RunArguments) -> LockRequest {
 }
 
 /// Tells the user which owner the command is waiting for.
-async fn tell_who_has_it(locks: &LockClient, key: &str) {
+async fn report_holder(locks: &LockClient, key: &str) {
     if let Ok(Some((owner, _))) = locks.holder(LockKey::verbatim(key.to_owned())).await {
         say(format_args!("waiting for {key:?}, which {owner:?} has"));
     }
@@ -186,7 +186,7 @@ async fn tell_who_has_it(locks: &LockClient, key: &str) {
 
 /// Waits until the lock is lost or its renewal is overdue. Returns how long the command has to
 /// exit.
-pub(super) async fn endangered(lock: Option<&HeldLock>, lease: Duration) -> Duration {
+pub(super) async fn until_at_risk(lock: Option<&HeldLock>, lease: Duration) -> Duration {
     let Some(lock) = lock else { return pending().await };
     loop {
         if lock.is_lost() {

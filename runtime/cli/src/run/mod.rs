@@ -34,8 +34,8 @@ mod terminal;
 
 pub(crate) fn run(store: &StoreArguments, options: &RunArguments) -> u8 {
     if env::args_os().next().is_some_and(|name| name == names::KEEPER) {
-        keeper::keep(store, options)
+        keeper::run(store, options)
     } else {
-        front::stand(options)
+        front::run(options)
     }
 }

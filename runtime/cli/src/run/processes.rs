@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::fs;
+use std::iter::successors;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -22,7 +23,10 @@ pub(super) fn all() -> Vec<Process> {
 }
 
 /// The processes that match `is_root`, and their descendants, parents first.
-pub(super) fn below(processes: &[Process], is_root: impl Fn(&Process) -> bool) -> Vec<Process> {
+pub(super) fn with_descendants(
+    processes: &[Process],
+    is_root: impl Fn(&Process) -> bool,
+) -> Vec<Process> {
     let mut found: Vec<Process> = processes.iter().copied().filter(is_root).collect();
     let mut at = 0;
     while let Some(parent) = found.get(at).map(|one| one.id) {
@@ -36,17 +40,10 @@ pub(super) fn below(processes: &[Process], is_root: impl Fn(&Process) -> bool) -
 }
 
 /// Whether `process` is an ancestor of this one.
-pub(super) fn is_above(process: Pid) -> bool {
+pub(super) fn is_ancestor(process: Pid) -> bool {
     let processes = all();
     let parent = |id: Pid| processes.iter().find(|one| one.id == id).map(|one| one.parent);
-    let mut above = parent(Pid::this());
-    while let Some(id) = above {
-        if id == process {
-            return true;
-        }
-        above = parent(id);
-    }
-    false
+    successors(parent(Pid::this()), |id| parent(*id)).any(|id| id == process)
 }
 
 /// Sends a signal to each process, ignoring any that has exited meanwhile.
@@ -62,7 +59,7 @@ pub(super) fn is_stopped(id: Pid) -> bool {
 
 /// Whether Ctrl-Z has stopped a child that `id` was just spawning. Many shells block until the
 /// child calls `exec`, and so do not stop themselves.
-pub(super) fn is_held_by_child(id: Pid) -> bool {
+pub(super) fn is_blocked_by_child(id: Pid) -> bool {
     // Check the one process first, which is cheaper than listing all.
     let is_blocked = || read(id.as_raw()).is_some_and(|process| process.is_blocked);
     is_blocked() && all().iter().any(|one| one.parent == id && one.is_stopped) && is_blocked()
@@ -120,6 +117,6 @@ mod tests {
             let this = processes.iter().find(|one| one.id == Pid::this()).unwrap();
             assert_eq!(this.parent, Pid::parent());
         }
-        assert!(is_above(Pid::parent()) && !is_above(Pid::this()));
+        assert!(is_ancestor(Pid::parent()) && !is_ancestor(Pid::this()));
     }
 }

@@ -60,7 +60,7 @@ impl Received {
     /// keeper of an enclosing `distlock run`, which signals all of its descendants.
     pub(super) fn has_reached_the_command(self) -> bool {
         match self.sender {
-            Some(sender) => is_keeper(sender) && processes::is_above(sender),
+            Some(sender) => is_keeper(sender) && processes::is_ancestor(sender),
             // A terminal that hangs up tells only the leader of its session, as under `ssh -t`.
             None => self.signal != Signal::SIGHUP || getsid(None) != Ok(Pid::this()),
         }
@@ -79,13 +79,8 @@ pub(super) fn listen() -> io::Result<SignalsInfo<WithOrigin>> {
 pub(super) fn channel() -> io::Result<UnboundedReceiver<Received>> {
     let mut signals = listen()?;
     let (sender, receiver) = unbounded_channel();
-    thread::Builder::new().name("signals".to_owned()).spawn(move || {
-        for received in signals.forever().filter_map(|origin| Received::new(&origin)) {
-            if sender.send(received).is_err() {
-                return;
-            }
-        }
-    })?;
+    let forward = move || each(&mut signals).try_for_each(|received| sender.send(received));
+    thread::Builder::new().name("signals".to_owned()).spawn(forward)?;
     Ok(receiver)
 }
 

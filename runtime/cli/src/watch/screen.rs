@@ -49,15 +49,9 @@ impl Screen {
 
     /// Replaces the screen's contents with `lines`, which must fill it and fit.
     pub(super) fn show(&mut self, lines: &[String]) -> io::Result<()> {
-        let mut text = String::from("\x1b[H");
-        for (number, line) in lines.iter().enumerate() {
-            text.push_str(if number == 0 { "" } else { "\r\n" });
-            // Erase first: after a full line, erasing would take its last character.
-            text.push_str("\x1b[K");
-            text.push_str(line);
-            text.push_str("\x1b[0m");
-        }
-        self.device.write_all(text.as_bytes())
+        // Erase first: after a full line, erasing would take its last character.
+        let lines: Vec<_> = lines.iter().map(|line| format!("\x1b[K{line}\x1b[0m")).collect();
+        self.device.write_all(format!("\x1b[H{}", lines.join("\r\n")).as_bytes())
     }
 }
 
