@@ -14,7 +14,7 @@ use crate::diagnostics::{Errors, did_you_mean, list};
 pub(crate) struct Args {
     all: Vec<Arg>,
     /// Options whose value could not be parsed. They still count as given.
-    faulty: Vec<String>,
+    malformed: Vec<String>,
 }
 
 /// One `name = value`.
@@ -44,13 +44,13 @@ impl Args {
     }
 
     /// Parses `name = value, …` up to the end of `input`.
-    pub(crate) fn parse_all(&mut self, input: ParseStream<'_>, known: &Known, errors: &mut Errors) {
+    fn parse_all(&mut self, input: ParseStream<'_>, known: &Known, errors: &mut Errors) {
         while !input.is_empty() {
             match parse_arg(input, known) {
                 Parsed::Known(arg) => self.set_once(arg, errors),
                 Parsed::Unknown(error) => errors.push(error),
-                Parsed::Faulty(name, error) => {
-                    self.faulty.push(name);
+                Parsed::Malformed(name, error) => {
+                    self.malformed.push(name);
                     errors.push(error);
                     skip_to_next(input);
                 }
@@ -88,8 +88,8 @@ impl Args {
     }
 
     /// Whether the option was given, even with an invalid value.
-    pub(crate) fn mention(&self, name: &str) -> bool {
-        self.get(name).is_some() || self.faulty.iter().any(|faulty| faulty == name)
+    pub(crate) fn mentions(&self, name: &str) -> bool {
+        self.get(name).is_some() || self.malformed.iter().any(|malformed| malformed == name)
     }
 }
 
@@ -136,7 +136,7 @@ pub(crate) fn literal(value: &Expr) -> Option<&Lit> {
 enum Parsed {
     Known(Arg),
     /// A malformed option, with the name that was probably intended.
-    Faulty(String, Error),
+    Malformed(String, Error),
     Unknown(Error),
 }
 
@@ -148,7 +148,7 @@ fn parse_arg(input: ParseStream<'_>, known: &Known) -> Parsed {
     match parse_pair(input) {
         Ok(arg) if known.options.iter().any(|option| arg.name == option) => Parsed::Known(arg),
         Ok(arg) => Parsed::Unknown(unknown(&arg.name, known)),
-        Err(error) => Parsed::Faulty(word.unwrap_or_default(), error),
+        Err(error) => Parsed::Malformed(word.unwrap_or_default(), error),
     }
 }
 
@@ -175,11 +175,11 @@ fn unknown(name: &Ident, known: &Known) -> Error {
 fn not_an_option(input: ParseStream<'_>, known: &Known) -> Parsed {
     if let Ok(text) = input.fork().parse::<syn::LitStr>() {
         let message = format!("options have names: write `key = {}`", text.token());
-        return Parsed::Faulty(String::from("key"), Error::new_spanned(&text, message));
+        return Parsed::Malformed(String::from("key"), Error::new_spanned(&text, message));
     }
     let Ok(name) = input.fork().call(Ident::parse_any) else {
         let error = input.error("expected an option, as in `wait = \"3s\"`");
-        return Parsed::Faulty(String::new(), error);
+        return Parsed::Malformed(String::new(), error);
     };
     let word = name.to_string();
     let error = if known.options.contains(&word.as_str()) {
@@ -187,7 +187,7 @@ fn not_an_option(input: ParseStream<'_>, known: &Known) -> Parsed {
     } else {
         unknown(&name, known)
     };
-    Parsed::Faulty(word, error)
+    Parsed::Malformed(word, error)
 }
 
 /// Skips what cannot be parsed, up to the comma before the next `name =` or to the end. Commas

@@ -59,7 +59,7 @@ fn expand(args: Args, function: Option<&Function>, errors: &mut Errors) -> Optio
             let site = Site {
                 params: &boxed.params,
                 output: Some(&boxed.output),
-                is_sent: boxed.is_sent,
+                is_send: boxed.is_send,
                 at: &sig.ident,
                 body: boxed.body.clone(),
                 body_span: boxed.body_span,
@@ -75,7 +75,7 @@ fn expand(args: Args, function: Option<&Function>, errors: &mut Errors) -> Optio
             let site = Site {
                 params: &params,
                 output: expand::output(&sig),
-                is_sent: false,
+                is_send: false,
                 at: &sig.ident,
                 body: function.body.clone(),
                 body_span: function.body_span(),
@@ -123,7 +123,7 @@ mod tests {
 
     /// Asserts that the output parses: the expansion, or an error plus the unchanged function.
     /// Returns whether it is an error.
-    fn answers(args: &TokenStream, item: &TokenStream) -> bool {
+    fn is_refused(args: &TokenStream, item: &TokenStream) -> bool {
         let output = distributed_lock(args, item);
         let is_error = output.to_string().contains("compile_error");
         let untouched = output.to_string().ends_with(&item.to_string());
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn the_whole_attribute_expands() {
         let accepted: Vec<bool> =
-            ITEMS.iter().map(|item| !answers(&tokens(ARGS), &tokens(item))).collect();
+            ITEMS.iter().map(|item| !is_refused(&tokens(ARGS), &tokens(item))).collect();
 
         let sync = cfg!(feature = "blocking");
         assert_eq!(accepted[..4], [true; 4]);
@@ -153,9 +153,9 @@ mod tests {
                 let before = all[..at].iter().cloned();
                 let missing: TokenStream = before.chain(all[at + 1..].iter().cloned()).collect();
                 let doubled: TokenStream = all[..=at].iter().chain(&all[at..]).cloned().collect();
-                answers(&cut, &item);
-                answers(&missing, &item);
-                answers(&doubled, &item);
+                is_refused(&cut, &item);
+                is_refused(&missing, &item);
+                is_refused(&doubled, &item);
             }
         }
     }
@@ -170,7 +170,7 @@ mod tests {
             });
             templates = longer.collect();
             for template in &templates {
-                answers(&quote!(key = #template), &item);
+                is_refused(&quote!(key = #template), &item);
             }
         }
     }

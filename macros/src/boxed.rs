@@ -16,7 +16,7 @@ use syn::{
     TypeTraitObject,
 };
 
-use crate::params::{Owned, Params, carried};
+use crate::params::{Owned, Params, inherited_attrs};
 use crate::pattern;
 
 /// A boxed method, taken apart.
@@ -30,7 +30,7 @@ pub(crate) struct Boxed {
     pub(crate) params: Params,
     pub(crate) output: Type,
     /// Whether the box is `Send`.
-    pub(crate) is_sent: bool,
+    pub(crate) is_send: bool,
     pub(crate) body: TokenStream,
     pub(crate) body_span: Span,
 }
@@ -52,7 +52,7 @@ impl Boxed {
             body_at,
             params: params(sig, &statements[..body_at]),
             output: (**ty).clone(),
-            is_sent: is_sent(&sig.output),
+            is_send: is_send(&sig.output),
             body: quote!(#(#stmts)*),
             body_span: block.block.brace_token.span.join(),
             statements,
@@ -79,22 +79,30 @@ pub(crate) fn is_boxed(sig: &Signature) -> bool {
 }
 
 /// Whether the return type, a `Pin<Box<dyn Future<…>>>`, has a `Send` bound.
-fn is_sent(output: &ReturnType) -> bool {
+fn is_send(output: &ReturnType) -> bool {
     struct Find(bool);
     impl VisitMut for Find {
         // Visit only the outermost trait object: the future's output may have bounds of its own.
         fn visit_type_trait_object_mut(&mut self, object: &mut TypeTraitObject) {
-            self.0 = object.bounds.iter().any(|bound| match bound {
-                TypeParamBound::Trait(bound) => {
-                    bound.path.segments.last().is_some_and(|name| name.ident == "Send")
-                }
-                _ => false,
-            });
+            self.0 = has_bound(&object.bounds, "Send");
         }
     }
     let mut find = Find(false);
     find.visit_return_type_mut(&mut output.clone());
     find.0
+}
+
+/// Whether one of `bounds` is the trait `name`, whatever its path.
+pub(crate) fn has_bound<'a>(
+    bounds: impl IntoIterator<Item = &'a TypeParamBound>,
+    name: &str,
+) -> bool {
+    bounds.into_iter().any(|bound| match bound {
+        TypeParamBound::Trait(bound) => {
+            bound.path.segments.last().is_some_and(|last| last.ident == name)
+        }
+        _ => false,
+    })
 }
 
 /// Finds the block whose last `let` has the user's body as its value, trying outer blocks first.
@@ -169,7 +177,7 @@ fn params(sig: &Signature, statements: &[Stmt]) -> Params {
             } else if !is_positional(&name) {
                 params.names.push(name.clone());
             }
-            params.owned.push(Owned { attrs: carried(&local.attrs), name });
+            params.owned.push(Owned { attrs: inherited_attrs(&local.attrs), name });
         }
     }
     for input in &sig.inputs {

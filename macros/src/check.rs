@@ -1,13 +1,12 @@
 //! Validates the options against each other and the function. Expansion cannot fail afterwards.
 
-use proc_macro2::{Ident, TokenStream};
-use quote::ToTokens;
+use proc_macro2::{Ident, Span, TokenStream};
+use quote::{ToTokens, quote};
 use syn::{Expr, ExprArray, ExprPath, Lit};
 
-use crate::args::{Arg, Args, Known, source};
+use crate::args::{Arg, Args, Known, literal, source};
 use crate::crate_path::{self, private_module};
 use crate::diagnostics::Errors;
-
 use crate::function::Kind;
 use crate::key;
 use crate::params::{Params, Words};
@@ -102,7 +101,7 @@ pub(crate) fn settings(args: &Args, errors: &mut Errors) -> Settings {
     // A key from an expression may bring a lease of its own.
     let has_only_templates = args.get("key").is_none_or(|key| key.literal().is_some())
         && args.get("keys").is_none_or(|keys| match &keys.value {
-            Expr::Array(list) => list.elems.iter().all(|key| crate::args::literal(key).is_some()),
+            Expr::Array(list) => list.elems.iter().all(|key| literal(key).is_some()),
             _ => false,
         });
     Settings::read(args, has_only_templates.then_some(DEFAULT_LEASE), errors)
@@ -176,14 +175,14 @@ fn keys(
             errors.at(&keys.name, "`key` and `keys` exclude each other; move all keys into `keys`");
             None
         }
-        (None, None) if args.mention("key") || args.mention("keys") => None,
+        (None, None) if args.mentions("key") || args.mentions("keys") => None,
         (None, None) => {
             let example = match scope {
                 Scope::Function { names: [.., last], .. } => format!("stock:lock:<{last}>"),
                 _ => String::from("jobs:nightly"),
             };
             errors.at_span(
-                proc_macro2::Span::call_site(),
+                Span::call_site(),
                 format!("`#[distributed_lock]` needs a key: write `key = \"{example}\"`"),
             );
             None
@@ -197,7 +196,7 @@ fn one_key(
     private: &TokenStream,
     errors: &mut Errors,
 ) -> Option<TokenStream> {
-    match crate::args::literal(value) {
+    match literal(value) {
         Some(Lit::Str(template)) => key::expand(template, scope, private, errors),
         Some(other) => {
             errors.at(other, "a key is a text, as in `\"stock:lock:<sku_id>\"`");
@@ -214,7 +213,7 @@ fn one_key(
                 );
                 return None;
             }
-            Some(quote::quote!(#private::key(#value)))
+            Some(quote!(#private::key(#value)))
         }
     }
 }
@@ -231,7 +230,7 @@ fn several_keys(
     }
     let Expr::Array(ExprArray { elems, .. }) = &arg.value else {
         let list = &arg.value;
-        return Some(quote::quote!(#private::keys(#list)));
+        return Some(quote!(#private::keys(#list)));
     };
     if elems.is_empty() {
         errors
@@ -240,7 +239,7 @@ fn several_keys(
     }
     let keys: Vec<_> = elems.iter().map(|key| one_key(key, scope, private, errors)).collect();
     let keys: Vec<_> = keys.into_iter().collect::<Option<_>>()?;
-    Some(quote::quote!(#private::keys([#(#keys),*])))
+    Some(quote!(#private::keys([#(#keys),*])))
 }
 
 fn fallback(args: &Args, params: &Params, errors: &mut Errors) -> Fallback {
@@ -255,7 +254,9 @@ fn fallback(args: &Args, params: &Params, errors: &mut Errors) -> Fallback {
         }
         (Some(value), None) => Fallback::Value(value.value.clone()),
         (None, Some(with)) => {
-            if let Some(name) = params.opened_in(&Words::of(with.value.to_token_stream())) {
+            if let Some(name) =
+                params.destructured_name_in(&Words::of(with.value.to_token_stream()))
+            {
                 errors.at(
                     &with.value,
                     format!(

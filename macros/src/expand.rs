@@ -31,7 +31,7 @@ pub(crate) struct Site<'a> {
     /// The return type, or `None` for an implicit `()`.
     pub(crate) output: Option<&'a Type>,
     /// Whether the future of the call has to be `Send`, although the value may not be.
-    pub(crate) is_sent: bool,
+    pub(crate) is_send: bool,
     /// The function's name. Type errors point at it if there is no return type.
     pub(crate) at: &'a Ident,
     pub(crate) body: TokenStream,
@@ -64,7 +64,7 @@ pub(crate) fn lock(plan: &Plan, site: &Site<'_>) -> TokenStream {
         .then(|| quote_spanned!(Span::mixed_site()=> let __refusal = __acquire.refusal();));
     let mutability = (slot.is_some() || refusal.is_some()).then(|| quote!(mut));
     let run = match plan.kind {
-        Kind::Async if site.is_sent => quote_spanned! {Span::mixed_site()=>
+        Kind::Async if site.is_send => quote_spanned! {Span::mixed_site()=>
             let __body = #body;
             #private::Body::of(&__body).value().run(__acquire, __body)
         },
@@ -79,18 +79,18 @@ pub(crate) fn lock(plan: &Plan, site: &Site<'_>) -> TokenStream {
     };
     // Without the closure, variables borrowed for the key would count as live for the whole wait.
     // But options that use `?` or `await` cannot be evaluated in a closure.
-    let locked = if plan.kind == Kind::Sync || plan.leaves_expressions() {
+    let locked = if plan.kind == Kind::Sync || plan.has_early_exit() {
         quote_spanned!(Span::mixed_site()=> { #locked })
     } else {
         quote_spanned!(Span::mixed_site()=> #private::start(move || { #locked }))
     };
     let failed = failed(plan, &output, takes_refusal);
     let wait = (plan.kind == Kind::Async).then(|| quote_spanned!(Span::mixed_site()=> .await));
-    let judge = returns_future(plan, site, &output);
+    let check = returns_future(plan, site, &output);
     quote_spanned! {Span::mixed_site()=>
         let __locked = #locked;
         match __locked #wait {
-            #private::Ok(__value) => { #judge __value }
+            #private::Ok(__value) => { #check __value }
             #failed
         }
     }
@@ -111,7 +111,7 @@ fn acquire(plan: &Plan, params: &Params) -> TokenStream {
     let function = Ident::new(&function, Span::mixed_site());
     let client = match &plan.client {
         Some(client) => {
-            let (first, _) = around(client);
+            let (first, _) = spans_of(client);
             let (private, inner) =
                 (located(private, first), call(client.to_token_stream(), client));
             let argument = call(quote_spanned!(first=> &#inner), client);
@@ -121,16 +121,12 @@ fn acquire(plan: &Plan, params: &Params) -> TokenStream {
     };
     let strict = plan.never_reports_loss().then_some(false);
     let options = plan.settings.expand(private, strict);
-    let mut words = Words::of(key.clone());
-    let allow = params.allow(&words);
-    words.add(client.clone());
-    for value in plan.settings.expressions() {
-        words.add(value.to_token_stream());
-    }
-    let peek = params.peek(&words);
+    let allow = params.allow(&Words::of(key.clone()));
+    let values = plan.settings.expressions();
+    let borrows = params.borrows(&Words::of(quote!(#key #client #(#values)*)));
     let acquire = quote_spanned! {Span::mixed_site()=>
         {
-            #peek
+            #borrows
             #allow
             let __key = #key;
             let __client = #client;
@@ -139,10 +135,10 @@ fn acquire(plan: &Plan, params: &Params) -> TokenStream {
         }
     };
     let Some(when) = &plan.when else { return acquire };
-    let peek = params.peek(&Words::of(when.to_token_stream()));
+    let borrows = params.borrows(&Words::of(when.to_token_stream()));
     quote_spanned! {Span::mixed_site()=>
         {
-            let __when: #private::bool = { #peek #when };
+            let __when: #private::bool = { #borrows #when };
             if __when #acquire else { #private::Acquire::unlocked() }
         }
     }
@@ -154,16 +150,16 @@ fn body(plan: &Plan, site: &Site<'_>, output: &TokenStream, takes_refusal: bool)
     // An unreachable `return` fixes the block's type, and makes type errors point at the return
     // type.
     let at = output.clone().into_iter().next().map_or_else(Span::call_site, |token| token.span());
-    let edge = quote_spanned! {generated_at(at)=>
+    let fake_return = quote_spanned! {generated_at(at)=>
         if let #private::Some(__value) = #private::None::<#output> {
             return __value;
         }
     };
-    let edge = match (plan.kind, site.output) {
+    let fake_return = match (plan.kind, site.output) {
         (Kind::Sync, _) | (_, Some(Type::Never(_))) => None,
-        (Kind::Async, _) => Some(edge),
+        (Kind::Async, _) => Some(fake_return),
     };
-    let hold = site.params.hold(&plan.words(&site.body));
+    let captures = site.params.captures(&plan.words(&site.body));
     let method = if plan.may_run_unlocked() { "held_if_locked" } else { "held" };
     let method = Ident::new(method, Span::mixed_site());
     let held = Ident::new("__held", Span::mixed_site());
@@ -171,10 +167,11 @@ fn body(plan: &Plan, site: &Site<'_>, output: &TokenStream, takes_refusal: bool)
     let refused = if takes_refusal { refused_inside(plan) } else { None };
     // Keep leading items before all statements, as clippy requires.
     let (items, body) = split_items(&site.body);
-    let mut block = Group::new(Delimiter::Brace, quote!(#items #edge #hold #refused #guard #body));
+    let mut block =
+        Group::new(Delimiter::Brace, quote!(#items #fake_return #captures #refused #guard #body));
     // Our variables in this block must outlive the temporaries of the body's tail expression, as
     // parameters do. Our edition guarantees this, and a block takes its edition from its span.
-    let has_variables = guard.is_some() || site.params.opens_any();
+    let has_variables = guard.is_some() || site.params.destructures_any();
     block.set_span(if has_variables { generated_at(site.body_span) } else { site.body_span });
     match plan.kind {
         Kind::Async => quote_spanned!(site.body_span=> async move #block),
@@ -279,7 +276,7 @@ fn failed(plan: &Plan, output: &TokenStream, takes_refusal: bool) -> TokenStream
 fn fallback_with(private: &TokenStream, with: &Expr) -> TokenStream {
     let error = Ident::new("__error", Span::mixed_site());
     let arguments = call(quote!(#with, #error), with);
-    let (first, _) = around(with);
+    let (first, _) = spans_of(with);
     let private = located(private, first);
     quote_spanned!(first=> #private::fallback_with #arguments)
 }
@@ -287,12 +284,12 @@ fn fallback_with(private: &TokenStream, with: &Expr) -> TokenStream {
 /// Generates `(arguments)` with the span of the last token of `expr`.
 fn call(arguments: TokenStream, expr: &Expr) -> Group {
     let mut group = Group::new(Delimiter::Parenthesis, arguments);
-    group.set_span(around(expr).1);
+    group.set_span(spans_of(expr).1);
     group
 }
 
 /// The first and last span of `expr`, for generated code whose errors should point at it.
-fn around(expr: &Expr) -> (Span, Span) {
+fn spans_of(expr: &Expr) -> (Span, Span) {
     let mut tokens = expr.to_token_stream().into_iter().map(|token| token.span());
     let first = tokens.next().unwrap_or_else(Span::call_site);
     let last = tokens.last().unwrap_or(first);
@@ -338,32 +335,27 @@ impl Plan {
         };
         let words = Words::of(fallback.to_token_stream());
         let mut names = params.names.iter().chain(&params.receiver);
-        names.any(|name| !params.shared.contains(name) && words.contain(&name.to_string()))
+        names.any(|name| !params.shared.contains(name) && words.contains(&name.to_string()))
     }
 
     /// The expressions that are evaluated before the wait.
     fn early_expressions(&self) -> TokenStream {
-        let mut tokens = TokenStream::new();
-        match &self.keys {
-            Keys::One(keys) | Keys::Several(keys) => tokens.extend(keys.clone()),
-        }
-        for value in self.client.iter().chain(&self.when).chain(self.settings.expressions()) {
-            value.to_tokens(&mut tokens);
-        }
-        tokens
+        let (Keys::One(keys) | Keys::Several(keys)) = &self.keys;
+        let values = self.client.iter().chain(&self.when).chain(self.settings.expressions());
+        quote!(#keys #(#values)*)
     }
 
     /// Whether any of the `early_expressions` contains `return`, `await` or `?`.
-    fn leaves_expressions(&self) -> bool {
-        fn leaves(tokens: TokenStream) -> bool {
+    fn has_early_exit(&self) -> bool {
+        fn exits(tokens: TokenStream) -> bool {
             tokens.into_iter().any(|token| match token {
-                TokenTree::Group(group) => leaves(group.stream()),
+                TokenTree::Group(group) => exits(group.stream()),
                 TokenTree::Ident(word) => word == "return" || word == "await",
                 TokenTree::Punct(mark) => mark.as_char() == '?',
                 TokenTree::Literal(_) => false,
             })
         }
-        leaves(self.early_expressions())
+        exits(self.early_expressions())
     }
 
     /// All words that the body and the options name.

@@ -1,14 +1,14 @@
 //! The item under the attribute: its signature is parsed, its body stays tokens.
 
 use proc_macro2::{Ident, Span, TokenStream, TokenTree};
-use quote::{ToTokens, TokenStreamExt};
+use quote::{ToTokens, TokenStreamExt, quote};
 use syn::parse::{ParseStream, Parser};
 use syn::{
     Attribute, Error, GenericArgument, PathArguments, Result, ReturnType, Signature, Token, Type,
-    TypeParamBound, Visibility, braced, token,
+    Visibility, braced, token,
 };
 
-use crate::boxed::is_boxed;
+use crate::boxed::{has_bound, is_boxed};
 use crate::diagnostics::Errors;
 use crate::params::allow_expected;
 
@@ -84,10 +84,10 @@ impl Function {
         let fn_token = self.sig.fn_token.to_token_stream();
         // User code may start a runtime too. The output of tokio's attributes is recognised by the
         // message or the variable in `by_tokio`.
-        let starts_runtime =
-            contains_all(&self.body, &mut vec!["Builder", "enable_all", "block_on"]);
+        let has = |word| contains(&self.body, word);
+        let starts_runtime = ["Builder", "enable_all", "block_on"].into_iter().all(has);
         let by_tokio = ["\"Failed building the Runtime\"", "body"];
-        if starts_runtime && by_tokio.iter().any(|word| contains_all(&self.body, &mut vec![word])) {
+        if starts_runtime && by_tokio.into_iter().any(has) {
             return Some((
                 self.sig.ident.to_token_stream(),
                 "`#[tokio::test]` or `#[tokio::main]` has already expanded this `async fn`; put \
@@ -116,11 +116,8 @@ impl Function {
 
     /// The function with another body in the same braces.
     pub(crate) fn with_body(&self, sig: &Signature, body: TokenStream) -> TokenStream {
-        let mut tokens = TokenStream::new();
-        tokens.append_all(&self.attrs);
-        self.vis.to_tokens(&mut tokens);
-        self.defaultness.to_tokens(&mut tokens);
-        sig.to_tokens(&mut tokens);
+        let Self { attrs, vis, defaultness, .. } = self;
+        let mut tokens = quote!(#(#attrs)* #vis #defaultness #sig);
         self.brace.surround(&mut tokens, |tokens| {
             tokens.append_all(&self.inner_attrs);
             tokens.extend(body);
@@ -197,26 +194,15 @@ fn is_future(output: &Type) -> bool {
         }
         _ => return false,
     };
-    bounds.iter().any(|bound| match bound {
-        TypeParamBound::Trait(bound) => {
-            bound.path.segments.last().is_some_and(|name| name.ident == "Future")
-        }
-        _ => false,
-    })
+    has_bound(bounds, "Future")
 }
 
-fn contains_all(tokens: &TokenStream, words: &mut Vec<&str>) -> bool {
-    for token in tokens.clone() {
-        match token {
-            TokenTree::Ident(name) => words.retain(|word| name != word),
-            TokenTree::Literal(text) => words.retain(|word| text.to_string() != *word),
-            TokenTree::Group(group) => {
-                contains_all(&group.stream(), words);
-            }
-            TokenTree::Punct(_) => {}
-        }
-    }
-    words.is_empty()
+/// Whether `word` is one of the tokens, at any depth.
+fn contains(tokens: &TokenStream, word: &str) -> bool {
+    tokens.clone().into_iter().any(|token| match token {
+        TokenTree::Group(group) => contains(&group.stream(), word),
+        other => other.to_string() == word,
+    })
 }
 
 /// Whether distlock can lock functions that are not async.

@@ -16,13 +16,7 @@ pub(crate) fn expand(
     errors: &mut Errors,
 ) -> Option<TokenStream> {
     let text = literal.value();
-    let template = match Template::parse(&text) {
-        Ok(template) => template,
-        Err(error) => {
-            errors.at(literal, error);
-            return None;
-        }
-    };
+    let template = Template::parse(&text).map_err(|error| errors.at(literal, error)).ok()?;
     let span = generated_at(literal.span());
     let mut complete = true;
     let mut parts = TokenStream::new();

@@ -52,7 +52,7 @@ pub(crate) fn lock_template(input: TokenStream) -> TokenStream {
             ));
         }
         while !input.is_empty() {
-            let declaration: Declaration = Declaration::parse(input, &mut errors)?;
+            let declaration = Declaration::parse(input, &mut errors)?;
             items.extend(declaration.expand(&private, &mut errors));
         }
         Ok(())

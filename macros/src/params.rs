@@ -7,9 +7,7 @@ use proc_macro2::{Ident, Span, TokenStream, TokenTree};
 use quote::{quote, quote_spanned};
 use syn::parse::Parser;
 use syn::spanned::Spanned;
-use syn::{
-    Attribute, FnArg, Meta, Pat, PatIdent, PatType, Receiver, ReceiverKind, Signature, Type,
-};
+use syn::{Attribute, FnArg, Meta, Pat, PatType, Receiver, ReceiverKind, Signature, Type};
 
 use crate::pattern;
 
@@ -24,10 +22,10 @@ pub(crate) struct Params {
     /// The variables that the inner block must capture, in declaration order.
     pub(crate) owned: Vec<Owned>,
     /// Parameters renamed to `__argN`, whose patterns are destructured in the inner block.
-    opened: Vec<Opened>,
+    destructured: Vec<Destructured>,
     /// Parameters that another lock attribute on this function has renamed, and destructures
     /// itself.
-    opened_inside: Vec<Opened>,
+    destructured_elsewhere: Vec<Destructured>,
 }
 
 /// A variable that may have a destructor, and so must be dropped under the lock.
@@ -36,7 +34,7 @@ pub(crate) struct Owned {
     pub(crate) name: Ident,
 }
 
-struct Opened {
+struct Destructured {
     attrs: Vec<Attribute>,
     argument: Ident,
     pat: Pat,
@@ -64,24 +62,25 @@ impl Params {
                     params.receiver = Some(name);
                 }
                 FnArg::Typed(param) => {
-                    let attrs = carried(&param.attrs);
+                    let attrs = inherited_attrs(&param.attrs);
                     let argument = argument(index, param.pat.span());
-                    match opened_by_another(&param.pat, &argument, body) {
+                    match pattern_of_other_lock(&param.pat, &argument, body) {
                         None => params.names.extend(pattern::bindings(&param.pat)),
                         Some(pat) => {
                             params.names.extend(pattern::bindings(&pat));
                             let argument = pattern::bindings(&param.pat).remove(0);
-                            params.opened_inside.push(Opened {
-                                attrs: attrs.clone(),
+                            let attrs = attrs.clone();
+                            params.destructured_elsewhere.push(Destructured {
+                                attrs,
                                 argument,
                                 pat,
                             });
                         }
                     }
                     if !pattern::takes_all(&param.pat) {
-                        let pat = std::mem::replace(&mut *param.pat, name_pattern(&argument));
+                        let pat = std::mem::replace(&mut *param.pat, syn::parse_quote!(#argument));
                         params.owned.push(Owned { attrs: attrs.clone(), name: argument.clone() });
-                        params.opened.push(Opened { attrs, argument, pat });
+                        params.destructured.push(Destructured { attrs, argument, pat });
                         continue;
                     }
                     let bindings = pattern::bindings(&param.pat).into_iter();
@@ -101,13 +100,13 @@ impl Params {
     /// Does not capture `self` if `body` does not use it, so that the inner block never mentions
     /// it.
     pub(crate) fn leave_unused_receiver(&mut self, body: &TokenStream) {
-        if !Words::of(body.clone()).contain("self") {
+        if !Words::of(body.clone()).contains("self") {
             self.owned.retain(|owned| owned.name != "self");
         }
     }
 
     /// Generates the first statements of the inner block, which capture the parameters.
-    pub(crate) fn hold(&self, used: &Words) -> TokenStream {
+    pub(crate) fn captures(&self, used: &Words) -> TokenStream {
         // Captured variables are dropped in the order in which they are first named, parameters in
         // the reverse of their declaration.
         let captures = self.owned.iter().rev().map(|Owned { attrs, name }| {
@@ -115,45 +114,45 @@ impl Params {
             let allow = is_underscored(name).then(allow_underscored);
             quote_spanned!(span=> #(#attrs)* #allow let _ = &#name;)
         });
-        let opened = self.opened.iter().filter(|opened| !matches!(opened.pat, Pat::Wild(_)));
-        let opened =
-            opened.map(|Opened { attrs, argument, pat }| quote!(#(#attrs)* let #pat = #argument;));
+        let patterns = self.destructured.iter().filter(|param| !matches!(param.pat, Pat::Wild(_)));
+        let patterns = patterns
+            .map(|Destructured { attrs, argument, pat }| quote!(#(#attrs)* let #pat = #argument;));
         // The capture counts as a use, which hides the warning for an unused parameter. An unused
         // dummy variable with the same name and span brings the warning back.
         let unused = self.owned.iter().filter(|Owned { name, .. }| {
-            *name != "self" && !is_underscored(name) && !used.contain(&name.to_string())
+            *name != "self" && !is_underscored(name) && !used.contains(&name.to_string())
         });
         let unused = unused.map(|Owned { attrs, name }| quote!({ #(#attrs)* let #name = 0_u8; }));
-        quote!(#(#captures)* #(#opened)* #(#unused)*)
+        quote!(#(#captures)* #(#patterns)* #(#unused)*)
     }
 
     /// Whether the inner block destructures any parameter into local variables.
-    pub(crate) fn opens_any(&self) -> bool {
-        self.opened.iter().any(|opened| !matches!(opened.pat, Pat::Wild(_)))
+    pub(crate) fn destructures_any(&self) -> bool {
+        self.destructured.iter().any(|param| !matches!(param.pat, Pat::Wild(_)))
     }
 
     /// Finds a name in `used` that is only bound by destructuring in the inner block.
-    pub(crate) fn opened_in(&self, used: &Words) -> Option<Ident> {
-        let mut names = self.all_opened().flat_map(|opened| pattern::bindings(&opened.pat));
-        names.find(|name| used.name(&name.to_string()))
+    pub(crate) fn destructured_name_in(&self, used: &Words) -> Option<Ident> {
+        let mut names = self.all_destructured().flat_map(|param| pattern::bindings(&param.pat));
+        names.find(|name| used.certainly_uses(&name.to_string()))
     }
 
-    fn all_opened(&self) -> impl Iterator<Item = &Opened> {
-        self.opened.iter().chain(&self.opened_inside)
+    fn all_destructured(&self) -> impl Iterator<Item = &Destructured> {
+        self.destructured.iter().chain(&self.destructured_elsewhere)
     }
 
     /// The `#[allow]` that generated code needs if `used` contains an underscored parameter.
     pub(crate) fn allow(&self, used: &Words) -> Option<TokenStream> {
         let mut names = self.names.iter().filter(|name| is_underscored(name));
-        names.any(|name| used.contain(&name.to_string())).then(allow_underscored)
+        names.any(|name| used.contains(&name.to_string())).then(allow_underscored)
     }
 
     /// Generates statements that borrow the destructured names in `used` outside the inner block.
-    pub(crate) fn peek(&self, used: &Words) -> TokenStream {
-        let uses = |name: &Ident| used.contain(&name.to_string());
-        self.all_opened()
-            .filter(|opened| pattern::bindings(&opened.pat).iter().any(uses))
-            .map(|Opened { attrs, argument, pat }| {
+    pub(crate) fn borrows(&self, used: &Words) -> TokenStream {
+        let uses = |name: &Ident| used.contains(&name.to_string());
+        self.all_destructured()
+            .filter(|param| pattern::bindings(&param.pat).iter().any(uses))
+            .map(|Destructured { attrs, argument, pat }| {
                 let allow = used.allow_unused(&pattern::bindings(pat));
                 let (pat, of_reference) = pattern::by_reference(pat, &uses);
                 let and = of_reference.then(|| quote!(&));
@@ -170,7 +169,7 @@ fn argument(index: usize, at: Span) -> Ident {
 
 /// Recovers the pattern of a parameter that another lock attribute has renamed to `argument`, by
 /// finding `let PATTERN = argument;` in the body.
-fn opened_by_another(pat: &Pat, argument: &Ident, body: &TokenStream) -> Option<Pat> {
+fn pattern_of_other_lock(pat: &Pat, argument: &Ident, body: &TokenStream) -> Option<Pat> {
     let Pat::Ident(name) = pat else { return None };
     if name.ident != *argument {
         return None;
@@ -185,7 +184,7 @@ fn opened_by_another(pat: &Pat, argument: &Ident, body: &TokenStream) -> Option<
     });
     here.or_else(|| {
         tokens.iter().find_map(|token| match token {
-            TokenTree::Group(group) => opened_by_another(pat, argument, &group.stream()),
+            TokenTree::Group(group) => pattern_of_other_lock(pat, argument, &group.stream()),
             _ => None,
         })
     })
@@ -202,21 +201,11 @@ fn allow_underscored() -> TokenStream {
 }
 
 /// The attributes of a parameter that its variables keep.
-pub(crate) fn carried(attrs: &[Attribute]) -> Vec<Attribute> {
+pub(crate) fn inherited_attrs(attrs: &[Attribute]) -> Vec<Attribute> {
     let keeps = |attr: &&Attribute| {
         ["cfg", "allow", "warn", "deny"].iter().any(|name| attr.path().is_ident(name))
     };
     attrs.iter().filter(keeps).cloned().collect()
-}
-
-fn name_pattern(name: &Ident) -> Pat {
-    Pat::Ident(PatIdent {
-        attrs: Vec::new(),
-        by_ref: None,
-        mutability: None,
-        ident: name.clone(),
-        subpat: None,
-    })
 }
 
 /// The words in some code: its identifiers, and its literals, since a format string names
@@ -247,14 +236,14 @@ impl Words {
         }
     }
 
-    pub(crate) fn contain(&self, name: &str) -> bool {
+    pub(crate) fn contains(&self, name: &str) -> bool {
         let part_of_word = |c: char| c.is_alphanumeric() || c == '_';
         self.identifiers.contains(name)
             || self.literals.split(|c| !part_of_word(c)).any(|word| word == name)
     }
 
     /// Whether the code certainly uses the variable: as an identifier, or as `{name}` in a literal.
-    fn name(&self, name: &str) -> bool {
+    fn certainly_uses(&self, name: &str) -> bool {
         let in_format = |end| self.literals.contains(&format!("{{{name}{end}"));
         self.identifiers.contains(name) || in_format("}") || in_format(":")
     }
@@ -264,7 +253,7 @@ impl Words {
     fn allow_unused(&self, names: &[Ident]) -> Option<TokenStream> {
         let guessed = |name: &Ident| {
             let name = name.to_string();
-            !self.identifiers.contains(&name) && self.contain(&name)
+            !self.identifiers.contains(&name) && self.contains(&name)
         };
         names.iter().any(guessed).then(|| quote!(#[allow(unused_variables)]))
     }

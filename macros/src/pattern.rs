@@ -44,9 +44,10 @@ pub(crate) fn bindings(pat: &Pat) -> Vec<Ident> {
 /// returns whether it must be matched against a reference to the value.
 pub(crate) fn by_reference(pat: &Pat, used: &dyn Fn(&Ident) -> bool) -> (Pat, bool) {
     // A pattern with `&` cannot use default binding modes, so it needs an explicit `ref`.
-    let explicit = has_reference(pat);
-    let binding = if explicit { Binding::Ref } else { Binding::Plain };
-    (rebound(pat, used, binding), !explicit)
+    let needs_ref = has_reference(pat);
+    let mut pat = pat.clone();
+    Rebind { used, needs_ref }.visit_pat_mut(&mut pat);
+    (pat, !needs_ref)
 }
 
 /// Whether a name in a pattern is a new variable; a unit struct or a constant looks the same.
@@ -67,53 +68,41 @@ fn has_reference(pat: &Pat) -> bool {
     find.0
 }
 
-#[derive(Clone, Copy)]
-enum Binding {
-    Plain,
-    Ref,
+/// The visitor of [`by_reference`].
+struct Rebind<'a> {
+    used: &'a dyn Fn(&Ident) -> bool,
+    needs_ref: bool,
 }
 
-fn rebound(pat: &Pat, used: &dyn Fn(&Ident) -> bool, binding: Binding) -> Pat {
-    struct Rebind<'a> {
-        used: &'a dyn Fn(&Ident) -> bool,
-        binding: Binding,
+impl VisitMut for Rebind<'_> {
+    fn visit_pat_mut(&mut self, pat: &mut Pat) {
+        if let Pat::Ident(name) = pat
+            && name.subpat.is_none()
+            && is_binding(name)
+            && !(self.used)(&name.ident)
+        {
+            *pat = Pat::Wild(PatWild {
+                attrs: Vec::new(),
+                underscore_token: Token![_](name.ident.span()),
+            });
+            return;
+        }
+        visit_mut::visit_pat_mut(self, pat);
     }
-    impl VisitMut for Rebind<'_> {
-        fn visit_pat_mut(&mut self, pat: &mut Pat) {
-            if let Pat::Ident(name) = pat
-                && name.subpat.is_none()
-                && is_binding(name)
-                && !(self.used)(&name.ident)
-            {
-                *pat = Pat::Wild(PatWild {
-                    attrs: Vec::new(),
-                    underscore_token: Token![_](name.ident.span()),
-                });
-                return;
-            }
-            visit_mut::visit_pat_mut(self, pat);
-        }
 
-        fn visit_field_pat_mut(&mut self, field: &mut FieldPat) {
-            let shorthand = field.colon_token.is_none();
-            visit_mut::visit_field_pat_mut(self, field);
-            if shorthand && matches!(*field.pat, Pat::Wild(_)) {
-                field.colon_token = Some(Token![:](Span::mixed_site()));
-            }
-        }
-
-        fn visit_pat_ident_mut(&mut self, name: &mut PatIdent) {
-            if is_binding(name) {
-                name.mutability = None;
-                match self.binding {
-                    Binding::Plain => name.by_ref = None,
-                    Binding::Ref => name.by_ref = Some(Token![ref](name.ident.span())),
-                }
-            }
-            visit_mut::visit_pat_ident_mut(self, name);
+    fn visit_field_pat_mut(&mut self, field: &mut FieldPat) {
+        let shorthand = field.colon_token.is_none();
+        visit_mut::visit_field_pat_mut(self, field);
+        if shorthand && matches!(*field.pat, Pat::Wild(_)) {
+            field.colon_token = Some(Token![:](Span::mixed_site()));
         }
     }
-    let mut pat = pat.clone();
-    Rebind { used, binding }.visit_pat_mut(&mut pat);
-    pat
+
+    fn visit_pat_ident_mut(&mut self, name: &mut PatIdent) {
+        if is_binding(name) {
+            name.mutability = None;
+            name.by_ref = self.needs_ref.then(|| Token![ref](name.ident.span()));
+        }
+        visit_mut::visit_pat_ident_mut(self, name);
+    }
 }

@@ -83,23 +83,18 @@ fn check_path(path: &ExprPath, written: &str, scope: &Scope<'_>) -> Result<(), R
     let path = &path.path;
     let plain =
         path.segments.iter().all(|segment| matches!(segment.arguments, PathArguments::None));
-    let Scope::Function { names, receiver } = scope else {
-        return if plain { Ok(()) } else { Err(not_a_value(written, scope)) };
-    };
-    if let Some(name) = path.get_ident() {
-        if name == "self" {
-            return match receiver {
-                Some(_) => Ok(()),
-                None => Err((
-                    String::from("there is no `self` here: the function has no receiver"),
-                    parameters(names),
-                )),
-            };
+    match (scope, path.get_ident()) {
+        (Scope::Function { names, receiver: None }, Some(name)) if name == "self" => Err((
+            String::from("there is no `self` here: the function has no receiver"),
+            parameters(names),
+        )),
+        (Scope::Function { names, .. }, Some(name)) if name != "self" && !names.contains(name) => {
+            Err(unknown_name(name, names))
         }
-        return if names.contains(name) { Ok(()) } else { Err(unknown_name(name, names)) };
+        // This includes constants, as in `<Self::REGION>`.
+        _ if plain => Ok(()),
+        _ => Err(not_a_value(written, scope)),
     }
-    // A constant, as in `<Self::REGION>`.
-    if plain { Ok(()) } else { Err(not_a_value(written, scope)) }
 }
 
 fn unknown_name(name: &Ident, names: &[Ident]) -> Refusal {
@@ -193,18 +188,9 @@ impl Scope<'_> {
             Scope::Function { names, .. } => names.iter().find(|binding| *binding == name),
             Scope::Open { .. } => None,
         };
-        match binding {
-            Some(binding) => {
-                let mut name = binding.clone();
-                name.set_span(literal.resolved_at(binding.span()));
-                name
-            }
-            None => {
-                let mut name = name.clone();
-                name.set_span(literal);
-                name
-            }
-        }
+        let mut name = binding.unwrap_or(name).clone();
+        name.set_span(binding.map_or(literal, |binding| literal.resolved_at(binding.span())));
+        name
     }
 }
 

@@ -9,7 +9,7 @@ use syn::{Expr, Lit, LitInt};
 
 use crate::args::{Args, literal};
 use crate::diagnostics::Errors;
-use crate::values::{Time, choice, count, switch, text, time};
+use crate::values::{Time, boolean, choice, count, name, time};
 
 /// The parsed settings for a `LockOptions`.
 pub(crate) struct Settings {
@@ -52,27 +52,24 @@ impl Settings {
                 choice(arg, &[("cancel", OnLost::Cancel), ("signal", OnLost::Signal)], errors)
             }),
             release: args.get("release").and_then(|arg| {
-                choice(
-                    arg,
-                    &[("await", Release::Await), ("background", Release::Background)],
-                    errors,
-                )
+                let choices = [("await", Release::Await), ("background", Release::Background)];
+                choice(arg, &choices, errors)
             }),
-            reentrant: args.get("reentrant").and_then(|arg| switch(arg, errors)),
-            strict: args.get("strict").and_then(|arg| switch(arg, errors)),
-            fencing: args.get("fencing").and_then(|arg| switch(arg, errors)),
+            reentrant: args.get("reentrant").and_then(|arg| boolean(arg, errors)),
+            strict: args.get("strict").and_then(|arg| boolean(arg, errors)),
+            fencing: args.get("fencing").and_then(|arg| boolean(arg, errors)),
             max_waiters: args
                 .get("max_waiters")
                 .and_then(|arg| count(arg, "100", check_max_waiters, errors)),
-            shared: args.get("shared").and_then(|arg| switch(arg, errors)),
+            shared: args.get("shared").and_then(|arg| boolean(arg, errors)),
             max_holders: args
                 .get("max_holders")
                 .and_then(|arg| count(arg, "3", check_max_holders, errors)),
             min_hold: args.get("min_hold").and_then(|arg| time(arg, errors)),
             retry_errors: args.get("retry_errors").and_then(|arg| time(arg, errors)),
-            name: args.get("name").and_then(|arg| text(arg, errors)),
+            name: args.get("name").and_then(|arg| name(arg, errors)),
         };
-        settings.check(args.get("lease").map_or(default_lease, |_| None), errors);
+        settings.check_times(args.get("lease").map_or(default_lease, |_| None), errors);
         settings.check_pairs(args, errors);
         settings
     }
@@ -117,8 +114,8 @@ impl Settings {
         }
     }
 
-    fn check(&self, default_lease: Option<Duration>, errors: &mut Errors) {
-        if let Some(Time::Known { value, literal }) = &self.lease
+    fn check_times(&self, default_lease: Option<Duration>, errors: &mut Errors) {
+        if let Some(Time::Literal { value, literal }) = &self.lease
             && *value < MIN_LEASE
         {
             let message = format!(
@@ -128,21 +125,21 @@ impl Settings {
             );
             errors.at(literal, message);
         }
-        let Some(Time::Known { value: max_hold, literal }) = &self.max_hold else { return };
+        let Some(Time::Literal { value: max_hold, literal }) = &self.max_hold else { return };
         if max_hold.is_zero() {
             let message = "a `max_hold` of zero leaves the body no time; write how long it may \
                            hold the lock at most, as in `max_hold = \"30s\"`";
             errors.at(literal, message);
             return;
         }
-        let (lease, said) = match (&self.lease, default_lease) {
-            (Some(Time::Known { value, literal }), _) => (*value, literal.token().to_string()),
+        let (lease, written) = match (&self.lease, default_lease) {
+            (Some(Time::Literal { value, literal }), _) => (*value, literal.token().to_string()),
             (None, Some(lease)) => (lease, format!("the default, {lease:?}")),
             _ => return,
         };
         if *max_hold < lease {
             let message = format!(
-                "`max_hold` ({}) is shorter than the lease ({said}); raise `max_hold` or write a \
+                "`max_hold` ({}) is shorter than the lease ({written}); raise `max_hold` or write a \
                  shorter `lease`",
                 literal.token()
             );
@@ -186,7 +183,7 @@ impl Settings {
         self.times()
             .into_iter()
             .filter_map(|(_, time)| match time {
-                Some(Time::Later(value)) => Some(value),
+                Some(Time::Expr(value)) => Some(value),
                 _ => None,
             })
             .chain(&self.max_waiters)

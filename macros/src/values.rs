@@ -12,27 +12,27 @@ use crate::diagnostics::{Errors, did_you_mean};
 
 /// A duration: a literal, or an expression that is evaluated at run time.
 pub(crate) enum Time {
-    Known { value: Duration, literal: LitStr },
-    Later(Expr),
+    Literal { value: Duration, literal: LitStr },
+    Expr(Expr),
 }
 
 impl Time {
     /// Whether the duration is zero. `None` if it is only known at run time.
     pub(crate) fn is_zero(&self) -> Option<bool> {
         match self {
-            Self::Known { value, .. } => Some(value.is_zero()),
-            Self::Later(_) => None,
+            Self::Literal { value, .. } => Some(value.is_zero()),
+            Self::Expr(_) => None,
         }
     }
 
     /// Generates a `Duration` expression.
     pub(crate) fn expand(&self, private: &TokenStream) -> TokenStream {
         match self {
-            Self::Known { value, .. } => {
+            Self::Literal { value, .. } => {
                 let (seconds, nanos) = (value.as_secs(), value.subsec_nanos());
                 quote!(#private::Duration::new(#seconds, #nanos))
             }
-            Self::Later(value) => value.to_token_stream(),
+            Self::Expr(value) => value.to_token_stream(),
         }
     }
 }
@@ -41,7 +41,7 @@ impl Time {
 pub(crate) fn time(arg: &Arg, errors: &mut Errors) -> Option<Time> {
     match arg.literal() {
         Some(Lit::Str(literal)) => match duration(&literal.value()) {
-            Ok(value) => Some(Time::Known { value, literal: literal.clone() }),
+            Ok(value) => Some(Time::Literal { value, literal: literal.clone() }),
             Err(error) => {
                 errors.at(literal, error);
                 None
@@ -60,7 +60,7 @@ pub(crate) fn time(arg: &Arg, errors: &mut Errors) -> Option<Time> {
             errors.at(other, format!("`{name}` is a duration: write `{name} = \"3s\"`"));
             None
         }
-        None => Some(Time::Later(arg.value.clone())),
+        None => Some(Time::Expr(arg.value.clone())),
     }
 }
 
@@ -93,7 +93,7 @@ pub(crate) fn choice<T: Copy>(arg: &Arg, choices: &[(&str, T)], errors: &mut Err
 }
 
 /// Reads `true` or `false`.
-pub(crate) fn switch(arg: &Arg, errors: &mut Errors) -> Option<bool> {
+pub(crate) fn boolean(arg: &Arg, errors: &mut Errors) -> Option<bool> {
     if let Some(Lit::Bool(LitBool { value, .. })) = arg.literal() {
         return Some(*value);
     }
@@ -123,8 +123,8 @@ pub(crate) fn count(
     }
 }
 
-/// Reads a text that is not empty.
-pub(crate) fn text(arg: &Arg, errors: &mut Errors) -> Option<Expr> {
+/// Reads the name of a lock, which must not be empty.
+pub(crate) fn name(arg: &Arg, errors: &mut Errors) -> Option<Expr> {
     match arg.literal() {
         Some(Lit::Str(name)) if name.value().trim().is_empty() => {
             errors.at(name, "a name needs a text, this one is empty");
