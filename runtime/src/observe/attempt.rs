@@ -25,10 +25,10 @@ pub(crate) struct Attempt {
 /// tell a loss from a release. Tasks that the call spawned may hold the lock for longer.
 // Boxed: it is moved with its call several times, and is empty unless metrics or spans are enabled.
 #[derive(Debug)]
-pub(crate) struct Stay(Option<Box<Begun>>);
+pub(crate) struct Stay(Option<Box<Held>>);
 
 #[derive(Debug)]
-struct Begun {
+struct Held {
     name: Name,
     at: Timestamp,
     lease: Arc<Lease>,
@@ -39,9 +39,9 @@ impl Attempt {
     /// Starts measuring an acquire of `key`.
     #[inline]
     pub(crate) fn new(name: &Name, key: &str, clock: Clock, settings: &Settings) -> Self {
-        let begun_at = if metrics::ARE_ON { clock.now() } else { Timestamp::ZERO };
+        let begun_at = if metrics::ENABLED { clock.now() } else { Timestamp::ZERO };
         let (span, is_single_try) = (AcquireSpan::new(name, key), settings.wait().is_zero());
-        let name = (metrics::ARE_ON || span.is_seen()).then(|| name.clone());
+        let name = (metrics::ENABLED || span.is_enabled()).then(|| name.clone());
         Self { name, begun_at, is_single_try, span }
     }
 
@@ -59,12 +59,12 @@ impl Attempt {
     fn record_grant(mut self, lease: &Arc<Lease>) -> Stay {
         let Some(name) = self.end("acquired") else { return Stay::none() };
         let span = self.span.acquired(&name, lease);
-        if !metrics::ARE_ON && !span.is_seen() {
+        if !metrics::ENABLED && !span.is_enabled() {
             return Stay::none();
         }
         let at = lease.now();
         metrics::waited(&name, at.since(self.begun_at));
-        Stay(Some(Box::new(Begun { name, at, lease: Arc::clone(lease), span })))
+        Stay(Some(Box::new(Held { name, at, lease: Arc::clone(lease), span })))
     }
 
     pub(crate) fn refused(mut self, error: &LockError) {
@@ -115,13 +115,13 @@ impl Drop for Attempt {
 impl Drop for Stay {
     #[inline]
     fn drop(&mut self) {
-        if let Some(begun) = self.0.take() {
-            begun.end();
+        if let Some(held) = self.0.take() {
+            held.end();
         }
     }
 }
 
-impl Begun {
+impl Held {
     fn end(self) {
         let Self { name, at, lease, span } = self;
         // A guard may be kept for longer than its lock.

@@ -33,20 +33,20 @@ impl Burst {
         Self(Mutex::new(Window::NONE))
     }
 
-    /// Whether to log a message. Suppressed messages are counted, and `sum_up` is called with their
+    /// Whether to log a message. Suppressed messages are counted, and `log_summary` is called with their
     /// number when the window ends.
-    pub(super) fn lets_through(&'static self, sum_up: fn(usize)) -> bool {
+    pub(super) fn allows(&'static self, log_summary: fn(usize)) -> bool {
         let verdict = self.window().message(Clock::Boot.now());
         if verdict == Verdict::CountFirst {
             // No further message may come, so a thread logs the summary.
             let spawned =
                 thread::Builder::new().name("distlock-summary".to_owned()).spawn(move || {
                     thread::sleep(PERIOD);
-                    sum_up(self.end_window());
+                    log_summary(self.end_window());
                 });
             if spawned.is_err() {
                 // A window that never ends would suppress all later messages.
-                sum_up(self.end_window());
+                log_summary(self.end_window());
             }
         }
         verdict == Verdict::Log

@@ -22,7 +22,7 @@ pub(super) struct Gauges {
 }
 
 /// Whether anything is counted.
-pub(super) const ARE_ON: bool = true;
+pub(super) const ENABLED: bool = true;
 
 /// Counts an acquire by its outcome.
 pub(super) fn ended(name: &Name, outcome: &'static str) {

@@ -8,7 +8,7 @@ impl Burst {
         Self
     }
 
-    pub(super) fn lets_through(&self, _sum_up: fn(usize)) -> bool {
+    pub(super) fn allows(&self, _log_summary: fn(usize)) -> bool {
         false
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::name::Name;
 
 #[cfg(feature = "tracing")]
-pub(super) const ARE_ON: bool = false;
+pub(super) const ENABLED: bool = false;
 
 #[cfg(feature = "tracing")]
 pub(super) fn ended(_: &Name, _: &'static str) {}

@@ -18,7 +18,7 @@ impl AcquireSpan {
         Self
     }
 
-    pub(super) fn is_seen(&self) -> bool {
+    pub(super) fn is_enabled(&self) -> bool {
         false
     }
 
@@ -30,7 +30,7 @@ impl AcquireSpan {
 }
 
 impl HoldSpan {
-    pub(super) fn is_seen(&self) -> bool {
+    pub(super) fn is_enabled(&self) -> bool {
         false
     }
 

@@ -57,7 +57,7 @@ impl AcquireSpan {
     }
 
     /// Whether the span is enabled.
-    pub(super) fn is_seen(&self) -> bool {
+    pub(super) fn is_enabled(&self) -> bool {
         self.0.is_some()
     }
 
@@ -89,7 +89,7 @@ impl AcquireSpan {
 
 impl HoldSpan {
     /// Whether the span is enabled.
-    pub(super) fn is_seen(&self) -> bool {
+    pub(super) fn is_enabled(&self) -> bool {
         self.0.is_some()
     }
 

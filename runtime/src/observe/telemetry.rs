@@ -50,7 +50,7 @@ pub(crate) fn ended(lock: &Lock, end: End) {
         End::Limit => "held for max_hold",
         End::ShutDown | End::Taken => "the store says it is not ours",
     };
-    if LOST.lets_through(|more| event!(WARN, "more locks were lost", "distlock.locks" = more)) {
+    if LOST.allows(|more| event!(WARN, "more locks were lost", "distlock.locks" = more)) {
         event!(
             WARN,
             "lock lost",
@@ -81,7 +81,7 @@ pub(crate) fn body_dropped(name: &Name, lock: &Lock, count: u64) {
 /// A hold lasts for many times longer than `usual` for its name.
 pub(crate) fn overlong(lock: &Lock, held: Duration, usual: Duration) {
     static OVERLONG: Burst = Burst::new();
-    if OVERLONG.lets_through(|more| {
+    if OVERLONG.allows(|more| {
         event!(WARN, "more locks are held for far longer than usual", "distlock.locks" = more);
     }) {
         event!(
@@ -126,7 +126,7 @@ pub(crate) fn renewal_failed(locks: usize, error: &StoreError) {
 pub(crate) fn release_unanswered(lock: &Lock, error: &StoreError) {
     static UNANSWERED: Burst = Burst::new();
     metrics::release_failed("unanswered");
-    if UNANSWERED.lets_through(|more| {
+    if UNANSWERED.allows(|more| {
         event!(WARN, "more releases got no answer", "distlock.releases" = more);
     }) {
         event!(
@@ -145,7 +145,7 @@ pub(crate) fn release_found_gone(lock: &Lock, over: Ended) {
     if over == Ended::Lost(End::Taken) {
         static GONE: Burst = Burst::new();
         metrics::release_failed("gone");
-        if GONE.lets_through(|more| {
+        if GONE.allows(|more| {
             event!(WARN, "more locks were gone at their release", "distlock.locks" = more);
         }) {
             event!(
@@ -161,7 +161,7 @@ pub(crate) fn release_found_gone(lock: &Lock, over: Ended) {
 /// A body runs without its lock, because the store is unavailable and the caller allows that.
 pub(crate) fn runs_unlocked(error: &LockError) {
     static UNLOCKED: Burst = Burst::new();
-    if UNLOCKED.lets_through(|more| {
+    if UNLOCKED.allows(|more| {
         event!(WARN, "more calls ran without their lock", "distlock.calls" = more);
     }) {
         event!(

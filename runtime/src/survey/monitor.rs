@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::judge;
 use super::known::Known;
 use super::overview::{Overview, Trouble};
-use super::source::{Call, LOOKS_AT_ONCE, Source, TO_ANSWER, without_roll_call};
+use super::source::{LOOKS_AT_ONCE, OpenRollCall, ROLL_CALL_TIMEOUT, Source, without_roll_call};
 use crate::backend::roll_call::Scope;
 use crate::client::{LockClient, LockHolder};
 use crate::error::{LockError, LockErrorKind};
@@ -34,7 +34,7 @@ struct Progress {
     is_running: bool,
     /// Whether the whole store has been searched, and whether it has more locks than are kept.
     is_complete: bool,
-    is_cut: bool,
+    is_truncated: bool,
     /// Why the store refuses to list its locks, and to call the roll.
     cannot_list: Option<String>,
     cannot_call: Option<String>,
@@ -77,7 +77,8 @@ impl Monitor {
         let reason = progress.search_error.clone().or_else(|| progress.look_error.clone());
         let hangs = || (stale_for > STALE_AFTER).then(|| "the store does not answer".to_owned());
         let trouble = reason.or_else(hangs).map(|reason| Trouble { reason, stale_for });
-        let cut = progress.is_cut.then(|| format!("The store has more than {MOST_LOCKS} locks."));
+        let cut =
+            progress.is_truncated.then(|| format!("The store has more than {MAX_LOCKS} locks."));
         let notes = [progress.cannot_list.clone(), progress.cannot_call.clone(), cut];
         // Stale times stand still.
         let shown_at = if trouble.is_some() { progress.fresh_at } else { now };
@@ -152,8 +153,8 @@ impl Shared {
     }
 
     /// Reads the answers to `call`, and returns how many clients gave one.
-    async fn end_call(&self, call: &Call) -> Result<usize, LockError> {
-        let reports = self.source.answers(call, MOST_LINES).await?;
+    async fn end_roll_call(&self, call: &OpenRollCall) -> Result<usize, LockError> {
+        let reports = self.source.answers(call, MAX_LINES).await?;
         let mut progress = self.progress();
         progress.cannot_call = None;
         let Some(reports) = reports else {
@@ -165,7 +166,7 @@ impl Shared {
         Ok(clients)
     }
 
-    /// Looks at the keys whose turn it is.
+    /// Looks at the next keys.
     async fn look(&self) -> Result<(), LockError> {
         let awaited = self.source.own_waits().into_iter().map(|wait| wait.key).collect();
         let keys = self.progress().next_keys(awaited, self.source.now());
@@ -231,7 +232,7 @@ impl Running {
     ///
     /// Cancel safe: it only reads.
     async fn search(&self) {
-        let (mut pages, mut is_cut) = (None, false);
+        let (mut pages, mut is_truncated) = (None, false);
         while let Some(shared) = self.viewed() {
             let (Scope::Under(prefix) | Scope::Only(prefix)) = &shared.source.scope;
             let begin = || shared.source.client.locks_under(prefix).paced();
@@ -241,15 +242,15 @@ impl Running {
                 (progress.search_error, progress.cannot_list) = (None, None);
                 match page {
                     Ok(Some(page)) => {
-                        is_cut |= !progress.known.note_page(&page, MOST_LOCKS, now);
-                        progress.is_cut |= is_cut;
+                        is_truncated |= !progress.known.note_page(&page, MAX_LOCKS, now);
+                        progress.is_truncated |= is_truncated;
                         progress.note_answer(now);
                         continue;
                     }
                     Ok(None) => {
                         progress.known.note_end_of_search();
-                        (progress.is_complete, progress.is_cut) = (true, is_cut);
-                        (pages, is_cut) = (None, false);
+                        (progress.is_complete, progress.is_truncated) = (true, is_truncated);
+                        (pages, is_truncated) = (None, false);
                     }
                     Err(error) if !error.is_retryable() && progress.can_call => {
                         let note = format!("Only the locks that clients name are shown: {error}.");
@@ -271,19 +272,19 @@ impl Running {
     async fn ask_and_look(&self) {
         let (mut call, mut clients, mut call_at) = (None, 0, Timestamp::ZERO);
         // In this time the search finds the locks of a small store.
-        sleep(TO_ANSWER / 10).await;
+        sleep(ROLL_CALL_TIMEOUT / 10).await;
         while let Some(shared) = self.viewed() {
             let source = &shared.source;
             let mut called = Ok(());
             if let Some(call) = call.take() {
-                called = shared.end_call(&call).await.map(|answered| clients = answered);
+                called = shared.end_roll_call(&call).await.map(|answered| clients = answered);
                 let pause = PAUSE_FOR_CLIENT.saturating_mul(clients.try_into().unwrap_or(u32::MAX));
                 call_at = call.at + pause.min(LONGEST_PAUSE);
             }
             let looked = shared.look().await;
             if called.is_ok() && source.now() >= call_at {
-                let most = (MOST_LINES / 2 / clients.max(1)).clamp(10, 500);
-                called = source.call(most).await.map(|made| call = made);
+                let most = (MAX_LINES / 2 / clients.max(1)).clamp(10, 500);
+                called = source.start_roll_call(most).await.map(|made| call = made);
             }
             {
                 let mut progress = shared.progress();
@@ -304,7 +305,7 @@ impl Running {
                 }
             }
             drop(shared);
-            sleep(TO_ANSWER).await;
+            sleep(ROLL_CALL_TIMEOUT).await;
         }
     }
 }
@@ -324,7 +325,7 @@ impl fmt::Debug for Monitor {
 }
 
 /// A search adds no more locks once this many are known, at about 500 bytes each.
-const MOST_LOCKS: usize = 50_000;
+const MAX_LOCKS: usize = 50_000;
 const BETWEEN_SEARCHES: Duration = Duration::from_secs(1);
 
 /// A look takes a server about 0.02 ms.
@@ -332,7 +333,7 @@ const LOOKS_PER_ROUND: usize = 100;
 
 /// So a viewer causes about 50 answers a second at most, with this many lines in all.
 const PAUSE_FOR_CLIENT: Duration = Duration::from_millis(20);
-const MOST_LINES: usize = 4000;
+const MAX_LINES: usize = 4000;
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
 /// Browsers ask every two seconds.

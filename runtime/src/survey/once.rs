@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use super::judge;
 use super::known::Known;
 use super::overview::Overview;
-use super::source::{LOOKS_AT_ONCE, Source, TO_ANSWER, without_roll_call};
+use super::source::{LOOKS_AT_ONCE, ROLL_CALL_TIMEOUT, Source, without_roll_call};
 use crate::backend::roll_call::Scope;
 use crate::error::{LockError, LockErrorKind};
 
@@ -16,10 +16,10 @@ pub(super) async fn once(source: &Source, observed: Duration) -> Result<Overview
     let mut known = Known::default();
     let mut keys = search(source, &mut known).await?;
     let mut notes = Vec::new();
-    if keys.len() > MOST_LOOKS {
-        keys.truncate(MOST_LOOKS);
+    if keys.len() > MAX_LOOKS {
+        keys.truncate(MAX_LOOKS);
         notes.push(format!(
-            "Only the first {MOST_LOOKS} locks were looked at closely: a longer prefix shows more."
+            "Only the first {MAX_LOOKS} locks were looked at closely: a longer prefix shows more."
         ));
     }
     look(source, &mut known, &keys).await?;
@@ -71,11 +71,16 @@ async fn call_the_roll(source: &Source, known: &mut Known) -> Result<(), LockErr
     }
     let own = source.own_client();
     for _ in 0..2 {
-        let Some(call) = source.call(MOST_TOLD).await? else { break };
+        let Some(call) = source.start_roll_call(MAX_HOLDS_PER_CLIENT).await? else { break };
         // Clients that are not known to answer get the first of these times.
-        for due in [TO_ANSWER / 10, TO_ANSWER / 4, TO_ANSWER / 2, TO_ANSWER] {
+        for due in [
+            ROLL_CALL_TIMEOUT / 10,
+            ROLL_CALL_TIMEOUT / 4,
+            ROLL_CALL_TIMEOUT / 2,
+            ROLL_CALL_TIMEOUT,
+        ] {
             sleep((call.at + due).since(source.now())).await;
-            let Some(reports) = source.answers(&call, MOST_LINES).await? else {
+            let Some(reports) = source.answers(&call, MAX_LINES).await? else {
                 known.forget_answers();
                 return Ok(());
             };
@@ -92,12 +97,12 @@ async fn call_the_roll(source: &Source, known: &mut Known) -> Result<(), LockErr
             break;
         }
     }
-    let suspects = known.stalest(known.suspects(), MOST_LOOKS);
+    let suspects = known.stalest(known.suspects(), MAX_LOOKS);
     look(source, known, &suspects).await
 }
 
-const MOST_LOOKS: usize = 5000;
+const MAX_LOOKS: usize = 5000;
 
 /// How many holds each client names, and how many lines of all answers are read.
-const MOST_TOLD: usize = 1000;
-const MOST_LINES: usize = 10_000;
+const MAX_HOLDS_PER_CLIENT: usize = 1000;
+const MAX_LINES: usize = 10_000;

@@ -23,7 +23,7 @@ pub(super) struct Source {
 }
 
 /// A roll call whose answers are coming in.
-pub(super) struct Call {
+pub(super) struct OpenRollCall {
     admin: Arc<dyn AdminChannel>,
     id: String,
     pub(super) at: Timestamp,
@@ -43,7 +43,10 @@ impl Source {
     }
 
     /// Asks each client for its `most` oldest holds and waits. `None` if the store has no roll call.
-    pub(super) async fn call(&self, most: usize) -> Result<Option<Call>, LockError> {
+    pub(super) async fn start_roll_call(
+        &self,
+        most: usize,
+    ) -> Result<Option<OpenRollCall>, LockError> {
         if self.client.state().capabilities.admin.is_err() {
             return Ok(None);
         }
@@ -52,14 +55,14 @@ impl Source {
         let call = RollCall::new(Question::Report { scope: self.scope.clone(), most });
         channel.call(&call).await.map_err(refusal::store)?;
         // After the reply, so that a slow store takes nothing from the clients' time to answer.
-        Ok(Some(Call { admin, id: call.id, at: self.now() }))
+        Ok(Some(OpenRollCall { admin, id: call.id, at: self.now() }))
     }
 
     /// Reads at most `most` lines of the answers to `call`. `None` if they do not show for sure
     /// who has answered: they may have expired, or there are more clients than that.
     pub(super) async fn answers(
         &self,
-        call: &Call,
+        call: &OpenRollCall,
         most: usize,
     ) -> Result<Option<Reports>, LockError> {
         let Some(channel) = call.admin.roll_call() else { return Ok(None) };
@@ -107,7 +110,7 @@ pub(super) fn without_roll_call(error: &LockError) -> String {
 }
 
 /// How long clients have to answer one roll call.
-pub(super) const TO_ANSWER: Duration = Duration::from_secs(1);
+pub(super) const ROLL_CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How many looks are sent together. More would hold up the locks on the same connection.
 pub(super) const LOOKS_AT_ONCE: usize = 10;

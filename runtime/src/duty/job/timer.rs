@@ -11,7 +11,7 @@ use crate::duty::work::WorkOutput;
 use crate::error::LockError;
 use crate::observe::telemetry;
 
-/// Tries each tick in turn, until there is none left. A shut-down ends it with the error `ShutDown`.
+/// Tries one tick after the other, until there is none left. A shut-down ends it with the error `ShutDown`.
 pub(super) async fn run<F, W>(runner: &Runner, mut work: F) -> Result<(), LockError>
 where
     F: FnMut(Tick) -> W,
@@ -65,7 +65,7 @@ where
     W: Future<Output: WorkOutput>,
 {
     let now = runner.now();
-    let due = runner.timetable.left_at(now).take_while(|slot| slot.tick <= now + EARLY_AT_MOST);
+    let due = runner.timetable.left_at(now).take_while(|slot| slot.tick <= now + MAX_EARLINESS);
     let Some(slot) = due.min_by_key(|slot| slot.tick.abs_diff(now)) else {
         runner.meter.count(TickOutcome::Late.label(), 1);
         telemetry::no_tick_due(&runner.key);
@@ -79,7 +79,7 @@ where
 const LONGEST_SLEEP: Duration = Duration::from_secs(1);
 
 /// How early another scheduler's timer may fire.
-const EARLY_AT_MOST: Duration = Duration::from_secs(1);
+const MAX_EARLINESS: Duration = Duration::from_secs(1);
 
 /// Missed ticks are counted one by one, and a clock that is set may jump over decades of them.
 const MAX_COUNTED: usize = 10_000;

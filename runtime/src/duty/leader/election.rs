@@ -95,7 +95,7 @@ impl Election {
     async fn follow(&self) {
         let mut was_free = false;
         loop {
-            let asked = timeout(ANSWERED_WITHIN, self.locks.holder(self.key.clone())).await;
+            let asked = timeout(POLL_TIMEOUT, self.locks.holder(self.key.clone())).await;
             let Ok(Ok(holder)) = asked else { return };
             if was_free && holder.is_none() {
                 return;
@@ -113,7 +113,7 @@ impl Election {
                     self.enter(LeaderState::Candidate, None);
                 }
             }
-            sleep(ASKS_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -158,7 +158,7 @@ impl Election {
         is_done
     }
 
-    /// Returns whether `state` is news.
+    /// Returns whether the state has changed.
     fn enter(&self, state: LeaderState, held: Option<HeldLock>) -> bool {
         self.meter.set_state(state.label());
         self.announcer.announce(state, held)
@@ -171,8 +171,8 @@ const LONG_WAIT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// Long enough to connect again, so that a dropped connection alone is not reported as an outage.
 const SHORT_WAIT: Duration = Duration::from_secs(3);
 
-const ASKS_EVERY: Duration = Duration::from_secs(1);
-const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);

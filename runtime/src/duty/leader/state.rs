@@ -96,12 +96,12 @@ impl Announcer {
         LeaderWatch(self.0.subscribe())
     }
 
-    /// Returns whether `state` is news.
+    /// Returns whether the state has changed.
     pub(super) fn announce(&self, state: LeaderState, held: Option<HeldLock>) -> bool {
         self.0.send_if_modified(|announced| {
-            let is_news = announced.state != state;
+            let is_new = announced.state != state;
             *announced = Announced { state, held };
-            is_news
+            is_new
         })
     }
 }
