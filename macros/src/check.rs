@@ -155,8 +155,8 @@ fn signal_only(args: &Args, on_lost: Option<OnLost>, errors: &mut Errors) -> Opt
     if let (Some(OnLost::Cancel), Some(arg)) = (on_lost, args.get("on_lost")) {
         errors.at(
             &arg.value,
-            "a function that is not async cannot be stopped when its lock is lost; leave `on_lost` \
-             out and let it look at `held.is_lost()` (`guard = held`), or write `async fn`",
+            "a function that is not async cannot be stopped when its lock is lost; remove \
+             `on_lost` and check `held.is_lost()` (`guard = held`), or write `async fn`",
         );
     }
     Some(OnLost::Signal)
@@ -172,7 +172,10 @@ fn keys(
         (Some(arg), None) => one_key(&arg.value, scope, private, errors).map(Keys::One),
         (None, Some(arg)) => several_keys(arg, scope, private, errors).map(Keys::Several),
         (Some(_), Some(keys)) => {
-            errors.at(&keys.name, "`key` and `keys` exclude each other; move all keys into `keys`");
+            errors.at(
+                &keys.name,
+                "`key` and `keys` cannot be used together; move all keys into `keys`",
+            );
             None
         }
         (None, None) if args.mentions("key") || args.mentions("keys") => None,
@@ -199,7 +202,7 @@ fn one_key(
     match literal(value) {
         Some(Lit::Str(template)) => key::expand(template, scope, private, errors),
         Some(other) => {
-            errors.at(other, "a key is a text, as in `\"stock:lock:<sku_id>\"`");
+            errors.at(other, "a key must be a string, as in `\"stock:lock:<sku_id>\"`");
             None
         }
         None => {
@@ -247,8 +250,8 @@ fn fallback(args: &Args, params: &Params, errors: &mut Errors) -> Fallback {
         (Some(value), Some(with)) => {
             errors.at(
                 &with.name,
-                "`fallback` and `fallback_with` exclude each other; keep `fallback_with`, which is \
-                 also called when the lock is lost",
+                "`fallback` and `fallback_with` cannot be used together; keep `fallback_with`, \
+                 which is also called when the lock is lost",
             );
             Fallback::Value(value.value.clone())
         }
@@ -260,9 +263,10 @@ fn fallback(args: &Args, params: &Params, errors: &mut Errors) -> Fallback {
                 errors.at(
                     &with.value,
                     format!(
-                        "`{name}` is gone by then: `fallback_with` is also called when the lock is \
-                         lost, and the body has taken the parameter that `{name}` is part of; leave \
-                         it out, or pass it as a parameter of its own that is `Copy`"
+                        "`{name}` is not available here: `fallback_with` is also called when the \
+                         lock is lost, after the body has consumed the parameter that `{name}` is \
+                         part of; do not use it, or pass it as a separate parameter that is \
+                         `Copy`"
                     ),
                 );
             }

@@ -65,7 +65,7 @@ impl Function {
         if let Some(constness) = &sig.constness {
             errors.at(
                 constness,
-                "a `const fn` can run in the compiler, where there is no lock; remove `const`",
+                "a `const fn` can run at compile time, where there is no lock; remove `const`",
             );
         } else if let Some(abi) = &sig.abi {
             errors.at(
@@ -209,5 +209,5 @@ fn contains(tokens: &TokenStream, word: &str) -> bool {
 const BLOCKING: bool = cfg!(feature = "blocking");
 
 const NOT_BLOCKING: &str = "a function that is not async blocks its thread while it waits for the \
-                            lock, which needs the feature \"blocking\" of distlock; switch it on, or \
+                            lock, which needs the feature \"blocking\" of distlock; enable it, or \
                             write `async fn`";

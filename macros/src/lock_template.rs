@@ -240,7 +240,7 @@ fn argument(
         return Err(TemplateError::new(
             text,
             placeholder.span(),
-            format!("`{name}` is read in two ways, and `key(..)` takes it once"),
+            format!("`{name}` is used with two different types, but `key(..)` takes it only once"),
             format!("write `{first}`, as before"),
         ));
     }

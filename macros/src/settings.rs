@@ -84,23 +84,23 @@ impl Settings {
         if self.release == Some(Release::Background) && self.strict == Some(true) {
             refuse(
                 "strict",
-                "`strict` needs the store's answer to the release, which nobody waits for with \
-                 `release = \"background\"`; leave one of the two out",
+                "`strict` needs the store's reply to the release, which `release = \
+                 \"background\"` does not wait for; remove one of them",
             );
         }
         let is_shared = self.shared == Some(true);
         if is_shared && self.max_holders.is_some() {
             refuse(
                 "max_holders",
-                "`shared` sets no limit, and `max_holders` sets one; leave one of the two out",
+                "`shared` and `max_holders` cannot be used together; remove one of them",
             );
         }
         let is_limited = self.max_holders.as_ref().is_some_and(|limit| !is_one(limit));
         if self.fencing == Some(true) && (is_shared || is_limited) {
             refuse(
                 "fencing",
-                "a lock that several hold at once has no fencing tokens, by which each would refuse \
-                 the writes of the others; leave `fencing` out",
+                "a lock with several holders has no fencing tokens, since the holders would fence \
+                 each other off; remove `fencing`",
             );
         }
         let retries = self.retry_errors.as_ref().is_some_and(|time| time.is_zero() != Some(true));
@@ -108,8 +108,8 @@ impl Settings {
         if retries && waits {
             refuse(
                 "retry_errors",
-                "`retry_errors` is for calls that do not wait: with a `wait`, errors are retried all \
-                 that time; leave it out, or write `wait = \"0s\"`",
+                "`retry_errors` is for calls that do not wait: with a `wait`, errors are retried \
+                 until it ends; remove `retry_errors`, or write `wait = \"0s\"`",
             );
         }
     }

@@ -69,7 +69,7 @@ fn no_unit(arg: &Arg, digits: &str, suffix: &str) -> String {
     if suffix.is_empty() {
         format!("`{text}` has no unit; did you mean `{name} = \"{text}s\"`?")
     } else {
-        format!("a duration is written as a text: `{name} = \"{text}\"`")
+        format!("a duration must be a string: `{name} = \"{text}\"`")
     }
 }
 
@@ -127,12 +127,12 @@ pub(crate) fn count(
 pub(crate) fn name(arg: &Arg, errors: &mut Errors) -> Option<Expr> {
     match arg.literal() {
         Some(Lit::Str(name)) if name.value().trim().is_empty() => {
-            errors.at(name, "a name needs a text, this one is empty");
+            errors.at(name, "`name` must not be empty");
             None
         }
         Some(Lit::Str(_)) | None => Some(arg.value.clone()),
         Some(other) => {
-            errors.at_span(other.span(), "`name` is a text: write `name = \"stock\"`");
+            errors.at_span(other.span(), "`name` must be a string: write `name = \"stock\"`");
             None
         }
     }

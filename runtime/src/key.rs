@@ -198,7 +198,7 @@ impl Fault {
     #[cold]
     fn error(&self, template: &str) -> LockError {
         let message = match self {
-            Self::EmptyText => "a lock key needs a text, this one is empty".into(),
+            Self::EmptyText => "the lock key is empty".into(),
             Self::EmptyValue { placeholder } => format!(
                 "<{placeholder}> of the key template {template:?} is empty: unrelated calls would \
                  share one lock"

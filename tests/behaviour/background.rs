@@ -210,7 +210,7 @@ async fn strict_is_refused(store: Store) {
     let error = in_background(&client, &key).strict().acquire().await.unwrap_err();
 
     assert_eq!(error.kind(), LockErrorKind::Config);
-    assert!(error.to_string().contains("leave one of the two out"), "{error}");
+    assert!(error.to_string().contains("remove one of the two settings"), "{error}");
     assert!(store.builder().release(Release::Background).strict().build().is_err());
 }
 

@@ -140,7 +140,7 @@ async fn lost_store_is_one_line_and_so_is_its_return() {
         assert_eq!(ask(&hasty, post("/")).await.status, StatusCode::SERVICE_UNAVAILABLE);
     }
     let [lost] = &notes.warnings()[..] else { panic!("one warning") };
-    assert!(lost.contains("the lock store is lost"), "{lost}");
+    assert!(lost.contains("the lock store is unavailable"), "{lost}");
 
     server.restart(Data::Lost);
     // The store counts as back once no call has failed for a while.

@@ -7,7 +7,7 @@ use distlock::{LockClient, LockErrorKind};
 fn template_that_cannot_be_is_an_error_that_says_what_to_write() {
     let client = LockClient::in_memory();
     let cases = [
-        ("", "a key template needs a text"),
+        ("", "the key template is empty"),
         ("layer:<>", "a placeholder is empty"),
         ("layer:<a><b>", "run into each other"),
         ("layer:<order.id>", "as in `<sku_id as u64>`"),

@@ -34,7 +34,7 @@ async fn store_that_is_lost_is_told_once_and_once_when_it_is_back() {
     for _ in 0..20 {
         assert_eq!(call(short).await.unwrap_err().kind(), LockErrorKind::Backend);
     }
-    let lost = about("the lock store is lost");
+    let lost = about("the lock store is unavailable");
     assert_eq!(lost.len(), 1, "{lost:?}");
     assert!(lost[0].contains("distlock.error="), "{lost:?}");
 
@@ -50,7 +50,7 @@ async fn store_that_is_lost_is_told_once_and_once_when_it_is_back() {
     let back = about("the lock store is back");
     assert_eq!(back.len(), 1, "{back:?}");
     assert!(number(&back[0], "distlock.failed_calls") >= 20, "{back:?}");
-    assert_eq!(about("the lock store is lost").len(), 1);
+    assert_eq!(about("the lock store is unavailable").len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -85,7 +85,7 @@ async fn terms_are_counted_by_their_end() {
 
     let ends = nonzero(&exporter, r#"distlock_leader_terms_total{lock="leader""#);
     assert_eq!(ends, ["failed 2", "lost 1", "resigned 1"]);
-    for told in ["error=no database", "error=it panicked: term 2", "leader has lost its lock"] {
+    for told in ["error=no database", "error=it panicked: term 2", "leader lost its lock"] {
         assert_eq!(log::about(told).len(), 1, "{told}: {:?}", log::warnings());
     }
 }

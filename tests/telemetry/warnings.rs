@@ -71,7 +71,7 @@ async fn missing_channel_is_told_once_for_each_client() {
     run(&server, &rights).await;
     use_both_connections(&server, &server.url().replace("//", "//deaf:secret@")).await;
     // Only the client that waited had to subscribe.
-    let told = about("waiters go by timer");
+    let told = about("so waiters poll");
     assert_eq!(told.len(), 1, "{told:?}");
     assert!(told[0].contains("distlock:*"), "{told:?}");
 }
@@ -94,7 +94,7 @@ async fn release_that_finds_the_lock_gone_is_told() {
         eventually("it is told", Duration::from_secs(20), async || !about(&key).is_empty()).await;
         let told = about(&key);
         assert_eq!(told.len(), 1, "{told:?}");
-        assert!(told[0].contains("at its release the lock was not ours any more"), "{told:?}");
+        assert!(told[0].contains("the lock was already lost when it was released"), "{told:?}");
     }
 }
 
@@ -119,7 +119,7 @@ async fn failed_release_of_a_dropped_guard_is_told() {
     drop(guard);
     eventually("it is told", Duration::from_secs(20), async || !about(&taken).is_empty()).await;
     let told = about(&taken);
-    assert!(told[0].contains("at its release the lock was not ours any more"), "{told:?}");
+    assert!(told[0].contains("the lock was already lost when it was released"), "{told:?}");
 
     let guard = acquire(&unanswered).await;
     server.kill();

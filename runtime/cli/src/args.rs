@@ -225,12 +225,12 @@ Examples:
   distlock run backup -- pg_dump shop -f shop.sql
       waits until nobody else makes a backup
   distlock run -n deploy -- ./deploy.sh || echo busy
-      runs it only if nobody else is at it
+      runs it only if nobody else is deploying
   distlock run --min-hold 1h tidy:$(date -u +%F) -- ./tidy
       started on all machines at about the same time: one of them runs it
 
 The command finds the key in DISTLOCK_KEY, its owner in DISTLOCK_OWNER, and the
-fencing number in DISTLOCK_TOKEN. A \"distlock run\" of the same key inside of it
+fencing token in DISTLOCK_TOKEN. A \"distlock run\" of the same key inside of it
 joins: it does not wait for itself.
 
 Exit codes:

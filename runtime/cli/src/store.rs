@@ -47,8 +47,8 @@ fn configured_url(arguments: &StoreArguments) -> Result<String, String> {
     match env::var_os(URL_FILE).filter(|file| !file.is_empty()) {
         Some(file) => read(Path::new(&file)),
         None => Err(format!(
-            "which store? Set {URL}, as in {URL}=redis://127.0.0.1/, or name a file that has the URL by --url-file or \
-             {URL_FILE}"
+            "no store is configured: set {URL}, as in {URL}=redis://127.0.0.1/, or name a file \
+             that contains the URL with --url-file or {URL_FILE}"
         )),
     }
 }

@@ -25,7 +25,7 @@ pub(crate) async fn unlock(locks: &LockClient, arguments: &UnlockArguments) -> R
     };
     let holders: Vec<_> = status.holders.iter().map(|it| &it.holder).filter(is_meant).collect();
     if holders.is_empty() && !status.holders.is_empty() {
-        say("nobody of that name holds it: nothing was changed");
+        say("no holder has that name: nothing was changed");
         return Ok(exit::NOT_DONE);
     }
     if holders.is_empty() {
@@ -33,10 +33,10 @@ pub(crate) async fn unlock(locks: &LockClient, arguments: &UnlockArguments) -> R
     }
     let key = visible(&status.key);
     let question = if is_foreign {
-        format!("{key} is no lock of distlock. Delete the key and its value?")
+        format!("{key} is not a distlock lock. Delete the key and its value?")
     } else {
         let names = holders.iter().map(|holder| who(holder.owner())).collect::<Vec<_>>().join(", ");
-        format!("Take {key} from {names}? Its work may go on beside that of the next one.")
+        format!("Take {key} from {names}? Its work may overlap with the next holder's.")
     };
     if !arguments.yes && !confirm(&question)? {
         say("nothing was changed");
@@ -46,7 +46,7 @@ pub(crate) async fn unlock(locks: &LockClient, arguments: &UnlockArguments) -> R
     for holder in holders {
         let unlocked = locks.force_unlock(holder).await.map_err(|error| error.to_string())?;
         if is_foreign && unlocked.was_held() {
-            say(format_args!("deleted {key}, which was no lock of distlock"));
+            say(format_args!("deleted {key}, which was not a distlock lock"));
         } else {
             say(describe(holder, unlocked));
         }
@@ -72,7 +72,7 @@ pub(crate) fn describe(holder: &LockHolder, unlocked: ForcedUnlock) -> String {
 
 fn confirm(question: &str) -> Result<bool, String> {
     if !stdin().is_terminal() {
-        return Err("nobody is there to confirm it: say --yes".to_owned());
+        return Err("cannot ask for confirmation without a terminal: pass --yes".to_owned());
     }
     let _ = write!(stderr(), "{question} [y/N] ");
     let mut answer = String::new();

@@ -13,9 +13,7 @@ pub(crate) fn read(file: &Path) -> Result<String, String> {
     if let Err(error) = File::open(file).and_then(|it| it.take(LONGEST + 1).read_to_end(&mut bytes))
     {
         return Err(if may_have_secret(&name) {
-            format!(
-                "the URL itself was given as the name of its file: put it into {VARIABLE}, or into a file"
-            )
+            format!("expected a file name, but got a URL: put the URL in {VARIABLE}, or in a file")
         } else {
             format!("cannot read the store's URL from {name}: {error}")
         });

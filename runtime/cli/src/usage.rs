@@ -37,7 +37,8 @@ fn report(mut error: clap::Error, words: &[OsString]) -> u8 {
     let mut secrets =
         words.iter().filter_map(|word| word.to_str()).filter(|it| may_have_secret(it));
     if secrets.any(|secret| text.contains(secret)) {
-        say("a URL is no argument: put it into DISTLOCK_URL, or into a file that --url-file names");
+        say("the URL cannot be passed as an argument: set DISTLOCK_URL, or put it in a file and \
+             pass --url-file");
     } else {
         let _ = error.print();
     }

@@ -27,8 +27,9 @@ impl HeldLock {
     }
 }
 
-pub(crate) const OVER: &str = "the lock of this request is over";
+pub(crate) const OVER: &str = "the lock of this request was lost or released";
 
-pub(crate) const NOT_LOCKED: &str = "this handler needs its lock, but the request runs under none: mount a LockLayer on the route \
-     (`post(handler).route_layer(LockLayer::new(&locks, ..))`, after the routes and not before \
-     them), and see that neither `when`, `methods` nor `enabled` leaves this request out";
+pub(crate) const NOT_LOCKED: &str = "this handler needs its lock, but the request runs under none: mount a LockLayer on \
+             the route (`post(handler).route_layer(LockLayer::new(&locks, ..))`, after the routes \
+             and not before them), and check that `when`, `methods` and `enabled` do not exclude \
+             this request";

@@ -94,17 +94,17 @@ pub(super) fn touch_releases() {
 /// Registers the help texts of the metrics.
 pub(crate) fn describe() {
     describe_count(ACQUIRES, "Calls for a lock, by how they ended");
-    describe_time(WAIT, "How long calls waited that got their lock");
+    describe_time(WAIT, "How long successful calls waited for their lock");
     describe_time(HOLD, "How long calls had their lock");
     describe_count(LOST, "Locks that ended before the work under them, by cause");
     describe_count(DROPPED_BODIES, "Bodies that their callers dropped half-way");
     describe_count(FAILED_RELEASES, "Releases without an answer, or of a lock that was gone");
     describe_count(RENEWALS, "Renewals of held locks, by whether the store confirmed them");
     describe_gauge(HELD, "Locks that are held now");
-    describe_gauge(WAITING, "Calls that stand in a queue now");
-    describe_time_gauge(OLDEST_HOLD, "For how long the oldest hold has lasted by now");
-    describe_time_gauge(OLDEST_WAIT, "For how long the oldest call in a queue has waited by now");
-    describe_time_gauge(USUAL_HOLD, "How long a hold lasts as a rule");
+    describe_gauge(WAITING, "Calls that are waiting in a queue");
+    describe_time_gauge(OLDEST_HOLD, "How long the oldest current hold has lasted");
+    describe_time_gauge(OLDEST_WAIT, "How long the oldest call in a queue has waited");
+    describe_time_gauge(USUAL_HOLD, "How long a hold usually lasts");
 }
 
 fn labels(name: &Name, label: &'static str, word: &'static str) -> [(&'static str, Name); 2] {

@@ -39,7 +39,7 @@ pub(crate) fn ended(lock: &Lock, end: End) {
     if end == End::ShutDown {
         event!(
             INFO,
-            "lock given up at shut-down",
+            "lock given up at shutdown",
             "distlock.key" = lock.key,
             "distlock.owner" = lock.owner
         );
@@ -48,7 +48,7 @@ pub(crate) fn ended(lock: &Lock, end: End) {
     let text = match end {
         End::Expired => "no renewal was confirmed by its deadline",
         End::Limit => "held for max_hold",
-        End::ShutDown | End::Taken => "the store says it is not ours",
+        End::ShutDown | End::Taken => "the store no longer has this owner",
     };
     if LOST.allows(|more| event!(WARN, "more locks were lost", "distlock.locks" = more)) {
         event!(
@@ -67,10 +67,10 @@ pub(crate) fn body_dropped(name: &Name, lock: &Lock, count: u64) {
     if count == 1 {
         event!(
             WARN,
-            "a locked body was dropped half-way, as by a client that hangs up or a timeout: what it has \
-             sent may take effect after the next holder has begun; to let it end, put FinishLayer around \
-             the routes or distlock::finish around the call, with timeouts outside of it. Further drops \
-             under this lock name are only counted",
+            "a locked body was dropped half-way, for example by a client disconnect or a timeout: \
+             requests that it already sent may take effect after the next holder has started; to \
+             let it finish, put FinishLayer around the routes or distlock::finish around the call, \
+             with timeouts outside of it. Further drops under this lock name are only counted",
             "distlock.lock" = name,
             "distlock.key" = lock.key,
             "distlock.owner" = lock.owner
@@ -99,7 +99,11 @@ pub(crate) fn overlong(lock: &Lock, held: Duration, usual: Duration) {
 
 /// Calls of a client fail because its store is unreachable, or refuses them.
 pub(crate) fn store_lost(error: &dyn Display) {
-    event!(WARN, "the lock store is lost: calls fail until it is back", "distlock.error" = error);
+    event!(
+        WARN,
+        "the lock store is unavailable: calls fail until it is back",
+        "distlock.error" = error
+    );
 }
 
 /// The store serves calls again.
@@ -150,7 +154,7 @@ pub(crate) fn release_found_gone(lock: &Lock, over: Ended) {
         }) {
             event!(
                 WARN,
-                "at its release the lock was not ours any more",
+                "the lock was already lost when it was released",
                 "distlock.key" = lock.key,
                 "distlock.owner" = lock.owner
             );
@@ -201,7 +205,7 @@ pub(crate) fn stepped_down(key: &LockKey) {
 pub(crate) fn term_lost(key: &LockKey, error: &LockError) {
     event!(
         WARN,
-        "the leader has lost its lock, and stands again",
+        "the leader lost its lock, and rejoins the election",
         "distlock.key" = key,
         "distlock.error" = error
     );
@@ -211,7 +215,7 @@ pub(crate) fn term_lost(key: &LockKey, error: &LockError) {
 pub(crate) fn term_failed(key: &LockKey, failure: &str) {
     event!(
         ERROR,
-        "the leader's work failed: it steps down, and stands again",
+        "the leader's work failed: it steps down, and rejoins the election",
         "distlock.key" = key,
         "distlock.error" = failure
     );
@@ -222,7 +226,7 @@ pub(crate) fn term_failed(key: &LockKey, failure: &str) {
 pub(crate) fn duty_abandoned(key: &LockKey, error: &LockError) {
     event!(
         ERROR,
-        "a leader or job cannot work, and ends in this process",
+        "a leader or job stopped in this process because of a permanent error",
         "distlock.key" = key,
         "distlock.error" = error
     );
@@ -266,7 +270,7 @@ pub(crate) fn tick_skipped(key: &LockKey, tick: Duration, outcome: &str, reason:
 pub(crate) fn ticks_missed(key: &LockKey, first: Duration, count: usize, outcome: &str) {
     event!(
         WARN,
-        "a job skipped ticks in this process, which came to them after max_lateness",
+        "a job skipped ticks, because this process reached them after max_lateness",
         "distlock.key" = key,
         "distlock.tick" = first.as_millis(),
         "distlock.ticks" = count,
@@ -299,13 +303,13 @@ pub(crate) fn clock_set_back(key: &LockKey, by: Duration) {
 /// route.
 #[cfg(feature = "tower")]
 pub(crate) fn request_rejected(error: &LockError) {
-    event!(DEBUG, "request not let through", "distlock.error" = error);
+    event!(DEBUG, "request rejected", "distlock.error" = error);
 }
 
 /// A request was rejected because its lock is misconfigured: every such request fails.
 #[cfg(feature = "tower")]
 pub(crate) fn route_misconfigured(error: &LockError) {
-    event!(ERROR, "the lock of a route cannot work", "distlock.error" = error);
+    event!(ERROR, "the lock of a route is misconfigured", "distlock.error" = error);
 }
 
 /// A request that matches no route was handled, and so without its lock.
@@ -313,8 +317,8 @@ pub(crate) fn route_misconfigured(error: &LockError) {
 pub(crate) fn unmatched_request_handled(lock: &dyn Display) {
     event!(
         WARN,
-        "a request was handled without its lock: its LockLayer stands at a fallback, where the router names \
-         no route; mount the layer on routes, or lock the fallback, too, by LockLayer::lock_unmatched()",
+        "a request was handled without its lock: it matched no route and went to the fallback; \
+         mount the LockLayer on routes, or lock the fallback too with LockLayer::lock_unmatched()",
         "distlock.lock" = lock
     );
 }
@@ -323,8 +327,9 @@ pub(crate) fn unmatched_request_handled(lock: &dyn Display) {
 pub(crate) fn unannounced() {
     event!(
         WARN,
-        "the store lets no client listen, so waiters go by timer, which is slower: grant the user the \
-         channels distlock:* (Redis), or name the server behind the pooler by direct=host:port (PostgreSQL)"
+        "cannot subscribe to the store's notifications, so waiters poll, which is slower: grant \
+         the user the channels distlock:* (Redis), or name the server behind the pooler with \
+         direct=host:port (PostgreSQL)"
     );
 }
 
@@ -333,7 +338,7 @@ pub(crate) fn ignored_parameters(address: &str, names: &str) {
     event!(
         WARN,
         "parameters of the store's URL are ignored: remove them; settings of locks, such as wait, \
-         belong into the program",
+         belong in the program",
         "distlock.address" = address,
         "distlock.parameters" = names
     );
@@ -345,9 +350,9 @@ pub(crate) fn store_warning(warning: &StoreWarning) {
         StoreWarning::Evicts { address, policy } => {
             event!(
                 WARN,
-                "the server may evict locks: when its memory is full, its maxmemory-policy lets it delete \
-                 keys that are held, and another owner gets in before the holder learns of it; use \
-                 noeviction, or a server for locks alone",
+                "the server may evict locks: when its memory is full, its maxmemory-policy lets \
+                 it delete keys that are held, and another owner can acquire one before its holder \
+                 notices; use noeviction, or a server for locks alone",
                 "distlock.address" = address,
                 "distlock.policy" = policy
             );

@@ -60,7 +60,7 @@ impl Capacity {
     fn check(self) -> Result<(), LockError> {
         match self {
             Self { shared: Some(true), max_holders: Some(_) } => Err(LockError::config(
-                "shared sets no limit, and max_holders sets one: leave one of the two out",
+                "shared and max_holders cannot be used together: remove one of them",
             )),
             Self { max_holders: Some(0), .. } => Err(LockError::config(
                 "max_holders is 0, so nobody could ever hold the lock: use 1 or more",
@@ -231,21 +231,21 @@ impl Settings {
         }
         if self.strict && self.release == Release::Background {
             return Err(LockError::config(
-                "strict needs the store's answer to the release, which with a release in the \
-                 background nobody waits for: leave one of the two out",
+                "strict needs the store's reply to the release, which a background release does \
+                 not wait for: remove one of the two settings",
             ));
         }
         self.capacity.check()?;
         if self.capacity.limit().is_some() && self.fencing && self.sets_fencing {
             return Err(LockError::config(
-                "a lock that several hold at once has no fencing tokens, by which each would refuse the \
-                 writes of the others: leave fencing out",
+                "a lock with several holders has no fencing tokens, since the holders would fence \
+                 each other off: remove fencing",
             ));
         }
         if self.retry_errors > 0 && wait > 0 {
             return Err(LockError::config(format!(
-                "retry_errors is for calls that do not wait, and wait is {:?}: leave one of the two out, or set \
-                 wait to zero",
+                "retry_errors is for calls that do not wait, but wait is {:?}: remove one of \
+                 them, or set wait to zero",
                 self.wait(),
             )));
         }

@@ -28,7 +28,7 @@ pub(super) fn data(monitor: &Monitor, selection: &Selection, allows_unlock: bool
     let shown = &overview.locks[..overview.locks.len().min(SHOWN)];
     monitor.focus(shown.iter().map(|lock| lock.key.as_str()));
     let can_unlock = allows_unlock && client.can_unlock().is_ok();
-    let no_unlock = (allows_unlock && !can_unlock).then_some("None can be taken away here.");
+    let no_unlock = (allows_unlock && !can_unlock).then_some("This client cannot force-unlock.");
     let notes: Vec<_> = overview.notes.iter().map(String::as_str).chain(no_unlock).collect();
     json!({
         "instance": client.instance(),
@@ -117,7 +117,7 @@ fn describe(cause: &Cause) -> (&'static str, String) {
         Cause::Lost(End::Expired) => ("lost", "no renewal was confirmed in time".into()),
         Cause::Lost(End::Limit) => ("lost", "it was held for max_hold".into()),
         Cause::Lost(End::ShutDown) => ("lost", "the client was shut down".into()),
-        Cause::Lost(End::Taken) => ("lost", "the store says that it is not ours".into()),
+        Cause::Lost(End::Taken) => ("lost", "the store no longer has this owner".into()),
         Cause::TimedOut { waited, holder } => {
             let holder = holder.as_deref().map(|owner| instance_of(owner).unwrap_or(owner));
             let holder = holder.map(|holder| format!(", held by {holder}")).unwrap_or_default();

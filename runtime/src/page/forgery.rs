@@ -13,7 +13,7 @@ use http::request::Parts;
 ///   `Origin`.
 pub(super) fn refuse_foreign(head: &Parts) -> Result<(), String> {
     if !head.headers.contains_key(&OWN_HEADER) {
-        return Err("only the page itself can ask for this".to_owned());
+        return Err("only the page itself may send this request".to_owned());
     }
     // Proxies keep this header even if they rewrite the host. Browsers send it over HTTPS and to
     // localhost.
@@ -32,8 +32,8 @@ pub(super) fn refuse_foreign(head: &Parts) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "the request comes from {origin:?}, but was sent to {host:?}. If a proxy has changed the host, let it pass the \
-         header Host on, or open the page over HTTPS"
+        "the request comes from {origin:?}, but was sent to {host:?}. If a proxy has changed the \
+         host, make it forward the Host header, or open the page over HTTPS"
     ))
 }
 

@@ -76,12 +76,13 @@ impl LocksPage {
             return self.read(query);
         }
         if head.method != Method::POST || query != "unlock" {
-            let mut response = refuse(StatusCode::METHOD_NOT_ALLOWED, "this page is for reading");
+            let mut response =
+                refuse(StatusCode::METHOD_NOT_ALLOWED, "this page only accepts GET and HEAD");
             response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
             return response;
         }
         if !self.allows_unlock {
-            let reason = "the application does not allow to take locks away here";
+            let reason = "unlocking is not enabled for this page: see LocksPage::allow_unlock";
             return refuse(StatusCode::FORBIDDEN, reason);
         }
         if let Err(reason) = refuse_foreign(&head) {

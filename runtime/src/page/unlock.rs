@@ -53,7 +53,7 @@ async fn read<B: Body>(body: B) -> Result<String, Refused> {
     let mut read = Vec::new();
     while let Some(frame) = poll_fn(|cx| body.as_mut().poll_frame(cx)).await {
         let frame =
-            frame.map_err(|_| refused(StatusCode::BAD_REQUEST, "the request did not arrive"))?;
+            frame.map_err(|_| refused(StatusCode::BAD_REQUEST, "cannot read the request body"))?;
         let Ok(data) = frame.into_data() else { continue };
         if read.len() + data.remaining() > LONGEST_BODY {
             return Err(refused(StatusCode::PAYLOAD_TOO_LARGE, "the request is too long"));

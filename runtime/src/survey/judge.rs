@@ -170,7 +170,7 @@ fn explain(report: &HolderReport) -> Option<String> {
         LockState::Detached => format!("{who} has left it for another process to attach."),
         LockState::Resting => format!("{who} is done, and the key stays for its min_hold."),
         LockState::Foreign => {
-            "This is no lock of distlock: it is another program's data, or its lock.".to_owned()
+            "This is not a distlock lock: it is another program's data, or its lock.".to_owned()
         }
         LockState::LongWait | LockState::Held | LockState::Free => return None,
     })

@@ -253,7 +253,8 @@ impl Running {
                         (pages, is_truncated) = (None, false);
                     }
                     Err(error) if !error.is_retryable() && progress.can_call => {
-                        let note = format!("Only the locks that clients name are shown: {error}.");
+                        let note =
+                            format!("Only the locks that clients report are shown: {error}.");
                         progress.cannot_list = Some(note);
                     }
                     Err(error) => progress.search_error = Some(error.to_string()),

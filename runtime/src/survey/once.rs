@@ -19,7 +19,7 @@ pub(super) async fn once(source: &Source, observed: Duration) -> Result<Overview
     if keys.len() > MAX_LOOKS {
         keys.truncate(MAX_LOOKS);
         notes.push(format!(
-            "Only the first {MAX_LOOKS} locks were looked at closely: a longer prefix shows more."
+            "Only the first {MAX_LOOKS} locks were inspected: use a longer prefix to inspect others."
         ));
     }
     look(source, &mut known, &keys).await?;

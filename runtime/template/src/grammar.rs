@@ -82,7 +82,7 @@ impl<'t> Template<'t> {
             return Err(TemplateError::new(
                 template,
                 0..template.len(),
-                "a key template needs a text, this one is empty",
+                "the key template is empty",
                 "write what the lock is for and the value that it is for, as in \
                  `stock:lock:<sku_id>`",
             ));
@@ -224,7 +224,7 @@ fn placeholder(template: &str, open: usize) -> Result<Placeholder<'_>, TemplateE
         Some(nested) => Err(TemplateError::new(
             template,
             open..nested + 1,
-            "`<` stands inside a placeholder",
+            "a placeholder cannot contain `<`",
             "close the placeholder first, as in `<sku_id>`; for a literal `<` write `<<`",
         )),
         None => Err(TemplateError::new(

@@ -88,7 +88,10 @@ fn read(text: &str) -> Result<RoutePart<'_>, Refusal> {
         Some(("header", name)) => RouteSource::Header(header_name(name.trim())?),
         Some(("query", name)) if !name.trim().is_empty() => RouteSource::Query(name.trim()),
         Some(("query", _)) => {
-            return Err(("`<query:>` names no field".into(), "as in `<query:page>`".into()));
+            return Err((
+                "`<query:>` names no field".into(),
+                "name a field, as in `<query:page>`".into(),
+            ));
         }
         Some((kind, name)) => return Err(unknown_kind(kind.trim(), name.trim())),
         None if part == "method" => RouteSource::Method,
@@ -98,7 +101,10 @@ fn read(text: &str) -> Result<RoutePart<'_>, Refusal> {
     };
     let is_whole = matches!(source, RouteSource::Method | RouteSource::Path);
     if is_whole && value_type != ValueType::Text {
-        return Err((format!("`{part}` is a text"), format!("write `<{part}>` without a type")));
+        return Err((
+            format!("`{part}` is always a string"),
+            format!("write `<{part}>` without a type"),
+        ));
     }
     Ok(RoutePart { source, value_type })
 }
@@ -131,7 +137,7 @@ fn find_type(part: &str, name: &str) -> Result<ValueType, Refusal> {
         meant.map_or_else(String::new, |meant| format!("did you mean `<{part} as {meant}>`? "));
     Err((
         format!("`{name}` is not a type that a part of a request can be read as"),
-        format!("{meant}there are i8 to i128, u8 to u128, isize, usize, uuid and str"),
+        format!("{meant}the types are i8 to i128, u8 to u128, isize, usize, uuid and str"),
     ))
 }
 
@@ -140,7 +146,10 @@ fn header_name(name: &str) -> Result<&str, Refusal> {
     if !name.is_empty() && name.bytes().all(is_token) {
         return Ok(name);
     }
-    Err((format!("`{name}` is not a header name"), "as in `<header:x-tenant>`".into()))
+    Err((
+        format!("`{name}` is not a header name"),
+        "name a header, as in `<header:x-tenant>`".into(),
+    ))
 }
 
 fn is_name(part: &str) -> bool {
@@ -155,8 +164,10 @@ fn unknown_kind(kind: &str, name: &str) -> Refusal {
 
 fn no_part(part: &str) -> Refusal {
     (
-        format!("`{part}` is not a part of a request: a route knows no variables of the handler"),
-        format!("{PARTS}; for anything else give the layer a function"),
+        format!(
+            "`{part}` is not a part of a request: the layer cannot see the handler's variables"
+        ),
+        format!("{PARTS}; for anything else use `LockLayer::with_key`"),
     )
 }
 

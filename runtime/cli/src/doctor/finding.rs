@@ -62,7 +62,7 @@ impl Finding {
         let first = format!("{:<7}{:<13}{}", self.sign(), self.what, lines.remove(0));
         let rest = lines.into_iter().map(|line| format!("{:TEXT_AT$}{line}", ""));
         let remedy =
-            self.remedy.iter().map(|remedy| format!("{:7}mend it by:  {}", "", visible(remedy)));
+            self.remedy.iter().map(|remedy| format!("{:7}to fix:      {}", "", visible(remedy)));
         std::iter::once(first).chain(rest).chain(remedy).collect()
     }
 }
@@ -116,7 +116,7 @@ mod tests {
             [
                 "WRONG  eviction     locks may be deleted when the",
                 "                    memory is full",
-                "       mend it by:  redis-cli CONFIG SET maxmemory-policy noeviction",
+                "       to fix:      redis-cli CONFIG SET maxmemory-policy noeviction",
             ]
         );
     }

@@ -32,8 +32,8 @@ pub(super) async fn check(first: LockClientBuilder, second: LockClientBuilder) -
         findings.push(if round_trip < SLOW {
             Finding::right("round trip", text)
         } else {
-            Finding::wrong("round trip", format!("{text}: each lock takes as long at least"))
-                .remedy("run this, and what takes locks, nearer to the store")
+            Finding::wrong("round trip", format!("{text}: each lock takes at least that long"))
+                .remedy("run the programs that take locks closer to the store")
         });
     }
     findings
@@ -91,15 +91,21 @@ async fn until_queued(locks: &LockClient, key: &LockKey) -> Result<(), LockError
 }
 
 fn messages(locks: &LockClient, took: Duration) -> Finding {
-    let text = format!("a released lock reaches the next one after {}", time(took));
+    let text = format!("a released lock reaches the next waiter after {}", time(took));
     if matches!(locks.address().split(':').next(), Some("mysql" | "mariadb")) {
-        return Finding::note("messages", format!("{text}: this store has none, so waiters poll"));
+        return Finding::note(
+            "messages",
+            format!("{text}: this store sends no notifications, so waiters poll"),
+        );
     }
     if took < LATE {
         return Finding::right("messages", format!("{text} at most"));
     }
-    Finding::wrong("messages", format!("{text}: waiters get no message, and poll instead"))
-        .remedy("see \"messages\" in the line of rights above, or the page on servers")
+    Finding::wrong("messages", format!("{text}: waiters get no notification, and poll instead"))
+        .remedy(
+            "grant the rights that the \"rights\" check names, or see the manual's page for \
+                 this store",
+        )
 }
 
 async fn round_trip(locks: &LockClient, key: &LockKey) -> Result<Duration, LockError> {

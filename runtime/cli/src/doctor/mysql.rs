@@ -28,7 +28,8 @@ async fn check_server(url: &str) -> Result<Vec<Finding>, String> {
 
     let mut findings = vec![server.version(), server.role(), tables(&session.ask(TABLES).await?)];
     if is_replica && server.demotion().is_none() {
-        let text = "this server has a source of replication, yet grants locks: if clients use its source too, a lock has two holders";
+        let text = "this server is a replica, yet grants locks: if clients use its source too, a \
+                    lock has two holders";
         findings
             .push(Finding::note("role", text).remedy("SET GLOBAL read_only = 1 on every replica"));
     }
@@ -117,7 +118,7 @@ impl Settings {
         if self.is_on("wsrep_on") || self.is_on("group_replication_group_name") {
             Finding::right("replicas", "a commit waits for the cluster")
         } else if !self.is_on("log_bin") {
-            Finding::note("replicas", "none by a binary log, which is off")
+            Finding::note("replicas", "none, since the binary log is off")
         } else if !self.is_on("sql_log_bin") {
             Finding::wrong(
                 "replicas",
@@ -142,8 +143,8 @@ impl Settings {
     }
 
     fn binlog(&self) -> Option<Finding> {
-        let text =
-            "it has statements: a late replica gets wrong leases from clients of earlier releases";
+        let text = "binlog_format is STATEMENT: a lagging replica gets wrong leases from clients of \
+             earlier releases";
         (self.is_on("log_bin") && self.get("binlog_format") == "STATEMENT")
             .then(|| Finding::note("binlog", text).remedy("SET GLOBAL binlog_format = 'ROW'"))
     }
@@ -168,7 +169,7 @@ impl Settings {
 /// `found` has the name and the engine of each table.
 fn tables(found: &[Vec<String>]) -> Finding {
     if found.len() < 2 {
-        return Finding::wrong("tables", "they are not there, or this user has no right on them")
+        return Finding::wrong("tables", "they are missing, or this user may not access them")
             .remedy("distlock migrate, as a user who may create tables");
     }
     match found
@@ -181,7 +182,7 @@ fn tables(found: &[Vec<String>]) -> Finding {
             format!("{table} is in {engine}, not in InnoDB: a crash can lose locks"),
         )
         .remedy(format!("ALTER TABLE {table} ENGINE = InnoDB")),
-        _ => Finding::right("tables", "there, in InnoDB"),
+        _ => Finding::right("tables", "present, in InnoDB"),
     }
 }
 

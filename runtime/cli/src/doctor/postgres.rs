@@ -121,7 +121,7 @@ async fn version(server: &Server) -> Option<Finding> {
 async fn rights(server: &Server) -> Vec<Finding> {
     let user = server.ask("SELECT quote_ident(current_user)").await.unwrap_or_default();
     if server.ask("SELECT 1 FROM pg_namespace WHERE nspname = 'distlock'").await.is_none() {
-        let finding = Finding::wrong("rights", "the tables of distlock are not there");
+        let finding = Finding::wrong("rights", "the tables of distlock are missing");
         return vec![finding.remedy("distlock migrate, as a user who may create schemas")];
     }
     if !holds(server, "has_schema_privilege('distlock', 'USAGE')").await {

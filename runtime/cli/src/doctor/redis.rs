@@ -36,8 +36,8 @@ async fn check_server(server: &ExaminedServer, scheme: &str) -> Vec<Finding> {
     };
     let info = cmd("INFO").query_async(&mut connection).await.map(Info);
     if info.as_ref().is_err_and(redis::RedisError::is_connection_dropped) {
-        let text = "cannot be read: it hangs up on INFO, as twemproxy does; examine the servers \
-                    behind it one by one";
+        let text = "cannot be read: the server closes the connection on INFO, as twemproxy does; \
+                    examine the servers behind it one by one";
         return vec![Finding::note("settings", text)];
     }
     let mut findings = Vec::from_iter(info.as_ref().ok().and_then(Info::version));

@@ -73,7 +73,7 @@ fn prepare() -> Result<(Pid, UnboundedReceiver<Received>), String> {
     let front = env::var(FRONT).ok().and_then(|id| id.parse().ok()).map(Pid::from_raw);
     match front.filter(|front| *front == Pid::parent()) {
         Some(front) => Ok((front, signals)),
-        None => Err("the process that was to run the command is gone".to_owned()),
+        None => Err("the parent `distlock run` process has exited".to_owned()),
     }
 }
 
@@ -235,7 +235,8 @@ impl Keeper<'_> {
                     if job.has_command_ended() && !has_reported_leftovers && kill_at.is_none() {
                         has_reported_leftovers = true;
                         say(format_args!(
-                            "the command has ended, but what it has started still runs, and keeps the lock of {:?}",
+                            "the command has ended, but processes that it started are still \
+                             running, and keep the lock of {:?}",
                             self.options.key
                         ));
                     }

@@ -180,7 +180,7 @@ fn request(locks: &LockClient, options: &RunArguments) -> LockRequest {
 /// Tells the user which owner the command is waiting for.
 async fn report_holder(locks: &LockClient, key: &str) {
     if let Ok(Some((owner, _))) = locks.holder(LockKey::verbatim(key.to_owned())).await {
-        say(format_args!("waiting for {key:?}, which {owner:?} has"));
+        say(format_args!("waiting for {key:?}, held by {owner:?}"));
     }
 }
 

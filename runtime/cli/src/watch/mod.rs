@@ -27,7 +27,7 @@ pub(crate) async fn watch(
     locks.locks(pattern.prefix()).next().await.map_err(|error| error.to_string())?;
     let screen = Screen::open().map_err(|error| format!("cannot use the terminal: {error}"))?;
     let Some(mut screen) = screen else {
-        return Err("this is for a terminal: use \"distlock ls\"".to_owned());
+        return Err("watch needs a terminal: use \"distlock ls\"".to_owned());
     };
     let mut keys = screen::keys().map_err(|error| error.to_string())?;
     // It connects only when a hold is ended, so watching needs no right to write.

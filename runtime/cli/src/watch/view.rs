@@ -126,7 +126,7 @@ impl View {
         match self.selected_row().map(|row| row.holder.map(|report| report.holder.clone())) {
             Some(Some(holder)) => self.mode = Mode::Asking(holder),
             Some(None) => "choose one of its holders, below it".clone_into(&mut self.message),
-            None => "choose a lock first, by the arrow keys".clone_into(&mut self.message),
+            None => "choose a lock with the arrow keys first".clone_into(&mut self.message),
         }
     }
 
@@ -191,7 +191,7 @@ impl View {
                 let (key, owner) = (visible(holder.key()), who(holder.owner()));
                 let owner = cut(&owner, room.saturating_sub(key.width()).max(room / 2));
                 let key = cut(&key, room.saturating_sub(owner.width()));
-                let warning = "y / n   Its work may go on beside that of the next holder.";
+                let warning = "y / n   Its work may overlap with the next holder's.";
                 [format!("Take {key} from {owner}?"), warning.to_owned()]
             }
             Mode::TypingFilter => [format!("/{filter}_"), "Enter keeps it  Esc clears it".into()],

@@ -233,7 +233,7 @@ fn unlock_says_when_a_key_is_no_lock_of_ours() {
     place.server.run::<()>(&["SET", "session:1", "{\"user\":7}", "EX", "600"]);
     let terminal = Terminal::open(&place);
     terminal.enter("distlock unlock session:1");
-    terminal.wait_for("session:1 is no lock of distlock. Delete the key");
+    terminal.wait_for("session:1 is not a distlock lock. Delete the key");
     terminal.enter("n");
     terminal.wait_for("nothing was changed");
     assert!(place.server.run::<bool>(&["EXISTS", "session:1"]));
@@ -242,7 +242,7 @@ fn unlock_says_when_a_key_is_no_lock_of_ours() {
     let unlocked = output(&mut place.distlock("unlock --yes session:1"));
 
     assert!(
-        text(&unlocked.stderr).contains("deleted session:1, which was no lock"),
+        text(&unlocked.stderr).contains("deleted session:1, which was not a distlock lock"),
         "{unlocked:?}"
     );
     assert_eq!(

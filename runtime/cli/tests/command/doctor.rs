@@ -21,7 +21,7 @@ fn examine(place: &Place, url: &str) -> (String, bool) {
 
 /// Runs the first remedy in the output of `doctor`.
 fn mend(place: &Place, said: &str) {
-    let remedy = said.lines().find_map(|line| line.trim().strip_prefix("mend it by:")).unwrap();
+    let remedy = said.lines().find_map(|line| line.trim().strip_prefix("to fix:")).unwrap();
     let remedy =
         remedy.trim().replace("redis-cli ", &format!("redis-cli -p {} ", place.server.port()));
     assert!(Command::new("sh").args(["-c", &remedy]).status().unwrap().success(), "{remedy}");

@@ -27,9 +27,9 @@ fn secret_in_the_wrong_place_is_not_printed() {
     let place = Place::shared();
     fs::write(place.folder.path().join("password"), "# the store\nsecret\n").unwrap();
     for (words, remedy) in [
-        ("ls --url-file redis://:secret@h/", "put it into DISTLOCK_URL"),
+        ("ls --url-file redis://:secret@h/", "put the URL in DISTLOCK_URL"),
         ("ls --url-file password", "password: line 2 is not a URL"),
-        ("redis://:secret@h/ ls", "put it into DISTLOCK_URL"),
+        ("redis://:secret@h/ ls", "set DISTLOCK_URL"),
     ] {
         let refused = output(&mut place.distlock(words));
         let said = text(&refused.stderr);

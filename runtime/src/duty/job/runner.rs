@@ -54,7 +54,7 @@ impl Runner {
         claim.validate()?;
         claim.min_hold(CLOCK_MARGIN).validate().map_err(|error| {
             LockError::config(format!(
-                "this store cannot keep the ticks of a job: run a timer under locks.leader(key) instead, \
+                "this store does not support jobs: run a timer under locks.leader(key) instead, \
                  which works on every store ({error})"
             ))
         })

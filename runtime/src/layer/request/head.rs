@@ -58,8 +58,10 @@ impl<'a> RequestHead<'a> {
     #[must_use]
     pub fn reject(&self, status: StatusCode) -> LockError {
         if status.as_u16() < 400 {
-            let text =
-                format!("a key function rejects with {status}, which is no error: use 400 or more");
+            let text = format!(
+                "a key function rejects with {status}, which is not an error status: use \
+                         400 or more"
+            );
             return LockError::config(text);
         }
         invalid(format!("the key function rejected the request with {status}"))
@@ -136,7 +138,7 @@ impl fmt::Debug for RequestHead<'_> {
 pub(crate) fn mistyped(placeholder: &str, value_type: ValueType) -> LockError {
     let name = match value_type {
         ValueType::Signed { bits } => format!("an integer of {bits} bits"),
-        ValueType::Text => "a text".to_owned(),
+        ValueType::Text => "a string".to_owned(),
         ValueType::Unsigned { bits } => format!("an unsigned integer of {bits} bits"),
         ValueType::Uuid => "a UUID".to_owned(),
     };

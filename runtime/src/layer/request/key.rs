@@ -81,8 +81,8 @@ impl IntoKey for Result<LockKey, LockError> {
 /// declared by [`lock_template!`](crate::lock_template).
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a lock key template",
-    note = "write the template as a text (`\"stock:lock:<sku_id as u64>\"`), name a lock declared by \
-            `lock_template!`, or give a function to `LockLayer::with_key`"
+    note = "write the template as a string (`\"stock:lock:<sku_id as u64>\"`), name a lock \
+            declared by `lock_template!`, or give a function to `LockLayer::with_key`"
 )]
 pub trait RouteTemplate {
     /// The text of the template, and the options declared with it.
@@ -252,7 +252,7 @@ impl Piece {
                 template,
                 placeholder.span(),
                 format!("`<{name}>` is a parameter of the path, which only a router knows"),
-                "switch on the feature \"axum\" of distlock, or give the layer a function",
+                "enable the feature \"axum\" of distlock, or use `LockLayer::with_key`",
             ));
         }
         let source = match source {

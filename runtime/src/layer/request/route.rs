@@ -66,10 +66,10 @@ impl Route {
         let place = match self {
             Self::Matched(_) => "the route that matches has no such parameter",
             Self::NestedService(_) => {
-                "the layer stands at a service mounted by `nest_service`, whose routes the router does not \
-                 know"
+                "the layer wraps a service mounted by `nest_service`, whose routes the router \
+                 does not know"
             }
-            Self::NoRouter => "the layer stands where no route is matched yet",
+            Self::NoRouter => "the layer runs before a route is matched",
             Self::Unmatched(_) => "no route matches, and the layer locks the fallback, too",
         };
         unknown_parameter(name, place, &self.parameter_names())
@@ -86,7 +86,7 @@ pub(crate) fn unknown_parameter(name: &str, reason: &str, known: &[&str]) -> Loc
     };
     let remedy = match nearest(name, known.iter().copied()) {
         Some(meant) => &format!("did you mean `<{meant}>`?"),
-        None => "mount the layer on routes that have it, by MethodRouter::route_layer",
+        None => "mount the layer on routes that have it, with MethodRouter::route_layer",
     };
     let message = format!(
         "the lock's key is made of the path parameter `{name}`, but {reason}; {names}: {remedy}"

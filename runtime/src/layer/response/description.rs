@@ -95,7 +95,7 @@ impl Description {
                 name: "deadline",
                 title: "No time left",
                 detail: Detail(
-                    "The request's own deadline passed before its turn came.",
+                    "The request's own deadline passed before it got the lock.",
                     "Nothing was done.",
                 ),
                 cause: Cause::Expected,
@@ -264,8 +264,9 @@ fn grpc_code_of(status: StatusCode) -> u8 {
 const OUTCOME_UNKNOWN: &str = "Whether it was carried out is unknown; check before trying again.";
 
 /// Names neither keys nor owners, so that any client may read it.
-const HOW_TO_MOUNT: &str = "Its key is made of parameters of the path, which are unknown where the \
-                            LockLayer stands: mount it on the route, by MethodRouter::route_layer.";
+const HOW_TO_MOUNT: &str = "Its key is made of parameters of the path, which are unknown where \
+                            the LockLayer is mounted: mount it on the route with \
+                            MethodRouter::route_layer.";
 
 // https://grpc.github.io/grpc/core/md_doc_statuscodes.html
 const INVALID_ARGUMENT: u8 = 3;

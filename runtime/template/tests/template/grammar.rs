@@ -88,7 +88,7 @@ fn refusals_quote_the_template_with_a_caret_line() {
     );
     assert_eq!(
         refusal("\ta:<b<c>"),
-        "`<` stands inside a placeholder\n  \\ta:<b<c>\n      ^^^\nclose the placeholder first, as \
+        "a placeholder cannot contain `<`\n  \\ta:<b<c>\n      ^^^\nclose the placeholder first, as \
          in `<sku_id>`; for a literal `<` write `<<`"
     );
     assert_eq!(
@@ -102,7 +102,7 @@ fn refusals_quote_the_template_with_a_caret_line() {
 #[test]
 fn templates_without_text_are_refused() {
     for template in ["", " ", "\n\t"] {
-        assert!(refusal(template).contains("this one is empty"), "{template:?}");
+        assert!(refusal(template).contains("the key template is empty"), "{template:?}");
     }
 }
 

@@ -31,7 +31,7 @@ fn every_part_of_a_request_is_known() {
 #[test]
 fn what_is_no_part_is_refused_with_what_to_write() {
     let cases = [
-        ("<order.id>", "a route knows no variables"),
+        ("<order.id>", "the layer cannot see the handler's variables"),
         ("<sku_id as u65>", "did you mean `<sku_id as u64>`?"),
         ("<sku_id as String>", "did you mean `<sku_id as str>`?"),
         ("<sku_id as>", "is not a part of a request"),
@@ -56,6 +56,6 @@ fn the_error_points_into_the_template() {
 `u65` is not a type that a part of a request can be read as
   stock:lock:<sku_id as u65>
              ^^^^^^^^^^^^^^^
-did you mean `<sku_id as u64>`? there are i8 to i128, u8 to u128, isize, usize, uuid and str"
+did you mean `<sku_id as u64>`? the types are i8 to i128, u8 to u128, isize, usize, uuid and str"
     );
 }
