@@ -55,7 +55,6 @@ use self::roll_call::{RollCallChannel, Roster};
 use crate::util::clock::Clock;
 use crate::util::pool::Pooled;
 
-mod answers;
 #[cfg(all(feature = "postgres", feature = "tls"))]
 mod any_host;
 #[cfg(any(feature = "postgres", feature = "redis"))]
@@ -65,6 +64,7 @@ mod capabilities;
 pub(crate) mod certificates;
 #[cfg(test)]
 pub(crate) mod contract;
+mod error;
 #[cfg(feature = "etcd")]
 pub(crate) mod etcd;
 #[cfg(all(feature = "file", target_os = "linux"))]
@@ -80,6 +80,7 @@ pub(crate) mod quorum;
 #[cfg(feature = "redis")]
 pub(crate) mod redis;
 mod reporter;
+mod requests;
 pub(crate) mod roll_call;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 pub(crate) mod servers;
@@ -89,11 +90,12 @@ pub(crate) mod url;
 #[cfg(feature = "zookeeper")]
 pub(crate) mod zookeeper;
 
-pub(crate) use self::answers::{
-    Acquired, BoxFuture, Contended, Freed, Holder, Issued, ListPage, Lock, Occupancy, Released,
-    Renewal, Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
-};
 pub(crate) use self::capabilities::{Capabilities, HoldsEnd};
+pub(crate) use self::error::{StoreError, StoreErrorKind, StoreResult};
+pub(crate) use self::requests::{
+    Acquired, BoxFuture, Contended, Freed, Holder, Issued, ListPage, Lock, Occupancy, Released,
+    Renewal, Renewed, Replaced,
+};
 
 /// A store as one client sees it: opens the [`Channel`]s on which requests are made.
 pub(crate) trait Backend: fmt::Debug + Send + Sync {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use tokio::runtime::{self, Handle};
 
 use super::reporter::Reporter;
-use super::{Channel, Events, StoreError, StoreErrorKind, StoreResult};
+use super::{Channel, Events, StoreError, StoreResult};
 use crate::util::pool::Pool;
 
 pub(crate) struct PerRuntime<C> {
@@ -83,14 +83,13 @@ impl<C: Channel + 'static> fmt::Debug for PerRuntime<C> {
 
 pub(crate) fn current_runtime() -> StoreResult<runtime::Id> {
     let text = "the lock store can be reached from within a tokio runtime only: call this from async code on tokio";
-    let runtime = Handle::try_current().map_err(|_| StoreError::new(StoreErrorKind::Refused, text));
+    let runtime = Handle::try_current().map_err(|_| StoreError::refused(text));
     Ok(runtime?.id())
 }
 
 /// The error for an attempt to connect that was dropped with its runtime.
 pub(crate) fn given_up() -> StoreError {
-    StoreError::new(
-        StoreErrorKind::Unavailable,
+    StoreError::unavailable(
         "connecting to the lock store ended early: the runtime was shut down, or was built without enable_all",
     )
 }

@@ -158,7 +158,7 @@ pub(super) fn refuse_parameters(url: &StoreUrl) -> Result<(), String> {
 /// earlier ones go on. A refusal ends them all, since the other servers would refuse too.
 async fn race<T>(attempts: Vec<BoxFuture<StoreResult<T>>>) -> StoreResult<T> {
     let (mut waiting, mut running) = (attempts.into_iter(), Vec::new());
-    let mut failure = StoreError::new(StoreErrorKind::Unavailable, "a host has no address");
+    let mut failure = StoreError::unavailable("a host has no address");
     loop {
         running.extend(waiting.next());
         tokio::select! {
@@ -180,8 +180,7 @@ async fn dial(address: SocketAddr) -> io::Result<TcpStream> {
 }
 
 fn unreachable(store: &str, host: &Host, error: &io::Error) -> StoreError {
-    let text = format!("cannot connect to {store} at {host}: {error}");
-    StoreError::new(StoreErrorKind::Unavailable, text)
+    StoreError::unavailable(format!("cannot connect to {store} at {host}: {error}"))
 }
 
 /// How long to wait for a server before the next one is asked, too.

@@ -19,7 +19,7 @@ use tokio_rustls::rustls::{
     self, AlertDescription, CertificateError, ClientConfig, InvalidMessage, RootCertStore,
 };
 
-use super::{StoreError, StoreErrorKind, StoreResult};
+use super::{StoreError, StoreResult};
 
 /// Certificates and keys as the user gave them, in PEM.
 #[derive(Clone, Default)]
@@ -196,7 +196,7 @@ fn machine_roots() -> StoreResult<RootCertStore> {
             "this machine has no certificates to verify a server with ({reasons}): install them (a \
              package such as ca-certificates), or name your CA with tls_root_cert, in the URL or on the builder"
         );
-        return Err(StoreError::new(StoreErrorKind::Refused, text));
+        return Err(StoreError::refused(text));
     }
     Ok(roots)
 }
@@ -207,13 +207,13 @@ fn certificates(pem: &[u8], setting: &str) -> StoreResult<Vec<CertificateDer<'st
         parsed.map_err(|error| unusable(&format!("{setting} is not valid PEM"), &error))?;
     if parsed.is_empty() {
         let text = format!("{setting} has no certificate: -----BEGIN CERTIFICATE----- is expected");
-        return Err(StoreError::new(StoreErrorKind::Refused, text));
+        return Err(StoreError::refused(text));
     }
     Ok(parsed)
 }
 
 fn unusable(what: &str, error: &dyn fmt::Display) -> StoreError {
-    StoreError::new(StoreErrorKind::Refused, format!("{what}: {error}"))
+    StoreError::refused(format!("{what}: {error}"))
 }
 
 /// Turns a TLS error into a message with advice. `server` is a description such as `redis at
@@ -272,5 +272,5 @@ pub(crate) fn explain(error: &io::Error, server: &str) -> Option<StoreError> {
         ),
         _ => format!("no TLS with {server}: {error}"),
     };
-    Some(StoreError::new(StoreErrorKind::Refused, text))
+    Some(StoreError::refused(text))
 }

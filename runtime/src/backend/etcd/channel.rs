@@ -12,7 +12,7 @@ use super::requests::Requests;
 use super::turns::Turns;
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
-    Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
+    Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreResult,
 };
 use crate::util::task;
 use crate::util::timeout::READING_TIME;
@@ -78,7 +78,7 @@ impl EtcdChannel {
                     session.close();
                     let address = session.address();
                     let text = format!("etcd at {address} did not answer within {limit:?}");
-                    Err(StoreError::new(StoreErrorKind::Unavailable, text))
+                    Err(StoreError::unavailable(text))
                 });
                 // The caller may be gone.
                 drop(sender.send(answer));
@@ -131,8 +131,7 @@ impl Channel for EtcdChannel {
         keep: Duration,
     ) -> BoxFuture<StoreResult<Contended>> {
         if self.listener.is_none() {
-            let text = "a contender needs a listening channel: open one with open_listening";
-            return Box::pin(async move { Err(StoreError::new(StoreErrorKind::Refused, text)) });
+            return Box::pin(async { Err(StoreError::not_listening()) });
         }
         self.request_for(lock, move |to, lock| async move { to.contend(&lock, lease, keep).await })
     }
@@ -212,6 +211,5 @@ impl Drop for EtcdChannel {
 }
 
 fn closed(address: &str) -> StoreError {
-    let text = format!("the connection to etcd at {address} is closed");
-    StoreError::new(StoreErrorKind::Unavailable, text)
+    StoreError::unavailable(format!("the connection to etcd at {address} is closed"))
 }

@@ -19,7 +19,7 @@ use super::rpc::messages::watch_request::RequestUnion;
 use super::rpc::messages::{
     Event, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
-use crate::backend::{Events, Lock, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{Events, Lock, StoreError, StoreResult};
 use crate::util::task;
 
 pub(super) struct Listener {
@@ -328,7 +328,7 @@ async fn connect(requests: &Requests) -> StoreResult<Stream> {
         None => "it ended the stream".to_owned(),
     };
     let text = format!("etcd at {} did not start a watch: {refusal}", session.address());
-    Err(StoreError::new(StoreErrorKind::Unavailable, text))
+    Err(StoreError::unavailable(text))
 }
 
 /// The id of the watch on announcements of replaced owners.

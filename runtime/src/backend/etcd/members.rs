@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use super::config::EtcdConfig;
 use super::login::LoggedIn;
 use super::session::Session;
-use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{BoxFuture, StoreError, StoreResult};
 use crate::util::timeout::each_trip_within;
 
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl Members {
             let text = format!(
                 "etcd at {servers} did not answer within {limit:?}: it is unreachable or has no leader"
             );
-            Err(StoreError::new(StoreErrorKind::Unavailable, text))
+            Err(StoreError::unavailable(text))
         })
     }
 }

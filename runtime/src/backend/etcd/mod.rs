@@ -17,9 +17,7 @@ use self::listener::Listener;
 use self::members::Members;
 use self::requests::Requests;
 use super::per_runtime::{PerRuntime, current_runtime};
-use super::{
-    Backend, BoxFuture, Capabilities, Channel, Events, StoreError, StoreErrorKind, StoreResult,
-};
+use super::{Backend, BoxFuture, Capabilities, Channel, Events, StoreError, StoreResult};
 use crate::util::task;
 use crate::util::timeout::each_trip_within;
 
@@ -104,7 +102,7 @@ impl Backend for EtcdBackend {
             let opening = pin!(Listener::open(requests.clone(), events));
             let listener = each_trip_within(limit, opening).await.unwrap_or_else(|| {
                 let text = format!("etcd did not confirm a watch within {limit:?}");
-                Err(StoreError::new(StoreErrorKind::Unavailable, text))
+                Err(StoreError::unavailable(text))
             })?;
             let listener = task::spawn(Box::pin(listener.run()));
             Ok(Arc::new(EtcdChannel::new(requests, Some(listener))) as Arc<dyn Channel>)

@@ -57,8 +57,7 @@ impl Session {
     ) -> StoreResult<Self> {
         let address = server.host.to_string();
         let origin = Uri::try_from(format!("http://{address}")).map_err(|error| {
-            let text = format!("{address:?} is not a valid etcd address: {error}");
-            StoreError::new(StoreErrorKind::Refused, text)
+            StoreError::refused(format!("{address:?} is not a valid etcd address: {error}"))
         })?;
         let stream = config.servers.connect(&server).await?;
         let closed = Closed(Arc::new(watch::Sender::new(false)));
@@ -277,7 +276,7 @@ async fn hung_up(config: &EtcdConfig, server: &Server) -> StoreError {
         "check that this is its port for clients, and write etcds:// if it needs TLS"
     };
     let text = format!("etcd at {} closed the connection without an answer: {advice}", server.host);
-    StoreError::new(StoreErrorKind::Unavailable, text)
+    StoreError::unavailable(text)
 }
 
 /// Connects once more and only reads, since HTTP/2 does not pass on why TLS has failed.

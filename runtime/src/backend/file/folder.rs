@@ -23,7 +23,7 @@ use super::counter::Counter;
 use super::lock_file::{self, Attempt, Holder, LockFile};
 use super::{mount, rights};
 use crate::backend::{
-    Acquired, Contended, Issued, Lock, Released, Renewed, StoreError, StoreErrorKind, StoreResult,
+    Acquired, Contended, Issued, Lock, Released, Renewed, StoreError, StoreResult,
 };
 
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl Folder {
                 "{path:?} is on {name}, where two processes may both have the lock of one file: use a \
                  folder on a disk of this machine, or in its memory"
             );
-            return Err(StoreError::new(StoreErrorKind::Refused, text));
+            return Err(StoreError::refused(text));
         }
         Ok(Self {
             path: path.to_owned(),
@@ -342,7 +342,7 @@ fn refused(doing: &str, path: &Path, error: &io::Error) -> StoreError {
     };
     let text = format!("cannot {doing} {path:?}: {error}{help}");
     // The request had no effect, and an immediate retry would fail too.
-    StoreError::new(StoreErrorKind::Refused, text)
+    StoreError::refused(text)
 }
 
 /// A waiter counts as frozen after this long without a poll. It polls at least twice a second.

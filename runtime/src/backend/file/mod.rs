@@ -18,7 +18,7 @@ pub(crate) use self::url::folder_of;
 use self::watch::Watch;
 use super::{
     Acquired, Backend, BoxFuture, Capabilities, Channel, Contended, Events, Holder, HoldsEnd,
-    Issued, Lock, Released, Renewal, Renewed, StoreError, StoreErrorKind, StoreResult,
+    Issued, Lock, Released, Renewal, Renewed, StoreError, StoreResult,
 };
 
 mod counter;
@@ -190,8 +190,7 @@ impl Channel for FileChannel {
     ) -> BoxFuture<StoreResult<Contended>> {
         let lock = lock.clone();
         let Some(listener) = &self.listener else {
-            let text = "a contender needs a listening channel: open one with open_listening";
-            return Box::pin(async move { Err(StoreError::new(StoreErrorKind::Refused, text)) });
+            return Box::pin(async { Err(StoreError::not_listening()) });
         };
         let watch = listener.watch.clone();
         self.request(move |folder| {

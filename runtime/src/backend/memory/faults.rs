@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use crate::backend::{Events, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{Events, StoreError, StoreResult};
 
 /// Whether a store is down, and the clients to tell of its failures.
 #[derive(Default)]
@@ -35,10 +35,7 @@ impl Faults {
     /// Fails while the store is down.
     pub(super) fn check(&self) -> StoreResult<()> {
         if self.is_down.load(Ordering::Relaxed) {
-            return Err(StoreError::new(
-                StoreErrorKind::Unavailable,
-                "the store in memory is down",
-            ));
+            return Err(StoreError::unavailable("the store in memory is down"));
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ use self::state::{State, Value};
 use super::{
     Acquired, AdminChannel, Backend, BoxFuture, Capabilities, Channel, Contended, DriverHome,
     Events, Freed, Holder, Issued, ListPage, Lock, NodeChannel, Occupancy, Released, Renewal,
-    Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
+    Renewed, Replaced, StoreError, StoreResult,
 };
 use crate::util::clock::{Clock, Timestamp, unix_micros};
 
@@ -291,7 +291,7 @@ impl Channel for MemoryChannel {
     ) -> BoxFuture<StoreResult<Contended>> {
         let (lock, claim, listener) = (lock.clone(), self.claim, self.listener);
         self.request(move |state, now| {
-            let listener = listener.ok_or_else(not_listening)?;
+            let listener = listener.ok_or_else(StoreError::not_listening)?;
             state.contend(&lock, (lease, claim), (keep, listener), now)
         })
     }
@@ -402,13 +402,6 @@ fn deliver(mut state: MutexGuard<'_, State>) {
     for message in messages {
         message.deliver();
     }
-}
-
-fn not_listening() -> StoreError {
-    StoreError::new(
-        StoreErrorKind::Refused,
-        "a contender needs a listening channel: open one with open_listening",
-    )
 }
 
 /// The default time in which a client must confirm a grant.

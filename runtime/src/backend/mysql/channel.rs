@@ -10,8 +10,8 @@ use super::answer::TextRow;
 use super::config::MysqlConfig;
 use super::connection::Connection;
 use super::step::{PAGE, Step, Tables};
-use crate::backend::answers::SURPLUS;
 use crate::backend::reporter::Reporter;
+use crate::backend::requests::SURPLUS;
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
     Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
@@ -159,8 +159,7 @@ impl Channel for MysqlChannel {
         _keep: Duration,
     ) -> BoxFuture<StoreResult<Contended>> {
         if !self.is_listening {
-            let text = "a contender needs a listening channel: open one with open_listening";
-            return Box::pin(async move { Err(StoreError::new(StoreErrorKind::Refused, text)) });
+            return Box::pin(async { Err(StoreError::not_listening()) });
         }
         self.take(lock, lease)
     }
@@ -173,8 +172,7 @@ impl Channel for MysqlChannel {
             match (row.number(0).ok_or_else(malformed)?, row.text(1)) {
                 (0, None) if takes => Ok(None),
                 (0, None) => Ok(Some(Issued::Gone)),
-                (0, Some(holder)) if holder == owner => Err(StoreError::new(
-                    StoreErrorKind::Refused,
+                (0, Some(holder)) if holder == owner => Err(StoreError::refused(
                     "the table distlock_tokens has lost its row: call the client's migrate()",
                 )),
                 (0, Some(holder)) => Ok(Some(Issued::HeldBy(holder))),
@@ -306,7 +304,7 @@ fn new_request_id() -> u64 {
 }
 
 fn malformed() -> StoreError {
-    StoreError::new(StoreErrorKind::Unavailable, "the database sent an unexpected reply")
+    StoreError::unavailable("the database sent an unexpected reply")
 }
 
 /// For how long a locked row may hold up a batch of renewals, before they are sent one by one.

@@ -28,7 +28,7 @@ use super::queue::{Asked, Queue, Turn};
 use super::reply::Reply;
 use super::step::{Step, Tables};
 use crate::backend::reporter::Reporter;
-use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{BoxFuture, StoreError, StoreResult};
 use crate::util::task;
 use crate::util::timeout::each_trip_within;
 
@@ -147,7 +147,7 @@ impl Connection {
         }
         drop(state);
         let text = format!("the connection to the database at {} is lost", self.config.name);
-        let lost = StoreError::new(StoreErrorKind::Unavailable, text);
+        let lost = StoreError::unavailable(text);
         unanswered.iter().for_each(|reply| reply.answer(Err(lost.clone())));
         if !matches!(session, Session::Closed) {
             self.closed.notify_one();
@@ -253,7 +253,7 @@ impl Connection {
         drop(state);
         let name = &self.config.name;
         let text = format!("the database at {name} did not answer within {limit:?}");
-        let silence = StoreError::new(StoreErrorKind::Unavailable, text);
+        let silence = StoreError::unavailable(text);
         late.iter().for_each(|reply| reply.answer(Err(silence.clone())));
         if is_silent {
             self.close();
@@ -338,7 +338,7 @@ impl Connection {
 
     fn gone(&self) -> StoreError {
         let text = format!("the connection to the database at {} is closed", self.config.name);
-        StoreError::new(StoreErrorKind::Unavailable, text)
+        StoreError::unavailable(text)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -3,7 +3,7 @@
 use mysql_async::{DriverError, Error, IoError, ServerError};
 
 use super::config::MysqlConfig;
-use crate::backend::{StoreError, StoreErrorKind};
+use crate::backend::StoreError;
 
 /// Converts an error of the driver, and adds a remedy if one is known.
 pub(super) fn explain(error: &Error, config: &MysqlConfig) -> StoreError {
@@ -17,25 +17,27 @@ pub(super) fn explain(error: &Error, config: &MysqlConfig) -> StoreError {
             {
                 return error;
             }
-            unavailable(format!("no connection to the database at {name}: {error}"))
+            StoreError::unavailable(format!("no connection to the database at {name}: {error}"))
         }
         #[cfg(feature = "tls")]
         Error::Io(IoError::Tls(error)) => {
-            refused(format!("no TLS with the database at {name}: {error}"))
+            StoreError::refused(format!("no TLS with the database at {name}: {error}"))
         }
-        Error::Driver(DriverError::NoClientSslFlagFromServer) => refused(format!(
+        Error::Driver(DriverError::NoClientSslFlagFromServer) => StoreError::refused(format!(
             "the database at {name} offers no TLS, but the URL asks for it: give the server a certificate"
         )),
-        Error::Driver(DriverError::CleartextPluginDisabled) => refused(format!(
+        Error::Driver(DriverError::CleartextPluginDisabled) => StoreError::refused(format!(
             "the database at {name} wants this user's password in clear, which distlock sends only inside TLS: \
              {ADD_TLS}"
         )),
-        Error::Driver(DriverError::UnknownAuthPlugin { name: plugin }) => refused(format!(
-            "the database at {name} wants this user to sign in with {plugin}, which distlock does not support: give the user a \
+        Error::Driver(DriverError::UnknownAuthPlugin { name: plugin }) => {
+            StoreError::refused(format!(
+                "the database at {name} wants this user to sign in with {plugin}, which distlock does not support: give the user a \
              password (IDENTIFIED BY)"
-        )),
+            ))
+        }
         // Other errors may quote part of a reply, but never the URL.
-        error => unavailable(format!("no answer from the database at {name}: {error}")),
+        error => StoreError::unavailable(format!("no answer from the database at {name}: {error}")),
     }
 }
 
@@ -43,45 +45,47 @@ fn explain_reply(error: &ServerError, config: &MysqlConfig) -> StoreError {
     let (ServerError { code, message, .. }, name) = (error, &config.name);
     match code {
         // No such table, or no such column in it.
-        1146 | 1054 => refused(format!(
+        1146 | 1054 => StoreError::refused(format!(
             "the database {name} has no distlock tables, or incompatible ones: call the client's migrate() once, or run \
              its statements ({message})"
         )),
         // A right on a table, on a column, or on the database is missing.
-        1142 | 1143 | 1044 => refused(format!(
+        1142 | 1143 | 1044 => StoreError::refused(format!(
             "the database at {name} denies this user a right: GRANT SELECT, INSERT, UPDATE, DELETE on distlock_locks \
              and distlock_tokens, and CREATE for migrate() ({message})"
         )),
         // The servers give this reply for a wrong password, and also if they miss TLS.
-        1045 => refused(format!(
+        1045 => StoreError::refused(format!(
             "the database at {name} refuses this client: {message}: check user and password, and whether the \
              server or the user requires TLS (ssl-mode=REQUIRED) or a client certificate"
         )),
         // Wrong host or database; an account that is locked or expired; its plugin is not usable.
         1049 | 1130 | 1251 | 1524 | 1698 | 1820 | 1862 | 3118 | 3955 | 4150 | 4151 => {
-            refused(format!("the database at {name} refuses this client: {message}"))
+            StoreError::refused(format!("the database at {name} refuses this client: {message}"))
         }
         // The server's setting require_secure_transport.
-        3159 => refused(format!("the database at {name} wants TLS: {ADD_TLS} ({message})")),
+        3159 => {
+            StoreError::refused(format!("the database at {name} wants TLS: {ADD_TLS} ({message})"))
+        }
         // A syntax error.
-        1064 => refused(format!(
+        1064 => StoreError::refused(format!(
             "the database at {name} does not understand distlock: it must be MariaDB or MySQL, and a proxy must \
              pass on several statements in one message ({message})"
         )),
         // Data too long for a column.
-        1406 => refused(format!(
+        1406 => StoreError::refused(format!(
             "a key may have 512 bytes in the table distlock_locks, and the name of an instance 980 ({message}): use \
              shorter ones"
         )),
         &ROLE_CHECK_FAILED => not_primary(config, "it has become read-only, or gone offline"),
         _ if is_demoted(error) => not_primary(config, message),
-        _ => unavailable(format!("the database at {name} answered {code}: {message}")),
+        _ => StoreError::unavailable(format!("the database at {name} answered {code}: {message}")),
     }
 }
 
 pub(super) fn not_primary(config: &MysqlConfig, reason: &str) -> StoreError {
     let name = &config.name;
-    unavailable(format!(
+    StoreError::unavailable(format!(
         "the database at {name} is not the primary ({reason}): unless a failover is under way, name the \
          primary in the URL"
     ))
@@ -89,7 +93,7 @@ pub(super) fn not_primary(config: &MysqlConfig, reason: &str) -> StoreError {
 
 pub(super) fn row_stays_locked(config: &MysqlConfig) -> StoreError {
     let name = &config.name;
-    unavailable(format!(
+    StoreError::unavailable(format!(
         "another transaction keeps a row or a table of distlock locked in the database at {name}: find it in \
          information_schema.innodb_trx, and end it"
     ))
@@ -118,14 +122,6 @@ pub(super) fn is_demoted(error: &ServerError) -> bool {
     // A node that is cut off from its Galera cluster, or has left its replication group.
     let is_cut_off = matches!(error.code, 1047 | 3100);
     error.code == ROLE_CHECK_FAILED || is_read_only || is_cut_off
-}
-
-fn refused(text: String) -> StoreError {
-    StoreError::new(StoreErrorKind::Refused, text)
-}
-
-fn unavailable(text: String) -> StoreError {
-    StoreError::new(StoreErrorKind::Unavailable, text)
 }
 
 /// "Subquery returns more than 1 row", which only the role check of a step can cause.

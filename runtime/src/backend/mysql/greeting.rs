@@ -11,7 +11,7 @@ use super::answer::Answer;
 use super::config::MysqlConfig;
 use super::error::{explain, is_no_table, not_primary};
 use super::step::{Now, Tables};
-use crate::backend::{StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{StoreError, StoreResult};
 
 /// A new session.
 pub(super) struct Greeted {
@@ -70,7 +70,7 @@ impl Greeted {
              until they end: look at its replicas and its disk",
             config.name
         );
-        Err(StoreError::new(StoreErrorKind::Unavailable, text))
+        Err(StoreError::unavailable(text))
     }
 
     /// Fails if the user lacks a right that the steps need.

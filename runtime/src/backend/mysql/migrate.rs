@@ -9,7 +9,7 @@ use mysql_async::{Conn, Error};
 use super::config::MysqlConfig;
 use super::error::{explain, is_conflict};
 use super::greeting::Greeted;
-use crate::backend::{StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{StoreError, StoreResult};
 use crate::util::timeout::within;
 
 /// Creates the tables unless they exist.
@@ -31,7 +31,7 @@ pub(super) async fn migrate(config: &MysqlConfig) -> StoreResult<()> {
         config.abandoned.add(id);
         let text =
             format!("the database at {} did not create the tables within {limit:?}", config.name);
-        Err(StoreError::new(StoreErrorKind::Unavailable, text))
+        Err(StoreError::unavailable(text))
     })
 }
 

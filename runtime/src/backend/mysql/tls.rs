@@ -10,7 +10,7 @@ use tokio_rustls::rustls::crypto::CryptoProvider;
 
 use super::url::TlsRequest;
 use crate::backend::tls::{AskClientCert, ClientPem, Pem, Tls, own_provider};
-use crate::backend::{StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{StoreError, StoreResult};
 
 /// The settings of all encrypted connections of a client.
 pub(super) struct Encryption {
@@ -90,6 +90,5 @@ fn read(file: &str, parameter: &str) -> Result<Arc<[u8]>, String> {
 }
 
 fn no_certificate(error: impl fmt::Display) -> StoreError {
-    let text = format!("cannot get the client certificate: {error}");
-    StoreError::new(StoreErrorKind::Unavailable, text)
+    StoreError::unavailable(format!("cannot get the client certificate: {error}"))
 }

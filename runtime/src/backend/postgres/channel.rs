@@ -10,7 +10,7 @@ use super::renewals::{self, lease_millis, renewed};
 use crate::backend::batch::SENT_WITHIN;
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, Lock, Released, Renewal,
-    Renewed, StoreError, StoreErrorKind, StoreResult,
+    Renewed, StoreError, StoreResult,
 };
 use crate::util::timeout::READING_TIME;
 
@@ -74,8 +74,7 @@ impl Channel for PostgresChannel {
         keep: Duration,
     ) -> BoxFuture<StoreResult<Contended>> {
         if !self.is_for_contenders {
-            let text = "a contender needs a listening channel: open one with open_listening";
-            return Box::pin(async move { Err(StoreError::new(StoreErrorKind::Refused, text)) });
+            return Box::pin(async { Err(StoreError::not_listening()) });
         }
         if !lock.kind.is_exclusive() {
             return groups::enter(&self.connection, lock, lease, Some(keep));

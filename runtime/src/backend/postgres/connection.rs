@@ -20,7 +20,7 @@ use super::settings::{self, ReadOnlyDefault, timeout_millis};
 use super::shared::Shared;
 use super::{dial, messages};
 use crate::backend::reporter::Reporter;
-use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{BoxFuture, StoreError, StoreResult};
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::task;
 use crate::util::timeout::within;
@@ -151,7 +151,7 @@ impl Connection {
                 }
                 self.close();
                 let text = format!("postgres at {} did not answer within {limit:?}", self.name);
-                return Err(StoreError::new(StoreErrorKind::Unavailable, text));
+                return Err(StoreError::unavailable(text));
             };
             match answer {
                 Ok(answer) => {
@@ -208,7 +208,7 @@ impl Connection {
             "postgres at {} gave an answer to distlock.{} that is not understood: {answer:?}",
             self.name, call.function
         );
-        StoreError::new(StoreErrorKind::Unavailable, text)
+        StoreError::unavailable(text)
     }
 }
 

@@ -89,7 +89,7 @@ async fn ask(config: &PostgresConfig, server: &Server, channel: Option<&str>) ->
         }
     }
     found.into_iter().min_by_key(Found::rank).unwrap_or_else(|| {
-        Found::Failure(unavailable(format!(
+        Found::Failure(StoreError::unavailable(format!(
             "the host of postgres at {} has no address",
             server.name
         )))
@@ -103,7 +103,7 @@ async fn addresses(server: &Server) -> StoreResult<Vec<Option<IpAddr>>> {
     }
     let [Host::Tcp(host)] = server.config.get_hosts() else { return Ok(vec![None]) };
     let found = lookup_host((host.as_str(), 0)).await.map_err(|error| {
-        unavailable(format!("no connection to postgres at {}: {error}", server.name))
+        StoreError::unavailable(format!("no connection to postgres at {}: {error}", server.name))
     })?;
     Ok(found.map(|address| Some(address.ip())).collect())
 }
@@ -115,7 +115,10 @@ async fn in_time<T>(
 ) -> StoreResult<T> {
     let limit = config.connect_timeout;
     each_trip_within(limit, pin!(step)).await.unwrap_or_else(|| {
-        Err(unavailable(format!("no connection to postgres at {} within {limit:?}", server.name)))
+        Err(StoreError::unavailable(format!(
+            "no connection to postgres at {} within {limit:?}",
+            server.name
+        )))
     })
 }
 
@@ -138,13 +141,13 @@ fn choose(shared: &Shared, found: Vec<Option<Found>>) -> StoreResult<Link> {
     for found in found {
         failures.push(match found {
             Found::Link(link) if !link.read_only.is_some_and(is_fence) => return Ok(*link),
-            Found::Link(link) => unavailable(format!(
+            Found::Link(link) => StoreError::unavailable(format!(
                 "postgres at {} is read-only by default_transaction_read_only, as a former primary or \
                  a full server is: if it should grant locks, switch that off for this user",
                 link.name
             )),
             Found::Standby(name) => {
-                unavailable(format!("postgres at {name} is a standby: there is no primary yet"))
+                StoreError::unavailable(format!("postgres at {name} is a standby: there is no primary yet"))
             }
             Found::Failure(failure) => failure,
         });
@@ -173,10 +176,6 @@ impl Found {
             Self::Failure(_) => 5,
         }
     }
-}
-
-fn unavailable(text: String) -> StoreError {
-    StoreError::new(StoreErrorKind::Unavailable, text)
 }
 
 /// A silent first host delays each connection by its head start, while leases run.

@@ -3,7 +3,7 @@
 use tokio_postgres::Error;
 use tokio_postgres::error::{DbError, SqlState};
 
-use crate::backend::{StoreError, StoreErrorKind};
+use crate::backend::StoreError;
 
 /// Converts an error of signing in to the database `name`, and adds a remedy if one is known.
 pub(super) fn explain_sign_in(error: &Error, name: &str) -> StoreError {
@@ -41,7 +41,7 @@ pub(super) fn explain_sign_in(error: &Error, name: &str) -> StoreError {
     } else {
         return explain(error, name);
     };
-    StoreError::new(StoreErrorKind::Refused, format!("postgres at {name} {text} ({message})"))
+    StoreError::refused(format!("postgres at {name} {text} ({message})"))
 }
 
 /// Converts an error of a call to the database `name`, and adds a remedy if one is known.
@@ -52,41 +52,39 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
     }
     let Some(db_error) = error.as_db_error() else {
         let text = format!("no connection to postgres at {name}: {}", root_of(error));
-        return StoreError::new(StoreErrorKind::Unavailable, text);
+        return StoreError::unavailable(text);
     };
     let (code, message) = (db_error.code(), db_error.message());
-    let refused = |text| StoreError::new(StoreErrorKind::Refused, text);
     if [SqlState::INVALID_SCHEMA_NAME, SqlState::UNDEFINED_FUNCTION, SqlState::UNDEFINED_TABLE]
         .contains(code)
     {
-        return refused(format!(
+        return StoreError::refused(format!(
             "the database {name} has no distlock tables, or outdated ones: call the client's migrate() once \
              ({message})"
         ));
     }
     if *code == SqlState::INSUFFICIENT_PRIVILEGE {
-        return refused(format!(
+        return StoreError::refused(format!(
             "postgres at {name} denies this user a right: locks need GRANT USAGE ON SCHEMA distlock, and migrate() \
              needs GRANT CREATE ON DATABASE ({message})"
         ));
     }
     if *code == SqlState::PROGRAM_LIMIT_EXCEEDED && message.contains("index") {
-        return refused(format!(
+        return StoreError::refused(format!(
             "the key is too long for postgres at {name}: use 2500 bytes at most ({message})"
         ));
     }
     // A pooler signs in to the server when it first needs a session.
     if code.code().starts_with("28") || *code == SqlState::UNDEFINED_DATABASE {
-        return refused(format!("postgres at {name} refuses this client: {message}"));
+        return StoreError::refused(format!("postgres at {name} refuses this client: {message}"));
     }
     if is_read_only(error) {
         let text = format!(
             "postgres at {name} rejects writes: it is not currently the primary ({message})"
         );
-        return StoreError::new(StoreErrorKind::Unavailable, text);
+        return StoreError::unavailable(text);
     }
-    let text = format!("postgres at {name} answered {}: {message}", code.code());
-    StoreError::new(StoreErrorKind::Unavailable, text)
+    StoreError::unavailable(format!("postgres at {name} answered {}: {message}", code.code()))
 }
 
 /// The error for a call that never got past another transaction.
@@ -95,7 +93,7 @@ pub(super) fn blocked(name: &str) -> StoreError {
         "another transaction in postgres at {name} keeps the lock's row or table locked: \
          pg_stat_activity and pg_locks show which"
     );
-    StoreError::new(StoreErrorKind::Unavailable, text)
+    StoreError::unavailable(text)
 }
 
 /// Whether somebody has cancelled a commit's wait for the standby. The commit then succeeds, but a

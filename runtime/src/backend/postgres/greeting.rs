@@ -18,7 +18,7 @@ use super::error::{explain, explain_sign_in, is_handshake, may_be_refused_option
 use super::settings::{self, FORGET_SESSIONS_READ_ONLY, ReadOnlyDefault, timeout_millis};
 #[cfg(feature = "tls")]
 use super::tls::{Connector, Encrypted};
-use crate::backend::{StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{StoreError, StoreResult};
 
 /// An open connection to a server that is no standby. It has no reader task yet.
 pub(super) struct Link {
@@ -188,7 +188,7 @@ async fn stall(
         Some(_) => "the disk of its write-ahead log",
     };
     let text = format!("postgres at {name} grants no locks while earlier ones wait for {cause}");
-    Ok(Some(StoreError::new(StoreErrorKind::Unavailable, text)))
+    Ok(Some(StoreError::unavailable(text)))
 }
 
 async fn listen(client: &Client, channel: Option<&str>) -> Result<(), Error> {

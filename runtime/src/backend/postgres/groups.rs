@@ -41,8 +41,7 @@ impl GroupBatches {
         let timeout = connection.config().response_timeout;
         let alone = enter(connection, lock, lease, None);
         within(timeout.saturating_sub(start.elapsed()), pin!(alone)).await.unwrap_or_else(|| {
-            let text = format!("postgres did not answer within {timeout:?}");
-            Err(StoreError::new(StoreErrorKind::Unavailable, text))
+            Err(StoreError::unavailable(format!("postgres did not answer within {timeout:?}")))
         })
     }
 

@@ -10,7 +10,7 @@ use super::error::explain;
 use super::greeting::{Link, drive};
 use super::settings::timeout_millis;
 use super::shared::Shared;
-use crate::backend::{StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{StoreError, StoreResult};
 use crate::util::timeout::within;
 
 /// Creates or updates the tables and functions in one transaction.
@@ -34,7 +34,7 @@ pub(super) async fn migrate_to(shared: &Shared, version: u32) -> StoreResult<()>
     let Some(outcome) = within(MIGRATES_WITHIN, pin!(migrating)).await else {
         let text =
             format!("postgres at {name} did not create the tables within {MIGRATES_WITHIN:?}");
-        return Err(StoreError::new(StoreErrorKind::Unavailable, text));
+        return Err(StoreError::unavailable(text));
     };
     match outcome {
         Ok(()) => {}

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use super::answers::{BoxFuture, StoreResult};
+use super::error::StoreResult;
+use super::requests::BoxFuture;
 
 pub(crate) mod report;
 

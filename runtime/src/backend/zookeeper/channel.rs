@@ -9,11 +9,10 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 
 use super::config::ZookeeperConfig;
-use super::error::{refused, unavailable};
 use super::session::{Session, Sessions};
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
-    Occupancy, Released, Renewal, Renewed, Replaced, StoreResult,
+    Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreResult,
 };
 
 #[derive(Debug)]
@@ -68,7 +67,7 @@ async fn with_timeout<T>(
             }
             if until.elapsed() < FROZEN_AFTER {
                 let text = format!("{config:?} did not answer within {limit:?}");
-                return Poll::Ready(Err(unavailable(text)));
+                return Poll::Ready(Err(StoreError::unavailable(text)));
             }
             // This process was frozen, not the servers: restart the timeout.
             until = Instant::now() + limit;
@@ -106,8 +105,7 @@ impl Channel for ZookeeperChannel {
         keep: Duration,
     ) -> BoxFuture<StoreResult<Contended>> {
         if !self.listens {
-            let text = "a contender needs a listening channel: open one with open_listening";
-            return Box::pin(async move { Err(refused(text)) });
+            return Box::pin(async { Err(StoreError::not_listening()) });
         }
         let lock = lock.clone();
         self.request(async move |session| session.contend(&lock, keep).await)

@@ -8,7 +8,6 @@ use tokio::time::timeout;
 use zookeeper_client::{Client, Connector, Error};
 
 use super::config::ZookeeperConfig;
-use super::error::{refused, unavailable};
 use super::relay::Relay;
 use crate::backend::{StoreError, StoreResult};
 use crate::util::timeout::each_trip_within;
@@ -17,7 +16,10 @@ use crate::util::timeout::each_trip_within;
 pub(super) async fn connect(config: &Arc<ZookeeperConfig>) -> StoreResult<Client> {
     let limit = config.connect_timeout;
     let client = each_trip_within(limit, pin!(greet(config))).await.ok_or_else(|| {
-        unavailable(format!("{config:?} did not answer within {limit:?}{}", tls_advice(config)))
+        StoreError::unavailable(format!(
+            "{config:?} did not answer within {limit:?}{}",
+            tls_advice(config)
+        ))
     })??;
     if client.session_timeout() == config.session {
         return Ok(client);
@@ -26,7 +28,7 @@ pub(super) async fn connect(config: &Arc<ZookeeperConfig>) -> StoreResult<Client
     let given = client.session_timeout();
     close(client, config).await;
     let (asked, setting) = (config.session, if given < config.session { "max" } else { "min" });
-    Err(refused(format!(
+    Err(StoreError::refused(format!(
         "{config:?} does not allow a session timeout of {asked:?}: write ?session={}ms in the URL, \
          or change {setting}SessionTimeout of the servers",
         given.as_millis()
@@ -65,7 +67,7 @@ async fn route(
         }
         // Some sandboxes let no process listen. A silent host then costs more time.
         Err(_) if !servers.is_encrypted() => Ok((connector, servers.to_string())),
-        Err(error) => Err(unavailable(format!(
+        Err(error) => Err(StoreError::unavailable(format!(
             "TLS to ZooKeeper needs a port on the loopback interface, and got none: {error}"
         ))),
     }
@@ -87,16 +89,16 @@ async fn close(client: Client, config: &ZookeeperConfig) {
 
 fn explain(error: &Error, config: &ZookeeperConfig) -> StoreError {
     match error {
-        Error::AuthFailed => refused(format!(
+        Error::AuthFailed => StoreError::refused(format!(
             "{config:?} refused the login: write user:password@ before the hosts, and let the \
              servers accept the scheme digest (distlock has no SASL)"
         )),
-        Error::NoHosts => unavailable(format!(
+        Error::NoHosts => StoreError::unavailable(format!(
             "no server of {config:?} accepted a session: they are unreachable, have no quorum, or \
              have reached maxClientCnxns{}",
             tls_advice(config)
         )),
-        _ => unavailable(format!("cannot connect to {config:?}: {error}")),
+        _ => StoreError::unavailable(format!("cannot connect to {config:?}: {error}")),
     }
 }
 

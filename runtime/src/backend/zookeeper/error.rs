@@ -3,7 +3,7 @@
 use zookeeper_client::Error;
 
 use super::config::ZookeeperConfig;
-use crate::backend::{StoreError, StoreErrorKind};
+use crate::backend::StoreError;
 
 /// The error for a request that the servers did not carry out, or may not have.
 pub(super) fn of_request(error: &Error, config: &ZookeeperConfig) -> StoreError {
@@ -22,22 +22,14 @@ pub(super) fn of_request(error: &Error, config: &ZookeeperConfig) -> StoreError 
             "its sessions are local, and cannot own nodes: set localSessionsUpgradingEnabled=true"
         }
         Error::SessionExpired | Error::SessionMoved | Error::ClientClosed => {
-            return unavailable(format!("the session with {config:?} has ended"));
+            return StoreError::unavailable(format!("the session with {config:?} has ended"));
         }
         Error::ConnectionLoss => {
-            return unavailable(format!("the connection to {config:?} was lost"));
+            return StoreError::unavailable(format!("the connection to {config:?} was lost"));
         }
-        _ => return unavailable(format!("a request to {config:?} failed: {error}")),
+        _ => return StoreError::unavailable(format!("a request to {config:?} failed: {error}")),
     };
-    refused(format!("{config:?} refused a request: {reason}"))
-}
-
-pub(super) fn unavailable(text: String) -> StoreError {
-    StoreError::new(StoreErrorKind::Unavailable, text)
-}
-
-pub(super) fn refused(text: impl Into<String>) -> StoreError {
-    StoreError::new(StoreErrorKind::Refused, text.into())
+    StoreError::refused(format!("{config:?} refused a request: {reason}"))
 }
 
 /// Whether the connection failed, during this request or a concurrent one. The ZooKeeper client

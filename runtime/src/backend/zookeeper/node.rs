@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::error::refused;
 use super::place;
-use crate::backend::{Lock, StoreResult};
+use crate::backend::{Lock, StoreError, StoreResult};
 
 /// The nodes that a session has or may have, and the size of their paths.
 pub(super) struct Nodes {
@@ -73,13 +72,13 @@ impl Nodes {
         let bytes = self.bytes_of(lock);
         // One request has the key, the path of its node, and the path of the owner's.
         if lock.key.len() + 2 * bytes > LARGEST_RECORD {
-            return Err(refused(format!(
+            return Err(StoreError::refused(format!(
                 "ZooKeeper takes no request of over {LARGEST_RECORD} bytes: use a shorter key, or a \
                  shorter instance name"
             )));
         }
         if self.bytes + bytes > LARGEST_RECORD && !self.by_lock.contains_key(lock) {
-            return Err(refused(format!(
+            return Err(StoreError::refused(format!(
                 "this client holds or waits for {} locks, and ZooKeeper could not end a session with \
                  more: release some, spread them over several clients, or shorten the path of the \
                  URL or the instance name",

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 
 use tokio::time::Instant;
 
-use super::error::{is_connection_error, unavailable};
+use super::error::is_connection_error;
 use super::node::{Node, NodeState};
 use super::session::Session;
 use super::watch::watch;
@@ -173,7 +173,7 @@ async fn finish(session: Weak<Session>, lock: Lock) {
 }
 
 fn given_up(lock: &Lock) -> StoreError {
-    unavailable(format!(
+    StoreError::unavailable(format!(
         "the request for {:?} was cancelled, and its node is being removed",
         lock.key
     ))

@@ -19,9 +19,8 @@ use uuid::Uuid;
 use zookeeper_client::Connector;
 
 use super::config::ZookeeperConfig;
-use super::error::unavailable;
 use crate::backend::servers::{Server, Stream};
-use crate::backend::{BoxFuture, StoreResult};
+use crate::backend::{BoxFuture, StoreError, StoreResult};
 use crate::util::task;
 
 pub(super) struct Relay {
@@ -151,7 +150,7 @@ async fn ask_role(config: Arc<ZookeeperConfig>, server: Server) -> StoreResult<S
     }
     let answer = String::from_utf8_lossy(&answer);
     if answer.contains("not currently serving") || answer.contains("Mode: read-only") {
-        return Err(unavailable(format!("ZooKeeper at {} has no quorum", server.host)));
+        return Err(StoreError::unavailable(format!("ZooKeeper at {} has no quorum", server.host)));
     }
     Ok(server)
 }

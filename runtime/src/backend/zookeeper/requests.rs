@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use zookeeper_client::{CreateMode, Error, MultiWriteError, MultiWriteResult, Stat};
 
-use super::error::{of_request, unavailable};
+use super::error::of_request;
 use super::node::NodeState;
 use super::place::{self, QueueNode};
 use super::session::Session;
@@ -301,7 +301,10 @@ impl Session {
         match written.await {
             Ok(mut results) => match results.pop() {
                 Some(MultiWriteResult::Create { path, .. }) => Ok(Some((path, listed.await))),
-                _ => Err(unavailable(format!("{:?} sent an unexpected reply", self.config))),
+                _ => Err(StoreError::unavailable(format!(
+                    "{:?} sent an unexpected reply",
+                    self.config
+                ))),
             },
             Err(MultiWriteError::OperationFailed { source: Error::NodeExists, .. }) => Ok(None),
             Err(MultiWriteError::OperationFailed { source: Error::NoNode, .. }) => {
@@ -318,7 +321,7 @@ impl Session {
     async fn restart_numbering(&self, lock: &Lock, path: &str) -> StoreResult<StoreError> {
         self.delete(path).await?;
         match self.client.delete(&self.directory(&lock.key), None).await {
-            Ok(()) | Err(Error::NotEmpty | Error::NoNode) => Ok(unavailable(format!(
+            Ok(()) | Err(Error::NotEmpty | Error::NoNode) => Ok(StoreError::unavailable(format!(
                 "the queue of {:?} has run out of sequence numbers, which restart once it is empty",
                 lock.key
             ))),
@@ -370,7 +373,7 @@ impl Session {
     }
 
     fn removed(&self, lock: &Lock) -> StoreError {
-        unavailable(format!(
+        StoreError::unavailable(format!(
             "the node for {:?} was deleted from {:?} right after its creation",
             lock.key, self.config
         ))

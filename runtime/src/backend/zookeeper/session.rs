@@ -15,10 +15,9 @@ use zookeeper_client::{Client, SessionState};
 
 use super::config::ZookeeperConfig;
 use super::connect::connect;
-use super::error::{refused, unavailable};
 use super::node::Nodes;
-use crate::backend::StoreResult;
 use crate::backend::reporter::Reporter;
+use crate::backend::{StoreError, StoreResult};
 use crate::util::attempt::{Attempt, Report};
 
 /// The session of one client.
@@ -92,8 +91,7 @@ impl Sessions {
         if matches!(&*slot, SessionSlot::Opening(other, _) if other.is_same_as(&attempt)) {
             *slot = SessionSlot::None;
         }
-        let text = "cannot start a thread for the ZooKeeper session";
-        Err(unavailable(text.to_owned()))
+        Err(StoreError::unavailable("cannot start a thread for the ZooKeeper session"))
     }
 
     fn begin(self: &Arc<Self>, report: Report<StoreResult<Arc<Session>>>) {
@@ -103,8 +101,9 @@ impl Sessions {
             let runtime = match Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => runtime,
                 Err(error) => {
-                    return report
-                        .tell(Err(unavailable(format!("cannot build a runtime: {error}"))));
+                    return report.tell(Err(StoreError::unavailable(format!(
+                        "cannot build a runtime: {error}"
+                    ))));
                 }
             };
             runtime.block_on(async {
@@ -178,7 +177,7 @@ fn check_fork() -> StoreResult<()> {
     static USED_BY: AtomicU32 = AtomicU32::new(0);
     let me = process::id();
     match USED_BY.compare_exchange(0, me, Ordering::Relaxed, Ordering::Relaxed) {
-        Err(other) if other != me => Err(refused(
+        Err(other) if other != me => Err(StoreError::refused(
             "ZooKeeper was used before this process forked, and a child does not inherit its threads: fork first, \
              or start a separate program",
         )),

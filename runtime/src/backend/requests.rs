@@ -1,19 +1,15 @@
 //! The arguments of requests to a store, and its replies.
 
-use std::error::Error;
-use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::error::StoreResult;
 use crate::options::LockKind;
 use crate::util::clock::Timestamp;
 
 /// A boxed `Send + 'static` future.
 pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
-
-/// The answer of a store, or why there is none.
-pub(crate) type StoreResult<T> = Result<T, StoreError>;
 
 /// A key, and the owner that holds or wants it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -38,7 +34,7 @@ pub(crate) struct Holder {
     pub(crate) remaining: Duration,
 }
 
-/// The answer to [`Channel::acquire`](super::Channel::acquire).
+/// The reply to [`Channel::acquire`](super::Channel::acquire).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Acquired {
     /// The lock was free, and the owner now holds it for the whole lease.
@@ -47,7 +43,7 @@ pub(crate) enum Acquired {
     HeldBy(Arc<str>),
 }
 
-/// The answer to [`Channel::contend`](super::Channel::contend).
+/// The reply to [`Channel::contend`](super::Channel::contend).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Contended {
     /// The lock was free, and the owner now holds it for the whole lease.
@@ -63,7 +59,7 @@ pub(crate) enum Contended {
 }
 
 impl Contended {
-    /// The same outcome as the answer to an acquire of `lock`.
+    /// The same outcome as the reply to an acquire of `lock`.
     pub(crate) fn into_acquired(self, lock: &Lock) -> Acquired {
         match self {
             Self::Granted => Acquired::Granted,
@@ -73,7 +69,7 @@ impl Contended {
     }
 }
 
-/// The answer to [`Channel::issue_token`](super::Channel::issue_token).
+/// The reply to [`Channel::issue_token`](super::Channel::issue_token).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Issued {
     /// Nobody holds the lock.
@@ -108,9 +104,9 @@ impl Renewal {
     }
 }
 
-/// The answer to one [`Renewal`].
+/// The reply to one [`Renewal`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::enum_variant_names, reason = "the answer has the name of the question")]
+#[expect(clippy::enum_variant_names, reason = "the reply is named after its request")]
 pub(crate) enum Renewed {
     /// The key holds a value that this library did not write.
     Foreign,
@@ -137,7 +133,7 @@ impl Renewed {
 /// are reordered in transit cause smaller differences.
 pub(crate) const SURPLUS: Duration = Duration::from_secs(1);
 
-/// The answer to [`Channel::release`](super::Channel::release).
+/// The reply to [`Channel::release`](super::Channel::release).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Released {
     /// The key holds a value that this library did not write.
@@ -152,7 +148,7 @@ pub(crate) enum Released {
     Taken,
 }
 
-/// The answer to [`NodeChannel::free`](super::NodeChannel::free).
+/// The reply to [`NodeChannel::free`](super::NodeChannel::free).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Freed {
     /// As after a release, but never [`Granted`](Released::Granted).
@@ -161,7 +157,7 @@ pub(crate) struct Freed {
     pub(crate) is_awaited: bool,
 }
 
-/// The answer to [`AdminChannel::look`](super::AdminChannel::look).
+/// The reply to [`AdminChannel::look`](super::AdminChannel::look).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Occupancy {
     /// The holders, sorted by remaining time, longest first.
@@ -173,7 +169,7 @@ pub(crate) struct Occupancy {
     pub(crate) waiting_total: usize,
 }
 
-/// A part of the answer to [`AdminChannel::list`](super::AdminChannel::list).
+/// One page of the reply to [`AdminChannel::list`](super::AdminChannel::list).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ListPage {
     /// Keys and their holders.
@@ -183,7 +179,7 @@ pub(crate) struct ListPage {
     pub(crate) next: Option<Arc<str>>,
 }
 
-/// The answer to [`AdminChannel::replace`](super::AdminChannel::replace).
+/// The reply to [`AdminChannel::replace`](super::AdminChannel::replace).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Replaced {
     /// The new owner holds the lock for the whole lease. The former owner had `remaining` left:
@@ -194,36 +190,3 @@ pub(crate) enum Replaced {
     /// The lock is held by this owner instead of the owner to be replaced.
     HeldBy(Arc<str>),
 }
-
-/// Why a store gave no answer.
-#[derive(Clone, Debug, Hash)]
-pub(crate) struct StoreError {
-    pub(crate) kind: StoreErrorKind,
-    pub(crate) message: Arc<str>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum StoreErrorKind {
-    /// The key holds a value that this library did not write and that is not a lock. Never returned
-    /// by a store that no other program writes to.
-    Foreign,
-    /// Retrying does not help: a wrong password, a missing permission, an unsupported request.
-    Refused,
-    /// Possibly temporary: the store is unreachable, not replying, loading or read-only. The
-    /// request may have taken effect.
-    Unavailable,
-}
-
-impl StoreError {
-    pub(crate) fn new(kind: StoreErrorKind, message: impl Into<Arc<str>>) -> Self {
-        Self { kind, message: message.into() }
-    }
-}
-
-impl fmt::Display for StoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl Error for StoreError {}

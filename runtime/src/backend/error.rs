@@ -1,0 +1,53 @@
+//! The error of a request to a store.
+
+use std::error::Error;
+use std::fmt;
+use std::sync::Arc;
+
+pub(crate) type StoreResult<T> = Result<T, StoreError>;
+
+/// Why a request failed.
+#[derive(Clone, Debug, Hash)]
+pub(crate) struct StoreError {
+    pub(crate) kind: StoreErrorKind,
+    pub(crate) message: Arc<str>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum StoreErrorKind {
+    /// The key holds a value that this library did not write and that is not a lock. Never returned
+    /// by a store that no other program writes to.
+    Foreign,
+    /// Retrying does not help: a wrong password, a missing permission, an unsupported request.
+    Refused,
+    /// Possibly temporary: the store is unreachable, not replying, loading or read-only. The
+    /// request may have taken effect.
+    Unavailable,
+}
+
+impl StoreError {
+    pub(crate) fn new(kind: StoreErrorKind, message: impl Into<Arc<str>>) -> Self {
+        Self { kind, message: message.into() }
+    }
+
+    pub(crate) fn refused(message: impl Into<Arc<str>>) -> Self {
+        Self::new(StoreErrorKind::Refused, message)
+    }
+
+    pub(crate) fn unavailable(message: impl Into<Arc<str>>) -> Self {
+        Self::new(StoreErrorKind::Unavailable, message)
+    }
+
+    /// The error of [`contend`](super::Channel::contend) on a channel that does not listen.
+    pub(crate) fn not_listening() -> Self {
+        Self::refused("a contender needs a listening channel: open one with open_listening")
+    }
+}
+
+impl fmt::Display for StoreError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl Error for StoreError {}
