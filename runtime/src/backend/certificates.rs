@@ -1,4 +1,4 @@
-//! Certificates that a URL names by their files, for those who have no builder to call.
+//! Certificates that a URL names by their files, for programs that have only a URL.
 
 use std::fs;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use super::url::StoreUrl;
 /// contents of their files.
 pub(crate) fn of_url(url: &mut StoreUrl, mut pem: Pem) -> Result<Pem, String> {
     if let Some(path) = url.take("tls_root_cert")? {
-        pem.root = Some(file("tls_root_cert", &path)?);
+        pem.root = Some(read_pem("tls_root_cert", &path)?);
     }
     let (chain, key) = match (url.take("tls_client_cert")?, url.take("tls_client_key")?) {
         (None, None) => return Ok(pem),
@@ -19,8 +19,8 @@ pub(crate) fn of_url(url: &mut StoreUrl, mut pem: Pem) -> Result<Pem, String> {
     };
     let client = move || -> Result<_, String> {
         Ok(ClientPem {
-            chain: file("tls_client_cert", &chain)?,
-            key: file("tls_client_key", &key)?,
+            chain: read_pem("tls_client_cert", &chain)?,
+            key: read_pem("tls_client_key", &key)?,
         })
     };
     pem.client = Some(client()?);
@@ -29,8 +29,9 @@ pub(crate) fn of_url(url: &mut StoreUrl, mut pem: Pem) -> Result<Pem, String> {
     Ok(pem)
 }
 
-/// The error does not quote `path`: somebody may have pasted the key itself.
-fn file(parameter: &str, path: &str) -> Result<Arc<[u8]>, String> {
+/// Reads the file that `parameter` of a URL names. The error does not quote `path`: somebody may
+/// have pasted the key itself.
+pub(super) fn read_pem(parameter: &str, path: &str) -> Result<Arc<[u8]>, String> {
     let read = fs::read(path).map(Into::into);
-    read.map_err(|error| format!("cannot read the file that {parameter} in the URL names: {error}"))
+    read.map_err(|error| format!("cannot read {parameter} in the URL: {error}"))
 }

@@ -59,6 +59,8 @@ use crate::util::pool::Pooled;
 mod any_host;
 #[cfg(any(feature = "postgres", feature = "redis"))]
 mod batch;
+#[cfg(any(feature = "etcd", feature = "mysql", feature = "postgres"))]
+mod bytes;
 mod capabilities;
 #[cfg(feature = "tls")]
 pub(crate) mod certificates;

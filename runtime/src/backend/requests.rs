@@ -124,6 +124,26 @@ pub(crate) enum Renewed {
 }
 
 impl Renewed {
+    /// The reply to a batch, from the result of each renewal. A renewal that failed is
+    /// `Unanswered`. If all are, returns the last error.
+    #[allow(dead_code, reason = "the stores that need it are optional")]
+    pub(crate) fn of_batch(
+        results: impl IntoIterator<Item = StoreResult<Self>>,
+    ) -> StoreResult<Vec<Self>> {
+        let mut last_error = None;
+        let or_unanswered = |result: StoreResult<Self>| {
+            result.unwrap_or_else(|error| {
+                last_error = Some(error);
+                Self::Unanswered
+            })
+        };
+        let replies: Vec<_> = results.into_iter().map(or_unanswered).collect();
+        match last_error {
+            Some(error) if replies.iter().all(|reply| *reply == Self::Unanswered) => Err(error),
+            _ => Ok(replies),
+        }
+    }
+
     pub(crate) fn is_renewed(self) -> bool {
         matches!(self, Self::Renewed | Self::RenewedForLonger)
     }

@@ -5,6 +5,8 @@
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
+use crate::backend::bytes::prefix_end;
+
 /// Builds the etcd keys under a client's prefix.
 #[derive(Clone, Debug)]
 pub(super) struct Names {
@@ -67,12 +69,7 @@ impl Names {
 impl KeyRange {
     /// All keys that begin with `prefix`.
     fn of_prefix(prefix: String) -> Self {
-        let mut end = prefix.clone().into_bytes();
-        // Cannot overflow: UTF-8 never contains the byte 255.
-        if let Some(last) = end.last_mut() {
-            *last += 1;
-        }
-        Self { first: prefix.into(), end }
+        Self { end: prefix_end(&prefix), first: prefix.into() }
     }
 }
 

@@ -39,27 +39,21 @@ impl LeaseTtls {
 
 impl Requests {
     pub(super) async fn renew(&self, batch: &[Renewal]) -> StoreResult<Vec<Renewed>> {
-        let (mut answers, mut failure) = (vec![None; batch.len()], None);
+        let mut results = vec![None; batch.len()];
         loop {
-            let open: Vec<_> = (0..batch.len()).filter(|at| answers[*at].is_none()).collect();
+            let open: Vec<_> = (0..batch.len()).filter(|at| results[*at].is_none()).collect();
             if open.is_empty() {
-                let answers: Vec<_> = answers.into_iter().flatten().collect();
-                let is_unanswered = answers.iter().all(|answer| *answer == Renewed::Unanswered);
-                return failure.filter(|_| is_unanswered).map_or(Ok(answers), Err);
+                return Renewed::of_batch(results.into_iter().flatten());
             }
             let ttls = self.lengthen(open.iter().map(|at| &batch[*at])).await?;
             let (firsts, term) = self.firsts(open.iter().map(|at| &*batch[*at].lock.key)).await?;
             for (at, first) in open.into_iter().zip(firsts) {
                 let seconds = first.as_ref().and_then(|first| ttls.seconds.get(&first.lease));
                 let seconds = seconds.copied().filter(|_| ttls.term == term);
-                answers[at] = match self.renewed(&batch[at], first, seconds).await {
-                    Ok(answer) => answer,
+                results[at] = match self.renewed(&batch[at], first, seconds).await {
+                    Err(error) if !self.session.is_open() => return Err(error),
                     // A full etcd refuses a new lease, but keeps the others alive.
-                    Err(error) if self.session.is_open() => {
-                        failure = Some(error);
-                        Some(Renewed::Unanswered)
-                    }
-                    Err(error) => return Err(error),
+                    result => result.transpose(),
                 };
             }
         }

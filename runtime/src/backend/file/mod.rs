@@ -211,22 +211,7 @@ impl Channel for FileChannel {
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
         let batch = batch.to_vec();
-        self.request(move |folder| {
-            let mut answers = Vec::with_capacity(batch.len());
-            let mut last_error = None;
-            for renewal in &batch {
-                answers.push(folder.renew(&renewal.lock).unwrap_or_else(|error| {
-                    last_error = Some(error);
-                    Renewed::Unanswered
-                }));
-            }
-            match last_error {
-                Some(error) if answers.iter().all(|answer| *answer == Renewed::Unanswered) => {
-                    Err(error)
-                }
-                _ => Ok(answers),
-            }
-        })
+        self.request(move |folder| Renewed::of_batch(batch.iter().map(|it| folder.renew(&it.lock))))
     }
 
     fn release(&self, lock: &Lock, _claim: Duration) -> BoxFuture<StoreResult<Released>> {

@@ -4,6 +4,7 @@ use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use uuid::Uuid;
 
 use super::answer::TextRow;
@@ -16,7 +17,6 @@ use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
     Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
 };
-use crate::util::join::all;
 use crate::util::timeout::READING_TIME;
 
 #[derive(Debug)]
@@ -85,19 +85,15 @@ impl MysqlChannel {
             _ => {}
         }
         let together = self.renew_together(batch, Some(BATCH_HELD_UP));
-        let alone = batch.iter().map(alone).collect();
+        let alone = join_all(batch.iter().map(alone));
         let connection = Arc::clone(&self.connection);
         Box::pin(async move {
             match together.await {
                 Err(error) if error.kind == StoreErrorKind::Unavailable && connection.is_open() => {
-                    let answers = all(alone).await;
-                    if answers.iter().all(Result::is_err) {
-                        return Err(error);
-                    }
-                    let unanswered = |_| vec![Renewed::Unanswered];
-                    Ok(answers.into_iter().flat_map(|it| it.unwrap_or_else(unanswered)).collect())
+                    let results = alone.await.into_iter().map(|result| Ok(result?[0]));
+                    Renewed::of_batch(results).map_err(|_| error)
                 }
-                answers => answers,
+                result => result,
             }
         })
     }

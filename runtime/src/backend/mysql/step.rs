@@ -12,6 +12,7 @@ use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::backend::bytes::{hex_literal, prefix_end};
 use crate::backend::{Lock, Renewal};
 
 /// Statements that are sent together.
@@ -224,12 +225,10 @@ impl Tables {
     pub(super) fn list(&self, prefix: &str, after: &str) -> Step {
         let Self { locks, left, .. } = self;
         let (from, after) = (literal(prefix), literal(after));
-        // The exclusive upper bound of the prefix. Cannot overflow: UTF-8 has no byte 255.
-        let mut end = prefix.as_bytes().to_vec();
-        let end = end.pop().map_or_else(String::new, |last| {
-            end.push(last + 1);
-            format!("AND name < {} ", bytes(&end))
-        });
+        let end = match &prefix_end(prefix)[..] {
+            [] => String::new(),
+            end => format!("AND name < {} ", hex_literal("x'", end)),
+        };
         let sql = format!(
             "SELECT name, owner, {left} FROM {locks} \
              WHERE name >= {from} AND name > {after} {end}ORDER BY name LIMIT {PAGE}"
@@ -312,22 +311,11 @@ impl Tables {
 
 /// Encodes `text` as a hexadecimal literal, so that none of it can be parsed as SQL.
 fn literal(text: &str) -> String {
-    bytes(text.as_bytes())
+    hex_literal("x'", text.as_bytes())
 }
 
 fn literals(texts: &[Arc<str>]) -> String {
     texts.iter().map(|text| literal(text)).collect::<Vec<_>>().join(", ")
-}
-
-fn bytes(bytes: &[u8]) -> String {
-    let mut sql = String::with_capacity(3 + 2 * bytes.len());
-    sql.push_str("x'");
-    for byte in bytes {
-        // Writing to a string cannot fail.
-        let _ = write!(sql, "{byte:02x}");
-    }
-    sql.push('\'');
-    sql
 }
 
 /// Fails at once if the row is locked. Servers before MySQL 8 and MariaDB 10.3 wait instead.

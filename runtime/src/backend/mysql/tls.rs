@@ -1,14 +1,11 @@
 //! Hands the client's certificates to the driver, which does the encrypting itself.
 
-use std::fmt;
-use std::fs;
-use std::sync::Arc;
-
 use mysql_async::{ClientIdentity, Opts, OptsBuilder, SslOpts};
 use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::crypto::CryptoProvider;
 
 use super::url::TlsRequest;
+use crate::backend::certificates::read_pem;
 use crate::backend::tls::{AskClientCert, ClientPem, Pem, Tls, own_provider};
 use crate::backend::{StoreError, StoreResult};
 
@@ -29,13 +26,13 @@ impl Encryption {
         };
         let mut pem = given.clone();
         if let Some(file) = root_file
-            && pem.root.replace(read(&file, "ssl-ca")?).is_some()
+            && pem.root.replace(read_pem("ssl-ca", &file)?).is_some()
         {
             return Err("both ssl-ca in the URL and tls_root_cert are set: keep one".to_owned());
         }
         if let Some((chain, key)) = client_files {
             let client =
-                ClientPem { chain: read(&chain, "ssl-cert")?, key: read(&key, "ssl-key")? };
+                ClientPem { chain: read_pem("ssl-cert", &chain)?, key: read_pem("ssl-key", &key)? };
             if pem.client.replace(client).is_some() || pem.ask_client.is_some() {
                 return Err(
                     "both ssl-cert in the URL and tls_client_cert are set: keep one".to_owned()
@@ -61,7 +58,9 @@ impl Encryption {
         }
         let mut settings = self.settings.clone();
         if let Some(ask) = &self.ask_client {
-            let client = ask().map_err(no_certificate)?;
+            let client = ask().map_err(|error| {
+                StoreError::unavailable(format!("cannot get the client certificate: {error}"))
+            })?;
             settings = settings.with_client_identity(Some(identity(&client)));
         }
         // Sign-in by PAM, LDAP or a cloud's token sends the password as it is, so only inside TLS.
@@ -79,16 +78,4 @@ fn machine_roots() -> Vec<Vec<u8>> {
     let found = rustls_native_certs::load_native_certs().certs.into_iter();
     let usable = found.filter(|root| RootCertStore::empty().add(root.clone()).is_ok());
     usable.map(|root| root.to_vec()).collect()
-}
-
-/// The error does not show the path, since somebody may have put the key itself there.
-fn read(file: &str, parameter: &str) -> Result<Arc<[u8]>, String> {
-    let pem = fs::read(file).map_err(|error| {
-        format!("cannot read the file that {parameter} in the URL names: {error}")
-    })?;
-    Ok(pem.into())
-}
-
-fn no_certificate(error: impl fmt::Display) -> StoreError {
-    StoreError::unavailable(format!("cannot get the client certificate: {error}"))
 }

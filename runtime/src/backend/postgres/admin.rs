@@ -8,6 +8,7 @@ use tokio_postgres::SimpleQueryRow;
 use super::call::{Answer, Call, duration, millis, number, owner, text};
 use super::channel::PostgresChannel;
 use super::messages::decode_key;
+use crate::backend::bytes::prefix_end;
 use crate::backend::{
     AdminChannel, BoxFuture, Holder, ListPage, Lock, Occupancy, Replaced, StoreResult,
 };
@@ -88,16 +89,6 @@ fn page(answer: &Answer) -> Option<ListPage> {
     }
     let next = (keys == PAGE).then(|| last.into());
     Some(ListPage { locks, next })
-}
-
-/// The exclusive upper bound of the keys with `prefix`. Empty (no bound) if `prefix` is empty.
-fn prefix_end(prefix: &str) -> Vec<u8> {
-    let mut bytes = prefix.as_bytes().to_vec();
-    // Cannot overflow: UTF-8 never contains the byte 255.
-    if let Some(last) = bytes.last_mut() {
-        *last += 1;
-    }
-    bytes
 }
 
 /// The number of keys that `list` reads per page.

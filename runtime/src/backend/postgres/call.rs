@@ -5,7 +5,6 @@
 //! these are made once, and the calls for an uncontended lock are prepared.
 
 use std::borrow::Cow;
-use std::fmt::Write;
 use std::time::Duration;
 
 use percent_encoding::{
@@ -14,6 +13,7 @@ use percent_encoding::{
 use tokio_postgres::{SimpleQueryMessage, SimpleQueryRow};
 
 use crate::backend::Lock;
+use crate::backend::bytes::hex_literal;
 
 /// A call of one function, with its arguments so far.
 #[derive(Debug)]
@@ -184,15 +184,8 @@ pub(super) fn duration(millis: i64) -> Duration {
 
 /// Encodes arbitrary bytes as a `bytea` literal.
 fn hexadecimal(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(6 + 2 * bytes.len());
     // An `E` string means the same with `standard_conforming_strings` on or off.
-    text.push_str("E'\\\\x");
-    for byte in bytes {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-    }
-    text.push('\'');
-    text
+    hex_literal(r"E'\\x", bytes)
 }
 
 /// Begins each call, so that a client can find calls in `pg_stat_activity`.

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
+use futures_util::future::join_all;
+
 use super::call::{Answer, Call, by_position, millis, number, text};
 use super::connection::Connection;
 use crate::backend::{BoxFuture, Renewal, Renewed, StoreResult};
-use crate::util::group::pick;
-use crate::util::join::all;
 
 /// See [`Channel::renew`](crate::backend::Channel::renew).
 pub(super) fn renew(
@@ -27,25 +27,18 @@ pub(super) fn renew(
     for joined in [&mut exclusive, &mut in_groups].into_iter().filter(|joined| joined.len() == 1) {
         single.append(joined);
     }
-    let [of_exclusive, of_groups] = [&exclusive, &in_groups]
-        .map(|joined| renew_together(Arc::clone(connection), pick(batch, joined)));
-    let request = |at: &usize| renew_one(connection, call(connection, &batch[*at]));
-    let apart = all(single.iter().map(request).collect());
-    let mut answers = vec![Renewed::Unanswered; batch.len()];
+    let [of_exclusive, of_groups] = [&exclusive, &in_groups].map(|joined| {
+        renew_together(Arc::clone(connection), joined.iter().map(|at| batch[*at].clone()).collect())
+    });
+    let apart = single.iter().map(|at| renew_one(connection, call(connection, &batch[*at])));
+    let apart = join_all(apart);
     Box::pin(async move {
         let (of_exclusive, of_groups, apart) = tokio::join!(of_exclusive, of_groups, apart);
         let positions = exclusive.into_iter().chain(in_groups).chain(single);
-        let mut failure = None;
-        for (at, answer) in positions.zip(of_exclusive.into_iter().chain(of_groups).chain(apart)) {
-            match answer {
-                Ok(answer) => answers[at] = answer,
-                Err(error) => failure = Some(error),
-            }
-        }
-        match failure {
-            Some(error) if answers.iter().all(|it| *it == Renewed::Unanswered) => Err(error),
-            _ => Ok(answers),
-        }
+        let results = of_exclusive.into_iter().chain(of_groups).chain(apart);
+        let mut results: Vec<_> = positions.zip(results).collect();
+        results.sort_unstable_by_key(|(at, _)| *at);
+        Renewed::of_batch(results.into_iter().map(|(_, result)| result))
     })
 }
 
@@ -75,8 +68,7 @@ async fn renew_together(
         Ok(Some(answers)) => answers.into_iter().map(Ok).collect(),
         Ok(None) => {
             let request = |renewal| renew_one(&connection, call(&connection, renewal).at_once());
-            let requests = batch.iter().map(request).collect();
-            all(requests).await
+            join_all(batch.iter().map(request)).await
         }
         Err(error) => vec![Err(error); batch.len()],
     }

@@ -3,10 +3,10 @@
 
 use std::convert::Infallible;
 use std::error::Error;
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::{fs, io};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_postgres::Socket;
@@ -16,6 +16,7 @@ use tokio_postgres::tls::{ChannelBinding, MakeTlsConnect, TlsConnect, TlsStream}
 use super::binding::end_point;
 use super::config::{PostgresConfig, Server};
 use super::encryption::{Encryption, PemFile};
+use crate::backend::certificates::read_pem;
 use crate::backend::tls::{self, ClientPem, Pem, Tls};
 use crate::backend::{BoxFuture, StoreError};
 
@@ -145,7 +146,5 @@ fn with_files(builders: &Pem, encryption: &Encryption) -> Result<Pem, String> {
 }
 
 fn read(file: &PemFile) -> Result<Arc<[u8]>, String> {
-    fs::read(&file.path)
-        .map(Into::into)
-        .map_err(|error| format!("cannot read {} in the URL: {error}", file.parameter))
+    read_pem(file.parameter, &file.path)
 }

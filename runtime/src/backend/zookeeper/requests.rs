@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::Instant;
 use zookeeper_client::{CreateMode, Error, MultiWriteError, MultiWriteResult, Stat};
 
@@ -18,7 +19,6 @@ use super::session::Session;
 use crate::backend::{
     Acquired, Contended, Holder, Issued, Lock, Released, Renewal, Renewed, StoreError, StoreResult,
 };
-use crate::util::join::all;
 
 /// The result of listing a node's children.
 type Listed = Result<(Vec<String>, Stat), Error>;
@@ -133,16 +133,9 @@ impl Session {
             return Ok(Vec::new());
         }
         let written = self.reach_majority();
-        let looks = batch.iter().map(|renewal| Box::pin(self.renew_one(&renewal.lock)));
-        let answers = all(looks.collect()).await;
+        let results = join_all(batch.iter().map(|renewal| self.renew_one(&renewal.lock))).await;
         written.await.map_err(|error| self.failed(&error))?;
-        if let [Err(error), rest @ ..] = &answers[..]
-            && rest.iter().all(Result::is_err)
-        {
-            return Err(error.clone());
-        }
-        let answers = answers.into_iter().map(|answer| answer.unwrap_or(Renewed::Unanswered));
-        Ok(answers.collect())
+        Renewed::of_batch(results)
     }
 
     async fn renew_one(self: &Arc<Self>, lock: &Lock) -> StoreResult<Renewed> {
