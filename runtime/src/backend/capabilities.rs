@@ -26,7 +26,7 @@ pub(crate) struct Capabilities {
     pub(crate) shortest_lease: Duration,
 }
 
-/// Nothing, or the text of the error for those who ask for a capability that the store lacks.
+/// `Ok` if the store has a capability, or else the text of the error for a call that needs it.
 pub(crate) type Support = Result<(), &'static str>;
 
 /// How a hold ends if it is never released.

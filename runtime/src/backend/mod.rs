@@ -3,7 +3,7 @@
 //! A store keeps one record for each key: the owner of the lock, and when its lease ends. For a
 //! contended key it may also keep a queue of contenders, one for each waiting process, so that a
 //! release can grant the lock to the next of them in the same step. It decides nothing about waiting:
-//! when to ask, and what to do with an answer, is up to [`protocol`](crate::protocol).
+//! when to ask, and what to do with a reply, is up to [`protocol`](crate::protocol).
 //!
 //! # Writing a store
 //!
@@ -16,14 +16,14 @@
 //!   [`release_in_order`](Channel::release_in_order) may not.
 //! * **A dropped future undoes nothing.** The request may take effect or not, but if it does, then
 //!   before every request that is first polled on this channel after the drop. (A dropped release may
-//!   take effect a little later, with the others that it is sent with.) So the answer to a later
+//!   take effect a little later, with the others that it is sent with.) So the reply to a later
 //!   release proves that nothing of the owner is left.
 //! * **Every request ends** within [`answers_within`](Channel::answers_within), if need be with an
 //!   error. After an error of kind [`Unavailable`](StoreErrorKind::Unavailable) the request may have
 //!   taken effect.
 //! * **An owner is one attempt to get a lock**, a string that no other attempt ever uses; stores
 //!   compare it byte by byte. If a key is held by the very owner that asks, then either an earlier send
-//!   of this request took it and the answer was lost, or a release granted it. The store says so and
+//!   of this request took it and the reply was lost, or a release granted it. The store says so and
 //!   changes nothing: the owner has the lock, but nobody knows for how much longer, so the caller
 //!   renews it before it relies on it.
 //! * **Leases run by the store's clock**, from the moment a request takes effect. They may be a
@@ -36,9 +36,10 @@
 //! * **Events are hints.** Any event may be late, duplicated or lost: callers verify each against
 //!   the store, and also poll from time to time.
 //!
-//! A store switches on what it has in its [`Capabilities`]. What it lacks shows in its answers too: without a queue [`contend`](Channel::contend)
-//! answers [`Held`](Contended::Held), without events [`delivers_events`](Channel::delivers_events) is
-//! false, and what it cannot do at all is an error of kind [`Refused`](StoreErrorKind::Refused).
+//! A store lists what it supports in its [`Capabilities`]. Its replies show what it lacks too:
+//! without a queue, [`contend`](Channel::contend) returns [`Held`](Contended::Held); without events,
+//! [`delivers_events`](Channel::delivers_events) is false; and a request that it does not support
+//! fails with [`Refused`](StoreErrorKind::Refused).
 //!
 //! Optional capabilities are separate traits, reached through [`Channel`]: [`NodeChannel`] for the
 //! nodes of a quorum, [`PrimaryChannel`] for servers with replicas, [`AdminChannel`] for listing
@@ -167,7 +168,7 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
     /// replying. A closed channel never reopens.
     fn is_open(&self) -> bool;
 
-    /// How long a request takes at most, until there is an answer or an error.
+    /// How long a request takes at most, until there is a reply or an error.
     fn answers_within(&self) -> Duration;
 
     /// Closes the channel, or the part of it that serves `key`, if a reply is outstanding. Called
@@ -191,7 +192,7 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
         keep: Duration,
     ) -> BoxFuture<StoreResult<Contended>>;
 
-    /// Draws the next fencing token for `lock` if its owner holds it. With `take`, a free lock is
+    /// Issues the next fencing token for `lock` if its owner holds it. With `take`, a free lock is
     /// taken for that lease in the same step.
     fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>>;
 
@@ -204,7 +205,7 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
     /// does, and then gives places to `others` (same key and limit, each for its own lease), in order,
     /// while there is room, whatever the queue says. All in one step of the store.
     ///
-    /// Returns the renewal's answer, and how many of the first `others` have a place, also if they had
+    /// Returns the renewal's reply, and how many of the first `others` have a place, also if they had
     /// it before. Override this if the store has shared locks.
     fn bring_along(
         &self,
@@ -287,7 +288,7 @@ pub(crate) trait NodeChannel: Channel {
     }
 
     /// Raises the last fencing token of `lock` to `token` at least, if its owner holds it: the quorum
-    /// hands out the highest of the tokens that its nodes drew.
+    /// hands out the highest of the tokens that its nodes issued.
     fn raise(&self, lock: &Lock, token: u64) -> BoxFuture<StoreResult<Issued>>;
 }
 

@@ -6,6 +6,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
@@ -14,8 +16,7 @@ use tokio::time::sleep;
 #[cfg(feature = "tls")]
 use super::tls::{self, Pem, Tls};
 use super::url::{Host, StoreUrl};
-use super::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
-use crate::util::join::next;
+use super::{StoreError, StoreErrorKind, StoreResult};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Servers {
@@ -68,7 +69,7 @@ impl Servers {
     /// Names HTTP/2 in the handshake of encrypted connections.
     #[cfg(all(feature = "etcd", feature = "tls"))]
     pub(crate) fn offer_http2(&mut self) {
-        self.tls = self.tls.take().map(Tls::for_http2);
+        self.tls = self.tls.take().map(|tls| tls.offering(b"h2"));
     }
 
     pub(super) fn is_encrypted(&self) -> bool {
@@ -80,24 +81,20 @@ impl Servers {
 
     /// Makes an `attempt` at each address of each host, beginning with the host at `first`, and
     /// returns the first success.
-    pub(super) fn first_to_answer<T: Send + 'static>(
+    pub(super) async fn first_to_answer<T, F: Future<Output = StoreResult<T>>>(
         &self,
         first: usize,
-        attempt: impl Fn(Server) -> BoxFuture<StoreResult<T>> + Clone + Send + 'static,
-    ) -> BoxFuture<StoreResult<T>> {
-        let (store, count) = (self.store, self.hosts.len());
-        let hosts = self.hosts.iter().cycle().skip(first % count).take(count).cloned();
-        let attempts = hosts.map(|host| -> BoxFuture<_> {
-            let attempt = attempt.clone();
-            Box::pin(async move {
-                let addresses = lookup_host((host.name.clone(), host.port)).await;
-                let addresses = addresses.map_err(|error| unreachable(store, &host, &error))?;
-                let servers = addresses.map(|address| Server { host: host.clone(), address });
-                let attempts = servers.map(attempt).collect();
-                race(attempts).await
-            })
-        });
-        Box::pin(race(attempts.collect()))
+        attempt: impl Fn(Server) -> F,
+    ) -> StoreResult<T> {
+        let (attempt, count) = (&attempt, self.hosts.len());
+        let try_host = |at: usize| async move {
+            let host = &self.hosts[(first % count + at) % count];
+            let addresses = lookup_host((host.name.clone(), host.port)).await;
+            let addresses = addresses.map_err(|error| unreachable(self.store, host, &error))?;
+            let servers = addresses.map(|address| Server { host: host.clone(), address });
+            race(servers.map(attempt).collect()).await
+        };
+        race((0..count).map(try_host).collect()).await
     }
 
     pub(super) async fn connect(&self, server: &Server) -> StoreResult<Stream> {
@@ -107,14 +104,14 @@ impl Servers {
         if let Some(tls) = &self.tls {
             return match tls.connect(&server.host.name, stream).await {
                 Ok(stream) => Ok(Box::new(stream)),
-                Err(error) => Err(self.no_handshake(server, &error)),
+                Err(error) => Err(self.handshake_error(server, &error)),
             };
         }
         Ok(Box::new(stream))
     }
 
-    /// The reason why `server` and we do not agree on TLS, if `error` is one. From TLS 1.3 on, a
-    /// server rejects a client's certificate only after the handshake.
+    /// Explains `error` if it is a TLS error. From TLS 1.3 on, a server rejects a client's
+    /// certificate only after the handshake.
     #[cfg_attr(not(feature = "tls"), allow(dead_code, unused_variables))]
     pub(super) fn tls_refusal(&self, server: &Server, error: &io::Error) -> Option<StoreError> {
         #[cfg(feature = "tls")]
@@ -124,7 +121,7 @@ impl Servers {
     }
 
     #[cfg(feature = "tls")]
-    fn no_handshake(&self, server: &Server, error: &io::Error) -> StoreError {
+    fn handshake_error(&self, server: &Server, error: &io::Error) -> StoreError {
         self.tls_refusal(server, error).unwrap_or_else(|| {
             let (kind, advice) = match error.kind() {
                 // These come from our own side: the host's name, or the client's certificate.
@@ -154,15 +151,15 @@ pub(super) fn refuse_parameters(url: &StoreUrl) -> Result<(), String> {
     url.ignored().first().map_or(Ok(()), |name| Err(format!("the parameter {name:?} is unknown")))
 }
 
-/// Starts the attempts in turn: the next one after a failure or after `NEXT_ATTEMPT_DELAY`, while
+/// Starts the attempts one by one: the next after a failure or after `NEXT_ATTEMPT_DELAY`, while
 /// earlier ones go on. A refusal ends them all, since the other servers would refuse too.
-async fn race<T>(attempts: Vec<BoxFuture<StoreResult<T>>>) -> StoreResult<T> {
-    let (mut waiting, mut running) = (attempts.into_iter(), Vec::new());
+async fn race<T>(attempts: Vec<impl Future<Output = StoreResult<T>>>) -> StoreResult<T> {
+    let (mut waiting, mut running) = (attempts.into_iter(), FuturesUnordered::new());
     let mut failure = StoreError::unavailable("a host has no address");
     loop {
         running.extend(waiting.next());
         tokio::select! {
-            done = next(&mut running) => match done {
+            done = running.next() => match done {
                 Some(Err(error)) if error.kind == StoreErrorKind::Unavailable => failure = error,
                 Some(outcome) => return outcome,
                 None => return Err(failure),
@@ -196,6 +193,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
+    use crate::backend::BoxFuture;
 
     fn fails(kind: StoreErrorKind) -> BoxFuture<StoreResult<u8>> {
         Box::pin(ready(Err(StoreError::new(kind, "no"))))

@@ -85,12 +85,6 @@ impl Tls {
         Ok(Self { config, provider, roots, ask_client, protocols: Vec::new(), verifier: None })
     }
 
-    /// Adapts the settings for HTTP/2 connections: offers `h2` through ALPN.
-    #[cfg(feature = "etcd")]
-    pub(crate) fn for_http2(self) -> Self {
-        self.offering(b"h2")
-    }
-
     /// Offers `protocol` through ALPN.
     #[cfg(any(feature = "etcd", feature = "postgres"))]
     pub(crate) fn offering(self, protocol: &[u8]) -> Self {

@@ -3,14 +3,14 @@
 //! Any member will do if it can reach a majority. Each new connection starts with the next member
 //! in rotation, and is used only after a request that needs a majority has succeeded on it.
 
-use std::pin::Pin;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use super::config::EtcdConfig;
 use super::login::LoggedIn;
 use super::session::Session;
-use crate::backend::{BoxFuture, StoreError, StoreResult};
+use crate::backend::{StoreError, StoreResult};
 use crate::util::timeout::each_trip_within;
 
 #[derive(Debug)]
@@ -32,13 +32,11 @@ impl Members {
 
     /// Connects to the first member that answers.
     pub(super) async fn connect(&self) -> StoreResult<Session> {
-        let (config, logged_in) = (Arc::clone(&self.config), Arc::clone(&self.logged_in));
-        let attempt = move |server| -> BoxFuture<_> {
-            Box::pin(Session::open(Arc::clone(&config), server, Arc::clone(&logged_in)))
-        };
-        let (servers, limit) = (&self.config.servers, self.config.connect_timeout);
-        let mut connecting = servers.first_to_answer(self.first.fetch_add(1, Relaxed), attempt);
-        each_trip_within(limit, Pin::new(&mut connecting)).await.unwrap_or_else(|| {
+        let (config, logged_in) = (&self.config, &self.logged_in);
+        let attempt = |server| Session::open(Arc::clone(config), server, Arc::clone(logged_in));
+        let (servers, limit) = (&config.servers, config.connect_timeout);
+        let connecting = servers.first_to_answer(self.first.fetch_add(1, Relaxed), attempt);
+        each_trip_within(limit, pin!(connecting)).await.unwrap_or_else(|| {
             let text = format!(
                 "etcd at {servers} did not answer within {limit:?}: it is unreachable or has no leader"
             );

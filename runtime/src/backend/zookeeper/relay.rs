@@ -20,7 +20,7 @@ use zookeeper_client::Connector;
 
 use super::config::ZookeeperConfig;
 use crate::backend::servers::{Server, Stream};
-use crate::backend::{BoxFuture, StoreError, StoreResult};
+use crate::backend::{StoreError, StoreResult};
 use crate::util::task;
 
 pub(super) struct Relay {
@@ -122,8 +122,8 @@ impl Route {
 
     /// Connects to the first server that is in service. The one used last is asked last.
     async fn connect(&self) -> StoreResult<Stream> {
-        let (servers, config) = (&self.config.servers, Arc::clone(&self.config));
-        let ask = move |server| -> BoxFuture<_> { Box::pin(ask_role(Arc::clone(&config), server)) };
+        let servers = &self.config.servers;
+        let ask = |server| ask_role(&self.config, server);
         let server = servers.first_to_answer(self.next_host.fetch_add(1, Relaxed), ask).await?;
         if let Some(at) = servers.hosts.iter().position(|host| *host == server.host) {
             self.next_host.store(at + 1, Relaxed);
@@ -134,7 +134,7 @@ impl Route {
 
 /// Returns `server` unless it says that it has no quorum. It asks by `srvr`, the one command that
 /// is always allowed, since greeting several servers at once would open a session on each.
-async fn ask_role(config: Arc<ZookeeperConfig>, server: Server) -> StoreResult<Server> {
+async fn ask_role(config: &ZookeeperConfig, server: Server) -> StoreResult<Server> {
     let mut stream = config.servers.connect(&server).await?;
     // What arrived before an error counts, and a proxy that hangs up may still carry a session.
     let mut answer = Vec::new();
