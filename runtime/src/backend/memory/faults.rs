@@ -1,4 +1,4 @@
-//! Failures that a test orders, to see what the code under a lock makes of them.
+//! Failures that a test injects, to see how the code under a lock handles them.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};

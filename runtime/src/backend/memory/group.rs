@@ -17,6 +17,12 @@ pub(crate) struct Group {
 }
 
 impl Group {
+    pub(super) fn of_one(owner: &Arc<str>, ends: Timestamp) -> Self {
+        let mut group = Self::default();
+        group.insert(owner, ends);
+        group
+    }
+
     /// Every member and when its lease ends, the earliest first.
     pub(crate) fn members(&self) -> impl DoubleEndedIterator<Item = (&Arc<str>, Timestamp)> {
         self.by_end.iter().map(|(ends, owner)| (owner, *ends))
@@ -76,7 +82,7 @@ impl Group {
     }
 
     /// Removes the members whose leases have expired.
-    pub(super) fn end_places(&mut self, now: Timestamp) {
+    pub(super) fn remove_expired(&mut self, now: Timestamp) {
         while let Some((_, owner)) = self.by_end.first().filter(|(ends, _)| *ends <= now) {
             self.remove(&Arc::clone(owner));
         }

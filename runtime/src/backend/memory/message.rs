@@ -10,11 +10,11 @@ pub(crate) struct Message {
     pub(crate) listener: Arc<dyn Events>,
     pub(crate) key: Arc<str>,
     pub(crate) owner: Arc<str>,
-    pub(crate) news: News,
+    pub(crate) event: Event,
 }
 
 #[cfg_attr(test, derive(Clone))]
-pub(crate) enum News {
+pub(crate) enum Event {
     Granted,
     NextInLine { claim: Duration },
     Replaced,
@@ -22,12 +22,12 @@ pub(crate) enum News {
 
 impl Message {
     pub(crate) fn deliver(self) {
-        match self.news {
-            News::Granted => self.listener.granted(&self.key, &self.owner),
-            News::NextInLine { claim } => {
+        match self.event {
+            Event::Granted => self.listener.granted(&self.key, &self.owner),
+            Event::NextInLine { claim } => {
                 self.listener.next_in_line(&self.key, &self.owner, claim);
             }
-            News::Replaced => self.listener.replaced(&self.key),
+            Event::Replaced => self.listener.replaced(&self.key),
         }
     }
 }

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
+use self::entry::Value;
 use self::faults::Faults;
-use self::state::{State, Value};
+use self::state::State;
 use super::{
     Acquired, AdminChannel, Backend, BoxFuture, Capabilities, Channel, Contended, DriverHome,
     Events, Freed, Holder, Issued, ListPage, Lock, NodeChannel, Occupancy, Released, Renewal,
@@ -19,15 +20,16 @@ use super::{
 use crate::util::clock::{Clock, Timestamp, unix_micros};
 
 mod admin;
+pub(crate) mod entry;
 mod faults;
 pub(crate) mod group;
 pub(crate) mod message;
 mod place;
 mod queue;
+mod sharing;
 pub(crate) mod state;
 #[cfg(test)]
 mod tests;
-mod together;
 
 /// A store of locks in this process, for tests and for programs that run once.
 ///
@@ -77,11 +79,7 @@ impl MemoryStore {
     #[must_use]
     pub fn get(&self, key: &str) -> Option<String> {
         let now = self.0.clock.now();
-        match self.lock().value(key, now)? {
-            (Value::Text(text), _) => Some(text.as_ref().to_owned()),
-            (Value::Group(group), _) => group.last().map(|(owner, _)| owner.as_ref().to_owned()),
-            (Value::OtherType, _) => None,
-        }
+        self.lock().entry(key, now)?.into_owner().ok().map(|owner| owner.as_ref().to_owned())
     }
 
     /// Overwrites `key` with `value`, as another program could. With a `ttl` the value counts as
@@ -259,9 +257,9 @@ impl MemoryChannel {
             store.0.faults.check()?;
             let now = store.0.clock.now();
             let mut state = store.lock();
-            let answer = request(&mut state, now);
+            let reply = request(&mut state, now);
             deliver(state);
-            answer
+            reply
         })
     }
 }
@@ -280,7 +278,7 @@ impl Channel for MemoryChannel {
 
     fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
         let (lock, claim) = (lock.clone(), self.claim);
-        self.request(move |state, now| state.acquire(&lock, (lease, claim), now))
+        self.request(move |state, now| state.acquire(&lock, lease, claim, now))
     }
 
     fn contend(
@@ -292,7 +290,7 @@ impl Channel for MemoryChannel {
         let (lock, claim, listener) = (lock.clone(), self.claim, self.listener);
         self.request(move |state, now| {
             let listener = listener.ok_or_else(StoreError::not_listening)?;
-            state.contend(&lock, (lease, claim), (keep, listener), now)
+            state.contend(&lock, lease, claim, keep, listener, now)
         })
     }
 
@@ -304,11 +302,7 @@ impl Channel for MemoryChannel {
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
         let (batch, claim) = (batch.to_vec(), self.claim);
         self.request(move |state, now| {
-            let mut renewed = Vec::with_capacity(batch.len());
-            for renewal in &batch {
-                renewed.push(state.renew(renewal, claim, now));
-            }
-            Ok(renewed)
+            Ok(batch.iter().map(|renewal| state.renew(renewal, claim, now)).collect())
         })
     }
 

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use super::message::{Message, News};
+use super::entry::Value;
+use super::message::{Event, Message};
 use super::place::{Place, forget_ended, position_of};
 use super::state::State;
-use crate::backend::{Events, Lock, Released, contender_of};
+use crate::backend::{Lock, Released, contender_of};
 use crate::util::clock::Timestamp;
 
 impl State {
@@ -33,7 +34,7 @@ impl State {
         for place in &places {
             if told < 2 && place.deadline > now && self.is_reachable(place) {
                 let claim = if told == 0 { Duration::ZERO } else { claim };
-                self.tell(key, place, News::NextInLine { claim });
+                self.tell(key, place, Event::NextInLine { claim });
                 told += 1;
             }
         }
@@ -54,26 +55,19 @@ impl State {
             return Released::Freed;
         }
         let chosen = places.remove(index);
-        self.tell(key, &chosen, News::Granted);
+        self.tell(key, &chosen, Event::Granted);
         // After the removal, the next contender is at `index`.
         if let Some(next) = places.get(index) {
-            self.tell(key, next, News::NextInLine { claim });
+            self.tell(key, next, Event::NextInLine { claim });
         }
         self.put_queue(key, places);
-        let owner = chosen.owner;
-        let granted = Lock::new(Arc::clone(key), Arc::clone(&owner));
-        self.hold(&granted, now + claim, now);
-        Released::Granted { owner }
+        self.insert(key, Value::Text(Arc::clone(&chosen.owner)), Some(now + claim), now);
+        Released::Granted { owner: chosen.owner }
     }
 
     /// Whether the client that owns `place` is still listening.
     pub(super) fn is_reachable(&self, place: &Place) -> bool {
-        self.listener_of(place).is_some_and(|listener| listener.strong_count() > 0)
-    }
-
-    fn listener_of(&self, place: &Place) -> Option<&Weak<dyn Events>> {
-        let mut listeners = self.listeners.iter();
-        listeners.find(|(id, _)| *id == place.listener).map(|(_, listener)| listener)
+        self.listeners.get(&place.listener).is_some_and(|listener| listener.strong_count() > 0)
     }
 
     /// The contenders of `key`, in order of arrival.
@@ -82,12 +76,12 @@ impl State {
     }
 
     /// Queues a message for the client that owns `place`, if it is still listening.
-    pub(super) fn tell(&mut self, key: &Arc<str>, place: &Place, news: News) {
+    pub(super) fn tell(&mut self, key: &Arc<str>, place: &Place, event: Event) {
         // The message keeps the listener alive, so that its last `Arc` is not dropped under the
         // mutex.
-        if let Some(listener) = self.listener_of(place).and_then(Weak::upgrade) {
+        if let Some(listener) = self.listeners.get(&place.listener).and_then(Weak::upgrade) {
             let (key, owner) = (Arc::clone(key), Arc::clone(&place.owner));
-            self.messages.push(Message { listener, key, owner, news });
+            self.messages.push(Message { listener, key, owner, event });
         }
     }
 
@@ -101,7 +95,7 @@ impl State {
 
     pub(super) fn put_queue(&mut self, key: &Arc<str>, places: Vec<Place>) {
         if !places.is_empty() {
-            *self.queues.entry(Arc::clone(key)).or_default() = places;
+            self.queues.insert(Arc::clone(key), places);
         }
     }
 

@@ -1,30 +1,30 @@
 //! The data and logic of the memory store. Does no I/O; callers pass in the time.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use foldhash::fast::RandomState;
+use foldhash::HashMap;
 use uuid::Uuid;
 
+use super::entry::{Entry, Value};
 use super::group::Group;
 use super::message::Message;
 use super::place::{Place, forget_ended};
 use crate::backend::{
     Acquired, Contended, Events, Freed, Holder, Issued, Lock, Released, Renewal, Renewed,
-    StoreError, StoreErrorKind, StoreResult, contender_of,
+    StoreResult,
 };
 use crate::util::clock::Timestamp;
-use crate::util::instance::is_owner;
 
 #[derive(Default)]
 #[cfg_attr(test, derive(Clone))]
 pub(crate) struct State {
-    pub(super) values: HashMap<Arc<str>, Entry, RandomState>,
+    pub(super) values: HashMap<Arc<str>, Entry>,
     /// The contenders of each key, in order of arrival.
-    pub(super) queues: HashMap<Arc<str>, Vec<Place>, RandomState>,
-    /// The clients that listen for events. There are few, so a `Vec` is enough.
-    pub(super) listeners: Vec<(Uuid, Weak<dyn Events>)>,
+    pub(super) queues: HashMap<Arc<str>, Vec<Place>>,
+    /// The clients that listen for events.
+    pub(super) listeners: BTreeMap<Uuid, Weak<dyn Events>>,
     /// Messages to deliver once the mutex is unlocked.
     pub(super) messages: Vec<Message>,
     /// The last fencing token of any key.
@@ -36,28 +36,14 @@ pub(crate) struct State {
     until_sweep: usize,
 }
 
-#[cfg_attr(test, derive(Clone))]
-pub(super) struct Entry {
-    value: Value,
-    expires: Option<Timestamp>,
-}
-
-#[derive(Clone)]
-pub(crate) enum Value {
-    /// Several owners. In an `Arc`, so that reading the value copies no members.
-    Group(Arc<Group>),
-    OtherType,
-    Text(Arc<str>),
-}
-
 impl State {
     pub(crate) fn new(epoch_micros: u64) -> Self {
         Self { epoch_micros, ..Self::default() }
     }
 
     pub(crate) fn listen(&mut self, id: Uuid, events: Weak<dyn Events>) {
-        self.listeners.retain(|(other, listener)| *other != id && listener.strong_count() > 0);
-        self.listeners.push((id, events));
+        self.listeners.retain(|_, listener| listener.strong_count() > 0);
+        self.listeners.insert(id, events);
     }
 
     #[cfg(test)]
@@ -90,23 +76,19 @@ impl State {
         self.values.remove(key);
     }
 
-    /// The value of `key` and its expiry time. Removes the value if it has expired.
-    pub(crate) fn value(
-        &mut self,
-        key: &str,
-        now: Timestamp,
-    ) -> Option<(Value, Option<Timestamp>)> {
+    /// The entry of `key`. Removes it if it has expired.
+    pub(crate) fn entry(&mut self, key: &str, now: Timestamp) -> Option<Entry> {
         let entry = self.values.get_mut(key)?;
-        if entry.expires.is_some_and(|expires| expires <= now) {
+        if entry.has_expired(now) {
             self.values.remove(key);
             return None;
         }
         if let Value::Group(group) = &mut entry.value
             && group.first_end() <= now
         {
-            Arc::make_mut(group).end_places(now);
+            Arc::make_mut(group).remove_expired(now);
         }
-        Some((entry.value.clone(), entry.expires))
+        Some(entry.clone())
     }
 
     pub(crate) fn insert(
@@ -129,20 +111,20 @@ impl State {
     pub(crate) fn acquire(
         &mut self,
         lock: &Lock,
-        (lease, claim): (Duration, Duration),
+        lease: Duration,
+        claim: Duration,
         now: Timestamp,
     ) -> StoreResult<Acquired> {
-        if !lock.kind.is_exclusive() {
-            return self.enter(lock, (lease, claim), now);
-        }
-        match self.value(&lock.key, now) {
+        match self.entry(&lock.key, now) {
+            // A free lock is taken whatever the queue says.
             None => {
                 self.hold(lock, now + lease, now);
                 Ok(Acquired::Granted)
             }
-            Some((Value::Text(holder), _)) => Ok(Acquired::HeldBy(holder)),
-            Some((Value::Group(group), _)) => Ok(Acquired::HeldBy(group.holder())),
-            Some((Value::OtherType, _)) => Err(foreign("a value that is no string")),
+            Some(entry) if lock.kind.is_exclusive() || entry.belongs_to(lock) => {
+                entry.into_owner().map(Acquired::HeldBy)
+            }
+            Some(entry) => Ok(self.enter(lock, entry, lease, claim, now)?.into_acquired(lock)),
         }
     }
 
@@ -150,41 +132,30 @@ impl State {
     pub(crate) fn contend(
         &mut self,
         lock: &Lock,
-        (lease, claim): (Duration, Duration),
-        (keep, listener): (Duration, Uuid),
+        lease: Duration,
+        claim: Duration,
+        keep: Duration,
+        listener: Uuid,
         now: Timestamp,
     ) -> StoreResult<Contended> {
-        if !lock.kind.is_exclusive() {
-            return Ok(match self.enter_from_queue(lock, (lease, claim), now)? {
-                Contended::Held { holder, remaining } => {
-                    let ahead = self.take_place(lock, now + keep, listener, now);
-                    Contended::Queued { holder, remaining, ahead }
-                }
-                is_in => is_in,
-            });
-        }
-        let (holder, expires) = match self.value(&lock.key, now) {
+        let contended = match self.entry(&lock.key, now) {
+            Some(entry) if entry.belongs_to(lock) => {
+                self.forget_place(lock);
+                Contended::Mine
+            }
+            entry if !lock.kind.is_exclusive() => {
+                self.enter_from_queue(lock, entry, lease, claim, now)?
+            }
+            Some(entry) => entry.into_held(now)?,
             None => {
                 self.forget_place(lock);
                 self.hold(lock, now + lease, now);
-                return Ok(Contended::Granted);
+                Contended::Granted
             }
-            Some((Value::Text(holder), _)) if holder == lock.owner => {
-                self.forget_place(lock);
-                return Ok(Contended::Mine);
-            }
-            Some((Value::Text(holder), Some(expires))) => (holder, expires),
-            Some((Value::Group(group), expires)) => (group.holder(), expires.unwrap_or(now)),
-            // The lock's TTL was removed from outside. The next renewal restores it.
-            Some((Value::Text(holder), None)) if is_owner(contender_of(&holder)) => {
-                (holder, Timestamp::NEVER)
-            }
-            Some((Value::Text(_), None)) => return Err(foreign("a string without TTL")),
-            Some((Value::OtherType, _)) => return Err(foreign("a value that is no string")),
         };
-        let deadline = now + keep;
-        let ahead = self.take_place(lock, deadline, listener, now);
-        Ok(Contended::Queued { holder, remaining: remaining(expires, now), ahead })
+        let Contended::Held { holder, remaining } = contended else { return Ok(contended) };
+        let ahead = self.take_place(lock, now + keep, listener, now);
+        Ok(Contended::Queued { holder, remaining, ahead })
     }
 
     pub(crate) fn issue_token(
@@ -193,13 +164,11 @@ impl State {
         take: Option<Duration>,
         now: Timestamp,
     ) -> StoreResult<Issued> {
-        match (self.value(&lock.key, now), take) {
+        match (self.entry(&lock.key, now), take) {
             (None, None) => return Ok(Issued::Gone),
             (None, Some(lease)) => self.hold(lock, now + lease, now),
-            (Some((Value::Text(holder), _)), _) if holder == lock.owner => {}
-            (Some((Value::Text(holder), _)), _) => return Ok(Issued::HeldBy(holder)),
-            (Some((Value::Group(group), _)), _) => return Ok(Issued::HeldBy(group.holder())),
-            (Some((Value::OtherType, _)), _) => return Err(foreign("a value that is no string")),
+            (Some(entry), _) if entry.belongs_to(lock) => {}
+            (Some(entry), _) => return entry.into_owner().map(Issued::HeldBy),
         }
         let clock = self.epoch_micros + now.as_nanos() / 1_000;
         self.last_token = clock.max(self.last_token + 1);
@@ -207,12 +176,9 @@ impl State {
     }
 
     pub(crate) fn raise(&mut self, lock: &Lock, token: u64, now: Timestamp) -> StoreResult<Issued> {
-        match self.value(&lock.key, now) {
-            None => return Ok(Issued::Gone),
-            Some((Value::Text(holder), _)) if holder == lock.owner => {}
-            Some((Value::Text(holder), _)) => return Ok(Issued::HeldBy(holder)),
-            Some((Value::Group(group), _)) => return Ok(Issued::HeldBy(group.holder())),
-            Some((Value::OtherType, _)) => return Err(foreign("a value that is no string")),
+        let Some(entry) = self.entry(&lock.key, now) else { return Ok(Issued::Gone) };
+        if !entry.belongs_to(lock) {
+            return entry.into_owner().map(Issued::HeldBy);
         }
         self.last_token = token.max(self.last_token);
         Ok(Issued::Token(token))
@@ -223,68 +189,57 @@ impl State {
         if !renewal.lock.kind.is_exclusive() {
             return self.bring_along(renewal, &[], claim, now).0;
         }
-        match self.value(&renewal.lock.key, now) {
+        match self.entry(&renewal.lock.key, now) {
             None => Renewed::Gone,
-            Some((Value::Text(holder), expires)) if holder == renewal.lock.owner => {
-                let mut expires = expires.unwrap_or(now);
-                let answer = renewal.apply(&mut expires, now);
+            Some(entry) if entry.belongs_to(&renewal.lock) => {
+                let mut expires = entry.expires.unwrap_or(now);
+                let renewed = renewal.apply(&mut expires, now);
                 self.hold(&renewal.lock, expires, now);
-                answer
+                renewed
             }
-            Some((Value::Text(_) | Value::Group(_), _)) => Renewed::Taken,
-            Some((Value::OtherType, _)) => Renewed::Foreign,
+            Some(Entry { value: Value::OtherType, .. }) => Renewed::Foreign,
+            Some(_) => Renewed::Taken,
         }
     }
 
     pub(crate) fn release(&mut self, lock: &Lock, claim: Duration, now: Timestamp) -> Released {
+        // The usual case takes one lookup: the owner holds the lock, and nobody waits.
+        if self.queues.is_empty()
+            && let Some((key, entry)) = self.values.remove_entry(&*lock.key)
+        {
+            if entry.belongs_to(lock) && !entry.has_expired(now) {
+                return Released::Freed;
+            }
+            self.values.insert(key, entry);
+        }
         self.forget_place(lock);
-        match self.value(&lock.key, now) {
+        match self.entry(&lock.key, now) {
             // The lock expired or was deleted. Grant it to the next contender anyway.
             None => {
-                if self.queues.contains_key(&*lock.key) {
-                    self.hand_on(&lock.key, claim, now);
-                }
+                self.hand_on(&lock.key, claim, now);
                 Released::Gone
             }
-            Some((Value::Text(holder), _)) if holder == lock.owner => {
-                self.hand_on(&lock.key, claim, now)
-            }
-            Some(stored) => self
-                .leave(lock, stored, claim, now)
-                .unwrap_or_else(|(value, expires)| refusal(&value, expires)),
+            Some(entry) if entry.belongs_to(lock) => self.hand_on(&lock.key, claim, now),
+            Some(entry) => self.leave(lock, entry, claim, now),
         }
     }
 
     pub(crate) fn free(&mut self, lock: &Lock, now: Timestamp) -> Freed {
         self.forget_place(lock);
-        let released = match self.value(&lock.key, now) {
+        let released = match self.entry(&lock.key, now) {
             None => Released::Gone,
-            Some((Value::Text(holder), _)) if holder == lock.owner => {
+            Some(entry) if entry.belongs_to(lock) => {
                 self.remove(&lock.key);
                 Released::Freed
             }
-            Some((value, expires)) => refusal(&value, expires),
+            Some(entry) => entry.into_not_released(now),
         };
         let is_awaited = released == Released::Freed && self.queues.contains_key(&*lock.key);
         Freed { released, is_awaited }
     }
 
     pub(crate) fn inspect(&mut self, key: &str, now: Timestamp) -> StoreResult<Option<Holder>> {
-        match self.value(key, now) {
-            None => Ok(None),
-            Some((Value::Text(owner), Some(expires))) => {
-                Ok(Some(Holder { owner, remaining: expires.since(now) }))
-            }
-            Some((Value::Group(group), _)) => Ok(group.last().map(|(owner, ends)| Holder {
-                owner: Arc::clone(owner),
-                remaining: ends.since(now),
-            })),
-            Some((Value::Text(owner), None)) if is_owner(contender_of(&owner)) => {
-                Ok(Some(Holder { owner, remaining: Duration::MAX }))
-            }
-            Some((Value::Text(_), None)) => Err(foreign("a string without TTL")),
-            Some((Value::OtherType, _)) => Err(foreign("a value that is no string")),
-        }
+        self.entry(key, now).map(|entry| entry.into_holder(now)).transpose()
     }
 
     /// Stores `group` under `key` until the last lease of its members ends.
@@ -308,7 +263,7 @@ impl State {
     }
 
     fn sweep(&mut self, now: Timestamp) {
-        self.values.retain(|_, entry| entry.expires.is_none_or(|expires| expires > now));
+        self.values.retain(|_, entry| !entry.has_expired(now));
         self.queues.retain(|_, places| {
             forget_ended(places, now);
             !places.is_empty()
@@ -318,27 +273,6 @@ impl State {
         self.values.shrink_to(2 * self.until_sweep);
         self.queues.shrink_to(2 * self.until_sweep);
     }
-}
-
-/// The reply to a release that finds `value`, which does not belong to its owner.
-fn refusal(value: &Value, expires: Option<Timestamp>) -> Released {
-    match (value, expires) {
-        (Value::Text(_), Some(_)) | (Value::Group(_), _) => Released::Taken,
-        (Value::Text(holder), None) if is_owner(contender_of(holder)) => Released::Taken,
-        (Value::Text(_), None) | (Value::OtherType, _) => Released::Foreign,
-    }
-}
-
-/// The time from `now` until `expires`. `Duration::MAX` for a lock without a TTL.
-pub(super) fn remaining(expires: Timestamp, now: Timestamp) -> Duration {
-    if expires == Timestamp::NEVER { Duration::MAX } else { expires.since(now) }
-}
-
-pub(super) fn foreign(what: &str) -> StoreError {
-    StoreError::new(
-        StoreErrorKind::Foreign,
-        format!("under the key stands {what}: choose another key"),
-    )
 }
 
 const MIN_SWEEP: usize = 64;

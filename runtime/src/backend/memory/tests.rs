@@ -13,7 +13,7 @@ fn lock(key: &str, owner: &str) -> Lock {
 /// Every request is answered at its first poll, within a runtime or without one.
 fn now<T>(mut request: BoxFuture<T>) -> T {
     match request.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(answer) => answer,
+        Poll::Ready(reply) => reply,
         Poll::Pending => panic!("not ready at the first poll"),
     }
 }
@@ -32,7 +32,7 @@ fn it_works_outside_a_runtime() {
 #[tokio::test(start_paused = true)]
 async fn leases_and_places_end_with_paused_time() {
     let store = MemoryStore::new();
-    let (listener, _ears) = listening(&store);
+    let (listener, _events) = listening(&store);
     let [first, second, third] = ["first", "second", "third"].map(|owner| lock("k", owner));
     now(listener.acquire(&first, LEASE)).unwrap();
     now(listener.contend(&second, LEASE, LEASE / 2)).unwrap();
@@ -64,7 +64,7 @@ fn keys_that_expired_unseen_do_not_stay() {
     for round in 0..1_000_000 {
         // A new key each nanosecond: a hundred are alive at any time.
         let (key, at) = (round.to_string(), Timestamp::from_nanos(round));
-        state.acquire(&lock(&key, "ours"), (lease, lease), at).unwrap();
+        state.acquire(&lock(&key, "ours"), lease, lease, at).unwrap();
         assert!(state.len() <= 300, "{} after {round}", state.len());
     }
 }
@@ -76,7 +76,7 @@ fn queues_that_expired_unseen_do_not_stay() {
     for round in 0..10_000 {
         let (key, at) = (round.to_string(), Timestamp::from_nanos(round));
         state.insert(&key.as_str().into(), Value::Text("theirs".into()), Some(at + lease), at);
-        state.contend(&lock(&key, "ours"), (lease, lease), (lease, id), at).unwrap();
+        state.contend(&lock(&key, "ours"), lease, lease, lease, id, at).unwrap();
     }
     assert!(state.is_empty(Timestamp::from_nanos(20_000)));
 }
@@ -113,7 +113,7 @@ fn listeners_that_are_gone_are_forgotten() {
     for _ in 0..100 {
         listening(&store);
     }
-    let (_channel, _ears) = listening(&store);
+    let (_channel, _events) = listening(&store);
     assert_eq!(store.lock().listeners(), 1);
 }
 

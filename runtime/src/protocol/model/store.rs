@@ -10,8 +10,9 @@ use super::KEY;
 use super::bounds::{CLAIM, SET_BACK};
 use super::environment::{self, News};
 use super::messages::{Reply, Request, RequestKind, Sender};
+use crate::backend::memory::entry::{Entry, Value};
 use crate::backend::memory::message::Message;
-use crate::backend::memory::state::{State, Value};
+use crate::backend::memory::state::State;
 use crate::backend::{Released, Renewal, StoreResult};
 use crate::protocol::contender::Pace;
 use crate::util::clock::Timestamp;
@@ -46,11 +47,11 @@ impl Store {
         let state = &mut self.state;
         let reply = match *kind {
             RequestKind::Acquire(lease) => {
-                Reply::Acquired(answered(state.acquire(lock, (lease, CLAIM), now)))
+                Reply::Acquired(answered(state.acquire(lock, lease, CLAIM, now)))
             }
             RequestKind::Contend(lease) => {
-                let place = (Pace::KEEP_PLACE, id(process));
-                Reply::Contended(answered(state.contend(lock, (lease, CLAIM), place, now)))
+                let (keep, listener) = (Pace::KEEP_PLACE, id(process));
+                Reply::Contended(answered(state.contend(lock, lease, CLAIM, keep, listener, now)))
             }
             RequestKind::Release => {
                 let released = state.release(lock, CLAIM, now);
@@ -107,9 +108,11 @@ impl Store {
     }
 
     fn look(&mut self, now: Timestamp) {
-        self.holders = match self.state.value(KEY, now) {
-            Some((Value::Text(owner), Some(expires))) => vec![(owner, expires)],
-            Some((Value::Group(group), _)) => {
+        self.holders = match self.state.entry(KEY, now) {
+            Some(Entry { value: Value::Text(owner), expires: Some(expires) }) => {
+                vec![(owner, expires)]
+            }
+            Some(Entry { value: Value::Group(group), .. }) => {
                 group.members().map(|(owner, ends)| (Arc::clone(owner), ends)).collect()
             }
             _ => Vec::new(),

@@ -1,20 +1,18 @@
 //! Joining, renewing and leaving a group of owners that hold a lock together.
 //!
-//! As in Redis, a lone holder stands under the key itself. It becomes a group when a second owner
+//! As in Redis, a lone holder is stored under the key itself. It becomes a group when a second owner
 //! comes, or when it renews.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::entry::{Entry, Value};
 use super::group::Group;
-use super::message::News;
-use super::state::{State, Value, foreign};
-use crate::backend::{
-    Acquired, Contended, Lock, Released, Renewal, Renewed, StoreResult, contender_of,
-};
+use super::message::Event;
+use super::state::State;
+use crate::backend::{Contended, Lock, Released, Renewal, Renewed, StoreResult};
 use crate::options::LockKind;
 use crate::util::clock::Timestamp;
-use crate::util::instance::is_owner;
 
 /// A group that a request has taken out of the store, to change it and [put it back](State::keep_group).
 struct OpenGroup<'a> {
@@ -25,78 +23,66 @@ struct OpenGroup<'a> {
     now: Timestamp,
     /// Whether members have come or gone, so that the next contender's wait may end sooner than it
     /// was told.
-    has_news: bool,
+    has_changed: bool,
 }
 
 impl State {
-    /// Tries to add the owner of `lock` to the holders of its key.
+    /// Tries to add the owner of `lock` to the holders in `entry`.
     pub(super) fn enter(
         &mut self,
         lock: &Lock,
-        (lease, claim): (Duration, Duration),
+        entry: Entry,
+        lease: Duration,
+        claim: Duration,
         now: Timestamp,
-    ) -> StoreResult<Acquired> {
-        let entry = match self.value(&lock.key, now) {
-            // A free lock is taken whatever the queue says.
-            None => {
-                self.hold(lock, now + lease, now);
-                Contended::Granted
-            }
-            Some((Value::Text(holder), _)) if holder == lock.owner => Contended::Mine,
-            Some(stored) => match self.open(&lock.key, stored, claim, now) {
-                Ok(mut group) => {
-                    let entry = self.join(&mut group, lock, lease, None);
-                    self.keep_group(&lock.key, group.members, now);
-                    entry
-                }
-                Err(stored) => kept_out_by(stored, now)?,
-            },
+    ) -> StoreResult<Contended> {
+        let mut group = match self.open(&lock.key, entry, claim, now) {
+            Ok(group) => group,
+            Err(entry) => return entry.into_held(now),
         };
-        Ok(entry.into_acquired(lock))
+        let contended = self.join(&mut group, lock, lease, None);
+        self.keep_group(&lock.key, group.members, now);
+        Ok(contended)
     }
 
     /// As [`enter`](Self::enter), for an owner that may have a place in the queue. If it comes in, it
-    /// gives that up, and those behind it follow. Otherwise the answer is [`Contended::Held`].
+    /// gives that up, and those behind it follow. Otherwise the reply is [`Contended::Held`].
     pub(super) fn enter_from_queue(
         &mut self,
         lock: &Lock,
-        (lease, claim): (Duration, Duration),
+        entry: Option<Entry>,
+        lease: Duration,
+        claim: Duration,
         now: Timestamp,
     ) -> StoreResult<Contended> {
-        let (mut group, entry) = match self.value(&lock.key, now) {
+        let (mut group, contended) = match entry.map(|it| self.open(&lock.key, it, claim, now)) {
             None => {
                 self.forget_place(lock);
                 if self.places_of(&lock.key).is_empty() {
                     self.hold(lock, now + lease, now);
                     return Ok(Contended::Granted);
                 }
-                let members = around(&lock.owner, now + lease);
+                let members = Group::of_one(&lock.owner, now + lease);
                 (OpenGroup::new(&lock.key, members, claim, now), Contended::Granted)
             }
-            Some((Value::Text(holder), _)) if holder == lock.owner => {
-                self.forget_place(lock);
-                return Ok(Contended::Mine);
+            Some(Ok(group)) if group.members.end_of(&lock.owner).is_some() => {
+                (group, Contended::Mine)
             }
-            Some(stored) => match self.open(&lock.key, stored, claim, now) {
-                Ok(group) if group.members.end_of(&lock.owner).is_some() => {
-                    (group, Contended::Mine)
-                }
-                Ok(mut group) => {
-                    let entry = self.join(&mut group, lock, lease, Some(&lock.owner));
-                    (group, entry)
-                }
-                Err(stored) => return kept_out_by(stored, now),
-            },
+            Some(Ok(mut group)) => {
+                let contended = self.join(&mut group, lock, lease, Some(&lock.owner));
+                (group, contended)
+            }
+            Some(Err(entry)) => return entry.into_held(now),
         };
-        if !matches!(entry, Contended::Held { .. }) {
+        if !matches!(contended, Contended::Held { .. }) {
             self.forget_place(lock);
         }
-        if matches!(entry, Contended::Granted) {
-            group.has_news = true;
+        if matches!(contended, Contended::Granted) {
+            group.has_changed = true;
             self.admit(&mut group, None);
         }
         self.keep_group(&lock.key, group.members, now);
-        Ok(entry)
+        Ok(contended)
     }
 
     /// Renews the lease of a member. See [`Channel::bring_along`](crate::backend::Channel::bring_along)
@@ -109,17 +95,17 @@ impl State {
         now: Timestamp,
     ) -> (Renewed, usize) {
         let Lock { key, owner, .. } = &holder.lock;
-        let (members, mut ends) = match self.value(key, now) {
-            None => return (Renewed::Gone, 0),
-            Some((Value::Group(group), _)) => match group.end_of(owner) {
+        let Some(Entry { value, expires }) = self.entry(key, now) else {
+            return (Renewed::Gone, 0);
+        };
+        let (members, mut ends) = match value {
+            Value::Group(group) => match group.end_of(owner) {
                 Some(ends) => (self.take_out(key, group), ends),
                 None => return (Renewed::Taken, 0),
             },
-            Some((Value::Text(lone), expires)) if lone == *owner => {
-                (Group::default(), expires.unwrap_or(now))
-            }
-            Some((Value::Text(_), _)) => return (Renewed::Taken, 0),
-            Some((Value::OtherType, _)) => return (Renewed::Foreign, 0),
+            Value::Text(lone) if lone == *owner => (Group::default(), expires.unwrap_or(now)),
+            Value::Text(_) => return (Renewed::Taken, 0),
+            Value::OtherType => return (Renewed::Foreign, 0),
         };
         let renewed = holder.apply(&mut ends, now);
         let mut group = OpenGroup::new(key, members, claim, now);
@@ -138,24 +124,26 @@ impl State {
         (renewed, brought)
     }
 
-    /// Removes the owner from the holders, if it is among them, and admits queued contenders. Gives
-    /// `stored` back if the lock is neither shared nor limited.
+    /// Removes the owner from the holders, if it is among them, and admits queued contenders.
     pub(super) fn leave(
         &mut self,
         lock: &Lock,
-        stored: Stored,
+        entry: Entry,
         claim: Duration,
         now: Timestamp,
-    ) -> Result<Released, Stored> {
-        let mut group = self.open(&lock.key, stored, claim, now)?;
+    ) -> Released {
+        let mut group = match self.open(&lock.key, entry, claim, now) {
+            Ok(group) => group,
+            Err(entry) => return entry.into_not_released(now),
+        };
         let was_in = group.members.remove(&lock.owner).is_some();
         if group.members.is_empty() {
-            return Ok(self.hand_on(&lock.key, claim, now));
+            return self.hand_on(&lock.key, claim, now);
         }
-        group.has_news = true;
+        group.has_changed = true;
         self.admit(&mut group, None);
         self.keep_group(&lock.key, group.members, now);
-        Ok(if was_in { Released::Freed } else { Released::Taken })
+        if was_in { Released::Freed } else { Released::Taken }
     }
 
     /// Takes a stored group out of the store, so that it can be changed without a copy.
@@ -164,20 +152,20 @@ impl State {
         Arc::unwrap_or_clone(group)
     }
 
-    /// Takes out the group of `key`, or makes one of its lone holder. Gives back any other value.
+    /// Takes out the group of `key`, or makes one of its lone holder. Gives back any other entry.
     fn open<'a>(
         &mut self,
         key: &'a Arc<str>,
-        stored: Stored,
+        entry: Entry,
         claim: Duration,
         now: Timestamp,
-    ) -> Result<OpenGroup<'a>, Stored> {
-        let members = match stored {
+    ) -> Result<OpenGroup<'a>, Entry> {
+        let members = match (entry.value, entry.expires) {
             (Value::Group(group), _) => self.take_out(key, group),
             (Value::Text(lone), Some(ends)) if !LockKind::of(&lone).is_exclusive() => {
-                around(&lone, ends)
+                Group::of_one(&lone, ends)
             }
-            other => return Err(other),
+            (value, expires) => return Err(Entry { value, expires }),
         };
         Ok(OpenGroup::new(key, members, claim, now))
     }
@@ -208,7 +196,7 @@ impl State {
     /// Unreachable contenders are skipped and keep their places. Returns whether nobody who can be
     /// reached is left ahead of `own`.
     fn admit(&mut self, group: &mut OpenGroup<'_>, own: Option<&str>) -> bool {
-        let OpenGroup { key, members, claim, now, has_news } = group;
+        let OpenGroup { key, members, claim, now, has_changed } = group;
         let mut places = self.take_queue(key);
         let (mut at, mut is_clear) = (0, true);
         while let Some(place) = places.get(at).filter(|place| Some(&*place.owner) != own) {
@@ -218,16 +206,16 @@ impl State {
             } else if !self.is_reachable(place) {
                 at += 1;
             } else if members.has_room_for(kind) {
-                self.tell(key, place, News::Granted);
+                self.tell(key, place, Event::Granted);
                 let ends = members.end_of(&place.owner).unwrap_or(*now + *claim);
                 members.insert(&places.remove(at).owner, ends);
-                *has_news = true;
+                *has_changed = true;
             } else {
-                if *has_news {
+                if *has_changed {
                     // An exclusive contender waits for all members, any other for one.
                     let last = members.last().filter(|_| kind.is_exclusive());
                     let ends = last.map_or_else(|| members.first_end(), |(_, ends)| ends);
-                    self.tell(key, place, News::NextInLine { claim: ends.since(*now) });
+                    self.tell(key, place, Event::NextInLine { claim: ends.since(*now) });
                 }
                 is_clear = false;
                 break;
@@ -238,31 +226,8 @@ impl State {
     }
 }
 
-/// A value, and when it expires.
-type Stored = (Value, Option<Timestamp>);
-
 impl<'a> OpenGroup<'a> {
     fn new(key: &'a Arc<str>, members: Group, claim: Duration, now: Timestamp) -> Self {
-        Self { key, members, claim, now, has_news: false }
-    }
-}
-
-fn around(lone: &Arc<str>, ends: Timestamp) -> Group {
-    let mut group = Group::default();
-    group.insert(lone, ends);
-    group
-}
-
-/// The outcome for an owner that finds a value which it cannot join.
-fn kept_out_by(stored: Stored, now: Timestamp) -> StoreResult<Contended> {
-    match stored {
-        (Value::Text(holder), Some(expires)) => {
-            Ok(Contended::Held { holder, remaining: expires.since(now) })
-        }
-        (Value::Text(holder), None) if is_owner(contender_of(&holder)) => {
-            Ok(Contended::Held { holder, remaining: Duration::MAX })
-        }
-        (Value::Text(_), None) => Err(foreign("a string without TTL")),
-        _ => Err(foreign("a value that is no string")),
+        Self { key, members, claim, now, has_changed: false }
     }
 }
