@@ -1,11 +1,11 @@
 //! Fencing tokens: a counter that all processes share, and that no process can block.
 //!
-//! Each draw appends one byte to a file, and derives its token from the new length. A later draw
+//! Each request appends one byte to a file, and derives its token from the new length. A later one
 //! always finds a longer file, so tokens grow without a lock that a frozen process could keep. The
 //! bytes mean nothing, and their disk space is freed periodically.
 //!
 //! The file starts with the base that is added to the length: the clock when it was made, on the
-//! scale of Redis. A client that finds the counter behind the clock before its first draw puts a new
+//! scale of Redis. A client that finds the counter behind the clock before its first token puts a new
 //! file in its place. So tokens also grow after a deletion or a restore, and when a service moves here.
 
 use std::fs::{self, File, OpenOptions};
@@ -45,7 +45,7 @@ impl Counter {
         Self { path, opened: Mutex::new(None) }
     }
 
-    /// Returns a token greater than all tokens drawn before this call.
+    /// Returns a token greater than all tokens issued before this call.
     pub(super) fn issue_token(&self) -> io::Result<u64> {
         let mut counter = self.open(None)?;
         loop {
@@ -102,14 +102,14 @@ impl Opened {
         let metadata = file.metadata()?;
         let started_at = unix_micros().saturating_sub(Clock::Boot.now().as_nanos() / 1000);
         if u64::try_from(metadata.mtime()).unwrap_or(0) < started_at / 1_000_000 {
-            // The last write predates this boot. Skip any draws that a power failure may have lost.
+            // The last write predates this boot. Skip any tokens that a power failure may have lost.
             let extended = OpenOptions::new().write(true).open(path)?;
-            extended.write_all_at(b"\n", metadata.len() + MAX_LOST_DRAWS)?;
+            extended.write_all_at(b"\n", metadata.len() + MAX_LOST_TOKENS)?;
         }
         Ok(Self { file, inode: (metadata.dev(), metadata.ino()), counts_from })
     }
 
-    /// The last token that was drawn from this file.
+    /// The last token that was issued from this file.
     fn last(&self) -> io::Result<u64> {
         Ok(self.counts_from + self.file.metadata()?.len())
     }
@@ -124,12 +124,12 @@ impl Opened {
     }
 
     /// Puts a file that counts from `base` in the place of this one. Clients of all releases notice
-    /// that at their next draw.
+    /// that at their next token.
     ///
     /// Does nothing if another process is about to do it, or if another user would lose the right to
-    /// draw. Tokens then grow from the present counter.
+    /// write. Tokens then grow from the present counter.
     fn replace(&self, path: &Path, base: u64) -> io::Result<()> {
-        // The lock ends when the file is closed. Draws do not wait for it.
+        // The lock ends when the file is closed. Requests for tokens do not wait for it.
         let is_ours = flock(&self.file, FlockOperation::NonBlockingLockExclusive).is_ok();
         if !is_ours || self.length_at(path)?.is_none() {
             return Ok(());
@@ -191,11 +191,11 @@ const DIGITS: usize = 16;
 const FIRST_PAGE: u64 = 4096;
 const FREED_EVERY: u64 = 1 << 20;
 
-/// More tokens than can be drawn in the 30 seconds that a write may take to reach the disk.
-const MAX_LOST_DRAWS: u64 = 1 << 24;
+/// More tokens than can be issued in the 30 seconds that a write may take to reach the disk.
+const MAX_LOST_TOKENS: u64 = 1 << 24;
 
-/// How far a new file begins above the one that it replaces, from which others may still draw
-/// meanwhile. So this is also how far a counter may stay behind the clock: eight seconds.
+/// How far a new file begins above the one that it replaces, from which others may still take
+/// tokens meanwhile. So this is also how far a counter may stay behind the clock: eight seconds.
 const MARGIN: u64 = 1 << 24;
 
 #[cfg(test)]
@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_grow_for_all_who_draw_and_after_the_file_was_deleted() {
+    fn tokens_grow_for_all_clients_and_after_the_file_was_deleted() {
         let folder = TestFolder::new();
         let path = folder.path().join("counter");
         let counters = [Counter::new(path.clone()), Counter::new(path.clone())];
@@ -223,9 +223,9 @@ mod tests {
         }
     }
 
-    /// Concurrent draws may get the same token, but never a token returned before they began.
+    /// Concurrent requests may get the same token, but never a token returned before they began.
     #[test]
-    fn a_draw_is_higher_than_all_that_had_ended_before_it_began() {
+    fn a_token_is_higher_than_all_that_were_returned_before_it_was_requested() {
         let folder = TestFolder::new();
         let path = folder.path().join("counter");
         thread::scope(|scope| {
@@ -253,12 +253,12 @@ mod tests {
 
         let next = Counter::new(path).issue_token().unwrap();
 
-        assert!(next > last + MAX_LOST_DRAWS, "{next} after {last}");
+        assert!(next > last + MAX_LOST_TOKENS, "{next} after {last}");
     }
 
     /// Earlier releases count from the microseconds at which the file was made.
     #[test]
-    fn a_counter_that_is_behind_the_clock_catches_up_for_all_who_draw() {
+    fn a_counter_that_is_behind_the_clock_catches_up_for_all_clients() {
         let folder = TestFolder::new();
         let path = folder.path().join("counter");
         fs::write(&path, format!("{}\n", unix_micros())).unwrap();

@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use uuid::Uuid;
 
 use super::counter::Counter;
-use super::lock_file::{self, Attempt, Holder, LockFile};
+use super::lock_file::{self, Attempt, LockFile, Occupant};
 use super::{mount, rights};
 use crate::backend::{
     Acquired, Contended, Issued, Lock, Released, Renewed, StoreError, StoreResult,
@@ -57,8 +57,8 @@ struct Owned {
 impl Folder {
     /// Opens the folder. Creates it if it is missing, but does not create its parents.
     pub(super) fn open(path: &Path) -> StoreResult<Self> {
-        let guard = open_guard(path).map_err(|error| refused("use the folder", path, &error))?;
-        let file_system = fstatfs(&guard).map_err(|error| refused("use", path, &error.into()))?;
+        let guard = open_guard(path).map_err(|error| explain("use the folder", path, &error))?;
+        let file_system = fstatfs(&guard).map_err(|error| explain("use", path, &error.into()))?;
         // File system magic numbers have 32 bits, whatever type the platform uses for them.
         if let Some(name) = mount::unsafe_for_locks(file_system.f_type as u32) {
             let text = format!(
@@ -81,10 +81,10 @@ impl Folder {
         if let Some(owner) = self.owner_here(&lock.key) {
             return Ok(Acquired::HeldBy(owner));
         }
-        if let Some(next) = self.find(&self.next_file(&lock.key))?.filter(Holder::is_polling) {
+        if let Some(next) = self.find(&self.next_file(&lock.key))?.filter(Occupant::is_polling) {
             return Ok(Acquired::HeldBy(next.owner()));
         }
-        Ok(match self.lock(lock)? {
+        Ok(match self.take(lock)? {
             None => Acquired::Granted,
             Some(holder) => Acquired::HeldBy(holder),
         })
@@ -96,11 +96,11 @@ impl Folder {
         if let Some(owner) = self.owner_here(&lock.key) {
             return Ok(if owner == lock.owner { Contended::Mine } else { held(owner) });
         }
-        if let Some(next) = self.become_next(lock)?.filter(Holder::is_polling) {
+        if let Some(next) = self.become_next(lock)?.filter(Occupant::is_polling) {
             let holder = self.find(&self.lock_file(&lock.key))?.unwrap_or(next);
             return Ok(held(holder.owner()));
         }
-        let holder = self.lock(lock)?;
+        let holder = self.take(lock)?;
         if holder.is_none() {
             let next = self.state().next.remove(&lock.key);
             drop(next);
@@ -108,7 +108,7 @@ impl Folder {
         Ok(holder.map_or(Contended::Granted, held))
     }
 
-    /// Draws a fencing token if the owner holds the lock. With `take`, first takes a free lock.
+    /// Issues a fencing token if the owner holds the lock. With `take`, first takes a free lock.
     pub(super) fn issue_token(&self, lock: &Lock, take: bool) -> StoreResult<Issued> {
         let mut is_new = false;
         match self.owner_here(&lock.key) {
@@ -129,7 +129,7 @@ impl Folder {
                 if is_new {
                     self.release(lock)?;
                 }
-                Err(refused("count fencing tokens in", &self.path.join("counter"), &error))
+                Err(explain("count fencing tokens in", &self.path.join("counter"), &error))
             }
         }
     }
@@ -154,9 +154,7 @@ impl Folder {
     pub(super) fn release(&self, lock: &Lock) -> StoreResult<Released> {
         let (held, next) = {
             let mut state = self.state();
-            let is_owners = |owned: &mut Owned| owned.owner == lock.owner;
-            let State { held, next } = &mut *state;
-            (take_if(held, &lock.key, is_owners), take_if(next, &lock.key, is_owners))
+            (take_own(&mut state.held, lock), take_own(&mut state.next, lock))
         };
         drop(next);
         if held.is_some_and(|held| held.file.unlock()) {
@@ -212,8 +210,8 @@ impl Folder {
     }
 
     /// Tries to lock the key's file. Returns `None` on success, otherwise the holder.
-    fn lock(&self, lock: &Lock) -> StoreResult<Option<Arc<str>>> {
-        match self.try_to_lock(&self.lock_file(&lock.key), lock)? {
+    fn take(&self, lock: &Lock) -> StoreResult<Option<Arc<str>>> {
+        match self.create_lock_file(&self.lock_file(&lock.key), lock)? {
             Attempt::HeldBy(holder) => Ok(Some(holder.owner())),
             Attempt::Locked(file) => {
                 let owned = Owned { owner: Arc::clone(&lock.owner), file };
@@ -229,16 +227,16 @@ impl Folder {
     }
 
     /// Tries to become next in line. Returns `None` on success, otherwise the process that is next.
-    fn become_next(&self, lock: &Lock) -> StoreResult<Option<Holder>> {
+    fn become_next(&self, lock: &Lock) -> StoreResult<Option<Occupant>> {
         let path = self.next_file(&lock.key);
         if let Some(next) = self.state().next.get_mut(&lock.key)
             && next.file.is_in_place()
         {
             next.owner = Arc::clone(&lock.owner);
-            next.file.touch().map_err(|error| refused("write to", &path, &error))?;
+            next.file.touch().map_err(|error| explain("write to", &path, &error))?;
             return Ok(None);
         }
-        match self.try_to_lock(&path, lock)? {
+        match self.create_lock_file(&path, lock)? {
             Attempt::HeldBy(next) => Ok(Some(next)),
             Attempt::Locked(file) => {
                 let owned = Owned { owner: Arc::clone(&lock.owner), file };
@@ -249,7 +247,7 @@ impl Folder {
         }
     }
 
-    fn try_to_lock(&self, path: &Path, lock: &Lock) -> StoreResult<Attempt> {
+    fn create_lock_file(&self, path: &Path, lock: &Lock) -> StoreResult<Attempt> {
         let text = format!("{}\n{}\n", lock.owner, lock.key);
         let mut attempt = LockFile::lock(path, &text);
         if attempt.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
@@ -259,11 +257,11 @@ impl Folder {
                 LockFile::lock(path, &text)
             });
         }
-        attempt.map_err(|error| refused("lock", path, &error))
+        attempt.map_err(|error| explain("lock", path, &error))
     }
 
-    fn find(&self, path: &Path) -> StoreResult<Option<Holder>> {
-        Holder::find(path).map_err(|error| refused("read", path, &error))
+    fn find(&self, path: &Path) -> StoreResult<Option<Occupant>> {
+        Occupant::find(path).map_err(|error| explain("read", path, &error))
     }
 
     fn lock_file(&self, key: &str) -> PathBuf {
@@ -280,7 +278,7 @@ impl Folder {
     }
 }
 
-impl Holder {
+impl Occupant {
     /// Reads the owner from the file's first line. The second line has the key, for human readers.
     fn owner(&self) -> Arc<str> {
         self.text.lines().next().unwrap_or_default().into()
@@ -292,12 +290,10 @@ impl Holder {
     }
 }
 
-fn take_if(
-    locks: &mut HashMap<Arc<str>, Owned>,
-    key: &Arc<str>,
-    condition: impl FnOnce(&mut Owned) -> bool,
-) -> Option<Owned> {
-    if locks.get_mut(key).is_some_and(condition) { locks.remove(key) } else { None }
+/// Removes the file of `lock` from `files` if it belongs to the owner of `lock`.
+fn take_own(files: &mut HashMap<Arc<str>, Owned>, lock: &Lock) -> Option<Owned> {
+    files.get(&lock.key).filter(|owned| owned.owner == lock.owner)?;
+    files.remove(&lock.key)
 }
 
 /// Hashes a key to hexadecimal digits, for use as a file name.
@@ -330,7 +326,7 @@ fn protect(folder: &File) {
 }
 
 /// Converts an error of the operating system, and adds a remedy if one is known.
-fn refused(doing: &str, path: &Path, error: &io::Error) -> StoreError {
+fn explain(doing: &str, path: &Path, error: &io::Error) -> StoreError {
     let help = match error.kind() {
         ErrorKind::NotADirectory => ": name a folder of its own for the locks",
         ErrorKind::NotFound => ": make the folder that it is to be in first",

@@ -40,13 +40,13 @@ type Inode = (u64, u64);
 /// The result of `LockFile::lock`.
 #[derive(Debug)]
 pub(super) enum Attempt {
-    HeldBy(Holder),
+    HeldBy(Occupant),
     Locked(LockFile),
 }
 
 /// The contents of a file that another process has locked.
 #[derive(Debug)]
-pub(super) struct Holder {
+pub(super) struct Occupant {
     pub(super) text: String,
     written_at: Option<SystemTime>,
 }
@@ -59,7 +59,7 @@ impl LockFile {
             if let Some(locked) = Self::create(path, text)? {
                 return Ok(Attempt::Locked(locked));
             }
-            found = Holder::find(path)?;
+            found = Occupant::find(path)?;
             match &mut found {
                 // Another process found our new file before it was locked, and is about to remove it. The
                 // caller must not take our own text for a lock that it has.
@@ -164,7 +164,7 @@ impl Drop for LockFile {
     }
 }
 
-impl Holder {
+impl Occupant {
     /// The process that has locked the file at `path`, if one has. A file that nobody has locked any more is
     /// removed.
     pub(super) fn find(path: &Path) -> io::Result<Option<Self>> {

@@ -5,30 +5,27 @@
 /// On a network or user-space file system, two machines, or a host and its guest, may both lock the
 /// same file at once.
 pub(super) fn unsafe_for_locks(file_system: u32) -> Option<&'static str> {
-    UNSAFE.iter().find(|(number, _)| *number == file_system).map(|(_, name)| *name)
+    // From `linux/magic.h` and the headers of these file systems.
+    Some(match file_system {
+        0x0000_517b | 0xfe53_4d42 => "SMB",
+        0x0000_6969 => "NFS",
+        0x00c3_6400 => "Ceph",
+        0x0102_1997 => "9P",
+        0x0116_1970 => "GFS2",
+        0x0bd0_0bd0 => "Lustre",
+        0x1983_0326 => "BeeGFS",
+        0x4750_4653 => "GPFS",
+        0x5346_414f | 0x6b41_4653 => "AFS",
+        0x6573_5546 => "FUSE",
+        0x7375_7245 => "Coda",
+        0x7461_636f => "OCFS2",
+        0x786f_4256 => "a VirtualBox share",
+        0x7c7c_6673 => "a Parallels share",
+        0xbacb_acbc => "a VMware share",
+        0xff53_4d42 => "CIFS",
+        _ => return None,
+    })
 }
-
-/// From `linux/magic.h` and the headers of these file systems.
-const UNSAFE: &[(u32, &str)] = &[
-    (0x0000_517b, "SMB"),
-    (0x0000_6969, "NFS"),
-    (0x00c3_6400, "Ceph"),
-    (0x0102_1997, "9P"),
-    (0x0116_1970, "GFS2"),
-    (0x0bd0_0bd0, "Lustre"),
-    (0x1983_0326, "BeeGFS"),
-    (0x4750_4653, "GPFS"),
-    (0x5346_414f, "AFS"),
-    (0x6573_5546, "FUSE"),
-    (0x6b41_4653, "AFS"),
-    (0x7375_7245, "Coda"),
-    (0x7461_636f, "OCFS2"),
-    (0x786f_4256, "a VirtualBox share"),
-    (0x7c7c_6673, "a Parallels share"),
-    (0xbacb_acbc, "a VMware share"),
-    (0xfe53_4d42, "SMB"),
-    (0xff53_4d42, "CIFS"),
-];
 
 #[cfg(test)]
 mod tests {

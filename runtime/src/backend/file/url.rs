@@ -4,6 +4,8 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
+use percent_encoding::percent_decode_str;
+
 use crate::backend::url::StoreUrl;
 
 /// The folder that a URL names.
@@ -32,24 +34,12 @@ fn read(url: &StoreUrl) -> Result<PathBuf, String> {
     if url.untaken().next().is_some() || url.fragment().is_some() {
         return Err("has something after the folder, where nothing can be set (a ? in its name is %3F, a # is %23)".to_owned());
     }
-    let bytes = decode(path).filter(|bytes| !bytes.contains(&0));
-    let bytes = bytes.ok_or("has an invalid % escape (a literal % is %25)")?;
-    Ok(OsString::from_vec(bytes).into())
-}
-
-/// Turns `%` with two hexadecimal digits into the byte that they mean.
-fn decode(text: &str) -> Option<Vec<u8>> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        if !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-            return None;
-        }
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend(rest.as_bytes());
+    let bytes: Vec<u8> = percent_decode_str(path).collect();
+    // The decoder leaves an invalid escape as it is, and shortens each valid one by two bytes.
+    if bytes.len() + 2 * path.matches('%').count() != path.len() || bytes.contains(&0) {
+        return Err("has an invalid % escape (a literal % is %25)".to_owned());
     }
-    Some(bytes)
+    Ok(OsString::from_vec(bytes).into())
 }
 
 const EXAMPLE: &str = "write file:///var/lib/app/locks, for example";
