@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio_postgres::SimpleQueryRow;
 
-use super::call::{Answer, Call, duration, millis, number, owner, text};
+use super::call::{Call, Rows, duration, millis, number, owner, text};
 use super::channel::PostgresChannel;
 use super::messages::decode_key;
 use crate::backend::bytes::prefix_end;
@@ -16,9 +16,9 @@ use crate::backend::{
 impl AdminChannel for PostgresChannel {
     fn look(&self, key: &Arc<str>, most: usize) -> BoxFuture<StoreResult<Occupancy>> {
         let call = Call::new("look").key(key).number(most.try_into().unwrap_or(i32::MAX).into());
-        self.connection.request(call, |answer| {
+        self.connection.request(call, |rows| {
             let mut seen = Occupancy::default();
-            for row in answer {
+            for row in rows {
                 match row.get(0)? {
                     "holder" => seen.holders.push(holder(row)?),
                     "waiting" => seen.waiting.push(owner(row.get(1)?).into()),
@@ -48,13 +48,11 @@ impl AdminChannel for PostgresChannel {
     ) -> BoxFuture<StoreResult<Replaced>> {
         let call = Call::new("replace").key(&lock.key).owner(former.map_or("", |owner| owner));
         let call = call.owner(&lock.owner).number(millis(lease)).changing(lock);
-        self.connection.request(call, |answer| {
-            Some(match number(answer, 0)? {
-                1 => {
-                    Replaced::Done { remaining: number(answer, 2).map_or(Duration::MAX, duration) }
-                }
+        self.connection.request(call, |rows| {
+            Some(match number(rows, 0)? {
+                1 => Replaced::Done { remaining: number(rows, 2).map_or(Duration::MAX, duration) },
                 2 => Replaced::Gone,
-                _ => Replaced::HeldBy(owner(text(answer, 1)?).into()),
+                _ => Replaced::HeldBy(owner(text(rows, 1)?).into()),
             })
         })
     }
@@ -70,10 +68,10 @@ fn holder(row: &SimpleQueryRow) -> Option<Holder> {
     Some(Holder { owner: owner(row.get(1)?).into(), remaining })
 }
 
-fn page(answer: &Answer) -> Option<ListPage> {
+fn page(rows: &Rows) -> Option<ListPage> {
     let mut locks: Vec<(Arc<str>, Vec<Holder>)> = Vec::new();
     let (mut keys, mut last) = (0, "");
-    for row in answer {
+    for row in rows {
         let digits = row.get(0)?;
         if digits != last {
             (keys, last) = (keys + 1, digits);

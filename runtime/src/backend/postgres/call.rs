@@ -127,11 +127,11 @@ pub(super) fn prepare() -> String {
     PREPARED.map(prepare).join("; ")
 }
 
-/// The rows of an answer.
-pub(super) type Answer = [SimpleQueryRow];
+/// The rows that a call returns.
+pub(super) type Rows = [SimpleQueryRow];
 
 /// The rows of the last statement of a message.
-pub(super) fn rows(messages: Vec<SimpleQueryMessage>) -> Vec<SimpleQueryRow> {
+pub(super) fn last_rows(messages: Vec<SimpleQueryMessage>) -> Vec<SimpleQueryRow> {
     let (mut last, mut current) = (Vec::new(), Vec::new());
     for message in messages {
         match message {
@@ -144,27 +144,27 @@ pub(super) fn rows(messages: Vec<SimpleQueryMessage>) -> Vec<SimpleQueryRow> {
 }
 
 /// The text in a column of the first row.
-pub(super) fn text(answer: &Answer, column: usize) -> Option<&str> {
-    answer.first()?.get(column)
+pub(super) fn text(rows: &Rows, column: usize) -> Option<&str> {
+    rows.first()?.get(column)
 }
 
-pub(super) fn number(answer: &Answer, column: usize) -> Option<i64> {
-    text(answer, column)?.parse().ok()
+pub(super) fn number(rows: &Rows, column: usize) -> Option<i64> {
+    text(rows, column)?.parse().ok()
 }
 
-/// Reads the answer to a call that stands for `count` requests. It has a row for each, which ends with
+/// Reads the reply to a call that stands for `count` requests. It has a row for each, which ends with
 /// the request's position, from 1.
 pub(super) fn by_position<T>(
-    answer: &Answer,
+    rows: &Rows,
     count: usize,
-    read: impl Fn(&Answer) -> Option<T>,
+    read: impl Fn(&Rows) -> Option<T>,
 ) -> Option<Vec<T>> {
-    let mut answers: Vec<_> = (0..count).map(|_| None).collect();
-    for row in answer {
+    let mut replies: Vec<_> = (0..count).map(|_| None).collect();
+    for row in rows {
         let position: usize = row.get(row.len().checked_sub(1)?)?.parse().ok()?;
-        *answers.get_mut(position.checked_sub(1)?)? = read(std::slice::from_ref(row));
+        *replies.get_mut(position.checked_sub(1)?)? = read(std::slice::from_ref(row));
     }
-    answers.into_iter().collect()
+    replies.into_iter().collect()
 }
 
 /// Decodes an owner, which the database stores percent-encoded.

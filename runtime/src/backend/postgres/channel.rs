@@ -42,7 +42,7 @@ impl Channel for PostgresChannel {
     }
 
     fn retire(&self, _key: &str) {
-        if self.connection.owes_an_answer() {
+        if self.connection.owes_a_reply() {
             self.connection.close();
         }
     }
@@ -59,8 +59,8 @@ impl Channel for PostgresChannel {
                 Ok(groups.enter(&connection, &lock, lease).await?.into_acquired(&lock))
             });
         }
-        self.connection.request(Call::of("acquire", lock).number(millis(lease)), |answer| {
-            Some(match answer.first()?.get(0) {
+        self.connection.request(Call::of("acquire", lock).number(millis(lease)), |rows| {
+            Some(match rows.first()?.get(0) {
                 None => Acquired::Granted,
                 Some(holder) => Acquired::HeldBy(owner(holder).into()),
             })
@@ -85,8 +85,8 @@ impl Channel for PostgresChannel {
 
     fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
         let call = Call::of("draw", lock).number(take.map_or(0, millis));
-        self.connection.request(call, |answer| {
-            let row = answer.first()?;
+        self.connection.request(call, |rows| {
+            let row = rows.first()?;
             Some(match (row.get(0), row.get(1)) {
                 (Some(token), _) => Issued::Token(token.parse().ok()?),
                 (None, Some(holder)) => Issued::HeldBy(owner(holder).into()),
@@ -114,8 +114,8 @@ impl Channel for PostgresChannel {
         let call = call.number(self.claim()).owners(others.iter().map(|it| &*it.lock.owner));
         let call = call.numbers(others.iter().map(|it| millis(it.lease)));
         let call = others.iter().fold(call, |call, other| call.changing(&other.lock));
-        self.connection.request(call, |answer| {
-            Some((renewed(number(answer, 0)?), number(answer, 1)?.try_into().ok()?))
+        self.connection.request(call, |rows| {
+            Some((renewed(number(rows, 0)?), number(rows, 1)?.try_into().ok()?))
         })
     }
 
@@ -134,13 +134,13 @@ impl Channel for PostgresChannel {
 
     fn wake(&self, key: &Arc<str>, claim: Duration) -> BoxFuture<StoreResult<bool>> {
         let call = Call::new("wake").key(key).number(millis(claim));
-        self.connection.request(call, |answer| Some(text(answer, 0)? == "t"))
+        self.connection.request(call, |rows| Some(text(rows, 0)? == "t"))
     }
 
     fn inspect(&self, key: &Arc<str>) -> BoxFuture<StoreResult<Option<Holder>>> {
-        self.connection.request(Call::new("inspect").key(key), |answer| {
-            let Some(holder) = answer.first()?.get(0) else { return Some(None) };
-            let remaining = duration(number(answer, 1)?);
+        self.connection.request(Call::new("inspect").key(key), |rows| {
+            let Some(holder) = rows.first()?.get(0) else { return Some(None) };
+            let remaining = duration(number(rows, 1)?);
             Some(Some(Holder { owner: owner(holder).into(), remaining }))
         })
     }

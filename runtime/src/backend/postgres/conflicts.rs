@@ -4,24 +4,35 @@
 //! locked, all wait. So the server gives it up early, and the client sends it again behind the others.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::backend::Lock;
 use crate::util::clock::{Clock, Timestamp};
 
-/// The keys whose latest call waited in vain. Further calls for them hardly wait, so that even many
+/// The keys whose latest call gave up waiting for its row. Further calls for them hardly wait, so that even many
 /// of them do not hold up the calls for other keys.
 #[derive(Debug)]
 pub(super) struct BlockedKeys {
-    /// The keys, and when one of them may wait in full again.
-    state: Mutex<(HashSet<Arc<str>>, Timestamp)>,
+    state: Mutex<Blocked>,
     period: Duration,
+}
+
+#[derive(Debug)]
+struct Blocked {
+    keys: HashSet<Arc<str>>,
+    /// When a call for one of them may wait in full again.
+    next_wait: Timestamp,
 }
 
 /// The latest call for each lock, among those that are under way on a connection.
 #[derive(Debug, Default)]
-pub(super) struct LatestCalls(Mutex<(HashMap<Lock, u64>, u64)>);
+pub(super) struct LatestCalls {
+    latest: Mutex<HashMap<Lock, u64>>,
+    /// Relaxed: the numbers only need to differ.
+    next_number: AtomicU64,
+}
 
 /// A call that is under way.
 pub(super) struct Ticket<'a> {
@@ -32,17 +43,20 @@ pub(super) struct Ticket<'a> {
 
 impl BlockedKeys {
     pub(super) fn new(period: Duration) -> Self {
-        Self { state: Mutex::new((HashSet::new(), Timestamp::ZERO)), period }
+        Self {
+            state: Mutex::new(Blocked { keys: HashSet::new(), next_wait: Timestamp::ZERO }),
+            period,
+        }
     }
 
     pub(super) fn contains(&self, key: &str) -> bool {
-        locked(&self.state).0.contains(key)
+        locked(&self.state).keys.contains(key)
     }
 
     /// Whether a call for `key` must not wait. One call in each period does wait: a key that is only
     /// very busy might never get through otherwise.
     pub(super) fn must_hurry(&self, key: &str) -> bool {
-        let (keys, next_wait) = &mut *locked(&self.state);
+        let Blocked { keys, next_wait } = &mut *locked(&self.state);
         if !keys.contains(key) {
             return false;
         }
@@ -55,7 +69,7 @@ impl BlockedKeys {
     }
 
     pub(super) fn insert(&self, key: &Arc<str>) {
-        let (keys, next_wait) = &mut *locked(&self.state);
+        let Blocked { keys, next_wait } = &mut *locked(&self.state);
         // Keys that are never used again would stay. Forgetting one only costs a wait.
         if keys.len() >= MOST_KEYS {
             keys.clear();
@@ -67,16 +81,15 @@ impl BlockedKeys {
     }
 
     pub(super) fn remove(&self, key: &str) {
-        locked(&self.state).0.remove(key);
+        locked(&self.state).keys.remove(key);
     }
 }
 
 impl LatestCalls {
     pub(super) fn enter<'a>(&'a self, lock: &'a Lock) -> Ticket<'a> {
-        let (latest, count) = &mut *locked(&self.0);
-        *count += 1;
-        latest.insert(lock.clone(), *count);
-        Ticket { calls: self, lock, number: *count }
+        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+        locked(&self.latest).insert(lock.clone(), number);
+        Ticket { calls: self, lock, number }
     }
 }
 
@@ -84,13 +97,13 @@ impl Ticket<'_> {
     /// Whether no call for this lock has been sent since. Otherwise this one must not be sent again:
     /// an acquire would take effect after the release that was meant to undo it.
     pub(super) fn is_latest(&self) -> bool {
-        locked(&self.calls.0).0.get(self.lock) == Some(&self.number)
+        locked(&self.calls.latest).get(self.lock) == Some(&self.number)
     }
 }
 
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
-        let latest = &mut locked(&self.calls.0).0;
+        let mut latest = locked(&self.calls.latest);
         if latest.get(self.lock) == Some(&self.number) {
             latest.remove(self.lock);
         }

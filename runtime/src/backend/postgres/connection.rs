@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::task::AbortHandle;
 use tokio_postgres::{AsyncMessage, Client, Error, SimpleQueryRow};
 
-use super::call::{Answer, Call, Patience, rows};
+use super::call::{Call, Patience, Rows, last_rows};
 use super::config::PostgresConfig;
 use super::conflicts::{LatestCalls, Ticket};
 use super::error::{blocked, explain, is_conflict, is_read_only, is_unprepared, is_unreplicated};
@@ -22,7 +22,6 @@ use super::{dial, messages};
 use crate::backend::reporter::Reporter;
 use crate::backend::{BoxFuture, StoreError, StoreResult};
 use crate::util::clock::{Clock, Timestamp};
-use crate::util::task;
 use crate::util::timeout::within;
 
 /// A connection to the server, or to a pooler.
@@ -73,7 +72,7 @@ impl Connection {
             stall: link.stall.map(|stall| (stall, Clock::Boot.now() + STALL_LASTS)),
             is_prepared: AtomicBool::new(link.is_prepared),
             latest: LatestCalls::default(),
-            reader: task::spawn(Box::pin(read(Lost(reporter), link.reader, is_fenced))),
+            reader: tokio::spawn(read(Lost(reporter), link.reader, is_fenced)).abort_handle(),
             closed: AtomicBool::new(false),
             sent: AtomicU64::new(0),
             answered: AtomicU64::new(0),
@@ -94,7 +93,7 @@ impl Connection {
         &self.listens_to
     }
 
-    pub(super) fn owes_an_answer(&self) -> bool {
+    pub(super) fn owes_a_reply(&self) -> bool {
         self.answered.load(Ordering::Relaxed) < self.sent.load(Ordering::Relaxed)
     }
 
@@ -104,16 +103,16 @@ impl Connection {
         self.reader.abort();
     }
 
-    /// Sends a call at the first poll, and reads its answer.
+    /// Sends a call at the first poll, and reads its reply.
     pub(super) fn request<T: Send + 'static>(
         self: &Arc<Self>,
         call: Call,
-        read: impl Fn(&Answer) -> Option<T> + Send + 'static,
+        read: impl Fn(&Rows) -> Option<T> + Send + 'static,
     ) -> BoxFuture<StoreResult<T>> {
         let connection = Arc::clone(self);
         Box::pin(async move {
-            let answer = connection.send(&call).await?.ok_or_else(|| blocked(&connection.name))?;
-            read(&answer).ok_or_else(|| connection.not_understood(&call, &answer))
+            let rows = connection.send(&call).await?.ok_or_else(|| blocked(&connection.name))?;
+            read(&rows).ok_or_else(|| connection.unexpected_reply(&call, &rows))
         })
     }
 
@@ -122,11 +121,11 @@ impl Connection {
     pub(super) async fn request_together<T>(
         &self,
         call: Call,
-        read: impl Fn(&Answer) -> Option<T>,
+        read: impl Fn(&Rows) -> Option<T>,
     ) -> StoreResult<Option<T>> {
         let call = call.once();
-        let Some(answer) = self.send(&call).await? else { return Ok(None) };
-        read(&answer).map(Some).ok_or_else(|| self.not_understood(&call, &answer))
+        let Some(rows) = self.send(&call).await? else { return Ok(None) };
+        read(&rows).map(Some).ok_or_else(|| self.unexpected_reply(&call, &rows))
     }
 
     /// Sends a call, and again while it meets other transactions and may be repeated. `None` if it
@@ -143,8 +142,8 @@ impl Connection {
         let (began, mut waited) = (Clock::Boot.now(), None);
         loop {
             let left = limit.saturating_sub(waited.unwrap_or_default());
-            let Some(answer) = within(left, pin!(self.ask(call, patience))).await else {
-                key.into_iter().for_each(|key| blocked.insert(key));
+            let Some(result) = within(left, pin!(self.send_once(call, patience))).await else {
+                key.inspect(|key| blocked.insert(key));
                 if waited.is_some() {
                     // The server has answered the first try, so the connection is not dead.
                     return Ok(None);
@@ -153,10 +152,10 @@ impl Connection {
                 let text = format!("postgres at {} did not answer within {limit:?}", self.name);
                 return Err(StoreError::unavailable(text));
             };
-            match answer {
-                Ok(answer) => {
-                    key.into_iter().for_each(|key| blocked.remove(key));
-                    return Ok(Some(answer));
+            match result {
+                Ok(rows) => {
+                    key.inspect(|key| blocked.remove(key));
+                    return Ok(Some(rows));
                 }
                 Err(error) if is_conflict(&error) => {}
                 Err(error) => {
@@ -169,7 +168,7 @@ impl Connection {
             }
             let so_far = *waited.insert(Clock::Boot.now().since(began));
             if patience != Patience::Repeated || so_far > limit / 4 * 3 {
-                key.into_iter().for_each(|key| blocked.insert(key));
+                key.inspect(|key| blocked.insert(key));
                 return Ok(None);
             }
             if !tickets.iter().all(Ticket::is_latest) {
@@ -179,7 +178,11 @@ impl Connection {
     }
 
     /// Sends a call. Retries at once if the prepared call is missing.
-    async fn ask(&self, call: &Call, patience: Patience) -> Result<Vec<SimpleQueryRow>, Error> {
+    async fn send_once(
+        &self,
+        call: &Call,
+        patience: Patience,
+    ) -> Result<Vec<SimpleQueryRow>, Error> {
         let usual = self.config().lock_wait();
         let lock_wait = if patience == Patience::AtOnce { usual / 20 } else { usual };
         loop {
@@ -192,20 +195,20 @@ impl Connection {
                 call.message(&format!("SET LOCAL lock_timeout = {}", timeout_millis(lock_wait)))
             };
             let number = self.sent.fetch_add(1, Ordering::Relaxed) + 1;
-            let answer = self.client.simple_query(&message).await;
+            let result = self.client.simple_query(&message).await;
             self.answered.fetch_max(number, Ordering::Relaxed);
-            match answer {
+            match result {
                 Err(error) if is_prepared && is_unprepared(&error) => {
                     self.is_prepared.store(false, Ordering::Relaxed);
                 }
-                answer => return Ok(rows(answer?)),
+                result => return result.map(last_rows),
             }
         }
     }
 
-    fn not_understood(&self, call: &Call, answer: &Answer) -> StoreError {
+    fn unexpected_reply(&self, call: &Call, rows: &Rows) -> StoreError {
         let text = format!(
-            "postgres at {} gave an answer to distlock.{} that is not understood: {answer:?}",
+            "postgres at {} sent an unexpected reply to distlock.{}: {rows:?}",
             self.name, call.function
         );
         StoreError::unavailable(text)
@@ -251,8 +254,8 @@ impl fmt::Debug for Connection {
     }
 }
 
-/// How long a connection that found commits waiting answers for the server. Each new one costs the
-/// server a process.
+/// How long a connection that found commits waiting fails calls by itself, before a new one checks
+/// again. Each new connection costs the server a process.
 const STALL_LASTS: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
@@ -278,7 +281,7 @@ mod tests {
 
     async fn prepared_calls(connection: &Connection) -> usize {
         let used = "SELECT FROM pg_prepared_statements WHERE generic_plans + custom_plans > 0";
-        rows(connection.client.simple_query(used).await.unwrap()).len()
+        last_rows(connection.client.simple_query(used).await.unwrap()).len()
     }
 
     #[tokio::test]

@@ -4,6 +4,8 @@ use std::net::IpAddr;
 use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 use tokio_postgres::config::Host;
@@ -12,7 +14,6 @@ use super::config::{PostgresConfig, Server};
 use super::greeting::{Link, Scope, greet};
 use super::shared::Shared;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
-use crate::util::join::next;
 use crate::util::timeout::each_trip_within;
 
 /// What a host turned out to be.
@@ -27,7 +28,7 @@ pub(super) async fn connect(shared: &Shared, channel: Option<&str>) -> StoreResu
     let config = &shared.config;
     let is_direct = channel.is_some() && !config.direct.is_empty();
     let servers = if is_direct { &config.direct } else { &config.servers };
-    let link = choose(shared, ask_all(config, servers, channel).await)?;
+    let link = choose(shared, try_all(config, servers, channel).await)?;
     shared.note_version(link.version);
     match link.read_only {
         None => shared.note_writable(),
@@ -42,25 +43,25 @@ pub(super) async fn connect(shared: &Shared, channel: Option<&str>) -> StoreResu
     Ok(link)
 }
 
-/// Asks all servers at once, so that a silent one costs little time. `None` for those that were not
+/// Tries all servers at once, so that a silent one costs little time. `None` for those that were not
 /// waited for.
-async fn ask_all(
+async fn try_all(
     config: &PostgresConfig,
     servers: &[Server],
     channel: Option<&str>,
 ) -> Vec<Option<Found>> {
-    let ask = |(at, server)| Box::pin(async move { (at, ask(config, server, channel).await) });
-    let mut attempts = servers.iter().enumerate().map(ask).collect();
+    let attempt = |at| async move { (at, try_server(config, &servers[at], channel).await) };
+    let mut attempts: FuturesUnordered<_> = (0..servers.len()).map(attempt).collect();
     let mut found: Vec<Option<Found>> = servers.iter().map(|_| None).collect();
     while !found.iter().flatten().any(Found::is_ready)
-        && let Some((at, outcome)) = next(&mut attempts).await
+        && let Some((at, outcome)) = attempts.next().await
     {
         found[at] = Some(outcome);
     }
     // If two servers are primaries, all clients should agree on the one that is named first.
     let earlier_ones = async {
         while !found.iter().map_while(Option::as_ref).any(Found::is_ready)
-            && let Some((at, outcome)) = next(&mut attempts).await
+            && let Some((at, outcome)) = attempts.next().await
         {
             found[at] = Some(outcome);
         }
@@ -71,8 +72,8 @@ async fn ask_all(
     found
 }
 
-/// Tries the addresses of a host in turn, since one name may stand for a primary and its standbys.
-async fn ask(config: &PostgresConfig, server: &Server, channel: Option<&str>) -> Found {
+/// Tries the addresses of a host one by one, since one name may stand for a primary and its standbys.
+async fn try_server(config: &PostgresConfig, server: &Server, channel: Option<&str>) -> Found {
     let addresses = match in_time(config, server, addresses(server)).await {
         Ok(addresses) => addresses,
         Err(error) => return Found::Failure(error),

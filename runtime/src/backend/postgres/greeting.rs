@@ -2,8 +2,6 @@
 
 use std::future::poll_fn;
 use std::net::IpAddr;
-use std::pin::pin;
-use std::task::Poll;
 
 #[cfg(not(feature = "tls"))]
 use tokio_postgres::NoTls;
@@ -12,7 +10,7 @@ use tokio_postgres::config::SslNegotiation;
 use tokio_postgres::tls::NoTlsStream as Encrypted;
 use tokio_postgres::{Client, Error, SimpleQueryRow, Socket};
 
-use super::call::{MARK, number, prepare, rows, text};
+use super::call::{MARK, last_rows, number, prepare, text};
 use super::config::{PostgresConfig, Server};
 use super::error::{explain, explain_sign_in, is_handshake, may_be_refused_option};
 use super::settings::{self, FORGET_SESSIONS_READ_ONLY, ReadOnlyDefault, timeout_millis};
@@ -20,7 +18,7 @@ use super::settings::{self, FORGET_SESSIONS_READ_ONLY, ReadOnlyDefault, timeout_
 use super::tls::{Connector, Encrypted};
 use crate::backend::{StoreError, StoreResult};
 
-/// An open connection to a server that is no standby. It has no reader task yet.
+/// An open connection to a server that is not a standby. It has no reader task yet.
 pub(super) struct Link {
     pub(super) client: Client,
     pub(super) reader: Reader,
@@ -63,9 +61,9 @@ pub(super) async fn greet(
 ) -> StoreResult<Option<Link>> {
     let name = if channel.is_some() { "distlock listener" } else { "distlock" };
     let mark = channel.unwrap_or("requests");
-    let mut opened = sign_in(config, server, address, (name, Some(mark))).await;
+    let mut opened = sign_in(config, server, address, name, Some(mark)).await;
     if opened.as_ref().is_err_and(may_be_refused_option) {
-        opened = sign_in(config, server, address, (name, None)).await;
+        opened = sign_in(config, server, address, name, None).await;
     }
     let (client, mut reader) = opened.map_err(|error| explain_sign_in(&error, &server.name))?;
     let explained = |error| explain(&error, &server.name);
@@ -75,7 +73,7 @@ pub(super) async fn greet(
          pg_catalog.current_setting('{SESSION}', true), \
          pg_catalog.current_setting('default_transaction_read_only')"
     );
-    let role = rows(drive(&mut reader, client.simple_query(&role)).await.map_err(explained)?);
+    let role = last_rows(drive(&mut reader, client.simple_query(&role)).await.map_err(explained)?);
     if text(&role, 0) == Some("t") {
         return Ok(None);
     }
@@ -101,7 +99,7 @@ pub(super) async fn greet(
                 let own = format!("{}; {}; ", settings::for_session(config, read_only), prepare());
                 let own = if is_own { &own } else { "" };
                 // Without the functions, calls report that, and run unprepared after `migrate`.
-                ask_if_allowed(&client, &format!("{own}SELECT distlock.version()")).await
+                query_if_allowed(&client, &format!("{own}SELECT distlock.version()")).await
             },
         )
     };
@@ -126,7 +124,8 @@ pub(super) async fn sign_in(
     client: &PostgresConfig,
     server: &Server,
     address: Option<IpAddr>,
-    (name, mark): (&str, Option<&str>),
+    name: &str,
+    mark: Option<&str>,
 ) -> Result<(Client, Reader), Error> {
     let mut config = server.config.clone();
     if let Some(address) = address {
@@ -158,7 +157,7 @@ async fn read_only_scope(client: &Client) -> Result<Scope, Error> {
         "{FORGET_SESSIONS_READ_ONLY}SELECT source FROM pg_catalog.pg_settings \
          WHERE name = 'default_transaction_read_only'"
     );
-    Ok(match text(&ask_if_allowed(client, &source).await?, 0) {
+    Ok(match text(&query_if_allowed(client, &source).await?, 0) {
         Some("user" | "database user" | "client") => Scope::Role,
         Some("database") => Scope::Database,
         _ => Scope::Server,
@@ -180,7 +179,7 @@ async fn stall(
          AND query_start < pg_catalog.clock_timestamp() - interval '{} ms' LIMIT 1",
         timeout_millis(config.response_timeout)
     );
-    let cause = match text(&ask_if_allowed(client, &waits).await?, 0) {
+    let cause = match text(&query_if_allowed(client, &waits).await?, 0) {
         None => return Ok(None),
         Some("SyncRep") => {
             "its synchronous standby: bring the standby back, or change synchronous_standby_names"
@@ -198,39 +197,31 @@ async fn listen(client: &Client, channel: Option<&str>) -> Result<(), Error> {
 
 /// The rows of a query that a client can do without: none, if the user may not run it or if its
 /// objects do not exist.
-async fn ask_if_allowed(client: &Client, query: &str) -> Result<Vec<SimpleQueryRow>, Error> {
+async fn query_if_allowed(client: &Client, query: &str) -> Result<Vec<SimpleQueryRow>, Error> {
     match client.simple_query(query).await {
         Err(error) if error.code().is_some_and(|it| ["3F", "42"].contains(&&it.code()[..2])) => {
             Ok(Vec::new())
         }
-        answer => answer.map(rows),
+        result => result.map(last_rows),
     }
 }
 
-/// Reads the connection until a request has its answer.
+/// Reads the connection until a request has its reply.
 pub(super) async fn drive<T>(
     reader: &mut Reader,
     request: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
-    let mut request = pin!(request);
-    let mut has_ended = false;
-    poll_fn(|context| {
-        loop {
-            if let Poll::Ready(answer) = request.as_mut().poll(context) {
-                return Poll::Ready(answer);
-            }
-            if has_ended {
-                return Poll::Pending;
-            }
-            match reader.poll_message(context) {
-                Poll::Pending => return Poll::Pending,
-                Poll::Ready(Some(Err(error))) => return Poll::Ready(Err(error)),
-                Poll::Ready(None) => has_ended = true,
-                Poll::Ready(Some(Ok(_))) => {}
-            }
+    let reading = async {
+        while let Some(message) = poll_fn(|context| reader.poll_message(context)).await {
+            message?;
         }
-    })
-    .await
+        Ok::<_, Error>(())
+    };
+    tokio::select! {
+        biased;
+        result = request => result,
+        Err(error) = reading => Err(error),
+    }
 }
 
 /// A custom setting that detects poolers: only a session that this connection started has its

@@ -1,11 +1,11 @@
 //! Acquires and releases of shared and limited locks. Those of one moment go in one transaction, so
-//! they take a busy key's turn once, and wait for the disk once.
+//! they wait once for a busy key, and once for the disk.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::call::{Answer, Call, by_position, duration, millis, number, owner, text};
+use super::call::{Call, Rows, by_position, duration, millis, number, owner, text};
 use super::connection::Connection;
 use crate::backend::batch::{Batched, Batcher, Link, fail_all};
 use crate::backend::{
@@ -21,10 +21,16 @@ pub(super) struct GroupBatches {
 }
 
 /// An attempt to acquire a lock for a lease.
-struct Enter(Lock, Duration);
+struct Enter {
+    lock: Lock,
+    lease: Duration,
+}
 
 /// The release of a lock, with the time in which the next holder must confirm its grant.
-struct Leave(Lock, Duration);
+struct Leave {
+    lock: Lock,
+    claim: Duration,
+}
 
 impl GroupBatches {
     pub(super) async fn enter(
@@ -34,8 +40,10 @@ impl GroupBatches {
         lease: Duration,
     ) -> StoreResult<Contended> {
         let start = Instant::now();
-        if let Some(answer) = self.enters.submit(connection, Enter(lock.clone(), lease)).await? {
-            return Ok(answer);
+        if let Some(reply) =
+            self.enters.submit(connection, Enter { lock: lock.clone(), lease }).await?
+        {
+            return Ok(reply);
         }
         // Both calls together have the time of one request.
         let timeout = connection.config().response_timeout;
@@ -51,8 +59,8 @@ impl GroupBatches {
         lock: &Lock,
         claim: Duration,
     ) -> StoreResult<Released> {
-        match self.leaves.submit(connection, Leave(lock.clone(), claim)).await? {
-            Some(answer) => Ok(answer),
+        match self.leaves.submit(connection, Leave { lock: lock.clone(), claim }).await? {
+            Some(reply) => Ok(reply),
             None => release(connection, lock, claim).await,
         }
     }
@@ -79,20 +87,20 @@ pub(super) fn release(
     connection.request(Call::of("release", lock).number(millis(claim)), released)
 }
 
-pub(super) fn contended(answer: &Answer) -> Option<Contended> {
-    Some(match number(answer, 0)? {
+pub(super) fn contended(rows: &Rows) -> Option<Contended> {
+    Some(match number(rows, 0)? {
         1 => Contended::Granted,
         2 => Contended::Mine,
         _ => Contended::Queued {
-            holder: owner(text(answer, 1)?).into(),
-            remaining: duration(number(answer, 2)?),
-            ahead: usize::try_from(number(answer, 3)?).ok()?,
+            holder: owner(text(rows, 1)?).into(),
+            remaining: duration(number(rows, 2)?),
+            ahead: usize::try_from(number(rows, 3)?).ok()?,
         },
     })
 }
 
-fn released(answer: &Answer) -> Option<Released> {
-    Some(match (number(answer, 0)?, text(answer, 1)) {
+fn released(rows: &Rows) -> Option<Released> {
+    Some(match (number(rows, 0)?, text(rows, 1)) {
         (1, None) => Released::Freed,
         (1, Some(next)) => Released::Granted { owner: owner(next).into() },
         (2, _) => Released::Gone,
@@ -116,7 +124,7 @@ impl Batched for Enter {
     const OUTLIVES_ITS_CALLER: bool = false;
 
     fn may_join(&self, connection: &Connection) -> bool {
-        may_join(&self.0, connection)
+        may_join(&self.lock, connection)
     }
 
     fn fits(&self, _other: &Self) -> bool {
@@ -124,7 +132,7 @@ impl Batched for Enter {
     }
 
     async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Reply> {
-        enter(connection, &self.0, self.1, None).await.map(Some)
+        enter(connection, &self.lock, self.lease, None).await.map(Some)
     }
 
     async fn together(
@@ -132,11 +140,11 @@ impl Batched for Enter {
         connection: Arc<Connection>,
     ) -> Vec<StoreResult<Self::Reply>> {
         let call = Call::new("enter_all")
-            .keys(enters.iter().map(|Self(lock, _)| &*lock.key))
-            .owners(enters.iter().map(|Self(lock, _)| &*lock.owner))
-            .numbers(enters.iter().map(|Self(_, lease)| millis(*lease)))
+            .keys(enters.iter().map(|it| &*it.lock.key))
+            .owners(enters.iter().map(|it| &*it.lock.owner))
+            .numbers(enters.iter().map(|it| millis(it.lease)))
             .number(millis(connection.config().claim));
-        send(&connection, call, enters.len(), contended).await
+        send_batch(&connection, call, enters.len(), contended).await
     }
 }
 
@@ -148,15 +156,15 @@ impl Batched for Leave {
     const OUTLIVES_ITS_CALLER: bool = true;
 
     fn may_join(&self, connection: &Connection) -> bool {
-        may_join(&self.0, connection)
+        may_join(&self.lock, connection)
     }
 
     fn fits(&self, other: &Self) -> bool {
-        self.1 == other.1
+        self.claim == other.claim
     }
 
     async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Reply> {
-        release(connection, &self.0, self.1).await.map(Some)
+        release(connection, &self.lock, self.claim).await.map(Some)
     }
 
     async fn together(
@@ -164,12 +172,12 @@ impl Batched for Leave {
         connection: Arc<Connection>,
     ) -> Vec<StoreResult<Self::Reply>> {
         // `fits` ensures that all have the same claim.
-        let claim = leaves.first().map_or(Duration::ZERO, |Self(_, claim)| *claim);
+        let claim = leaves.first().map_or(Duration::ZERO, |first| first.claim);
         let call = Call::new("leave_all")
-            .keys(leaves.iter().map(|Self(lock, _)| &*lock.key))
-            .owners(leaves.iter().map(|Self(lock, _)| &*lock.owner))
+            .keys(leaves.iter().map(|it| &*it.lock.key))
+            .owners(leaves.iter().map(|it| &*it.lock.owner))
             .number(millis(claim));
-        send(&connection, call, leaves.len(), released).await
+        send_batch(&connection, call, leaves.len(), released).await
     }
 }
 
@@ -178,14 +186,14 @@ fn may_join(lock: &Lock, connection: &Connection) -> bool {
 }
 
 /// Sends a call that stands for `count` requests, and reads the row of each.
-async fn send<T>(
+async fn send_batch<T>(
     connection: &Connection,
     call: Call,
     count: usize,
-    read: fn(&Answer) -> Option<T>,
+    read: fn(&Rows) -> Option<T>,
 ) -> Vec<StoreResult<Option<T>>> {
-    match connection.request_together(call, |answer| by_position(answer, count, read)).await {
-        Ok(Some(answers)) => answers.into_iter().map(|answer| Ok(Some(answer))).collect(),
+    match connection.request_together(call, |rows| by_position(rows, count, read)).await {
+        Ok(Some(replies)) => replies.into_iter().map(|reply| Ok(Some(reply))).collect(),
         Err(error) if error.kind == StoreErrorKind::Unavailable => fail_all(&error, count),
         // The transaction was rolled back, perhaps for the sake of one key: each asks alone.
         Ok(None) | Err(_) => (0..count).map(|_| Ok(None)).collect(),

@@ -57,7 +57,7 @@ pub(super) async fn migrate_to(shared: &Shared, version: u32) -> StoreResult<()>
 /// The whole migration as one message. An advisory lock serializes concurrent migrations.
 pub(super) fn statements() -> String {
     // It waits for other migrations, but not for longer than the client does.
-    let turn = format!(
+    let begin = format!(
         "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL lock_timeout = 0; \
          SET LOCAL statement_timeout = {}; SET LOCAL plpgsql.extra_errors = none; \
          SELECT pg_catalog.pg_advisory_xact_lock(1684632686, 0);",
@@ -72,7 +72,7 @@ pub(super) fn statements() -> String {
            END IF;
          END $$;"
     );
-    format!("{turn}\n{guard}\n{}\nCOMMIT;", FILES.concat())
+    format!("{begin}\n{guard}\n{}\nCOMMIT;", FILES.concat())
 }
 
 const FILES: [&str; 7] = [

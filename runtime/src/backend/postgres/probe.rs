@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio_postgres::Client;
 
-use super::call::{rows, text};
+use super::call::{last_rows, text};
 use super::config::{PostgresConfig, Server};
 use super::error::explain_sign_in;
 use super::greeting::sign_in;
@@ -50,7 +50,7 @@ impl PostgresProbe {
     /// Opens a session that has the server's own settings.
     pub async fn connect(&mut self) -> Result<(), String> {
         let address = self.server.addresses.first().copied();
-        let opened = sign_in(&self.config, &self.server, address, ("distlock doctor", None)).await;
+        let opened = sign_in(&self.config, &self.server, address, "distlock doctor", None).await;
         let (client, reader) =
             opened.map_err(|error| explain_sign_in(&error, self.name()).to_string())?;
         tokio::spawn(reader);
@@ -60,8 +60,8 @@ impl PostgresProbe {
 
     /// The first value of a query. `None` if it has none, or fails.
     pub async fn ask(&self, query: &str) -> Option<String> {
-        let answer = rows(self.session.as_ref()?.simple_query(query).await.ok()?);
-        text(&answer, 0).map(str::to_owned)
+        let rows = last_rows(self.session.as_ref()?.simple_query(query).await.ok()?);
+        text(&rows, 0).map(str::to_owned)
     }
 }
 

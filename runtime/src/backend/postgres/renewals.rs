@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 
-use super::call::{Answer, Call, by_position, millis, number, text};
+use super::call::{Call, Rows, by_position, millis, number, text};
 use super::connection::Connection;
 use crate::backend::{BoxFuture, Renewal, Renewed, StoreResult};
 
@@ -53,19 +53,18 @@ async fn renew_together(
         .keys(batch.iter().map(|it| &*it.lock.key))
         .owners(batch.iter().map(|it| &*it.lock.owner))
         .numbers(batch.iter().map(lease_millis));
-    let answer = if is_exclusive {
-        let read = |answer: &Answer| {
-            let codes = text(answer, 0)?.split(',').map(|code| code.parse().ok().map(renewed));
+    let result = if is_exclusive {
+        let read = |rows: &Rows| {
+            let codes = text(rows, 0)?.split(',').map(|code| code.parse().ok().map(renewed));
             codes.collect::<Option<Vec<_>>>().filter(|codes| codes.len() == batch.len())
         };
         connection.request_together(together, read).await
     } else {
-        let read =
-            |answer: &Answer| by_position(answer, batch.len(), |row| number(row, 0).map(renewed));
+        let read = |rows: &Rows| by_position(rows, batch.len(), |row| number(row, 0).map(renewed));
         connection.request_together(together.number(millis(connection.config().claim)), read).await
     };
-    match answer {
-        Ok(Some(answers)) => answers.into_iter().map(Ok).collect(),
+    match result {
+        Ok(Some(replies)) => replies.into_iter().map(Ok).collect(),
         Ok(None) => {
             let request = |renewal| renew_one(&connection, call(&connection, renewal).at_once());
             join_all(batch.iter().map(request)).await
@@ -80,7 +79,7 @@ fn call(connection: &Connection, renewal: &Renewal) -> Call {
 }
 
 fn renew_one(connection: &Arc<Connection>, call: Call) -> BoxFuture<StoreResult<Renewed>> {
-    connection.request(call, |answer| number(answer, 0).map(renewed))
+    connection.request(call, |rows| number(rows, 0).map(renewed))
 }
 
 pub(super) fn renewed(code: i64) -> Renewed {

@@ -1,5 +1,7 @@
 //! What the connections of one client have in common.
 
+use std::collections::HashSet;
+use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 
@@ -15,8 +17,13 @@ pub(super) struct Shared {
     /// fenced it. Relaxed, as is `version`: neither guards other data.
     was_writable: AtomicBool,
     version: AtomicU32,
-    /// The warnings so far, each with whether it has been taken.
-    warnings: Mutex<Vec<(String, bool)>>,
+    warnings: Mutex<Warnings>,
+}
+
+#[derive(Debug, Default)]
+struct Warnings {
+    seen: HashSet<String>,
+    untaken: Vec<StoreWarning>,
 }
 
 impl Shared {
@@ -55,18 +62,13 @@ impl Shared {
     /// Has the client log `text`, unless it has done so before.
     pub(super) fn warn(&self, text: String) {
         let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
-        if warnings.iter().all(|(known, _)| *known != text) {
-            warnings.push((text, false));
+        if warnings.seen.insert(text.clone()) {
+            let address = self.config.name.as_str().into();
+            warnings.untaken.push(StoreWarning::Setting { address, text });
         }
     }
 
     pub(super) fn take_warnings(&self) -> Vec<StoreWarning> {
-        let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
-        let new = warnings.iter_mut().filter(|(_, is_taken)| !is_taken);
-        new.map(|(text, is_taken)| {
-            *is_taken = true;
-            StoreWarning::Setting { address: self.config.name.as_str().into(), text: text.clone() }
-        })
-        .collect()
+        mem::take(&mut self.warnings.lock().unwrap_or_else(PoisonError::into_inner).untaken)
     }
 }

@@ -1,9 +1,10 @@
 //! What shared and limited locks cost the database.
 
+use futures_util::future::join_all;
+
 use super::*;
 use crate::backend::contract::{LEASE, hold, lock};
 use crate::backend::{Acquired, Lock, Released, Renewal, Renewed};
-use crate::util::join::all;
 
 fn member(key: &str, number: u32, limit: u32) -> Lock {
     lock(key, &format!("host/{number:032x}+{limit}"))
@@ -38,11 +39,11 @@ async fn requests_of_one_moment_share_a_transaction() {
     for keys in [1, 8, 48] {
         query(&database.url, "DELETE FROM public.writers");
         let locks: Vec<_> = (0..48).map(|at| member(&format!("k{}", at % keys), at, 0)).collect();
-        let entered = all(locks.iter().map(|lock| channel.acquire(lock, LEASE)).collect()).await;
+        let entered = join_all(locks.iter().map(|lock| channel.acquire(lock, LEASE))).await;
         assert!(entered.iter().all(|it| matches!(it, Ok(Acquired::Granted))), "{entered:?}");
         let batch: Vec<_> = locks.iter().map(|lock| Renewal::new(lock.clone(), LEASE)).collect();
         assert_eq!(channel.renew(&batch).await.unwrap(), [Renewed::Renewed; 48]);
-        let left = all(locks.iter().map(|lock| channel.release(lock, CLAIM)).collect()).await;
+        let left = join_all(locks.iter().map(|lock| channel.release(lock, CLAIM))).await;
         assert!(left.iter().all(|it| matches!(it, Ok(Released::Freed))), "{left:?}");
 
         let transactions = count(&database, "SELECT count(DISTINCT id) FROM public.writers");

@@ -1,14 +1,14 @@
 //! Tests with rows that another transaction keeps locked.
 
+use futures_util::future::join_all;
+
 use super::*;
 use crate::backend::contract::{LEASE, eventually, hold, lock};
 use crate::backend::{Acquired, Lock, Renewal, Renewed, StoreErrorKind};
-use crate::util::join::all;
 
 /// Locks the rows that meet `condition`, for as long as the session lives.
 async fn lock_rows(database: &Database, condition: &str) -> tokio_postgres::Client {
-    let (session, connection) = tokio_postgres::connect(&database.url, NoTls).await.unwrap();
-    tokio::spawn(connection);
+    let session = session(&database.url).await;
     let lock = format!("BEGIN; SELECT FROM distlock.locks WHERE {condition} FOR UPDATE");
     session.batch_execute(&lock).await.unwrap();
     session
@@ -98,11 +98,9 @@ async fn calls_for_one_key_from_many_sessions_all_get_through() {
     query(&database.url, slow);
     let releases = (0..8).map(|number| {
         let backend = database.backend();
-        Box::pin(async move {
-            backend.open().await?.release(&lock("k", &number.to_string()), CLAIM).await
-        })
+        async move { backend.open().await?.release(&lock("k", &number.to_string()), CLAIM).await }
     });
-    for outcome in all(releases.collect()).await {
+    for outcome in join_all(releases).await {
         outcome.unwrap();
     }
 }

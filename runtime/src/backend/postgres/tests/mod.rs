@@ -97,6 +97,13 @@ impl TestStore for Database {
     }
 }
 
+/// Opens a plain session on the calling runtime.
+async fn session(url: &str) -> tokio_postgres::Client {
+    let (client, connection) = tokio_postgres::connect(url, NoTls).await.unwrap();
+    tokio::spawn(connection);
+    client
+}
+
 fn parsed(url: &str) -> Result<PostgresConfig, String> {
     PostgresConfig::from_url(&mut StoreUrl::parse(url).unwrap())
 }

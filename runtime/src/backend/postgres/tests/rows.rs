@@ -2,12 +2,12 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::*;
 use crate::backend::contract::{LEASE, eventually, hold, lock};
 use crate::backend::{Acquired, Issued, Released};
-use crate::util::join::all;
 
 /// Distinct keys stay distinct, whatever the database's collation and encoding.
 #[tokio::test]
@@ -33,8 +33,7 @@ async fn a_lease_begins_when_the_lock_is_taken() {
     let [ended, ours] = ["ended", "ours"].map(|owner| lock("k", owner));
     channel.acquire(&ended, Duration::from_millis(1)).await.unwrap();
     eventually("the lease ends", || database.is_empty()).await;
-    let (client, connection) = tokio_postgres::connect(&database.url, NoTls).await.unwrap();
-    tokio::spawn(connection);
+    let client = session(&database.url).await;
     client.batch_execute("BEGIN; DELETE FROM distlock.locks").await.unwrap();
     let ending = async {
         eventually("the other one waits for the row", || {
@@ -92,7 +91,7 @@ async fn fencing_tokens_are_in_the_order_of_the_grants() {
     let tokens = Arc::new(std::sync::Mutex::new(Vec::new()));
     let takers = (0..8).map(|taker| {
         let (backend, tokens) = (database.backend(), Arc::clone(&tokens));
-        Box::pin(async move {
+        async move {
             let channel = backend.open().await.unwrap();
             for number in 0..20 {
                 let ours = lock("k", &format!("{taker}:{number}"));
@@ -105,9 +104,9 @@ async fn fencing_tokens_are_in_the_order_of_the_grants() {
                 tokens.lock().unwrap().push(token);
                 channel.release(&ours, CLAIM).await.unwrap();
             }
-        })
+        }
     });
-    all(takers.collect()).await;
+    join_all(takers).await;
     let tokens = tokens.lock().unwrap();
     assert!(tokens.len() == 160 && tokens.is_sorted_by(|one, next| one < next), "{tokens:?}");
 }

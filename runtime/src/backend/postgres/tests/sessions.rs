@@ -1,11 +1,12 @@
 //! Tests of session settings, poolers, migration and lost sessions.
 
+use futures_util::future::join_all;
+
 use super::*;
 use crate::LockClient;
 use crate::backend::contract::{LEASE, eventually, hold, lock};
 use crate::backend::{Acquired, Released, StoreErrorKind};
 use crate::key::LockKey;
-use crate::util::join::all;
 
 /// Session or role settings that must not affect locks.
 const STRANGE: &str = "search_path = nowhere; SET default_transaction_isolation = serializable; \
@@ -18,7 +19,7 @@ const STRANGE: &str = "search_path = nowhere; SET default_transaction_isolation 
 async fn lock_and_release(database: &Database) {
     let clients = (0..16).map(|client| {
         let backend = database.backend();
-        Box::pin(async move {
+        async move {
             let channel = backend.open().await.unwrap();
             for number in 0..20 {
                 let ours = lock("k\\'", &format!("{client}:{number}"));
@@ -26,9 +27,9 @@ async fn lock_and_release(database: &Database) {
                     assert_eq!(channel.release(&ours, CLAIM).await.unwrap(), Released::Freed);
                 }
             }
-        })
+        }
     });
-    all(clients.collect()).await;
+    join_all(clients).await;
     assert!(database.is_empty());
 }
 
@@ -52,8 +53,7 @@ async fn what_others_set_behind_a_pooler_does_no_harm() {
     let mut others = Vec::new();
     for _ in 0..testkit::POOLED_SESSIONS {
         let url = database.pooled_url.as_ref().unwrap();
-        let (client, connection) = tokio_postgres::connect(url, NoTls).await.unwrap();
-        tokio::spawn(connection);
+        let client = session(url).await;
         client.batch_execute(&format!("BEGIN; SET {STRANGE}")).await.unwrap();
         others.push(client);
     }
@@ -68,7 +68,7 @@ async fn many_instances_make_the_tables_at_once() {
     for _ in 0..3 {
         let database = Database::empty(PostgresServer::shared(), "");
         let made = (0..10).map(|_| database.backend().migrate());
-        for outcome in all(made.collect()).await {
+        for outcome in join_all(made).await {
             outcome.unwrap();
         }
         hold(&*database.backend().open().await.unwrap(), &lock("k", "ours")).await;
@@ -88,8 +88,7 @@ async fn migrate_leaves_the_functions_of_a_later_version_alone() {
 #[tokio::test]
 async fn migrate_that_waits_behind_a_later_version_leaves_it_alone() {
     let database = Database::empty(PostgresServer::shared(), "");
-    let (newer, connection) = tokio_postgres::connect(&database.url, NoTls).await.unwrap();
-    tokio::spawn(connection);
+    let newer = session(&database.url).await;
     let uncommitted =
         migrate::statements().replace("SELECT 2;", "SELECT 1000;").replace("\nCOMMIT;", "");
     newer.batch_execute(&uncommitted).await.unwrap();
