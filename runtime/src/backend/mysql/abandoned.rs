@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use mysql_async::{Conn, Error};
 
-use super::answer::Answer;
+use super::row::query;
 
 /// The server's ids of these sessions.
 #[derive(Debug, Default)]
@@ -33,14 +33,14 @@ impl Abandoned {
             "SELECT id, state FROM information_schema.processlist \
              WHERE id IN ({ids}) AND id <> CONNECTION_ID() AND info LIKE '%distlock%'"
         );
-        let working = match Answer::to(&working, conn).await {
+        let working = match query(conn, &working).await {
             // A proxy may not have this table. That is no reason to stay away for good.
-            Err(Error::Server(_)) => Answer::default(),
-            answer => answer?,
+            Err(Error::Server(_)) => Vec::new(),
+            result => result?,
         };
-        let works = |id: &u64| working.rows().iter().any(|row| row.number(0) == Some(*id));
+        let works = |id: &u64| working.iter().any(|row| row.number(0) == Some(*id));
         self.sessions().retain(|id| works(id) || !asked.contains(id));
-        let one_too_many = working.rows().get(TOLERATED);
+        let one_too_many = working.get(TOLERATED);
         Ok(one_too_many.map(|row| row.text(1).as_deref().unwrap_or("state unknown").to_owned()))
     }
 

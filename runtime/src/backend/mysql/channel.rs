@@ -1,16 +1,16 @@
 //! `Channel` and `AdminChannel` on one connection to MariaDB or MySQL.
 
+use std::collections::HashMap;
 use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use uuid::Uuid;
 
-use super::answer::TextRow;
 use super::config::MysqlConfig;
 use super::connection::Connection;
-use super::step::{PAGE, Step, Tables};
+use super::row::TextRow;
+use super::step::{PAGE, Step, Tables, random};
 use crate::backend::reporter::Reporter;
 use crate::backend::requests::SURPLUS;
 use crate::backend::{
@@ -44,10 +44,9 @@ impl MysqlChannel {
 
     /// Takes the lock if it is free, or returns its holder.
     fn take(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Contended>> {
-        let (step, owner) =
-            (self.tables().acquire(lock, lease, new_request_id()), lock.owner.clone());
-        self.connection.request(step, move |answer| {
-            let row = answer.row().ok_or_else(malformed)?;
+        let (step, owner) = (self.tables().acquire(lock, lease), Arc::clone(&lock.owner));
+        self.connection.request(step, move |rows| {
+            let row = rows.first().ok_or_else(malformed)?;
             // The lock was released between the write and the read: retry.
             let Some(holder) = row.text(0) else { return Ok(None) };
             Ok(Some(match row.time_left(2) {
@@ -66,8 +65,10 @@ impl MysqlChannel {
         patience: Option<Duration>,
     ) -> BoxFuture<StoreResult<Vec<Renewed>>> {
         let (step, batch) = (Step { patience, ..self.tables().renew(batch) }, batch.to_vec());
-        self.connection.request(step, move |answer| {
-            Ok(Some(batch.iter().map(|renewal| renewed(renewal, answer.rows())).collect()))
+        self.connection.request(step, move |rows| {
+            let held: HashMap<_, _> =
+                rows.iter().filter_map(|row| row.text(0).zip(holder(row, 1))).collect();
+            Ok(Some(batch.iter().map(|it| renewed(it, held.get(&it.lock.key))).collect()))
         })
     }
 
@@ -103,7 +104,7 @@ impl MysqlChannel {
         &self,
         ending: BoxFuture<StoreResult<T>>,
     ) -> BoxFuture<StoreResult<T>> {
-        if !new_request_id().is_multiple_of(CLEANS_EVERY) {
+        if !random().is_multiple_of(CLEANS_EVERY) {
             return ending;
         }
         let connection = Arc::clone(&self.connection);
@@ -111,7 +112,7 @@ impl MysqlChannel {
             let ended = ending.await?;
             // A cleanup that fails leaves its rows to the next.
             let cleaning = delete_old_rows(Arc::clone(&connection));
-            connection.spawn(Box::pin(async { drop(cleaning.await) }));
+            connection.spawn(async { drop(cleaning.await) });
             Ok(ended)
         })
     }
@@ -136,16 +137,8 @@ impl Channel for MysqlChannel {
     }
 
     fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
-        let (taking, owner) = (self.take(lock, lease), Arc::clone(&lock.owner));
-        Box::pin(async move {
-            Ok(match taking.await? {
-                Contended::Granted => Acquired::Granted,
-                Contended::Mine => Acquired::HeldBy(owner),
-                Contended::Held { holder, .. } | Contended::Queued { holder, .. } => {
-                    Acquired::HeldBy(holder)
-                }
-            })
-        })
+        let (taking, lock) = (self.take(lock, lease), lock.clone());
+        Box::pin(async move { Ok(taking.await?.into_acquired(&lock)) })
     }
 
     fn contend(
@@ -161,10 +154,10 @@ impl Channel for MysqlChannel {
     }
 
     fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
-        let step = self.tables().issue_token(lock, take.map(|lease| (lease, new_request_id())));
+        let step = self.tables().issue_token(lock, take);
         let (owner, takes) = (Arc::clone(&lock.owner), take.is_some());
-        self.connection.request(step, move |answer| {
-            let row = answer.row().ok_or_else(malformed)?;
+        self.connection.request(step, move |rows| {
+            let row = rows.first().ok_or_else(malformed)?;
             match (row.number(0).ok_or_else(malformed)?, row.text(1)) {
                 (0, None) if takes => Ok(None),
                 (0, None) => Ok(Some(Issued::Gone)),
@@ -184,8 +177,8 @@ impl Channel for MysqlChannel {
     }
 
     fn release(&self, lock: &Lock, _claim: Duration) -> BoxFuture<StoreResult<Released>> {
-        let releasing = self.connection.request(self.tables().release(lock), |answer| {
-            let row = answer.row().ok_or_else(malformed)?;
+        let releasing = self.connection.request(self.tables().release(lock), |rows| {
+            let row = rows.first().ok_or_else(malformed)?;
             Ok(Some(match (row.is_true(0), row.text(1)) {
                 (true, _) => Released::Freed,
                 (false, None) => Released::Gone,
@@ -196,8 +189,8 @@ impl Channel for MysqlChannel {
     }
 
     fn inspect(&self, key: &Arc<str>) -> BoxFuture<StoreResult<Option<Holder>>> {
-        self.connection.request(self.tables().inspect(key), |answer| {
-            Ok(Some(answer.row().and_then(|row| holder(row, 0))))
+        self.connection.request(self.tables().inspect(key), |rows| {
+            Ok(Some(rows.first().and_then(|row| holder(row, 0))))
         })
     }
 
@@ -217,8 +210,7 @@ impl AdminChannel for MysqlChannel {
 
     fn list(&self, prefix: &Arc<str>, from: Arc<str>) -> BoxFuture<StoreResult<ListPage>> {
         // The next page starts after the last key of this page.
-        self.connection.request(self.tables().list(prefix, &from), |answer| {
-            let rows = answer.rows();
+        self.connection.request(self.tables().list(prefix, &from), |rows| {
             let held = |row: &TextRow| Some((row.text(0)?, vec![holder(row, 1)?]));
             let last = rows.last().filter(|_| rows.len() == PAGE);
             let next = last.and_then(|row| row.text(0));
@@ -232,11 +224,10 @@ impl AdminChannel for MysqlChannel {
         lock: &Lock,
         lease: Duration,
     ) -> BoxFuture<StoreResult<Replaced>> {
-        let step =
-            self.tables().replace(former.map(|owner| &**owner), lock, lease, new_request_id());
+        let step = self.tables().replace(former.map(|owner| &**owner), lock, lease);
         let (former, owner) = (former.cloned(), Arc::clone(&lock.owner));
-        self.connection.request(step, move |answer| {
-            let (before, after) = match answer.rows() {
+        self.connection.request(step, move |rows| {
+            let (before, after) = match rows {
                 [after] => (None, after),
                 [before, after] => (holder(before, 0), after),
                 _ => return Err(malformed()),
@@ -267,8 +258,8 @@ impl AdminChannel for MysqlChannel {
 }
 
 async fn delete_old_rows(connection: Arc<Connection>) -> StoreResult<()> {
-    let keys = connection.request(connection.tables().old_keys(), |answer| {
-        Ok(Some(answer.rows().iter().filter_map(|row| row.text(0)).collect::<Vec<_>>()))
+    let keys = connection.request(connection.tables().old_keys(), |rows| {
+        Ok(Some(rows.iter().filter_map(|row| row.text(0)).collect::<Vec<_>>()))
     });
     let keys = keys.await?;
     if keys.is_empty() {
@@ -277,10 +268,9 @@ async fn delete_old_rows(connection: Arc<Connection>) -> StoreResult<()> {
     connection.request(connection.tables().delete_old(&keys), |_| Ok(Some(()))).await
 }
 
-/// Derives the result of a renewal from the rows of the locks that are now held.
-fn renewed(renewal: &Renewal, held: &[TextRow]) -> Renewed {
-    let row = held.iter().find(|row| row.text(0).as_deref() == Some(&*renewal.lock.key));
-    match row.and_then(|row| holder(row, 1)) {
+/// The result of a renewal after which `holder` has the lock.
+fn renewed(renewal: &Renewal, holder: Option<&Holder>) -> Renewed {
+    match holder {
         None => Renewed::Gone,
         Some(holder) if holder.owner != renewal.lock.owner => Renewed::Taken,
         Some(holder) if holder.remaining > renewal.lease + SURPLUS => Renewed::RenewedForLonger,
@@ -292,11 +282,6 @@ fn renewed(renewal: &Renewal, held: &[TextRow]) -> Renewed {
 /// free.
 fn holder(row: &TextRow, column: usize) -> Option<Holder> {
     Some(Holder { owner: row.text(column)?, remaining: row.time_left(column + 1)? })
-}
-
-/// A random id that an acquire writes to the row, to find out whether it took the lock.
-fn new_request_id() -> u64 {
-    Uuid::new_v4().as_u64_pair().1
 }
 
 fn malformed() -> StoreError {

@@ -9,27 +9,26 @@ use std::fmt;
 use std::io;
 use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::task::{Context, Waker};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, ServerError};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::answer::Answer;
 use super::config::MysqlConfig;
 use super::error::{explain, is_conflict, is_demoted, row_stays_locked};
-use super::greeting::Greeted;
+use super::greeting::NewSession;
 use super::message::exchange;
 use super::probes::Probes;
-use super::queue::{Asked, Queue, Turn};
-use super::reply::Reply;
+use super::queue::{Plan, Queue, QueuedStep};
+use super::responder::{Reply, Responder};
+use super::row::TextRow;
 use super::step::{Step, Tables};
 use crate::backend::reporter::Reporter;
 use crate::backend::{BoxFuture, StoreError, StoreResult};
-use crate::util::task;
 use crate::util::timeout::each_trip_within;
 
 pub(super) struct Connection {
@@ -51,9 +50,9 @@ pub(super) struct Connection {
 struct State {
     session: Session,
     waiting: Queue,
-    /// The replies that are outstanding. Delivered replies are removed lazily.
-    unanswered: Vec<Arc<Reply>>,
-    /// Whether the task that [enforces timeouts](Connection::limit) is running.
+    /// The steps that wait for a reply. Those that have one are removed lazily.
+    unanswered: Vec<Arc<Responder>>,
+    /// Whether the task that [enforces timeouts](Connection::enforce_timeouts) is running.
     is_timed: bool,
     /// When the database last completed a step.
     heard_at: Instant,
@@ -73,7 +72,7 @@ impl Connection {
         reporter: Reporter,
     ) -> StoreResult<Arc<Self>> {
         let opening = async {
-            let mut session = Greeted::open(config).await?;
+            let mut session = NewSession::open(config).await?;
             session.check_for_writing(config).await?;
             if !config.is_read_only {
                 session.check_rights(config).await?;
@@ -82,7 +81,7 @@ impl Connection {
         };
         let opened = each_trip_within(config.connect_timeout, Box::pin(opening).as_mut()).await;
         let late = || Err(explain(&io::Error::from(io::ErrorKind::TimedOut).into(), config));
-        let Greeted { conn, id, tables, .. } = opened.unwrap_or_else(late)?;
+        let NewSession { conn, id, tables, .. } = opened.unwrap_or_else(late)?;
         let state = State {
             session: Session::Idle(Box::new(conn)),
             waiting: Queue::default(),
@@ -104,10 +103,10 @@ impl Connection {
             _life: life,
         });
         let guard = RuntimeGuard(Arc::downgrade(&connection));
-        connection.spawn(Box::pin(async move {
+        connection.spawn(async move {
             let _guard = guard;
             let Err(_) = ended.await;
-        }));
+        });
         Ok(connection)
     }
 
@@ -148,7 +147,7 @@ impl Connection {
         drop(state);
         let text = format!("the connection to the database at {} is lost", self.config.name);
         let lost = StoreError::unavailable(text);
-        unanswered.iter().for_each(|reply| reply.answer(Err(lost.clone())));
+        unanswered.iter().for_each(|responder| responder.respond(Err(lost.clone())));
         if !matches!(session, Session::Closed) {
             self.closed.notify_one();
             self.reporter.closed();
@@ -162,72 +161,68 @@ impl Connection {
     pub(super) fn request<T: Send + 'static>(
         self: &Arc<Self>,
         step: Step,
-        read: impl Fn(&Answer) -> StoreResult<Option<T>> + Send + 'static,
+        read: impl Fn(&[TextRow]) -> StoreResult<Option<T>> + Send + 'static,
     ) -> BoxFuture<StoreResult<T>> {
         let (connection, step) = (Arc::clone(self), Arc::new(step));
         Box::pin(async move {
             let asked_at = Instant::now();
             loop {
-                let answer = connection.send(&step, asked_at).await;
-                let answer = answer.unwrap_or_else(|_| Err(connection.gone()))?;
-                if let Some(answer) = read(&answer)? {
-                    return Ok(answer);
+                let reply = connection.send(&step, asked_at).await;
+                let rows = reply.unwrap_or_else(|_| Err(connection.closed_error()))?;
+                if let Some(output) = read(&rows)? {
+                    return Ok(output);
                 }
             }
         })
     }
 
     /// Runs `work` on the connection's runtime.
-    pub(super) fn spawn(&self, work: task::Work) {
-        task::spawn_on(&self.home, work);
+    pub(super) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        self.home.spawn(work);
     }
 
     /// Writes a step, or queues it behind the steps in flight.
-    fn send(
-        self: &Arc<Self>,
-        step: &Arc<Step>,
-        asked_at: Instant,
-    ) -> oneshot::Receiver<StoreResult<Answer>> {
-        let (reply, answer) = Reply::new(asked_at);
+    fn send(self: &Arc<Self>, step: &Arc<Step>, asked_at: Instant) -> oneshot::Receiver<Reply> {
+        let (responder, reply) = Responder::new(asked_at);
         let mut state = self.state();
         if matches!(state.session, Session::Closed) {
-            return answer;
+            return reply;
         }
-        state.unanswered.push(Arc::clone(&reply));
+        state.unanswered.push(Arc::clone(&responder));
         let patience = step.patience.unwrap_or(self.config.response_timeout);
-        state.waiting.push(Asked::new(Arc::clone(step), reply, patience));
+        state.waiting.push(QueuedStep::new(Arc::clone(step), responder, patience));
         let is_timed = mem::replace(&mut state.is_timed, true);
         let session = mem::replace(&mut state.session, Session::Busy);
         drop(state);
         if !is_timed {
-            task::spawn_on(&self.home, Box::pin(Self::limit(Arc::downgrade(self))));
+            self.spawn(Self::enforce_timeouts(Arc::downgrade(self)));
         }
         match session {
             Session::Idle(conn) => self.start(conn),
             _ => self.queued.notify_one(),
         }
-        answer
+        reply
     }
 
     fn start(self: &Arc<Self>, conn: Box<Conn>) {
         let guard = BusyGuard { connection: Arc::clone(self), has_ended: false };
-        let mut work: task::Work = Box::pin(async move {
+        let mut work = Box::pin(async move {
             tokio::select! {
                 biased;
                 () = guard.connection.closed.notified() => {}
-                () = guard.connection.work(conn) => {}
+                () = guard.connection.send_queued(conn) => {}
             }
             guard.end();
         });
         let _context = self.home.enter();
         // Poll once here to write the message: a spawned task might never run.
-        if work.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
-            task::spawn_on(&self.home, work);
+        if work.as_mut().now_or_never().is_none() {
+            self.spawn(work);
         }
     }
 
     /// The task that fails steps when they time out. It exits once the connection stays idle.
-    async fn limit(connection: Weak<Self>) {
+    async fn enforce_timeouts(connection: Weak<Self>) {
         let mut was_idle = false;
         while let Some(next) = connection.upgrade().and_then(|it| it.fail_overdue(&mut was_idle)) {
             sleep_until(next).await;
@@ -239,11 +234,11 @@ impl Connection {
         let limit = self.config.answers_within();
         let mut state = self.state();
         // Keep steps whose callers are gone: their timeout can still reveal a dead connection.
-        state.unanswered.retain(|reply| !reply.is_answered());
-        let is_late = |reply: &&Arc<Reply>| reply.asked_at.elapsed() >= limit;
+        state.unanswered.retain(|responder| !responder.has_responded());
+        let is_late = |responder: &&Arc<Responder>| responder.asked_at.elapsed() >= limit;
         let (late, others): (Vec<_>, Vec<_>) = state.unanswered.iter().partition(is_late);
-        let next = others.iter().map(|reply| reply.asked_at + limit).min();
-        let is_silent = late.iter().any(|reply| state.heard_at < reply.asked_at);
+        let next = others.iter().map(|responder| responder.asked_at + limit).min();
+        let is_silent = late.iter().any(|responder| state.heard_at < responder.asked_at);
         let late: Vec<_> = late.into_iter().cloned().collect();
         let is_idle = state.unanswered.is_empty();
         if mem::replace(was_idle, is_idle) && is_idle {
@@ -254,7 +249,7 @@ impl Connection {
         let name = &self.config.name;
         let text = format!("the database at {name} did not answer within {limit:?}");
         let silence = StoreError::unavailable(text);
-        late.iter().for_each(|reply| reply.answer(Err(silence.clone())));
+        late.iter().for_each(|responder| responder.respond(Err(silence.clone())));
         if is_silent {
             self.close();
         }
@@ -262,22 +257,22 @@ impl Connection {
     }
 
     /// Sends batches of queued steps until the queue is empty.
-    async fn work(&self, mut conn: Box<Conn>) {
+    async fn send_queued(&self, mut conn: Box<Conn>) {
         loop {
-            let Turn { mut batch, given_up, pause_until } = {
+            let Plan { mut batch, given_up, pause_until } = {
                 let mut state = self.state();
-                let turn = state.waiting.next_turn(Instant::now());
-                if turn.batch.is_empty() && turn.given_up.is_empty() && turn.pause_until.is_none() {
+                let plan = state.waiting.plan(Instant::now());
+                if plan.batch.is_empty() && plan.given_up.is_empty() && plan.pause_until.is_none() {
                     if matches!(state.session, Session::Busy) {
                         state.session = Session::Idle(conn);
                     }
                     return;
                 }
-                turn
+                plan
             };
-            given_up
-                .iter()
-                .for_each(|asked| asked.reply.answer(Err(row_stays_locked(&self.config))));
+            for queued in given_up {
+                queued.responder.respond(Err(row_stays_locked(&self.config)));
+            }
             if batch.is_empty() {
                 if let Some(end) = pause_until {
                     // Either outcome means: look at the queue again.
@@ -287,8 +282,8 @@ impl Connection {
             }
             let sent_at = Instant::now();
             let message = self.state().probes.message(batch.iter().map(|it| &*it.step), sent_at);
-            let outcome = exchange(&mut conn, message, &mut batch, |asked, answer| {
-                self.deliver(&asked, answer);
+            let outcome = exchange(&mut conn, message, &mut batch, |queued, rows| {
+                self.deliver(&queued, rows);
             });
             let outcome = match outcome.await {
                 // After a failover, a new connection may reach the new primary.
@@ -301,22 +296,22 @@ impl Connection {
             };
             if let Err(error) = outcome {
                 let error = explain(&error, &self.config);
-                batch.iter().for_each(|asked| asked.reply.answer(Err(error.clone())));
+                batch.iter().for_each(|queued| queued.responder.respond(Err(error.clone())));
                 return self.close();
             }
         }
     }
 
-    fn deliver(&self, asked: &Asked, answer: Answer) {
+    fn deliver(&self, queued: &QueuedStep, rows: Vec<TextRow>) {
         let mut state = self.state();
         state.heard_at = Instant::now();
-        state.probes.succeeded(&asked.step);
+        state.probes.succeeded(&queued.step);
         drop(state);
-        asked.reply.answer(Ok(answer));
+        queued.responder.respond(Ok(rows));
     }
 
     /// Handles the `error` of the first step of `batch`, and queues the steps behind it again.
-    fn step_failed(&self, mut batch: VecDeque<Asked>, error: ServerError, sent_at: Instant) {
+    fn step_failed(&self, mut batch: VecDeque<QueuedStep>, error: ServerError, sent_at: Instant) {
         let (now, is_conflict) = (Instant::now(), is_conflict(&error));
         let mut state = self.state();
         state.heard_at = now;
@@ -332,11 +327,11 @@ impl Connection {
             let config = &self.config;
             let error =
                 if is_conflict { row_stays_locked(config) } else { explain(&error.into(), config) };
-            failed.reply.answer(Err(error));
+            failed.responder.respond(Err(error));
         }
     }
 
-    fn gone(&self) -> StoreError {
+    fn closed_error(&self) -> StoreError {
         let text = format!("the connection to the database at {} is closed", self.config.name);
         StoreError::unavailable(text)
     }

@@ -2,30 +2,30 @@
 
 use std::fmt;
 
-use super::answer::Answer;
 use super::config::MysqlConfig;
 use super::error::explain;
-use super::greeting::Greeted;
+use super::greeting::NewSession;
+use super::row::query;
 
 /// A session with MariaDB or MySQL, whether or not the server is the primary.
 pub struct MysqlSession {
     config: MysqlConfig,
-    greeted: Greeted,
+    session: NewSession,
 }
 
 impl MysqlSession {
     /// Signs in. The caller limits the time.
     pub async fn open(url: &str) -> Result<Self, String> {
         let config = MysqlConfig::from_text(url)?;
-        let greeted = Greeted::open(&config).await.map_err(|error| error.to_string())?;
-        Ok(Self { config, greeted })
+        let session = NewSession::open(&config).await.map_err(|error| error.to_string())?;
+        Ok(Self { config, session })
     }
 
     /// The rows that `statements` return. `NULL` is an empty text.
     pub async fn ask(&mut self, statements: &str) -> Result<Vec<Vec<String>>, String> {
-        let answer = Answer::to(statements, &mut self.greeted.conn).await;
-        let answer = answer.map_err(|error| explain(&error, &self.config).to_string())?;
-        Ok(answer.rows().iter().map(|row| row.texts().collect()).collect())
+        let rows = query(&mut self.session.conn, statements).await;
+        let rows = rows.map_err(|error| explain(&error, &self.config).to_string())?;
+        Ok(rows.iter().map(|row| row.texts().collect()).collect())
     }
 }
 

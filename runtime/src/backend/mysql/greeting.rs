@@ -1,20 +1,20 @@
 //! Opens a session: signs in, pins its settings, and asks for the server's role.
 
-use std::future::poll_fn;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::task::Poll;
+use std::collections::HashMap;
+use std::panic::{AssertUnwindSafe, resume_unwind};
 
+use futures_util::FutureExt;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, DriverError, Error, Opts};
 
-use super::answer::Answer;
 use super::config::MysqlConfig;
 use super::error::{explain, is_no_table, not_primary};
+use super::row::query;
 use super::step::{Now, Tables};
 use crate::backend::{StoreError, StoreResult};
 
-/// A new session.
-pub(super) struct Greeted {
+/// A session that is signed in and has its settings.
+pub(super) struct NewSession {
     pub(super) conn: Conn,
     /// The server's id of the session. Behind a proxy it is not that of the handshake.
     pub(super) id: Option<u64>,
@@ -23,7 +23,7 @@ pub(super) struct Greeted {
     demoted_by: Option<&'static str>,
 }
 
-impl Greeted {
+impl NewSession {
     /// Opens a session in which the server's defaults do not matter.
     pub(super) async fn open(config: &MysqlConfig) -> StoreResult<Self> {
         let mut conn = sign_in(config).await?;
@@ -33,23 +33,25 @@ impl Greeted {
              SHOW SESSION VARIABLES LIKE 'binlog_format'; \
              SELECT 'id', CONNECTION_ID()"
         );
-        let said = match Answer::to(&format!("{PINNED}, {RARE}; {questions}"), &mut conn).await {
+        let rows = match query(&mut conn, &format!("{PINNED}, {RARE}; {questions}")).await {
             // A proxy may take only the settings that it knows.
-            Err(Error::Server(_)) => Answer::to(&format!("{PINNED}; {questions}"), &mut conn).await,
-            said => said,
+            Err(Error::Server(_)) => query(&mut conn, &format!("{PINNED}; {questions}")).await,
+            result => result,
         };
-        let said = said.map_err(|error| explain(&error, config))?;
-        let row = |name: &str| said.rows().iter().find(|row| row.text(0).as_deref() == Some(name));
-        let value = |name: &str| row(name)?.text(1);
+        let rows = rows.map_err(|error| explain(&error, config))?;
+        let values: HashMap<_, _> =
+            rows.iter().filter_map(|row| Some((row.text(0)?, row.text(1)))).collect();
+        let value = |name: &str| values.get(name)?.as_deref();
 
-        let is_set = |name: &&str| value(name).is_some_and(|value| !matches!(&*value, "OFF" | "0"));
-        let known =
-            DEMOTIONS.into_iter().filter(|name| *name == DEMOTIONS[0] || row(name).is_some());
+        let is_set = |name: &&str| value(name).is_some_and(|value| !matches!(value, "OFF" | "0"));
+        let known = DEMOTIONS
+            .into_iter()
+            .filter(|name| *name == DEMOTIONS[0] || values.contains_key(*name));
         // Under `MIXED`, `SYSDATE` makes the server log rows.
-        let logs_statements = value("binlog_format").as_deref() == Some("STATEMENT");
+        let logs_statements = value("binlog_format") == Some("STATEMENT");
         let now = if logs_statements { Now::AtStart } else { Now::AtRow };
         Ok(Self {
-            id: row("id").and_then(|row| row.number(1)),
+            id: value("id").and_then(|id| id.parse().ok()),
             tables: Tables::new(&config.database, now, known),
             demoted_by: DEMOTIONS.into_iter().find(is_set),
             conn,
@@ -97,21 +99,13 @@ async fn sign_in(config: &MysqlConfig) -> StoreResult<Conn> {
 
 /// `Conn::new`, which panics if the user signs in by a plugin that the driver is built without.
 async fn connect(server: Opts) -> Result<Conn, Error> {
-    let mut connecting = Conn::new(server);
-    poll_fn(|context| {
-        catch_unwind(AssertUnwindSafe(|| connecting.as_mut().poll(context))).unwrap_or_else(
-            |panic| {
-                let text = panic.downcast_ref::<&str>().copied().unwrap_or_default();
-                let Some(plugin) =
-                    ["ed25519", "parsec"].into_iter().find(|name| text.contains(name))
-                else {
-                    resume_unwind(panic)
-                };
-                Poll::Ready(Err(DriverError::UnknownAuthPlugin { name: plugin.to_owned() }.into()))
-            },
-        )
+    AssertUnwindSafe(Conn::new(server)).catch_unwind().await.unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<&str>().copied().unwrap_or_default();
+        match ["ed25519", "parsec"].into_iter().find(|name| text.contains(name)) {
+            Some(plugin) => Err(DriverError::UnknownAuthPlugin { name: plugin.to_owned() }.into()),
+            None => resume_unwind(panic),
+        }
     })
-    .await
 }
 
 /// The global settings by which operators and providers take a server out of service. A user with

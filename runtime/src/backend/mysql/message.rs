@@ -5,26 +5,26 @@ use std::collections::VecDeque;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, DriverError, Error};
 
-use super::answer::Answer;
-use super::queue::Asked;
+use super::queue::QueuedStep;
+use super::row::TextRow;
 
 /// Sends `message`, which is the text of `batch`, and passes each step with its reply to `deliver`.
 /// After an error, `batch` contains the failed step, followed by those that the server did not reach.
 pub(super) async fn exchange(
     conn: &mut Conn,
     message: String,
-    batch: &mut VecDeque<Asked>,
-    mut deliver: impl FnMut(Asked, Answer),
+    batch: &mut VecDeque<QueuedStep>,
+    mut deliver: impl FnMut(QueuedStep, Vec<TextRow>),
 ) -> Result<(), Error> {
     let mut results = conn.query_iter(message).await?;
-    while let Some(asked) = batch.front() {
-        let mut answer = Answer::default();
-        let mut left = asked.step.results;
+    while let Some(queued) = batch.front() {
+        let mut rows = Vec::new();
+        let mut left = queued.step.results;
         while left > 0 {
             let has_rows = !results.columns_ref().is_empty();
             let is_last = results.is_empty();
             while let Some(row) = results.next().await? {
-                answer.add(row);
+                rows.push(TextRow::new(row));
             }
             if has_rows {
                 left -= 1;
@@ -32,8 +32,8 @@ pub(super) async fn exchange(
                 return Err(Error::Driver(DriverError::PacketOutOfOrder));
             }
         }
-        if let Some(asked) = batch.pop_front() {
-            deliver(asked, answer);
+        if let Some(queued) = batch.pop_front() {
+            deliver(queued, rows);
         }
     }
     Ok(())

@@ -8,7 +8,7 @@ use mysql_async::{Conn, Error};
 
 use super::config::MysqlConfig;
 use super::error::{explain, is_conflict};
-use super::greeting::Greeted;
+use super::greeting::NewSession;
 use crate::backend::{StoreError, StoreResult};
 use crate::util::timeout::within;
 
@@ -17,7 +17,7 @@ pub(super) async fn migrate(config: &MysqlConfig) -> StoreResult<()> {
     let limit = config.connect_timeout + MIGRATES_WITHIN;
     let mut id = None;
     let migrating = async {
-        let mut session = Greeted::open(config).await?;
+        let mut session = NewSession::open(config).await?;
         id = session.id;
         // Look first, so that existing tables need neither the `CREATE` right nor a primary.
         if has_tables(&mut session.conn).await {

@@ -17,7 +17,6 @@ use super::reporter::Reporter;
 use super::{Backend, BoxFuture, Capabilities, Channel, Events, StoreResult};
 
 mod abandoned;
-mod answer;
 mod channel;
 mod config;
 mod connection;
@@ -28,7 +27,8 @@ mod message;
 mod migrate;
 mod probes;
 mod queue;
-mod reply;
+mod responder;
+mod row;
 mod step;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -1,7 +1,7 @@
 //! Decides whether steps wait for their rows in the server.
 //!
 //! Only a step that waits there gets its turn at a row that others commit one after the other. But
-//! it holds up the whole connection. So after a wait in vain, steps do not wait for a while.
+//! it holds up the whole connection. So after a wait has timed out, steps do not wait for a while.
 
 use std::time::Duration;
 
@@ -51,6 +51,6 @@ impl Probes {
     }
 }
 
-/// Each is ten times as long as the wait in vain, which so takes a small part of the time.
+/// Each is ten times as long as the wait that timed out, so such waits take little of the time.
 const AFTER_A_LOCK: Duration = Duration::from_millis(500);
 const AFTER_THE_COUNTER: Duration = Duration::from_secs(10);

@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::reply::Reply;
+use super::responder::Responder;
 use super::step::Step;
 
 #[derive(Default)]
-pub(super) struct Queue(VecDeque<Asked>);
+pub(super) struct Queue(VecDeque<QueuedStep>);
 
 /// A step, and where to send its reply.
-pub(super) struct Asked {
+pub(super) struct QueuedStep {
     pub(super) step: Arc<Step>,
-    pub(super) reply: Arc<Reply>,
+    pub(super) responder: Arc<Responder>,
     /// For how long locked rows may hold it up.
     patience: Duration,
     held_up_since: Option<Instant>,
@@ -28,17 +28,17 @@ pub(super) struct Asked {
 
 /// What to do now.
 #[derive(Default)]
-pub(super) struct Turn {
-    pub(super) batch: VecDeque<Asked>,
+pub(super) struct Plan {
+    pub(super) batch: VecDeque<QueuedStep>,
     /// Steps that locked rows have held up for too long.
-    pub(super) given_up: Vec<Asked>,
+    pub(super) given_up: Vec<QueuedStep>,
     /// When to look again, if `batch` is empty and steps are left.
     pub(super) pause_until: Option<Instant>,
 }
 
-impl Asked {
-    pub(super) fn new(step: Arc<Step>, reply: Arc<Reply>, patience: Duration) -> Self {
-        Self { step, reply, patience, held_up_since: None, due: None }
+impl QueuedStep {
+    pub(super) fn new(step: Arc<Step>, responder: Arc<Responder>, patience: Duration) -> Self {
+        Self { step, responder, patience, held_up_since: None, due: None }
     }
 
     /// Notes that the step has found a row locked. Returns whether it is to be tried again.
@@ -52,56 +52,56 @@ impl Asked {
 }
 
 impl Queue {
-    pub(super) fn push(&mut self, asked: Asked) {
-        self.0.push_back(asked);
+    pub(super) fn push(&mut self, queued: QueuedStep) {
+        self.0.push_back(queued);
     }
 
     /// Puts steps of the last message back at the front.
-    pub(super) fn put_back(&mut self, mut steps: VecDeque<Asked>) {
+    pub(super) fn put_back(&mut self, mut steps: VecDeque<QueuedStep>) {
         steps.append(&mut self.0);
         self.0 = steps;
     }
 
-    pub(super) fn next_turn(&mut self, now: Instant) -> Turn {
-        let mut turn = Turn::default();
+    pub(super) fn plan(&mut self, now: Instant) -> Plan {
+        let mut plan = Plan::default();
         let mut blocked = HashSet::new();
         let mut kept = VecDeque::new();
         // The step that has been due for the longest time, as its place in `kept`.
         let mut retry: Option<(Instant, usize)> = None;
         let mut bytes = 0;
         while bytes < LARGE_MESSAGE
-            && let Some(mut asked) = self.0.pop_front()
+            && let Some(mut queued) = self.0.pop_front()
         {
-            let is_behind = asked.step.keys.iter().any(|key| blocked.contains(key));
-            if asked.held_up_since.is_some() && asked.reply.is_answered() {
+            let is_behind = queued.step.keys.iter().any(|key| blocked.contains(key));
+            if queued.held_up_since.is_some() && queued.responder.has_responded() {
                 // It has timed out.
                 continue;
             }
-            let look_at = match asked.due {
-                _ if is_behind => *asked.held_up_since.get_or_insert(now) + asked.patience,
+            let look_at = match queued.due {
+                _ if is_behind => *queued.held_up_since.get_or_insert(now) + queued.patience,
                 Some(due) => due,
                 None => {
                     bytes +=
-                        asked.step.sql.len() + asked.step.probe.as_ref().map_or(0, String::len);
-                    turn.batch.push_back(asked);
+                        queued.step.sql.len() + queued.step.probe.as_ref().map_or(0, String::len);
+                    plan.batch.push_back(queued);
                     continue;
                 }
             };
             if look_at <= now && is_behind {
-                turn.given_up.push(asked);
+                plan.given_up.push(queued);
                 continue;
             }
             if look_at <= now && retry.is_none_or(|(due, _)| look_at < due) {
                 retry = Some((look_at, kept.len()));
             }
-            turn.pause_until = Some(turn.pause_until.map_or(look_at, |other| other.min(look_at)));
-            blocked.extend(asked.step.keys.iter().cloned());
-            kept.push_back(asked);
+            plan.pause_until = Some(plan.pause_until.map_or(look_at, |other| other.min(look_at)));
+            blocked.extend(queued.step.keys.iter().cloned());
+            kept.push_back(queued);
         }
         // Only one, and last: it is likely to fail again, which ends the message.
-        turn.batch.extend(retry.and_then(|(_, place)| kept.remove(place)));
+        plan.batch.extend(retry.and_then(|(_, place)| kept.remove(place)));
         self.put_back(kept);
-        turn
+        plan
     }
 }
 
@@ -118,39 +118,39 @@ mod tests {
     const PATIENCE: Duration = Duration::from_secs(1);
 
     /// A step whose text is its name, and whose key is the first letter of that.
-    fn asked(name: &str, patience: Duration) -> Asked {
+    fn queued(name: &str, patience: Duration) -> QueuedStep {
         let step = Step { sql: name.to_owned(), keys: vec![name[..1].into()], ..Step::default() };
-        Asked::new(Arc::new(step), Reply::new(Instant::now()).0, patience)
+        QueuedStep::new(Arc::new(step), Responder::new(Instant::now()).0, patience)
     }
 
-    fn names<'a>(steps: impl IntoIterator<Item = &'a Asked>) -> Vec<&'a str> {
-        steps.into_iter().map(|asked| &*asked.step.sql).collect()
+    fn names<'a>(steps: impl IntoIterator<Item = &'a QueuedStep>) -> Vec<&'a str> {
+        steps.into_iter().map(|queued| &*queued.step.sql).collect()
     }
 
     #[test]
     fn a_step_that_pauses_is_passed_only_by_steps_on_other_keys() {
         let (mut queue, start) = (Queue::default(), Instant::now());
-        let mut paused = asked("a1", PATIENCE);
+        let mut paused = queued("a1", PATIENCE);
         assert!(paused.pause(start));
         queue.push(paused);
-        queue.push(asked("a2", Duration::from_micros(1)));
+        queue.push(queued("a2", Duration::from_micros(1)));
         for name in ["a3", "b1"] {
-            queue.push(asked(name, PATIENCE));
+            queue.push(queued(name, PATIENCE));
         }
 
-        let turn = queue.next_turn(start);
-        assert_eq!(names(&turn.batch), ["b1"]);
-        assert_eq!(turn.pause_until, Some(start + Duration::from_micros(1)));
+        let plan = queue.plan(start);
+        assert_eq!(names(&plan.batch), ["b1"]);
+        assert_eq!(plan.pause_until, Some(start + Duration::from_micros(1)));
 
-        queue.push(asked("b2", PATIENCE));
-        let turn = queue.next_turn(start + SHORTEST_PAUSE);
-        assert_eq!((names(&turn.batch), names(&turn.given_up)), (vec!["b2", "a1"], vec!["a2"]));
-        assert_eq!(names(&queue.next_turn(start + SHORTEST_PAUSE).batch), ["a3"]);
+        queue.push(queued("b2", PATIENCE));
+        let plan = queue.plan(start + SHORTEST_PAUSE);
+        assert_eq!((names(&plan.batch), names(&plan.given_up)), (vec!["b2", "a1"], vec!["a2"]));
+        assert_eq!(names(&queue.plan(start + SHORTEST_PAUSE).batch), ["a3"]);
     }
 
     #[test]
     fn pauses_grow_and_end_within_the_patience() {
-        let (mut step, start) = (asked("a", PATIENCE), Instant::now());
+        let (mut step, start) = (queued("a", PATIENCE), Instant::now());
         let (mut now, mut tries) = (start, 1);
         while step.pause(now) {
             (now, tries) = (step.due.unwrap(), tries + 1);

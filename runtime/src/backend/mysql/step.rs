@@ -7,10 +7,12 @@
 //! locked: waiting for a row would hold up all steps of the connection. Each step ends by asking for
 //! the role again, so that no reply counts that a demoted server has given.
 
-use std::fmt::Write;
+use std::collections::BTreeMap;
 use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
+
+use uuid::Uuid;
 
 use crate::backend::bytes::{hex_literal, prefix_end};
 use crate::backend::{Lock, Renewal};
@@ -31,8 +33,8 @@ pub(super) struct Step {
     pub(super) probe: Option<String>,
     /// The same, but it waits a moment for the row. For steps on a row that others may be writing.
     pub(super) waiting_probe: Option<String>,
-    /// If it draws a token, a statement that fails at once if the counter is locked. All clients
-    /// take turns at that row, so the step usually waits for it instead.
+    /// If it issues a token, a statement that fails at once if the counter is locked. All clients
+    /// write to that row, so the step usually waits for it instead.
     pub(super) counter_probe: Option<String>,
 }
 
@@ -97,18 +99,18 @@ impl Tables {
         )
     }
 
-    /// Takes a free lock. The reply has the owner, whether `request` took it, and the time left.
-    pub(super) fn acquire(&self, lock: &Lock, lease: Duration, request: u64) -> Step {
+    /// Takes a free lock. The reply has the owner, whether this step took it, and the time left.
+    pub(super) fn acquire(&self, lock: &Lock, lease: Duration) -> Step {
         let Self { locks, left, .. } = self;
-        let key = literal(&lock.key);
+        let (key, request) = (literal(&lock.key), random());
         let take = self.take(lock, lease, request);
         let found =
             format!("SELECT owner, request = {request}, {left} FROM {locks} WHERE name = {key}");
         self.contending(lock, &format!("{take}; {found}"))
     }
 
-    /// The statements that take a free lock. A released lock keeps its row, because repeatedly
-    /// inserting and deleting a row causes deadlocks.
+    /// The statements that take a free lock, and mark its row with the id `request`. A released lock
+    /// keeps its row, because repeatedly inserting and deleting a row causes deadlocks.
     fn take(&self, lock: &Lock, lease: Duration, request: u64) -> String {
         let Self { locks, now, .. } = self;
         let (key, owner, ends) = (literal(&lock.key), literal(&lock.owner), self.after(lease));
@@ -120,20 +122,18 @@ impl Tables {
         )
     }
 
-    /// Draws a fencing token if the owner holds the lock. With `take` (a lease and a request id),
-    /// first takes a free lock. The reply has the token, or zero, and the holder.
+    /// Issues a fencing token if the owner holds the lock. With `take`, first takes a free lock for
+    /// that lease. The reply has the token, or zero, and the holder.
     ///
-    /// Under `REPEATABLE READ`, the `UPDATE` that draws the token also locks the lock's row until
-    /// it commits. So no other owner can take the lock and draw before this token exists.
+    /// Under `REPEATABLE READ`, the `UPDATE` of the counter also locks the lock's row until it
+    /// commits. So no other owner can take the lock and get a token before this one exists.
     ///
     /// A token is at least the clock on the scale of Redis, so it grows though a failover has lost
     /// the last ones, and when a service moves here.
-    pub(super) fn issue_token(&self, lock: &Lock, take: Option<(Duration, u64)>) -> Step {
+    pub(super) fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> Step {
         let Self { tokens, now, .. } = self;
         let (key, owner) = (literal(&lock.key), literal(&lock.owner));
-        let take = take.map_or_else(String::new, |(lease, request)| {
-            format!("{}; ", self.take(lock, lease, request))
-        });
+        let take = take.map_or_else(String::new, |lease| self.take(lock, lease, random()) + "; ");
         let holder = self.holder(&key);
         let by_clock = format!("TIMESTAMPDIFF(MICROSECOND, '1970-01-01', {now}) * 2048 DIV 1000");
         let sql = format!(
@@ -150,30 +150,23 @@ impl Tables {
     /// Renews leases. The reply has the key, owner and time left of each lock that is held.
     pub(super) fn renew(&self, batch: &[Renewal]) -> Step {
         let Self { locks, now, held, left, .. } = self;
-        let mut sql = String::new();
-        let mut rest: Vec<_> = batch.iter().collect();
         // Renewals with the same lease share a statement. Usually that covers the whole batch.
-        while let Some(first) = rest.first().copied() {
-            let is_alike = |it: &&Renewal| (it.lease, it.shortens) == (first.lease, first.shortens);
-            let (alike, others): (Vec<_>, Vec<_>) = rest.into_iter().partition(is_alike);
-            rest = others;
-            let ends = self.after(first.lease);
-            let ends = if first.shortens { ends } else { format!("GREATEST(expires, {ends})") };
-            let ours = alike.iter().map(|Renewal { lock, .. }| {
-                format!("name = {} AND owner = {}", literal(&lock.key), literal(&lock.owner))
-            });
-            let ours = ours.collect::<Vec<_>>().join(" OR ");
-            // Writing to a string cannot fail.
-            let _ = write!(
-                sql,
-                "UPDATE {locks} FORCE INDEX (PRIMARY) SET expires = {ends} WHERE ({ours}) AND expires > {now}; "
-            );
+        let mut alike = BTreeMap::<_, Vec<_>>::new();
+        for Renewal { lock, lease, shortens } in batch {
+            let row = format!("name = {} AND owner = {}", literal(&lock.key), literal(&lock.owner));
+            alike.entry((*lease, *shortens)).or_default().push(row);
         }
-        let keys = batch.iter().map(|renewal| Arc::clone(&renewal.lock.key)).collect::<Vec<_>>();
-        let names = literals(&keys);
-        let _ = write!(
-            sql,
-            "SELECT name, owner, {left} FROM {locks} WHERE name IN ({names}) AND {held}"
+        let updates = alike.into_iter().map(|((lease, shortens), rows)| {
+            let (ours, ends) = (rows.join(" OR "), self.after(lease));
+            let ends = if shortens { ends } else { format!("GREATEST(expires, {ends})") };
+            format!(
+                "UPDATE {locks} FORCE INDEX (PRIMARY) SET expires = {ends} WHERE ({ours}) AND expires > {now}; "
+            )
+        });
+        let keys: Vec<_> = batch.iter().map(|renewal| Arc::clone(&renewal.lock.key)).collect();
+        let (updates, names) = (updates.collect::<String>(), literals(&keys));
+        let sql = format!(
+            "{updates}SELECT name, owner, {left} FROM {locks} WHERE name IN ({names}) AND {held}"
         );
         self.writing(&keys, &sql)
     }
@@ -239,20 +232,14 @@ impl Tables {
     /// Gives the lock of `former`, or of any holder, to `lock.owner`. The reply has a row with the
     /// previous holder and its time left, if there was a holder, then a row with the current
     /// holder.
-    pub(super) fn replace(
-        &self,
-        former: Option<&str>,
-        lock: &Lock,
-        lease: Duration,
-        request: u64,
-    ) -> Step {
+    pub(super) fn replace(&self, former: Option<&str>, lock: &Lock, lease: Duration) -> Step {
         let Self { locks, held, left, .. } = self;
         let (key, owner, ends) = (literal(&lock.key), literal(&lock.owner), self.after(lease));
         let former = former.map_or_else(
             || format!("owner <> {owner}"),
             |former| format!("owner = {}", literal(former)),
         );
-        let holder = self.holder(&key);
+        let (holder, request) = (self.holder(&key), random());
         // A bare `COMMIT` would obey `completion_type`. The comment shows whose it is if it hangs.
         let sql = format!(
             "START TRANSACTION; \
@@ -309,6 +296,10 @@ impl Tables {
     }
 }
 
+pub(super) fn random() -> u64 {
+    Uuid::new_v4().as_u64_pair().1
+}
+
 /// Encodes `text` as a hexadecimal literal, so that none of it can be parsed as SQL.
 fn literal(text: &str) -> String {
     hex_literal("x'", text.as_bytes())
@@ -338,14 +329,14 @@ mod tests {
         let lock = Lock::new("'; DROP TABLE".into(), "\\'`".into());
         let tables = Tables::new("shop`s", Now::AtRow, ["read_only"].into_iter());
         let steps = [
-            tables.acquire(&lock, Duration::from_secs(1), 7),
-            tables.issue_token(&lock, Some((Duration::from_secs(1), 7))),
+            tables.acquire(&lock, Duration::from_secs(1)),
+            tables.issue_token(&lock, Some(Duration::from_secs(1))),
             tables.renew(&[Renewal::new(lock.clone(), Duration::from_secs(1))]),
             tables.release(&lock),
             tables.delete_old(slice::from_ref(&lock.key)),
             tables.inspect(&lock.key),
             tables.list(&lock.key, &lock.key),
-            tables.replace(Some(&lock.owner), &lock, Duration::from_secs(1), 7),
+            tables.replace(Some(&lock.owner), &lock, Duration::from_secs(1)),
         ];
         for Step { sql, probe, waiting_probe, .. } in steps {
             let sql = [probe, waiting_probe, Some(sql)].into_iter().flatten().collect::<String>();

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures_util::future::join_all;
 use mysql_async::prelude::Queryable;
 
 use super::Database;
 use crate::backend::contract::{CLAIM, LEASE, TestStore, lock};
 use crate::backend::{Issued, Released, StoreResult};
-use crate::util::join::all;
 
-/// Several clients compete for one lock and draw fencing tokens, while another connection keeps
+/// Several clients compete for one lock and get fencing tokens, while another connection keeps
 /// deleting the free row. No database error may reach them, and tokens must follow grant order.
 async fn fight(database: &Database) {
     let last = Arc::new(AtomicU64::new(0));
@@ -33,7 +33,7 @@ async fn fight(database: &Database) {
             StoreResult::Ok(())
         })
     });
-    let clients: Vec<_> = clients.map(Box::pin).collect();
+    let clients: Vec<_> = clients.collect();
     let mut cleaner = database.connect().await;
     cleaner.query_drop("SET SESSION autocommit = 1").await.unwrap();
     let cleaning = tokio::spawn(async move {
@@ -42,7 +42,7 @@ async fn fight(database: &Database) {
             let _ = cleaner.query_drop("DELETE FROM distlock_locks WHERE owner = ''").await;
         }
     });
-    for outcome in all(clients).await {
+    for outcome in join_all(clients).await {
         outcome.unwrap().unwrap();
     }
     cleaning.abort();

@@ -1,10 +1,10 @@
 //! Tests with frozen clients, lost replies, server restarts and locked rows.
 
 use std::sync::{Arc, mpsc};
-use std::task::{Context, Waker};
 use std::thread;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use mysql_async::OptsBuilder;
 use mysql_async::prelude::Queryable;
 use tokio::time::timeout;
@@ -35,7 +35,7 @@ fn freeze_after<T: 'static>(
         let channel = runtime.block_on(backend.open()).unwrap();
         let _context = runtime.enter();
         let mut request = request(channel);
-        assert!(request.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        assert!(request.as_mut().now_or_never().is_none());
         sent.send(()).unwrap();
         let _ = frozen.recv();
     });
@@ -55,7 +55,7 @@ async fn the_next_caller_is_in_when_the_lease_of_a_frozen_one_ends() {
     }
     let _frozen = [
         freeze_after(&database, move |it| it.acquire(&ours("taken"), lease)),
-        freeze_after(&database, move |it| it.issue_token(&ours("drawn"), Some(lease))),
+        freeze_after(&database, move |it| it.issue_token(&ours("fenced"), Some(lease))),
         freeze_after(&database, move |it| it.renew(&[Renewal::new(ours("renewed"), lease)])),
         freeze_after(&database, move |it| it.release(&ours("released"), CLAIM)),
         freeze_after(&database, move |it| {
@@ -69,11 +69,11 @@ async fn the_next_caller_is_in_when_the_lease_of_a_frozen_one_ends() {
         !database.run(&row).is_empty()
     };
     eventually("all steps take effect", || {
-        is_written("taken") && is_written("drawn") && database.get("released").is_none()
+        is_written("taken") && is_written("fenced") && database.get("released").is_none()
     })
     .await;
 
-    for key in ["taken", "drawn", "renewed", "released", "replaced"] {
+    for key in ["taken", "fenced", "renewed", "released", "replaced"] {
         let next = lock(key, "next");
         let getting_in = async { while contender.contend(&next).await != Contended::Granted {} };
         // A transaction that is left open would last until the connection ends.
@@ -87,7 +87,7 @@ async fn a_lock_whose_grant_was_not_heard_is_found_by_its_owner() {
     let (ours, theirs) = (lock("k", "ours"), lock("k", "theirs"));
     let silent = open(&database).await;
     let mut asking = silent.acquire(&ours, LEASE);
-    assert!(asking.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    assert!(asking.as_mut().now_or_never().is_none());
     // Block the test's runtime, so that it cannot read the reply.
     while database.get("k").is_none() {
         thread::yield_now();

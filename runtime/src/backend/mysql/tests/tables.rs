@@ -1,12 +1,12 @@
 //! Tests of migration, user rights and the cleanup of old rows.
 
+use futures_util::future::join_all;
 use testkit::MariadbServer;
 
 use super::Database;
 use crate::backend::contract::{CLAIM, LEASE, TestStore, hold, lock};
 use crate::backend::mysql::{MysqlBackend, MysqlConfig};
 use crate::backend::{Backend, Issued, Released, Renewal, Renewed, Replaced, StoreErrorKind};
-use crate::util::join::all;
 
 #[tokio::test]
 async fn many_instances_make_the_tables_at_once() {
@@ -14,14 +14,14 @@ async fn many_instances_make_the_tables_at_once() {
         let database = Database::empty();
         let instances = (0..10).map(|_| {
             let backend = database.backend();
-            Box::pin(tokio::spawn(async move { backend.migrate().await }))
+            tokio::spawn(async move { backend.migrate().await })
         });
-        for outcome in all(instances.collect()).await {
+        for outcome in join_all(instances).await {
             outcome.unwrap().unwrap();
         }
         let channel = database.backend().open().await.unwrap();
-        let drawn = channel.issue_token(&lock("k", "ours"), Some(LEASE)).await.unwrap();
-        assert!(matches!(drawn, Issued::Token(_)), "{drawn:?}");
+        let issued = channel.issue_token(&lock("k", "ours"), Some(LEASE)).await.unwrap();
+        assert!(matches!(issued, Issued::Token(_)), "{issued:?}");
     }
 }
 

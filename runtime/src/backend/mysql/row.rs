@@ -6,46 +6,31 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, Row, Value};
 
-/// The rows of all results of one [`Step`](super::step::Step), one after the other.
-#[derive(Debug, Default)]
-pub(super) struct Answer(Vec<TextRow>);
-
-/// A row.
+/// A row of a result.
 #[derive(Debug)]
 pub(super) struct TextRow(Vec<Option<Vec<u8>>>);
 
-impl Answer {
-    /// Runs `statements`, and collects their rows.
-    pub(super) async fn to(statements: &str, conn: &mut Conn) -> Result<Self, Error> {
-        let (mut results, mut answer) = (conn.query_iter(statements).await?, Self::default());
-        while !results.is_empty() {
-            results.for_each(|row| answer.add(row)).await?;
-        }
-        // The error of a later statement looks like the end of the results, and shows only now.
-        results.drop_result().await?;
-        Ok(answer)
+/// Runs `statements`, and returns the rows of all their results.
+pub(super) async fn query(conn: &mut Conn, statements: &str) -> Result<Vec<TextRow>, Error> {
+    let (mut results, mut rows) = (conn.query_iter(statements).await?, Vec::new());
+    while !results.is_empty() {
+        results.for_each(|row| rows.push(TextRow::new(row))).await?;
     }
+    // The error of a later statement looks like the end of the results, and shows only now.
+    results.drop_result().await?;
+    Ok(rows)
+}
 
-    pub(super) fn add(&mut self, row: Row) {
+impl TextRow {
+    pub(super) fn new(row: Row) -> Self {
         let column = |value| match value {
             Value::Bytes(bytes) => Some(bytes),
             // The text protocol returns only strings and `NULL`.
             _ => None,
         };
-        self.0.push(TextRow(row.unwrap().into_iter().map(column).collect()));
+        Self(row.unwrap().into_iter().map(column).collect())
     }
 
-    pub(super) fn rows(&self) -> &[TextRow] {
-        &self.0
-    }
-
-    /// The first row, for steps that return at most one.
-    pub(super) fn row(&self) -> Option<&TextRow> {
-        self.0.first()
-    }
-}
-
-impl TextRow {
     /// Reads a column as text. Returns `None` if it is empty or `NULL`.
     pub(super) fn text(&self, column: usize) -> Option<Arc<str>> {
         let bytes = self.0.get(column)?.as_deref()?;

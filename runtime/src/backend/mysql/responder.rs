@@ -1,0 +1,48 @@
+//! Where the reply to a step goes.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::row::TextRow;
+use crate::backend::StoreResult;
+
+/// Delivers the reply of one step to its caller.
+///
+/// Hold no mutex while calling `respond`: the caller may be polled within that call, and send its
+/// next step.
+pub(super) struct Responder {
+    pub(super) asked_at: Instant,
+    sender: Mutex<Option<Sender>>,
+}
+
+/// The rows of all results of one step, or why it failed.
+pub(super) type Reply = StoreResult<Vec<TextRow>>;
+
+type Sender = oneshot::Sender<Reply>;
+
+impl Responder {
+    pub(super) fn new(asked_at: Instant) -> (Arc<Self>, oneshot::Receiver<Reply>) {
+        let (sender, receiver) = oneshot::channel();
+        (Arc::new(Self { asked_at, sender: Mutex::new(Some(sender)) }), receiver)
+    }
+
+    /// Sends `reply` to the caller. Later calls do nothing.
+    pub(super) fn respond(&self, reply: Reply) {
+        let sender = self.sender().take();
+        if let Some(sender) = sender {
+            // The caller may be gone.
+            let _ = sender.send(reply);
+        }
+    }
+
+    pub(super) fn has_responded(&self) -> bool {
+        self.sender().is_none()
+    }
+
+    fn sender(&self) -> MutexGuard<'_, Option<Sender>> {
+        // Poisoning is harmless: each change is a single assignment.
+        self.sender.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
