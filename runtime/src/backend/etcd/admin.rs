@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use super::queue::{Entry, Queue, rewrite};
 use super::requests::Requests;
 use super::rpc::messages::request_op::Request;
@@ -12,12 +14,11 @@ use crate::backend::{
     contender_of,
 };
 use crate::util::instance::is_owner;
-use crate::util::join::all;
 
 impl Requests {
-    pub(super) async fn occupancy(&self, key: &str, most: usize) -> StoreResult<Occupancy> {
+    pub(super) async fn look(&self, key: &str, most: usize) -> StoreResult<Occupancy> {
         loop {
-            let Queue(entries) = self.look(key).await?;
+            let Queue(entries) = self.queue(key).await?;
             let Some((first, waiting)) = entries.split_first() else {
                 return Ok(Occupancy::default());
             };
@@ -43,18 +44,13 @@ impl Requests {
             limit: PAGE,
             ..RangeRequest::default()
         };
-        let answer = self.session.range(request).await?;
-        let mut keys: Vec<Arc<str>> = Vec::new();
-        for entry in &answer.kvs {
-            let key = names.lock_of(&entry.key);
-            if let Some(key) = key.filter(|key| keys.last().is_none_or(|last| **last != **key)) {
-                keys.push(key.into());
-            }
-        }
+        let response = self.session.range(request).await?;
+        let keys = response.kvs.iter().filter_map(|entry| names.lock_of(&entry.key));
+        let mut keys: Vec<Arc<str>> = keys.map(Arc::from).collect();
+        keys.dedup();
         // If the page ends within a lock's entries, the next page skips the rest of them.
-        let last = keys.last().filter(|_| answer.more).cloned();
-        let looks = keys.iter().map(|key| Box::pin(self.inspect(key)));
-        let holders = all(looks.collect()).await;
+        let last = keys.last().filter(|_| response.more).cloned();
+        let holders = join_all(keys.iter().map(|key| self.inspect(key))).await;
         let mut locks = Vec::new();
         for (key, holder) in keys.into_iter().zip(holders) {
             let ours = holder?.filter(|holder| is_owner(contender_of(&holder.owner)));
@@ -93,7 +89,7 @@ impl Requests {
     }
 
     async fn rename(&self, first: &Entry, lock: &Lock, lease: Duration) -> StoreResult<bool> {
-        let (lease, _) = self.grant(lease).await?;
+        let (lease, _) = self.create_lease(lease).await?;
         let put =
             PutRequest { value: lock.owner.as_bytes().into(), lease, ..PutRequest::default() };
         let is_done = self.session.txn(rewrite(first, put)).await?.succeeded;
@@ -104,7 +100,7 @@ impl Requests {
     /// Tells all clients that a lock has another owner.
     pub(super) async fn announce(&self, key: &str) -> StoreResult<()> {
         // Watchers only need to see the write, so the shortest lease is enough.
-        let (lease, _) = self.grant(Duration::ZERO).await?;
+        let (lease, _) = self.create_lease(Duration::ZERO).await?;
         let name = self.session.config().names.announcement();
         let put = PutRequest { key: name, value: key.into(), lease, ..PutRequest::default() };
         let put = RequestOp { request: Some(Request::RequestPut(put)) };

@@ -9,18 +9,17 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 use super::requests::Requests;
-use super::turns::Turns;
+use super::sequencer::Sequencer;
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
     Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreResult,
 };
-use crate::util::task;
 use crate::util::timeout::READING_TIME;
 
 #[derive(Debug)]
 pub(super) struct EtcdChannel {
     requests: Requests,
-    turns: Arc<Turns>,
+    sequencer: Arc<Sequencer>,
     /// The runtime that runs the requests.
     runtime: Handle,
     /// The listener task, if this channel delivers events. Aborted when the channel is dropped.
@@ -29,15 +28,15 @@ pub(super) struct EtcdChannel {
 
 /// Whether a request still runs if its caller is gone when its turn comes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Abandoned {
-    Done,
-    Skipped,
+enum IfAbandoned {
+    Run,
+    Skip,
 }
 
 impl EtcdChannel {
     /// Must be called on the connection's runtime.
     pub(super) fn new(requests: Requests, listener: Option<AbortHandle>) -> Self {
-        Self { requests, turns: Arc::default(), runtime: Handle::current(), listener }
+        Self { requests, sequencer: Arc::default(), runtime: Handle::current(), listener }
     }
 
     /// Spawns `work` at the first poll. Once started, `work` continues even if the caller is gone,
@@ -45,25 +44,25 @@ impl EtcdChannel {
     fn request<T, F>(
         &self,
         keys: Vec<Arc<str>>,
-        abandoned: Abandoned,
+        if_abandoned: IfAbandoned,
         work: impl FnOnce(Requests) -> F + Send + 'static,
     ) -> BoxFuture<StoreResult<T>>
     where
         T: Send + 'static,
         F: Future<Output = StoreResult<T>> + Send + 'static,
     {
-        let (requests, turns) = (self.requests.clone(), Arc::clone(&self.turns));
+        let (requests, sequencer) = (self.requests.clone(), Arc::clone(&self.sequencer));
         let runtime = self.runtime.clone();
         Box::pin(async move {
-            let mut turn = turns.queue_up(keys);
+            let mut reservation = sequencer.reserve(keys);
             let session = Arc::clone(&requests.session);
-            let (sender, answer) = oneshot::channel();
-            let work = Box::pin(async move {
+            let (sender, reply) = oneshot::channel();
+            runtime.spawn(async move {
                 let session = Arc::clone(&requests.session);
                 let limit = session.config().response_timeout;
                 let working = async {
-                    turn.wait().await;
-                    if abandoned == Abandoned::Skipped && sender.is_closed() {
+                    reservation.wait().await;
+                    if if_abandoned == IfAbandoned::Skip && sender.is_closed() {
                         return Err(closed(session.address()));
                     }
                     // An unanswered request may still take effect, so no other request may follow
@@ -74,21 +73,21 @@ impl EtcdChannel {
                         Err(closed(session.address()))
                     }
                 };
-                let answer = timeout(limit, working).await.unwrap_or_else(|_| {
+                let reply = timeout(limit, working).await.unwrap_or_else(|_| {
                     session.close();
                     let address = session.address();
                     let text = format!("etcd at {address} did not answer within {limit:?}");
                     Err(StoreError::unavailable(text))
                 });
                 // The caller may be gone.
-                drop(sender.send(answer));
-                drop(turn);
+                drop(sender.send(reply));
+                drop(reservation);
             });
-            task::spawn_on(&runtime, work);
-            answer.await.unwrap_or_else(|_| Err(closed(session.address())))
+            reply.await.unwrap_or_else(|_| Err(closed(session.address())))
         })
     }
 
+    /// A request about `lock` that is skipped if its caller is gone.
     fn request_for<T, F>(
         &self,
         lock: &Lock,
@@ -99,7 +98,7 @@ impl EtcdChannel {
         F: Future<Output = StoreResult<T>> + Send + 'static,
     {
         let lock = lock.clone();
-        self.request(vec![Arc::clone(&lock.key)], Abandoned::Skipped, move |it| work(it, lock))
+        self.request(vec![Arc::clone(&lock.key)], IfAbandoned::Skip, move |it| work(it, lock))
     }
 }
 
@@ -121,7 +120,7 @@ impl Channel for EtcdChannel {
     }
 
     fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
-        self.request_for(lock, move |to, lock| async move { to.acquire(&lock, lease).await })
+        self.request_for(lock, async move |etcd, lock| etcd.acquire(&lock, lease).await)
     }
 
     fn contend(
@@ -133,28 +132,28 @@ impl Channel for EtcdChannel {
         if self.listener.is_none() {
             return Box::pin(async { Err(StoreError::not_listening()) });
         }
-        self.request_for(lock, move |to, lock| async move { to.contend(&lock, lease, keep).await })
+        self.request_for(lock, async move |etcd, lock| etcd.contend(&lock, lease, keep).await)
     }
 
     fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
-        self.request_for(lock, move |to, lock| async move { to.issue_token(&lock, take).await })
+        self.request_for(lock, async move |etcd, lock| etcd.issue_token(&lock, take).await)
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
         let batch = batch.to_vec();
         let keys = batch.iter().map(|renewal| Arc::clone(&renewal.lock.key)).collect();
-        self.request(keys, Abandoned::Skipped, move |to| async move { to.renew(&batch).await })
+        self.request(keys, IfAbandoned::Skip, async move |etcd| etcd.renew(&batch).await)
     }
 
     fn release(&self, lock: &Lock, _claim: Duration) -> BoxFuture<StoreResult<Released>> {
         let (lock, keys) = (lock.clone(), vec![Arc::clone(&lock.key)]);
-        self.request(keys, Abandoned::Done, move |to| async move { to.release(&lock).await })
+        self.request(keys, IfAbandoned::Run, async move |etcd| etcd.release(&lock).await)
     }
 
     fn inspect(&self, key: &Arc<str>) -> BoxFuture<StoreResult<Option<Holder>>> {
         let key = Arc::clone(key);
         let keys = vec![Arc::clone(&key)];
-        self.request(keys, Abandoned::Skipped, move |to| async move { to.inspect(&key).await })
+        self.request(keys, IfAbandoned::Skip, async move |etcd| etcd.inspect(&key).await)
     }
 
     fn into_admin(self: Arc<Self>) -> Option<Arc<dyn AdminChannel>> {
@@ -166,17 +165,13 @@ impl AdminChannel for EtcdChannel {
     fn look(&self, key: &Arc<str>, most: usize) -> BoxFuture<StoreResult<Occupancy>> {
         let key = Arc::clone(key);
         let keys = vec![Arc::clone(&key)];
-        self.request(
-            keys,
-            Abandoned::Skipped,
-            move |to| async move { to.occupancy(&key, most).await },
-        )
+        self.request(keys, IfAbandoned::Skip, async move |etcd| etcd.look(&key, most).await)
     }
 
     fn list(&self, prefix: &Arc<str>, from: Arc<str>) -> BoxFuture<StoreResult<ListPage>> {
         let prefix = Arc::clone(prefix);
-        self.request(Vec::new(), Abandoned::Skipped, move |to| async move {
-            to.list(&prefix, from).await
+        self.request(Vec::new(), IfAbandoned::Skip, async move |etcd| {
+            etcd.list(&prefix, from).await
         })
     }
 
@@ -187,18 +182,14 @@ impl AdminChannel for EtcdChannel {
         lease: Duration,
     ) -> BoxFuture<StoreResult<Replaced>> {
         let former = former.cloned();
-        self.request_for(lock, move |to, lock| async move {
-            to.replace(former.as_deref(), &lock, lease).await
+        self.request_for(lock, async move |etcd, lock| {
+            etcd.replace(former.as_deref(), &lock, lease).await
         })
     }
 
     fn announce(&self, key: &Arc<str>) -> BoxFuture<StoreResult<()>> {
         let key = Arc::clone(key);
-        self.request(
-            Vec::new(),
-            Abandoned::Skipped,
-            move |to| async move { to.announce(&key).await },
-        )
+        self.request(Vec::new(), IfAbandoned::Skip, async move |etcd| etcd.announce(&key).await)
     }
 }
 

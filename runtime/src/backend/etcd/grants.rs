@@ -27,7 +27,7 @@ struct State {
     held: HashMap<Lock, Grant>,
     /// The leases of places in queues.
     waiting: HashMap<Lock, Lease>,
-    listener: Option<UnboundedSender<Order>>,
+    listener: Option<UnboundedSender<Command>>,
     /// How many moves of an entry to another lease have begun, and how many have had their reply.
     moves_begun: u64,
     moves_ended: u64,
@@ -55,7 +55,7 @@ pub(super) struct Grant {
 
 /// A command for the listener.
 #[derive(Debug)]
-pub(super) enum Order {
+pub(super) enum Command {
     /// Report when the entry of this held lock changes.
     Hold(Lock, Grant),
     /// Keep this queue place alive, and report when the preceding entry is deleted.
@@ -88,7 +88,7 @@ impl Grants {
         let mut state = self.state();
         state.waiting.remove(lock);
         if state.held.insert(lock.clone(), grant.clone()).is_none() {
-            state.tell(Order::Hold(lock.clone(), grant));
+            state.tell(Command::Hold(lock.clone(), grant));
         }
     }
 
@@ -97,7 +97,7 @@ impl Grants {
         let mut state = self.state();
         let (held, waiting) = (state.held.remove(lock), state.waiting.remove(lock));
         if held.is_some() || waiting.is_some() {
-            state.tell(Order::Forget(lock.clone()));
+            state.tell(Command::Forget(lock.clone()));
         }
     }
 
@@ -106,15 +106,15 @@ impl Grants {
         let mut state = self.state();
         state.held.remove(lock);
         state.waiting.insert(lock.clone(), place.lease);
-        state.tell(Order::Wait(lock.clone(), place));
+        state.tell(Command::Wait(lock.clone(), place));
     }
 
     /// Registers a new listener, and tells it to watch all locks that are already held.
-    pub(super) fn listen(&self, listener: UnboundedSender<Order>) {
+    pub(super) fn listen(&self, listener: UnboundedSender<Command>) {
         let mut state = self.state();
         for (lock, grant) in &state.held {
             // Cannot fail: the caller has just created the receiver.
-            let _ = listener.send(Order::Hold(lock.clone(), grant.clone()));
+            let _ = listener.send(Command::Hold(lock.clone(), grant.clone()));
         }
         state.listener = Some(listener);
     }
@@ -162,10 +162,10 @@ impl QueuePlace {
 }
 
 impl State {
-    fn tell(&self, order: Order) {
+    fn tell(&self, command: Command) {
         if let Some(listener) = &self.listener {
             // If the listener is gone, the next listener gets all held locks, and waiters retry.
-            let _ = listener.send(order);
+            let _ = listener.send(command);
         }
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Streaming;
 
-use super::grants::{Grant, Order, QueuePlace};
+use super::grants::{Command, Grant, QueuePlace};
 use super::requests::Requests;
 use super::rpc::messages::event::EventType;
 use super::rpc::messages::watch_request::RequestUnion;
@@ -20,12 +20,11 @@ use super::rpc::messages::{
     Event, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use crate::backend::{Events, Lock, StoreError, StoreResult};
-use crate::util::task;
 
 pub(super) struct Listener {
     requests: Requests,
     events: Weak<dyn Events>,
-    orders: UnboundedReceiver<Order>,
+    commands: UnboundedReceiver<Command>,
     watch_requests: UnboundedSender<WatchRequest>,
     changes: Streaming<WatchResponse>,
     /// The earliest time at which the stream may be replaced.
@@ -37,7 +36,9 @@ pub(super) struct Listener {
     /// Recent grants, and when to start watching each. Most locks are released before then.
     unwatched: VecDeque<(Instant, Lock, Grant)>,
     places: HashMap<Lock, KeptPlace>,
-    lost_places: (UnboundedSender<Lock>, UnboundedReceiver<Lock>),
+    /// The places that keep-alives have found expired.
+    lost_places: UnboundedReceiver<Lock>,
+    report_lost: UnboundedSender<Lock>,
 }
 
 /// A key that is watched.
@@ -62,13 +63,14 @@ struct KeptPlace {
 impl Listener {
     /// Begins to listen on the connection of `requests`.
     pub(super) async fn open(requests: Requests, events: Weak<dyn Events>) -> StoreResult<Self> {
-        let (sender, orders) = unbounded_channel();
+        let (sender, commands) = unbounded_channel();
         let (watch_requests, changes) = connect(&requests).await?;
+        let (report_lost, lost_places) = unbounded_channel();
         requests.grants.listen(sender);
         Ok(Self {
             requests,
             events,
-            orders,
+            commands,
             watch_requests,
             changes,
             next_connect: Instant::now(),
@@ -77,7 +79,8 @@ impl Listener {
             holds: HashMap::new(),
             unwatched: VecDeque::new(),
             places: HashMap::new(),
-            lost_places: unbounded_channel(),
+            lost_places,
+            report_lost,
         })
     }
 
@@ -88,11 +91,11 @@ impl Listener {
         loop {
             let next = self.next_timer();
             let is_alive = tokio::select! {
-                // Orders come before changes, so that our own release is not reported as a loss.
+                // Commands come before changes, so that our own release is not reported as a loss.
                 biased;
                 () = closed.wait() => false,
-                order = self.orders.recv() => order.is_some_and(|order| self.on_order(order)),
-                Some(lock) = self.lost_places.1.recv() => {
+                command = self.commands.recv() => command.map(|it| self.on_command(it)).is_some(),
+                Some(lock) = self.lost_places.recv() => {
                     self.lost_place(&lock);
                     true
                 }
@@ -115,17 +118,16 @@ impl Listener {
         }
     }
 
-    fn on_order(&mut self, order: Order) -> bool {
-        match order {
-            Order::Hold(lock, grant) => {
+    fn on_command(&mut self, command: Command) {
+        match command {
+            Command::Hold(lock, grant) => {
                 self.forget(&lock);
                 self.holds.insert(lock.clone(), None);
                 self.unwatched.push_back((Instant::now() + WATCH_DELAY, lock, grant));
             }
-            Order::Wait(lock, place) => self.keep_place(lock, place),
-            Order::Forget(lock) => self.forget(&lock),
+            Command::Wait(lock, place) => self.keep_place(lock, place),
+            Command::Forget(lock) => self.forget(&lock),
         }
-        true
     }
 
     fn keep_place(&mut self, lock: Lock, place: QueuePlace) {
@@ -203,7 +205,7 @@ impl Listener {
     }
 
     /// Whether `event` deletes the entry or replaces our holder. Writes that only change the lease
-    /// or draw a fencing token do not count.
+    /// or issue a fencing token do not count.
     fn concerns(&self, watch: &Watch, event: &Event) -> bool {
         let Some(lock) = &watch.lock else { return false };
         let is_held = self.holds.contains_key(lock);
@@ -286,8 +288,8 @@ impl Listener {
 
     /// Sends keep-alives for `places` in the background, and reports the expired places.
     fn send_keep_alives(&self, places: HashMap<i64, Lock>) {
-        let (requests, lost) = (self.requests.clone(), self.lost_places.0.clone());
-        task::spawn(Box::pin(async move {
+        let (requests, lost) = (self.requests.clone(), self.report_lost.clone());
+        tokio::spawn(async move {
             let session = &requests.session;
             let limit = session.config().response_timeout;
             let answered = timeout(limit, requests.keep_alive(places.keys().copied().collect()));
@@ -298,7 +300,7 @@ impl Listener {
                     let _ = lost.send(lock);
                 }
             }
-        }));
+        });
     }
 }
 
@@ -321,10 +323,12 @@ async fn connect(requests: &Requests) -> StoreResult<Stream> {
     // Cannot fail: `receiver` is still in scope.
     let _ = watch_requests.send(WatchRequest { request_union: Some(first) });
     let mut changes = session.watch(UnboundedReceiverStream::new(receiver)).await?;
-    let answer = changes.message().await.map_err(|status| session.failed(&status))?;
-    let refusal = match answer {
-        Some(answer) if answer.created && !answer.canceled => return Ok((watch_requests, changes)),
-        Some(answer) => answer.cancel_reason,
+    let response = changes.message().await.map_err(|status| session.failed(&status))?;
+    let refusal = match response {
+        Some(response) if response.created && !response.canceled => {
+            return Ok((watch_requests, changes));
+        }
+        Some(response) => response.cancel_reason,
         None => "it ended the stream".to_owned(),
     };
     let text = format!("etcd at {} did not start a watch: {refusal}", session.address());

@@ -7,14 +7,12 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync;
-use tokio::sync::oneshot;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Request, Status};
 
 use super::rpc::messages::{AuthenticateRequest, AuthenticateResponse};
 use super::wire::Wire;
 use crate::backend::url::Login;
-use crate::util::task;
 
 /// The auth token that etcd returns for a login.
 pub(super) type Token = MetadataValue<Ascii>;
@@ -24,7 +22,7 @@ pub(super) type Token = MetadataValue<Ascii>;
 pub(super) struct LoggedIn {
     token: Mutex<Option<Token>>,
     /// Held during a sign-in, so that only one runs at a time.
-    turn: Arc<sync::Mutex<()>>,
+    signing_in: Arc<sync::Mutex<()>>,
 }
 
 impl LoggedIn {
@@ -39,23 +37,18 @@ impl LoggedIn {
         lapsed: Option<&Token>,
         wire: &Wire,
     ) -> Result<(), Status> {
-        let turn = Arc::clone(&self.turn).lock_owned().await;
+        let signing_in = Arc::clone(&self.signing_in).lock_owned().await;
         if self.lock().as_ref() != lapsed {
             return Ok(());
         }
         let (this, wire) = (Arc::clone(self), wire.clone());
         let password = login.password.clone().unwrap_or_default();
         let request = AuthenticateRequest { name: login.user.clone(), password };
-        let (sender, outcome) = oneshot::channel();
-        task::spawn(Box::pin(async move {
-            let token = sign_in(&wire, request).await;
-            let outcome = token.map(|token| *this.lock() = token);
-            drop(turn);
-            // The caller may be gone.
-            drop(sender.send(outcome));
-        }));
-        outcome
-            .await
+        let task = tokio::spawn(async move {
+            let _signing_in = signing_in;
+            sign_in(&wire, request).await.map(|token| *this.lock() = token)
+        });
+        task.await
             .unwrap_or_else(|_| Err(Status::unavailable("the runtime shut down during login")))
     }
 
@@ -67,13 +60,13 @@ impl LoggedIn {
 
 async fn sign_in(wire: &Wire, request: AuthenticateRequest) -> Result<Option<Token>, Status> {
     let path = "/etcdserverpb.Auth/Authenticate";
-    let answer = wire.send::<_, AuthenticateResponse>(path, Request::new(request)).await;
-    match answer {
+    let response = wire.send::<_, AuthenticateResponse>(path, Request::new(request)).await;
+    match response {
         // Continue without a token, like etcd's own clients, so that authentication can be enabled
         // while clients run.
         Err(status) if status.message().contains("authentication is not enabled") => Ok(None),
-        answer => {
-            let token = answer?.token.parse();
+        response => {
+            let token = response?.token.parse();
             token.map(Some).map_err(|_| Status::internal("its auth token is not valid text"))
         }
     }

@@ -18,7 +18,6 @@ use self::members::Members;
 use self::requests::Requests;
 use super::per_runtime::{PerRuntime, current_runtime};
 use super::{Backend, BoxFuture, Capabilities, Channel, Events, StoreError, StoreResult};
-use crate::util::task;
 use crate::util::timeout::each_trip_within;
 
 mod admin;
@@ -33,11 +32,11 @@ mod queue;
 mod renewals;
 mod requests;
 mod rpc;
+mod sequencer;
 mod session;
 mod status;
 #[cfg(test)]
 pub(crate) mod tests;
-mod turns;
 mod wire;
 
 /// A cluster as one client sees it.
@@ -84,10 +83,10 @@ impl Backend for EtcdBackend {
         let opening = self.channels.open(|reporter| async move {
             let session = Arc::new(members.connect().await?);
             let closed = session.closed().clone();
-            task::spawn(Box::pin(async move {
+            tokio::spawn(async move {
                 closed.wait().await;
                 reporter.closed();
-            }));
+            });
             Ok(Arc::new(EtcdChannel::new(Requests { session, grants }, None)))
         });
         Box::pin(async move { Ok(opening.await? as _) })
@@ -104,7 +103,7 @@ impl Backend for EtcdBackend {
                 let text = format!("etcd did not confirm a watch within {limit:?}");
                 Err(StoreError::unavailable(text))
             })?;
-            let listener = task::spawn(Box::pin(listener.run()));
+            let listener = tokio::spawn(listener.run()).abort_handle();
             Ok(Arc::new(EtcdChannel::new(requests, Some(listener))) as Arc<dyn Channel>)
         })
     }

@@ -35,6 +35,13 @@ pub(super) struct Entry {
     pub(super) seen: i64,
 }
 
+/// When a transaction adds an owner's entry.
+#[derive(Clone, Copy)]
+pub(super) enum EnterIf {
+    Empty,
+    NotQueued,
+}
+
 impl Queue {
     /// Builds a request for the `most` oldest entries, or for all if `most` is zero.
     pub(super) fn request(range: KeyRange, most: i64) -> RangeRequest {
@@ -47,18 +54,17 @@ impl Queue {
         }
     }
 
-    pub(super) fn of(answer: RangeResponse, names: &Names) -> Self {
-        let seen = answer.header.unwrap_or_default().revision;
-        Self(answer.kvs.into_iter().map(|found| Entry::of(found, seen, names)).collect())
+    pub(super) fn of(response: RangeResponse, names: &Names) -> Self {
+        let seen = response.header.unwrap_or_default().revision;
+        Self(response.kvs.into_iter().map(|found| Entry::of(found, seen, names)).collect())
     }
 
-    /// Reads the queue from the last range reply of a transaction.
-    pub(super) fn last_of(answers: Vec<ResponseOp>, names: &Names) -> Self {
-        let ranges = answers.into_iter().rev().filter_map(|answer| match answer.response {
-            Some(Response::ResponseRange(range)) => Some(Self::of(range, names)),
-            _ => None,
-        });
-        ranges.take(1).next().unwrap_or_default()
+    /// Reads the queue from the response to a read within a transaction.
+    pub(super) fn of_operation(operation: ResponseOp, names: &Names) -> Self {
+        match operation.response {
+            Some(Response::ResponseRange(range)) => Self::of(range, names),
+            _ => Self::default(),
+        }
     }
 
     pub(super) fn first(&self) -> Option<&Entry> {
@@ -94,12 +100,19 @@ fn is_foreign(found: &KeyValue, names: &Names) -> bool {
     }
 }
 
-/// Builds a transaction that adds the owner's entry unless it exists, then reads the queue. With
-/// `alone`, it adds the entry only to an empty queue.
-pub(super) fn enter(names: &Names, key: &str, owner: &str, lease: i64, alone: bool) -> TxnRequest {
+/// Builds a transaction that adds the owner's entry under `condition`, then reads the queue.
+pub(super) fn enter(
+    names: &Names,
+    key: &str,
+    owner: &str,
+    lease: i64,
+    condition: EnterIf,
+) -> TxnRequest {
     let (name, range) = (names.entry(key, owner), names.entries(key));
-    let (first, end) =
-        if alone { (range.first.clone(), range.end.clone()) } else { (name.clone(), Vec::new()) };
+    let (first, end) = match condition {
+        EnterIf::Empty => (range.first.clone(), range.end.clone()),
+        EnterIf::NotQueued => (name.clone(), Vec::new()),
+    };
     let absent = Compare {
         result: CompareResult::Equal.into(),
         target: CompareTarget::Create.into(),

@@ -98,18 +98,18 @@ impl Requests {
 
     /// Moves an entry to a new lease, because etcd cannot change the TTL of an existing lease.
     async fn change_lease(&self, renewal: &Renewal, first: Entry) -> StoreResult<Option<Renewed>> {
-        let (id, seconds) = self.grant(renewal.lease).await?;
+        let (id, seconds) = self.create_lease(renewal.lease).await?;
         let put = PutRequest { lease: id, ignore_value: true, ..PutRequest::default() };
         self.grants.begin_move();
-        let answer = self.session.txn(rewrite(&first, put)).await;
+        let response = self.session.txn(rewrite(&first, put)).await;
         self.grants.end_move();
-        let answer = answer?;
-        if !answer.succeeded {
+        let response = response?;
+        if !response.succeeded {
             self.revoke_in_background(id);
             return Ok(None);
         }
         self.revoke_in_background(first.lease);
-        let revision = answer.header.unwrap_or_default().revision;
+        let revision = response.header.unwrap_or_default().revision;
         let grant =
             Grant { name: first.name, lease: Lease { id, seconds, is_of_place: false }, revision };
         self.grants.hold(&renewal.lock, grant);
@@ -142,10 +142,10 @@ impl Requests {
         if leases.is_empty() {
             return Ok(ttls);
         }
-        for answer in self.session.keep_alive(leases).await? {
-            let term = answer.header.unwrap_or_default().raft_term;
-            if answer.ttl > 0 {
-                ttls.add(answer.id, answer.ttl, term);
+        for response in self.session.keep_alive(leases).await? {
+            let term = response.header.unwrap_or_default().raft_term;
+            if response.ttl > 0 {
+                ttls.add(response.id, response.ttl, term);
             }
         }
         Ok(ttls)
@@ -160,10 +160,9 @@ impl Requests {
         let looks: Vec<_> = keys.map(|key| Queue::request(names.entries(key), 1)).collect();
         let (mut firsts, mut terms) = (Vec::with_capacity(looks.len()), Vec::new());
         for looks in looks.chunks(READS_PER_TXN) {
-            let answer = self.session.txn(look_at(looks.to_vec())).await?;
-            terms.push(answer.header.unwrap_or_default().raft_term);
-            let queues =
-                answer.responses.into_iter().map(|answer| Queue::last_of(vec![answer], names));
+            let response = self.session.txn(look_at(looks.to_vec())).await?;
+            terms.push(response.header.unwrap_or_default().raft_term);
+            let queues = response.responses.into_iter().map(|it| Queue::of_operation(it, names));
             firsts.extend(queues.map(|queue| queue.0.into_iter().next()));
         }
         let term = terms.first().copied().filter(|first| terms.iter().all(|term| term == first));

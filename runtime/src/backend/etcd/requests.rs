@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::grants::{Grant, Grants, Lease, QueuePlace};
-use super::queue::{Entry, Queue, enter, rewrite};
+use super::queue::{EnterIf, Entry, Queue, enter, rewrite};
 use super::rpc::messages::PutRequest;
 use super::session::Session;
 use crate::backend::{Acquired, Contended, Holder, Issued, Lock, Released, StoreResult};
-use crate::util::task;
 
 /// Requests on one connection.
 #[derive(Clone, Debug)]
@@ -71,9 +70,9 @@ impl Requests {
     ) -> StoreResult<Contended> {
         // Keep the place's lease short: until it expires, even a dead waiter is granted the lock.
         let lasts = lease.min(keep);
-        let mut queue = self.look(&lock.key).await?;
+        let mut queue = self.queue(&lock.key).await?;
         if queue.0.is_empty() {
-            match self.enter(lock, lease, true).await? {
+            match self.enter(lock, lease, EnterIf::Empty).await? {
                 EnterResult::New(_, queue) => {
                     queue.first().inspect(|entry| self.record_grant(lock, entry, lease));
                     return Ok(Contended::Granted);
@@ -82,7 +81,7 @@ impl Requests {
             }
         }
         if queue.place_of(&lock.owner).is_none() {
-            queue = match self.enter(lock, lasts, false).await? {
+            queue = match self.enter(lock, lasts, EnterIf::NotQueued).await? {
                 EnterResult::New(_, queue) | EnterResult::Refused(queue) => queue,
             };
         }
@@ -111,7 +110,7 @@ impl Requests {
         let known = self.grants.lease_of(lock);
         self.grants.forget(lock);
         let may_have_moved = self.grants.watch_moves();
-        let mut queue = self.look(&lock.key).await?;
+        let mut queue = self.queue(&lock.key).await?;
         let (place, was_there) = loop {
             let place = queue.place_of(&lock.owner);
             let lease = place.map(|at| queue.0[at].lease).or_else(|| Some(known?.id));
@@ -122,7 +121,7 @@ impl Requests {
                 break (place, was_there);
             }
             // A renewal on another connection may have given the entry a new lease meanwhile.
-            let now = self.look(&lock.key).await?;
+            let now = self.queue(&lock.key).await?;
             if now.place_of(&lock.owner).is_none_or(|at| now.0[at].lease == lease) {
                 break (place, was_there);
             }
@@ -150,7 +149,7 @@ impl Requests {
     }
 
     /// Reads the holder and all waiters.
-    pub(super) async fn look(&self, key: &str) -> StoreResult<Queue> {
+    pub(super) async fn queue(&self, key: &str) -> StoreResult<Queue> {
         self.read(key, 0).await
     }
 
@@ -174,7 +173,7 @@ impl Requests {
     }
 
     /// Creates a lease. Returns its id and its TTL in seconds.
-    pub(super) async fn grant(&self, lease: Duration) -> StoreResult<(i64, i64)> {
+    pub(super) async fn create_lease(&self, lease: Duration) -> StoreResult<(i64, i64)> {
         let asked = self.grants.seconds(lease);
         let granted = self.session.grant(asked).await?;
         self.grants.note_shortest(asked, granted.ttl);
@@ -184,7 +183,7 @@ impl Requests {
     /// Revokes an unused lease in the background. If that fails, the lease expires by itself.
     pub(super) fn revoke_in_background(&self, lease: i64) {
         let session = Arc::clone(&self.session);
-        task::spawn(Box::pin(async move { drop(session.revoke(lease).await) }));
+        tokio::spawn(async move { session.revoke(lease).await });
     }
 
     /// Records in `grants` that the owner holds the lock for `lease`.
@@ -201,7 +200,7 @@ impl Requests {
             return Ok(Err(first.owner));
         }
         loop {
-            match self.enter(lock, lease, true).await? {
+            match self.enter(lock, lease, EnterIf::Empty).await? {
                 EnterResult::New(revision, queue) => {
                     queue.first().inspect(|entry| self.record_grant(lock, entry, lease));
                     return Ok(Ok(revision));
@@ -216,13 +215,23 @@ impl Requests {
     }
 
     /// Writes an entry for the owner under a new lease.
-    async fn enter(&self, lock: &Lock, lease: Duration, alone: bool) -> StoreResult<EnterResult> {
-        let (lease, _) = self.grant(lease).await?;
+    async fn enter(
+        &self,
+        lock: &Lock,
+        lease: Duration,
+        condition: EnterIf,
+    ) -> StoreResult<EnterResult> {
+        let (lease, _) = self.create_lease(lease).await?;
         let names = &self.session.config().names;
-        let answer = self.session.txn(enter(names, &lock.key, &lock.owner, lease, alone)).await?;
-        let queue = Queue::last_of(answer.responses, names);
-        if answer.succeeded {
-            return Ok(EnterResult::New(answer.header.unwrap_or_default().revision, queue));
+        let mut response =
+            self.session.txn(enter(names, &lock.key, &lock.owner, lease, condition)).await?;
+        let queue = response
+            .responses
+            .pop()
+            .map(|last| Queue::of_operation(last, names))
+            .unwrap_or_default();
+        if response.succeeded {
+            return Ok(EnterResult::New(response.header.unwrap_or_default().revision, queue));
         }
         self.revoke_in_background(lease);
         Ok(EnterResult::Refused(queue))

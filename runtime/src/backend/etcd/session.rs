@@ -95,17 +95,17 @@ impl Session {
     }
 
     pub(super) async fn range(&self, request: RangeRequest) -> StoreResult<RangeResponse> {
-        self.ask(RANGE, request).await
+        self.request(RANGE, request).await
     }
 
     pub(super) async fn txn(&self, request: TxnRequest) -> StoreResult<TxnResponse> {
-        self.ask(TXN, request).await
+        self.request(TXN, request).await
     }
 
     /// Creates a lease with a TTL of `seconds`.
     pub(super) async fn grant(&self, seconds: i64) -> StoreResult<LeaseGrantResponse> {
         let request = LeaseGrantRequest { ttl: seconds, id: 0 };
-        self.ask("/etcdserverpb.Lease/LeaseGrant", request).await
+        self.request("/etcdserverpb.Lease/LeaseGrant", request).await
     }
 
     /// Revokes a lease, which deletes its keys. Returns `false` if the lease had already ended.
@@ -122,8 +122,8 @@ impl Session {
     pub(super) async fn time_to_live(&self, lease: i64) -> StoreResult<(i64, u64)> {
         let request = LeaseTimeToLiveRequest { id: lease };
         let path = "/etcdserverpb.Lease/LeaseTimeToLive";
-        let answer: LeaseTimeToLiveResponse = self.ask(path, request).await?;
-        Ok((answer.ttl, answer.header.unwrap_or_default().raft_term))
+        let response: LeaseTimeToLiveResponse = self.request(path, request).await?;
+        Ok((response.ttl, response.header.unwrap_or_default().raft_term))
     }
 
     /// Restarts each of `leases`, and returns one reply for each.
@@ -131,8 +131,8 @@ impl Session {
         &self,
         leases: Vec<i64>,
     ) -> StoreResult<Vec<LeaseKeepAliveResponse>> {
-        let answers = self.signed_in(|token| self.send_keep_alives(leases.clone(), token)).await;
-        answers.map_err(|status| self.failed(&status))
+        let responses = self.signed_in(|token| self.send_keep_alives(leases.clone(), token)).await;
+        responses.map_err(|status| self.failed(&status))
     }
 
     /// Opens a watch stream. etcd does not reply until `requests` has yielded its first request.
@@ -196,15 +196,16 @@ impl Session {
         // Use a new stream: an older stream may be stuck waiting for a leader that is gone.
         let path = "/etcdserverpb.Lease/LeaseKeepAlive";
         let mut stream = self.wire.stream(path, signed(iter(requests), token)).await?;
-        let mut answers = Vec::with_capacity(count);
-        while answers.len() < count {
-            let answer = stream.message().await?;
-            answers.push(answer.ok_or_else(|| Status::unavailable("it renewed only some leases"))?);
+        let mut responses = Vec::with_capacity(count);
+        while responses.len() < count {
+            let response = stream.message().await?;
+            responses
+                .push(response.ok_or_else(|| Status::unavailable("it renewed only some leases"))?);
         }
-        Ok(answers)
+        Ok(responses)
     }
 
-    async fn ask<Q, A>(&self, path: &'static str, request: Q) -> StoreResult<A>
+    async fn request<Q, A>(&self, path: &'static str, request: Q) -> StoreResult<A>
     where
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,

@@ -21,7 +21,6 @@ use tonic_prost::ProstCodec;
 use tower_service::Service;
 
 use super::config::EtcdConfig;
-use crate::util::task;
 
 #[derive(Clone, Debug)]
 pub(super) struct Wire {
@@ -46,11 +45,11 @@ impl Wire {
             .keep_alive_while_idle(false)
             .handshake(TokioIo::new(stream))
             .await?;
-        task::spawn(Box::pin(async move {
+        tokio::spawn(async move {
             // The pending requests report the error.
             let _ = connection.await;
             lost();
-        }));
+        });
         Ok(Self { connection: requests, origin })
     }
 

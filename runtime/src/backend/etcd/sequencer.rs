@@ -10,22 +10,22 @@ use tokio::sync::watch;
 
 /// Maps each key to the `End` of its most recent request.
 #[derive(Debug, Default)]
-pub(super) struct Turns(Mutex<HashMap<Arc<str>, End>>);
+pub(super) struct Sequencer(Mutex<HashMap<Arc<str>, End>>);
 
 /// A channel that closes when its request has finished.
 type End = watch::Receiver<()>;
 
 /// A request's place behind all earlier requests for its keys. Dropping it lets the next ones run.
 #[derive(Debug)]
-pub(super) struct RequestTurn {
-    turns: Arc<Turns>,
+pub(super) struct Reservation {
+    sequencer: Arc<Sequencer>,
     keys: Vec<Arc<str>>,
     before: Vec<End>,
     end: watch::Sender<()>,
 }
 
-impl Turns {
-    pub(super) fn queue_up(self: &Arc<Self>, mut keys: Vec<Arc<str>>) -> RequestTurn {
+impl Sequencer {
+    pub(super) fn reserve(self: &Arc<Self>, mut keys: Vec<Arc<str>>) -> Reservation {
         keys.sort_unstable();
         keys.dedup();
         let (end, over) = watch::channel(());
@@ -33,7 +33,7 @@ impl Turns {
         let before =
             keys.iter().filter_map(|key| last.insert(Arc::clone(key), over.clone())).collect();
         drop(last);
-        RequestTurn { turns: Arc::clone(self), keys, before, end }
+        Reservation { sequencer: Arc::clone(self), keys, before, end }
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Arc<str>, End>> {
@@ -42,7 +42,7 @@ impl Turns {
     }
 }
 
-impl RequestTurn {
+impl Reservation {
     /// Waits until the earlier requests are over.
     pub(super) async fn wait(&mut self) {
         for mut end in self.before.drain(..) {
@@ -52,10 +52,10 @@ impl RequestTurn {
     }
 }
 
-impl Drop for RequestTurn {
+impl Drop for Reservation {
     fn drop(&mut self) {
         let over = self.end.subscribe();
-        let mut last = self.turns.lock();
+        let mut last = self.sequencer.lock();
         for key in &self.keys {
             if last.get(key).is_some_and(|end| end.same_channel(&over)) {
                 last.remove(key);
@@ -76,19 +76,19 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_request_waits_for_earlier_ones_with_its_keys() {
-        let turns = Arc::new(Turns::default());
-        let mut first = turns.queue_up(keys(["a", "a", "b"]));
-        let mut other = turns.queue_up(keys(["c"]));
-        let mut second = turns.queue_up(keys(["b", "c"]));
+        let sequencer = Arc::new(Sequencer::default());
+        let mut first = sequencer.reserve(keys(["a", "a", "b"]));
+        let mut other = sequencer.reserve(keys(["c"]));
+        let mut second = sequencer.reserve(keys(["b", "c"]));
         first.wait().await;
         other.wait().await;
         assert!(timeout(Duration::from_secs(1), second.wait()).await.is_err());
 
         drop(second);
-        let mut third = turns.queue_up(keys(["b"]));
+        let mut third = sequencer.reserve(keys(["b"]));
         drop((first, other));
         assert!(timeout(Duration::from_secs(1), third.wait()).await.is_ok());
         drop(third);
-        assert!(turns.lock().get("a").is_none() && turns.lock().get("b").is_none());
+        assert!(sequencer.lock().get("a").is_none() && sequencer.lock().get("b").is_none());
     }
 }
