@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use zookeeper_client::{CreateMode, Error, MultiWriteError};
 
 use super::place;
 use super::session::Session;
 use crate::backend::{Holder, ListPage, Lock, Occupancy, Replaced, StoreResult};
-use crate::util::join::all;
 
 impl Session {
     /// Returns the holder and at most `most` waiters.
@@ -17,7 +17,7 @@ impl Session {
         let Some((head, waiting)) = queue.split_first() else { return Ok(Occupancy::default()) };
         Ok(Occupancy {
             holders: vec![self.holder(head)],
-            waiting: waiting.iter().take(most).map(place::QueueNode::owner).collect(),
+            waiting: waiting.iter().take(most).map(place::Place::owner).collect(),
             waiting_total: waiting.len(),
         })
     }
@@ -34,11 +34,8 @@ impl Session {
         nodes.sort_unstable();
         // The next page starts at the first omitted node, and includes all nodes at that position.
         let next = nodes.get(PAGE).and_then(|node| position(node));
-        let looks = nodes.iter().take(PAGE).map(|node| Box::pin(self.list_one(node, prefix)));
-        let mut locks = Vec::new();
-        for lock in all(looks.collect()).await {
-            locks.extend(lock?);
-        }
+        let locks = join_all(nodes.iter().take(PAGE).map(|node| self.list_one(node, prefix))).await;
+        let locks = locks.into_iter().filter_map(Result::transpose).collect::<StoreResult<_>>()?;
         Ok(ListPage { locks, next: next.map(|position| position.to_string().into()) })
     }
 

@@ -1,12 +1,11 @@
 //! `Channel` and `AdminChannel` on a ZooKeeper session.
 
-use std::future::{Future, poll_fn};
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use futures_util::future::{Either, select};
 
 use super::config::ZookeeperConfig;
 use super::session::{Session, Sessions};
@@ -54,27 +53,19 @@ async fn with_timeout<T>(
     config: &ZookeeperConfig,
 ) -> StoreResult<T> {
     let limit = config.response_timeout;
-    let (mut work, mut until) = (pin!(work), Instant::now() + limit);
-    let mut timer = Timer::at(until);
-    poll_fn(|context| {
-        loop {
-            // Poll `work` first, so that a reply counts even if a blocked runtime polls it late.
-            if let Poll::Ready(answer) = work.as_mut().poll(context) {
-                return Poll::Ready(answer);
-            }
-            if Pin::new(&mut timer).poll(context).is_pending() {
-                return Poll::Pending;
-            }
-            if until.elapsed() < FROZEN_AFTER {
-                let text = format!("{config:?} did not answer within {limit:?}");
-                return Poll::Ready(Err(StoreError::unavailable(text)));
-            }
-            // This process was frozen, not the servers: restart the timeout.
-            until = Instant::now() + limit;
-            timer.set_at(until);
+    let mut work = pin!(work);
+    loop {
+        // `select` polls `work` first, so that a reply counts even if a blocked runtime polls it late.
+        let until = Instant::now() + limit;
+        if let Either::Left((result, _)) = select(work.as_mut(), Timer::at(until)).await {
+            return result;
         }
-    })
-    .await
+        if until.elapsed() < FROZEN_AFTER {
+            let text = format!("{config:?} did not answer within {limit:?}");
+            return Err(StoreError::unavailable(text));
+        }
+        // This process was frozen, not the servers: restart the timeout.
+    }
 }
 
 impl Channel for ZookeeperChannel {

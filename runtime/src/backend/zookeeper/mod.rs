@@ -16,7 +16,6 @@ mod channel;
 mod config;
 mod connect;
 mod error;
-mod node;
 mod nodes;
 mod place;
 mod reads;
@@ -25,6 +24,7 @@ mod requests;
 mod session;
 #[cfg(test)]
 mod tests;
+mod tracking;
 mod watch;
 
 #[cfg(test)]
@@ -61,7 +61,7 @@ impl Backend for ZookeeperBackend {
     }
 
     fn channel(&self) -> Option<Arc<dyn Channel>> {
-        let (session, sessions) = (self.0.now()?, Arc::clone(&self.0));
+        let (session, sessions) = (self.0.current()?, Arc::clone(&self.0));
         Some(Arc::new(ZookeeperChannel { session, sessions, listens: false }))
     }
 

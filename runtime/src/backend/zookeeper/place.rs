@@ -12,14 +12,14 @@ use uuid::fmt::Simple;
 
 /// A place in the queue of a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct QueueNode {
+pub(super) struct Place {
     /// The sequence number, which orders the queue.
     pub(super) number: i32,
     /// The last part of the node's path.
     pub(super) name: String,
 }
 
-impl QueueNode {
+impl Place {
     fn of_node(name: String) -> Option<Self> {
         let number = name.rsplit_once('#')?.1.parse().ok()?;
         Some(Self { number, name })
@@ -37,8 +37,8 @@ impl QueueNode {
 }
 
 /// Sorts node names into a queue, holder first. Skips names without a sequence number.
-pub(super) fn queue(nodes: Vec<String>) -> Vec<QueueNode> {
-    let mut places: Vec<_> = nodes.into_iter().filter_map(QueueNode::of_node).collect();
+pub(super) fn queue(nodes: Vec<String>) -> Vec<Place> {
+    let mut places: Vec<_> = nodes.into_iter().filter_map(Place::of_node).collect();
     places.sort_unstable_by_key(|place| place.number);
     places
 }
@@ -63,7 +63,7 @@ pub(super) fn hash(key: &str) -> String {
 pub(crate) fn owners(root: &str, key: &str, nodes: &[String]) -> Vec<Arc<str>> {
     let directory = format!("{root}/{}/", hash(key));
     let names = nodes.iter().filter_map(|node| node.strip_prefix(&directory)).map(str::to_owned);
-    queue(names.collect()).iter().map(QueueNode::owner).collect()
+    queue(names.collect()).iter().map(Place::owner).collect()
 }
 
 const NUMBER_DIGITS: usize = 10;
@@ -79,11 +79,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_tells_its_owner_and_its_turn() {
+    fn a_node_tells_its_owner_and_its_place() {
         let owners = ["web-1.example:7/0af3", "a#b", "..", "日本 /x", "a"];
         let names = (0..).zip(owners).map(|(at, owner)| format!("{}{:010}", prefix(owner), 9 - at));
         let queue = queue(names.chain(["a note of somebody".to_owned()]).collect());
-        let seen: Vec<_> = queue.iter().map(QueueNode::owner).collect();
+        let seen: Vec<_> = queue.iter().map(Place::owner).collect();
         assert_eq!(seen.iter().map(|owner| &**owner).rev().collect::<Vec<_>>(), owners);
         assert!(queue.iter().zip(&seen).all(|(place, owner)| place.is_of(owner)));
         assert!(!queue[0].is_of("") && queue.iter().all(|place| !place.name.contains('/')));

@@ -2,24 +2,24 @@
 
 use zookeeper_client::{Error, MultiWriteError};
 
-use super::place::{self, QueueNode};
+use super::place::{self, Place};
 use super::session::Session;
 use crate::backend::StoreResult;
 
 impl Session {
     /// Reads the holder and the waiters.
-    pub(super) async fn queue(&self, key: &str) -> StoreResult<Vec<QueueNode>> {
-        self.look_at_queue(key).await.map(Option::unwrap_or_default)
+    pub(super) async fn queue(&self, key: &str) -> StoreResult<Vec<Place>> {
+        self.queue_if_exists(key).await.map(Option::unwrap_or_default)
     }
 
     /// Like `queue`, but returns `None` if the key has no node.
-    pub(super) async fn look_at_queue(&self, key: &str) -> StoreResult<Option<Vec<QueueNode>>> {
+    pub(super) async fn queue_if_exists(&self, key: &str) -> StoreResult<Option<Vec<Place>>> {
         let synced = self.client.sync(&self.config.root);
         self.queue_after(synced, key).await.map_err(|error| self.failed(&error))
     }
 
     /// Like `queue`, but never stale: a node that it lacks needs no removal.
-    pub(super) async fn certain_queue(&self, key: &str) -> Result<Vec<QueueNode>, Error> {
+    pub(super) async fn certain_queue(&self, key: &str) -> Result<Vec<Place>, Error> {
         Ok(self.queue_after(self.reach_majority(), key).await?.unwrap_or_default())
     }
 
@@ -50,7 +50,7 @@ impl Session {
         &self,
         sent: impl Future<Output = Result<(), Error>>,
         key: &str,
-    ) -> Result<Option<Vec<QueueNode>>, Error> {
+    ) -> Result<Option<Vec<Place>>, Error> {
         let directory = self.directory(key);
         let listed = self.client.list_children(&directory);
         sent.await?;

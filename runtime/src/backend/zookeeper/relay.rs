@@ -21,7 +21,6 @@ use zookeeper_client::Connector;
 use super::config::ZookeeperConfig;
 use crate::backend::servers::{Server, Stream};
 use crate::backend::{StoreError, StoreResult};
-use crate::util::task;
 
 pub(super) struct Relay {
     listener: TcpListener,
@@ -69,7 +68,7 @@ impl Relay {
         let Self { listener, route, .. } = self;
         let first = route.connect().await?;
         *route.first.lock().unwrap_or_else(PoisonError::into_inner) = Some(first);
-        task::spawn(Box::pin(async move {
+        tokio::spawn(async move {
             loop {
                 let Ok((local, _)) = listener.accept().await else {
                     // The process has run out of file descriptors.
@@ -78,9 +77,9 @@ impl Relay {
                 };
                 let route = Arc::clone(&route);
                 // However a connection ends, the session sees it closed, and opens another.
-                task::spawn(Box::pin(async move { drop(route.carry(local).await) }));
+                tokio::spawn(async move { route.carry(local).await });
             }
-        }));
+        });
         Ok(())
     }
 }
@@ -137,19 +136,19 @@ impl Route {
 async fn ask_role(config: &ZookeeperConfig, server: Server) -> StoreResult<Server> {
     let mut stream = config.servers.connect(&server).await?;
     // What arrived before an error counts, and a proxy that hangs up may still carry a session.
-    let mut answer = Vec::new();
+    let mut reply = Vec::new();
     let sent = async {
         stream.write_all(b"srvr").await?;
         stream.flush().await
     };
     let sent = sent.await;
-    let received = stream.take(LONGEST_ANSWER).read_to_end(&mut answer).await;
+    let received = stream.take(LONGEST_REPLY).read_to_end(&mut reply).await;
     let mut errors = [received.err(), sent.err()].into_iter().flatten();
     if let Some(refusal) = errors.find_map(|error| config.servers.tls_refusal(&server, &error)) {
         return Err(refusal);
     }
-    let answer = String::from_utf8_lossy(&answer);
-    if answer.contains("not currently serving") || answer.contains("Mode: read-only") {
+    let reply = String::from_utf8_lossy(&reply);
+    if reply.contains("not currently serving") || reply.contains("Mode: read-only") {
         return Err(StoreError::unavailable(format!("ZooKeeper at {} has no quorum", server.host)));
     }
     Ok(server)
@@ -162,7 +161,7 @@ async fn read_until_closed(local: &mut TcpStream, bytes: &mut Vec<u8>) -> io::Re
 
 /// The secret ends within the first 120 bytes.
 const LONGEST_GREETING: usize = 1024;
-const LONGEST_ANSWER: u64 = 4096;
+const LONGEST_REPLY: u64 = 4096;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 #[cfg(test)]

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use zookeeper_client::{CreateMode, Error, MultiWriteError, MultiWriteResult, Stat};
 
 use super::error::of_request;
-use super::node::NodeState;
-use super::place::{self, QueueNode};
+use super::nodes::NodeState;
+use super::place::{self, Place};
 use super::session::Session;
 use crate::backend::{
     Acquired, Contended, Holder, Issued, Lock, Released, Renewal, Renewed, StoreError, StoreResult,
@@ -24,11 +24,11 @@ use crate::backend::{
 type Listed = Result<(Vec<String>, Stat), Error>;
 
 /// An owner's node, newly created or found in the queue.
-struct QueuedNode {
-    place: QueueNode,
+struct OwnNode {
+    place: Place,
     path: String,
     /// The queue, read after the node was created.
-    queue: Vec<QueueNode>,
+    queue: Vec<Place>,
     /// The node's creation zxid, if it is known to be valid as a fencing token.
     token: Option<u64>,
 }
@@ -36,7 +36,7 @@ struct QueuedNode {
 impl Session {
     /// Takes a free lock.
     pub(super) async fn acquire(self: &Arc<Self>, lock: &Lock) -> StoreResult<Acquired> {
-        let queue = self.look_at_queue(&lock.key).await?;
+        let queue = self.queue_if_exists(&lock.key).await?;
         if let Some(head) = queue.iter().flatten().next() {
             return Ok(Acquired::HeldBy(head.owner()));
         }
@@ -61,13 +61,13 @@ impl Session {
         lock: &Lock,
         keep: Duration,
     ) -> StoreResult<Contended> {
-        let queue = self.look_at_queue(&lock.key).await?;
+        let queue = self.queue_if_exists(&lock.key).await?;
         let is_missing = queue.is_none();
         let queue = queue.unwrap_or_default();
         let (node, entering) = match self.find(lock, &queue).await? {
             Some(place) => {
                 let path = self.path(&lock.key, &place);
-                (QueuedNode { place, path, queue, token: None }, None)
+                (OwnNode { place, path, queue, token: None }, None)
             }
             None => {
                 let entering = self.begin_create(lock)?;
@@ -91,7 +91,7 @@ impl Session {
         Ok(contended)
     }
 
-    /// Draws a fencing token: the id of a write (zxid), since the servers order all writes. Where
+    /// Issues a fencing token: the id of a write (zxid), since the servers order all writes. Where
     /// possible, the first token of a hold is the zxid that created its node.
     pub(super) async fn issue_token(
         self: &Arc<Self>,
@@ -197,7 +197,7 @@ impl Session {
             Err(error) => return Err(self.failed(&error)),
         };
         // The next owner is only a hint, so ignore errors: its own watch also reports the grant.
-        let next = place::queue(listed.await.unwrap_or_default()).first().map(QueueNode::owner);
+        let next = place::queue(listed.await.unwrap_or_default()).first().map(Place::owner);
         Ok(match next {
             Some(owner) if was_there && is_held => Released::Granted { owner },
             None if was_there && is_held => Released::Freed,
@@ -211,12 +211,12 @@ impl Session {
     }
 
     /// Describes the owner of `place` as a holder. `remaining` assumes that its process dies now.
-    pub(super) fn holder(&self, place: &QueueNode) -> Holder {
+    pub(super) fn holder(&self, place: &Place) -> Holder {
         Holder { owner: place.owner(), remaining: self.config.session }
     }
 
     /// Finds the owner's place in `queue`, even if the reply to its creation was lost.
-    async fn find(&self, lock: &Lock, queue: &[QueueNode]) -> StoreResult<Option<QueueNode>> {
+    async fn find(&self, lock: &Lock, queue: &[Place]) -> StoreResult<Option<Place>> {
         let Some(place) = queue.iter().find(|place| place.is_of(&lock.owner)) else {
             return Ok(None);
         };
@@ -236,7 +236,7 @@ impl Session {
     }
 
     /// Makes a node at the end of the queue. `is_missing` says that the key had no node a moment ago.
-    async fn enter(&self, lock: &Lock, mut is_missing: bool) -> StoreResult<QueuedNode> {
+    async fn enter(&self, lock: &Lock, mut is_missing: bool) -> StoreResult<OwnNode> {
         let directory = self.directory(&lock.key);
         let prefix = format!("{directory}/{}", place::prefix(&lock.owner));
         let options = CreateMode::EphemeralSequential.with_acls(self.config.acls());
@@ -267,9 +267,9 @@ impl Session {
             return Err(self.restart_numbering(lock, &path).await?);
         }
         // The creation zxid is a valid token only if the queue has not changed since. Otherwise
-        // another owner may have held the lock in between, and drawn a higher token.
+        // another owner may have held the lock in between, and got a higher token.
         let token = (stat.pzxid == made_by).then(|| made_by.unsigned_abs());
-        Ok(QueuedNode { place, path, queue, token })
+        Ok(OwnNode { place, path, queue, token })
     }
 
     /// Atomically creates the key's node and its first child, so that no never-used container is
@@ -354,7 +354,7 @@ impl Session {
         format!("{}/{}", self.config.root, place::hash(key))
     }
 
-    pub(super) fn path(&self, key: &str, place: &QueueNode) -> String {
+    pub(super) fn path(&self, key: &str, place: &Place) -> String {
         format!("{}/{}", self.directory(key), place.name)
     }
 
@@ -373,6 +373,6 @@ impl Session {
     }
 }
 
-fn not_held(head: Option<&QueueNode>) -> Issued {
+fn not_held(head: Option<&Place>) -> Issued {
     head.map_or(Issued::Gone, |head| Issued::HeldBy(head.owner()))
 }

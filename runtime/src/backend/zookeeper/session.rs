@@ -15,7 +15,7 @@ use zookeeper_client::{Client, SessionState};
 
 use super::config::ZookeeperConfig;
 use super::connect::connect;
-use super::node::Nodes;
+use super::nodes::Nodes;
 use crate::backend::reporter::Reporter;
 use crate::backend::{StoreError, StoreResult};
 use crate::util::attempt::{Attempt, Report};
@@ -55,7 +55,7 @@ impl Sessions {
     }
 
     /// The session, if it has not ended.
-    pub(super) fn now(&self) -> Option<Arc<Session>> {
+    pub(super) fn current(&self) -> Option<Arc<Session>> {
         match &*self.slot() {
             SessionSlot::Open(session) if session.is_open() => Some(Arc::clone(session)),
             _ => None,
@@ -79,7 +79,7 @@ impl Sessions {
                     );
                     drop(slot);
                     drop(ended);
-                    self.begin(report);
+                    self.spawn_thread(report);
                     attempt
                 }
             }
@@ -94,7 +94,7 @@ impl Sessions {
         Err(StoreError::unavailable("cannot start a thread for the ZooKeeper session"))
     }
 
-    fn begin(self: &Arc<Self>, report: Report<StoreResult<Arc<Session>>>) {
+    fn spawn_thread(self: &Arc<Self>, report: Report<StoreResult<Arc<Session>>>) {
         let (sessions, config, reporter) =
             (Arc::downgrade(self), Arc::clone(&self.config), self.reporter.clone());
         let live = move || {
@@ -120,15 +120,13 @@ impl Sessions {
                 let Some(mut states) = states else { return };
                 // Run until the session expires, or its last user is gone and the servers know.
                 loop {
-                    match states.changed().await {
-                        SessionState::Disconnected => {}
-                        state => {
-                            // Holders and waiters must recheck, on a new session if needed.
-                            reporter.closed();
-                            if state.is_terminated() {
-                                return;
-                            }
-                        }
+                    let state = states.changed().await;
+                    if state != SessionState::Disconnected {
+                        // Holders and waiters must recheck, on a new session if needed.
+                        reporter.closed();
+                    }
+                    if state.is_terminated() {
+                        return;
                     }
                 }
             });

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use zookeeper_client::{Error, OneshotWatcher};
 
 use super::error::is_connection_error;
-use super::node::NodeState;
+use super::nodes::NodeState;
 use super::place;
 use super::session::Session;
 use crate::backend::{Events, Lock};
@@ -41,7 +41,7 @@ pub(super) async fn watch(session: Weak<Session>, lock: Lock, path: Arc<str>) {
         match looked {
             Ok(Next::Wait(watcher)) => {
                 if !changes_in_time(&session, &lock, &path, watcher).await {
-                    return Session::end(session, lock).await;
+                    return Session::remove_abandoned(session, lock).await;
                 }
             }
             Ok(Next::Look) => {}
