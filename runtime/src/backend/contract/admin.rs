@@ -1,8 +1,9 @@
 //! Admin requests: listing and inspecting locks, and replacing their owners.
 
+use futures_util::future::join_all;
+
 use super::*;
 use crate::backend::{AdminChannel, Holder, Renewal, Renewed, Replaced};
-use crate::util::join::all;
 
 on_every_store! {
     a_client_hears_that_an_owner_was_replaced: Admin Messages,
@@ -145,7 +146,7 @@ async fn a_long_list_has_every_lock(store: &dyn TestStore) {
     let locks = expected.iter().enumerate().map(|(number, key)| lock(key, &owner(number)));
     // Acquire concurrently: in sequence, some stores would take half a lease.
     for locks in locks.collect::<Vec<_>>().chunks(10) {
-        for taken in all(locks.iter().map(|lock| admin.acquire(lock, LEASE)).collect()).await {
+        for taken in join_all(locks.iter().map(|lock| admin.acquire(lock, LEASE))).await {
             assert_eq!(taken.unwrap(), Acquired::Granted);
         }
     }

@@ -1,10 +1,11 @@
 //! Groups as they begin, grow large and end: lone holders, requests of one moment, and what the next
 //! waiter is told.
 
+use futures_util::future::join_all;
+
 use super::groups::{among, is_in};
 use super::*;
 use crate::backend::{Renewal, Renewed};
-use crate::util::join::all;
 
 on_every_store! {
     a_limit_ends_with_its_last_holder_in_a_large_group: Groups,
@@ -21,7 +22,7 @@ on_every_store! {
 
 /// How many of `locks` are granted, if all are asked for at the same moment.
 async fn enter_all(channel: &dyn Channel, locks: &[Lock], lease: Duration) -> usize {
-    let answers = all(locks.iter().map(|lock| channel.acquire(lock, lease)).collect()).await;
+    let answers = join_all(locks.iter().map(|lock| channel.acquire(lock, lease))).await;
     answers.into_iter().filter(|answer| *answer.as_ref().unwrap() == Acquired::Granted).count()
 }
 
@@ -130,7 +131,7 @@ async fn requests_of_one_moment_keep_to_the_limits(store: &dyn TestStore) {
     assert_eq!(inside.iter().filter(|is_in| **is_in).count(), 3 + 40 + 40);
 
     contender.queue(&next_writer).await;
-    let answers = all(locks.iter().map(|lock| channel.release(lock, CLAIM)).collect()).await;
+    let answers = join_all(locks.iter().map(|lock| channel.release(lock, CLAIM))).await;
     let answers: Vec<_> = answers.into_iter().map(Result::unwrap).collect();
     for ((lock, was_in), answer) in locks.iter().zip(inside).zip(&answers) {
         let has_left = matches!(answer, Released::Freed | Released::Granted { .. });

@@ -4,8 +4,8 @@ use super::*;
 use crate::backend::Issued;
 
 on_every_store! {
-    a_draw_may_take_a_free_lock,
-    only_the_owner_draws,
+    a_request_for_a_token_may_take_a_free_lock,
+    only_the_owner_gets_a_token,
     tokens_grow_from_hold_to_hold,
     tokens_of_one_key_say_nothing_of_another,
 }
@@ -22,7 +22,7 @@ async fn tokens_grow_from_hold_to_hold(store: &dyn TestStore) {
     let mut last = 0;
     for owner in ["a", "b", "c"] {
         let ours = lock("k", owner);
-        // Draw several tokens per hold, and more than one per microsecond.
+        // Get several tokens per hold, and more than one per microsecond.
         for _ in 0..20 {
             let next = token(&*channel, &ours).await;
             assert!(next > last, "{next} after {last}");
@@ -33,18 +33,18 @@ async fn tokens_grow_from_hold_to_hold(store: &dyn TestStore) {
     }
 }
 
-async fn only_the_owner_draws(store: &dyn TestStore) {
+async fn only_the_owner_gets_a_token(store: &dyn TestStore) {
     let channel = store.channel().await;
     let (ours, theirs) = (lock("k", "ours"), lock("k", "theirs"));
     assert_eq!(channel.issue_token(&ours, None).await.unwrap(), Issued::Gone);
     hold(&*channel, &theirs).await;
     for take in [None, Some(LEASE)] {
-        let drawn = channel.issue_token(&ours, take).await.unwrap();
-        assert_eq!(drawn, Issued::HeldBy("theirs".into()));
+        let issued = channel.issue_token(&ours, take).await.unwrap();
+        assert_eq!(issued, Issued::HeldBy("theirs".into()));
     }
 }
 
-async fn a_draw_may_take_a_free_lock(store: &dyn TestStore) {
+async fn a_request_for_a_token_may_take_a_free_lock(store: &dyn TestStore) {
     let channel = store.channel().await;
     let ours = lock("k", "ours");
     token(&*channel, &ours).await;

@@ -1,10 +1,8 @@
 //! One owner and one key: acquire, renew, release and inspect.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Waker};
 
+use futures_util::FutureExt;
 use tokio::time::sleep;
 
 use super::*;
@@ -155,8 +153,8 @@ async fn a_dropped_request_takes_effect_before_the_next_or_never(store: &dyn Tes
     for round in 0..200 {
         let owner = format!("owner {round}");
         let (free, held) = (lock("free", &owner), lock("held", &owner));
-        poll_once(channel.acquire(&free, LEASE));
-        poll_once(channel.contend(&held, LEASE, KEEP));
+        drop(channel.acquire(&free, LEASE).now_or_never());
+        drop(channel.contend(&held, LEASE, KEEP).now_or_never());
         if round % 2 == 0 {
             tokio::task::yield_now().await;
         }
@@ -166,8 +164,4 @@ async fn a_dropped_request_takes_effect_before_the_next_or_never(store: &dyn Tes
     }
     assert_eq!(channel.release(&lock("held", "holder"), CLAIM).await.unwrap(), Released::Freed);
     assert!(store.is_empty());
-}
-
-fn poll_once<T>(mut future: Pin<Box<dyn Future<Output = T> + Send>>) {
-    let _ = future.as_mut().poll(&mut Context::from_waker(Waker::noop()));
 }

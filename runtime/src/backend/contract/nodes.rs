@@ -83,14 +83,14 @@ async fn a_counter_is_raised_by_the_owner_only_and_never_lowered(store: &dyn Tes
     let channel = store.channel().await.into_node().unwrap();
     let [ours, theirs] = ["ours", "theirs"].map(|owner| lock("k", owner));
     assert_eq!(channel.raise(&ours, 7).await.unwrap(), Issued::Gone);
-    let Issued::Token(drawn) = channel.issue_token(&ours, Some(LEASE)).await.unwrap() else {
+    let Issued::Token(issued) = channel.issue_token(&ours, Some(LEASE)).await.unwrap() else {
         panic!("no token");
     };
-    let far = drawn + 1_000_000_000_000;
+    let far = issued + 1_000_000_000_000;
     let raise = async |lock, token| channel.raise(lock, token).await.unwrap();
     assert_eq!(raise(&theirs, far).await, Issued::HeldBy("ours".into()));
     assert_eq!(raise(&ours, far).await, Issued::Token(far));
-    assert_eq!(raise(&ours, drawn).await, Issued::Token(drawn));
+    assert_eq!(raise(&ours, issued).await, Issued::Token(issued));
     let next = channel.issue_token(&ours, None).await.unwrap();
     assert_eq!(next, Issued::Token(far + 1));
 }

@@ -5,7 +5,7 @@ use crate::backend::memory::MemoryStore;
 use crate::backend::{Renewal, Renewed};
 
 #[derive(Debug, PartialEq, Eq)]
-enum Answer {
+enum Reply {
     Acquired(Acquired),
     Contended(Contended),
     Failed(StoreErrorKind),
@@ -31,12 +31,12 @@ async fn random_requests_have_the_same_answers_on_every_store() {
     for step in 0..3_000 {
         let lock = lock(dice.pick(&["k", "{k}", "}k"]), dice.pick(&OWNERS));
         let action = dice.below(20);
-        let mut answers = Vec::new();
+        let mut replies = Vec::new();
         for (store, contender) in stores.iter().zip(&contenders) {
-            answers.push(answer(&**store, contender, &lock, action).await);
+            replies.push(request(&**store, contender, &lock, action).await);
         }
-        for other in &answers[1..] {
-            assert_eq!(answers[0], *other, "step {step}: action {action} on {lock:?}");
+        for other in &replies[1..] {
+            assert_eq!(replies[0], *other, "step {step}: action {action} on {lock:?}");
         }
     }
     // Events for different keys may come from different nodes, so compare the order per key.
@@ -77,32 +77,32 @@ fn one_of_several(owner: &Arc<str>) -> Arc<str> {
     if owner.contains('+') { "several".into() } else { Arc::clone(owner) }
 }
 
-async fn answer(store: &dyn TestStore, contender: &Contender, lock: &Lock, action: u64) -> Answer {
+async fn request(store: &dyn TestStore, contender: &Contender, lock: &Lock, action: u64) -> Reply {
     let channel = contender.channel();
-    let failed = |error: crate::backend::StoreError| Answer::Failed(error.kind);
+    let failed = |error: crate::backend::StoreError| Reply::Failed(error.kind);
     match action {
         0..4 => match channel.acquire(lock, LEASE).await {
             Ok(Acquired::HeldBy(owner)) if owner != lock.owner => {
-                Answer::Acquired(Acquired::HeldBy(one_of_several(&owner)))
+                Reply::Acquired(Acquired::HeldBy(one_of_several(&owner)))
             }
-            outcome => outcome.map_or_else(failed, Answer::Acquired),
+            outcome => outcome.map_or_else(failed, Reply::Acquired),
         },
         4..10 => match contender.try_contend(lock, KEEP).await {
             Ok(Contended::Queued { holder, ahead, .. }) => {
                 let (holder, remaining) = (one_of_several(&holder), Duration::ZERO);
-                Answer::Contended(Contended::Queued { holder, remaining, ahead })
+                Reply::Contended(Contended::Queued { holder, remaining, ahead })
             }
-            outcome => outcome.map_or_else(failed, Answer::Contended),
+            outcome => outcome.map_or_else(failed, Reply::Contended),
         },
-        10..15 => channel.release(lock, CLAIM).await.map_or_else(failed, Answer::Released),
+        10..15 => channel.release(lock, CLAIM).await.map_or_else(failed, Reply::Released),
         15..17 => {
             let renewal = Renewal::new(lock.clone(), LEASE);
-            channel.renew(&[renewal]).await.map_or_else(failed, Answer::Renewed)
+            channel.renew(&[renewal]).await.map_or_else(failed, Reply::Renewed)
         }
         17 => {
             let holder = channel.inspect(&lock.key).await;
             holder.map_or_else(failed, |holder| {
-                Answer::Holder(holder.map(|holder| one_of_several(&holder.owner)))
+                Reply::Holder(holder.map(|holder| one_of_several(&holder.owner)))
             })
         }
         18 => {
@@ -112,11 +112,11 @@ async fn answer(store: &dyn TestStore, contender: &Contender, lock: &Lock, actio
                 "b" => store.put_other_type(&lock.key),
                 _ => store.put(&lock.key, "theirs", Some(LEASE)),
             }
-            Answer::Value(None)
+            Reply::Value(None)
         }
         _ => {
             store.remove(&lock.key);
-            Answer::Value(store.get(&lock.key))
+            Reply::Value(store.get(&lock.key))
         }
     }
 }

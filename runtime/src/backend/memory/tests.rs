@@ -1,21 +1,16 @@
 //! Tests specific to the memory store: paused time, immediate replies and bounded memory.
 
 use std::sync::OnceLock;
-use std::task::{Context, Poll, Waker};
+
+use futures_util::FutureExt;
 
 use super::*;
+use crate::backend::contract::lock;
 use crate::util::clock::Timestamp;
 
-fn lock(key: &str, owner: &str) -> Lock {
-    Lock::new(key.into(), owner.into())
-}
-
 /// Every request is answered at its first poll, within a runtime or without one.
-fn now<T>(mut request: BoxFuture<T>) -> T {
-    match request.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(reply) => reply,
-        Poll::Pending => panic!("not ready at the first poll"),
-    }
+fn now<T>(request: BoxFuture<T>) -> T {
+    request.now_or_never().expect("not ready at the first poll")
 }
 
 #[test]
