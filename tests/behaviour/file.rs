@@ -247,7 +247,7 @@ async fn folder_that_cannot_be_used_is_named_with_a_remedy() {
     fs::write(folder.path().join("locks"), "").unwrap();
     let missing = folder.path().join("not/there");
     for (url, remedy) in
-        [(url(folder.path()), "a folder of its own"), (url(&missing), "make the folder")]
+        [(url(folder.path()), "a dedicated folder"), (url(&missing), "create its parent")]
     {
         let error = LockClient::connect(&url).await.unwrap_err();
         assert_eq!(error.kind(), LockErrorKind::Backend);

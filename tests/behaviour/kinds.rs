@@ -325,8 +325,8 @@ async fn stores_without_such_locks_say_so() {
     for (client, options, reason) in [
         (&quorum, SHARED, "a quorum does not support shared or limited locks"),
         (&quorum, limited(3), "a quorum does not support shared or limited locks"),
-        (&files, SHARED, "locks in files have one holder"),
-        (&files, LockOptions::new().min_hold(RENEWED), "locks in files end with their process"),
+        (&files, SHARED, "file locks cannot be shared"),
+        (&files, LockOptions::new().min_hold(RENEWED), "file locks end with their process"),
     ] {
         let error = client.on("k").options(options).acquire().await.unwrap_err();
         assert_eq!(error.kind(), LockErrorKind::Config, "{error}");

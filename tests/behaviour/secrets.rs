@@ -61,7 +61,8 @@ fn store_without_tls_refuses_certificates_and_credentials() {
     for url in ["mysql://h1/shop", "zookeeper://h1/locks"] {
         let builder = || LockClient::builder().url(url);
         let error = builder().tls_root_cert("a certificate").build().unwrap_err();
-        let reason = if url.starts_with("mysql") { "no TLS" } else { "write zookeepers://" };
+        let reason =
+            if url.starts_with("mysql") { "does not enable TLS" } else { "write zookeepers://" };
         assert!(error.to_string().contains(reason), "{error}");
         let ask = || async { Ok(distlock::Credentials::password("sesame")) };
         let error = builder().credentials(ask).build().unwrap_err();

@@ -194,7 +194,7 @@ async fn client_proves_who_it_is_where_it_has_to() {
     assert!(text.contains("asks for a client certificate"), "{text}");
     let theirs = other.issue(&["us"]);
     let text = refused(builder().tls_client_cert(&theirs.certificate, &theirs.key)).await;
-    assert!(text.contains("does not accept our client certificate"), "{text}");
+    assert!(text.contains("rejected the client certificate"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -207,7 +207,7 @@ async fn server_that_cannot_be_trusted_is_told_with_the_remedy() {
     for (builder, told) in [
         (trusting(&self_signed.url(), &authority), "-addext basicConstraints=critical,CA:FALSE"),
         (LockClient::builder().url(server.url().replace("rediss", "redis")), "write rediss://"),
-        (trusting(&server.url(), &other), "issuer that is not trusted here"),
+        (trusting(&server.url(), &other), "untrusted issuer"),
         (trusting(&by_name, &authority), "is for another host"),
         (
             trusting(&in_clear, &authority).connect_timeout(Duration::from_secs(1)),
@@ -234,7 +234,7 @@ async fn sentinels_and_servers_are_spoken_to_over_tls() {
     locks.on(&unique_key("tls")).acquire().await.unwrap().release().await.unwrap();
 
     let text = refused(trusting(&url, &other)).await;
-    assert!(text.contains("(a sentinel) comes from an issuer that is not trusted here"), "{text}");
+    assert!(text.contains("(a sentinel) is signed by an untrusted issuer"), "{text}");
 }
 
 #[test]
@@ -248,12 +248,12 @@ fn certificates_that_cannot_be_used_are_refused_before_anything_is_connected() {
         (
             trusting("rediss://127.0.0.1/", &authority)
                 .tls_client_cert(&ours.certificate, &ours.certificate),
-            "tls_client_cert has no private key",
+            "tls_client_cert has no PEM-encoded private key",
         ),
         (
             trusting("rediss://127.0.0.1/", &authority)
                 .tls_client_cert(&ours.certificate, &others.key),
-            "do not go together",
+            "do not match",
         ),
         (trusting("redis://127.0.0.1/", &authority), "write rediss://"),
     ] {

@@ -177,11 +177,11 @@ async fn store_that_cannot_list_or_unlock_says_why() {
     let answer = locks(&app, "").await;
 
     assert_eq!((&answer["unlock"], &answer["complete"]), (&false.into(), &true.into()));
-    assert!(answer["note"].as_str().unwrap().contains("a lock in a file"), "{answer}");
+    assert!(answer["note"].as_str().unwrap().contains("file locks belong"), "{answer}");
     assert_eq!(answer["locks"][0]["holders"][0].get("left_ms"), Some(&Value::Null), "{answer}");
     let (status, reason) = unlock(&app, &answer["locks"][0], "same-origin").await;
     assert_eq!(status, StatusCode::CONFLICT);
-    assert!(reason.contains("a lock in a file"), "{reason}");
+    assert!(reason.contains("file locks belong"), "{reason}");
     assert!(!guard.is_lost());
 }
 

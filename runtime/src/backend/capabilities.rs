@@ -50,15 +50,11 @@ pub(crate) enum HoldsEnd {
 
 impl Capabilities {
     pub(crate) const NONE: Self = Self {
-        shared: Err(
-            "locks in this store have one holder: use Redis or PostgreSQL for shared and limited locks",
-        ),
+        shared: Err("this store does not support shared or limited locks: use Redis or PostgreSQL"),
         min_hold: Err("min_hold is not supported by this store: use Redis or PostgreSQL"),
-        detach: Err(
-            "a lock in this store cannot be left to another process: use Redis or PostgreSQL",
-        ),
+        detach: Err("this store does not support detaching a lock: use Redis or PostgreSQL"),
         admin: Err(
-            "locks in this store cannot be listed or taken from their holders: use Redis or PostgreSQL",
+            "this store does not support listing locks or unlocking them by force: use Redis or PostgreSQL",
         ),
         has_queue: false,
         watches_holds: false,

@@ -15,7 +15,11 @@ pub(crate) fn of_url(url: &mut StoreUrl, mut pem: Pem) -> Result<Pem, String> {
     let (chain, key) = match (url.take("tls_client_cert")?, url.take("tls_client_key")?) {
         (None, None) => return Ok(pem),
         (Some(chain), Some(key)) => (chain, key),
-        _ => return Err("tls_client_cert and tls_client_key go together: name both".to_owned()),
+        _ => {
+            return Err(
+                "the URL has only one of tls_client_cert and tls_client_key: set both".to_owned()
+            );
+        }
     };
     let client = move || -> Result<_, String> {
         Ok(ClientPem {

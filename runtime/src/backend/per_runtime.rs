@@ -82,7 +82,7 @@ impl<C: Channel + 'static> fmt::Debug for PerRuntime<C> {
 }
 
 pub(crate) fn current_runtime() -> StoreResult<runtime::Id> {
-    let text = "the lock store can be reached from within a tokio runtime only: call this from async code on tokio";
+    let text = "the lock store needs a tokio runtime: call this from async code that runs on tokio";
     let runtime = Handle::try_current().map_err(|_| StoreError::refused(text));
     Ok(runtime?.id())
 }
@@ -90,6 +90,6 @@ pub(crate) fn current_runtime() -> StoreResult<runtime::Id> {
 /// The error for an attempt to connect that was dropped with its runtime.
 pub(crate) fn given_up() -> StoreError {
     StoreError::unavailable(
-        "connecting to the lock store ended early: the runtime was shut down, or was built without enable_all",
+        "connecting to the lock store was interrupted: the runtime was shut down, or was built without enable_all",
     )
 }

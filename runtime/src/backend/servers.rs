@@ -50,7 +50,7 @@ impl Servers {
         }
         // As in a pasted list of endpoints: `https://h1:2379,https://h2:2379`.
         if url.encoded_hosts().split(',').any(|host| host.ends_with(':')) {
-            return Err("a host has a scheme of its own, or a colon without a port".to_owned());
+            return Err("a host has its own scheme, or a colon without a port".to_owned());
         }
         Ok(Self {
             store,
@@ -155,7 +155,7 @@ pub(super) fn refuse_parameters(url: &StoreUrl) -> Result<(), String> {
 /// earlier ones go on. A refusal ends them all, since the other servers would refuse too.
 async fn race<T>(attempts: Vec<impl Future<Output = StoreResult<T>>>) -> StoreResult<T> {
     let (mut waiting, mut running) = (attempts.into_iter(), FuturesUnordered::new());
-    let mut failure = StoreError::unavailable("a host has no address");
+    let mut failure = StoreError::unavailable("a host name resolves to no address");
     loop {
         running.extend(waiting.next());
         tokio::select! {

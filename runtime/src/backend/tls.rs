@@ -161,9 +161,9 @@ fn config(
     let Some(ClientPem { chain, key }) = client else { return Ok(config.with_no_client_auth()) };
     let chain = certificates(chain, "tls_client_cert")?;
     let key = PrivateKeyDer::from_pem_slice(key)
-        .map_err(|error| unusable("tls_client_cert has no private key in PEM", &error))?;
+        .map_err(|error| unusable("tls_client_cert has no PEM-encoded private key", &error))?;
     config.with_client_auth_cert(chain, key).map_err(|error| {
-        unusable("certificate and key of tls_client_cert do not go together", &error)
+        unusable("the certificate and the key in tls_client_cert do not match", &error)
     })
 }
 
@@ -188,7 +188,7 @@ fn machine_roots() -> StoreResult<RootCertStore> {
         let reasons = reasons.join(", ");
         let text = format!(
             "this machine has no certificates to verify a server with ({reasons}): install them (a \
-             package such as ca-certificates), or name your CA with tls_root_cert, in the URL or on the builder"
+             package such as ca-certificates), or set your CA with tls_root_cert, in the URL or on the builder"
         );
         return Err(StoreError::refused(text));
     }
@@ -217,8 +217,8 @@ pub(crate) fn explain(error: &io::Error, server: &str) -> Option<StoreError> {
 
     let text = match error.get_ref()?.downcast_ref::<rustls::Error>()? {
         InvalidCertificate(CertificateError::UnknownIssuer) => format!(
-            "the certificate of {server} comes from an issuer that is not trusted here: \
-             name your CA with tls_root_cert, in the URL (?tls_root_cert=/file) or on the builder"
+            "the certificate of {server} is signed by an untrusted issuer: \
+             set your CA with tls_root_cert, in the URL (?tls_root_cert=/file) or on the builder"
         ),
         InvalidCertificate(
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
@@ -232,8 +232,7 @@ pub(crate) fn explain(error: &io::Error, server: &str) -> Option<StoreError> {
             | CertificateError::NotValidYet
             | CertificateError::NotValidYetContext { .. },
         ) => format!(
-            "the certificate of {server} is not valid today ({error}): renew it, or look \
-             at this machine's clock"
+            "the certificate of {server} has expired or is not valid yet ({error}): renew it, or check this machine's clock"
         ),
         InvalidCertificate(reason) if format!("{reason:?}").contains("CaUsedAsEndEntity") => {
             format!(
@@ -258,13 +257,13 @@ pub(crate) fn explain(error: &io::Error, server: &str) -> Option<StoreError> {
             | AlertDescription::CertificateUnknown
             | AlertDescription::AccessDenied,
         ) => format!(
-            "{server} does not accept our client certificate ({error}): check \
+            "{server} rejected the client certificate ({error}): check \
              tls_client_cert, in the URL or on the builder"
         ),
         Garbled(InvalidMessage::InvalidContentType) => format!(
-            "{server} does not speak TLS on this port: name the port that does, or a URL without TLS"
+            "{server} does not use TLS on this port: use its TLS port, or a URL without TLS"
         ),
-        _ => format!("no TLS with {server}: {error}"),
+        _ => format!("the TLS connection to {server} failed: {error}"),
     };
     Some(StoreError::refused(text))
 }

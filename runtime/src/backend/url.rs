@@ -249,7 +249,7 @@ impl Host {
             return Err("a host is missing".to_owned());
         }
         if name.contains(|sign: char| sign.is_whitespace() || matches!(sign, '=' | '@')) {
-            return Err("a host has a space, a = or an @ in its name".to_owned());
+            return Err("a host name contains a space, = or @".to_owned());
         }
         let port = if port.is_empty() { Some(default_port) } else { port.parse().ok() };
         let port = port.filter(|port| *port > 0).ok_or("a port is not a number from 1 to 65535")?;

@@ -39,7 +39,7 @@ async fn commits_that_hang_get_no_company() {
 
     // The callers' connection and the driver's may both be opened while only one session hangs.
     eventually("few sessions are left", ms(10_000), async || sessions(&server, "'app'") <= 4).await;
-    assert!(errors.contains("still works on"), "{errors}");
+    assert!(errors.contains("still running"), "{errors}");
     run(&format!("SET GLOBAL {variable}_enabled = 0"));
     client.on("afterwards").wait(LONG).run(|_| async {}).await.unwrap();
 }

@@ -126,5 +126,5 @@ async fn server_without_tls_is_used_only_if_tls_is_merely_preferred() {
     };
 
     lock_once(client("PREFERRED")).await.unwrap();
-    assert_says(lock_once(client("REQUIRED")).await, "offers no TLS");
+    assert_says(lock_once(client("REQUIRED")).await, "does not support TLS");
 }

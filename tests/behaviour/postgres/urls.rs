@@ -80,11 +80,11 @@ async fn urls_that_psql_and_frameworks_take_work() {
         failures.extend(locked.await.err().map(|error| format!("{form}: {error}")));
     }
     for (form, remedy) in [
-        ("APP?sslmode=prefer&sslrootcert=FOLDER/other.crt", "not trusted"),
-        ("APP?sslmode=verify-ca&sslrootcert=FOLDER/other.crt", "not trusted"),
+        ("APP?sslmode=prefer&sslrootcert=FOLDER/other.crt", "untrusted issuer"),
+        ("APP?sslmode=verify-ca&sslrootcert=FOLDER/other.crt", "untrusted issuer"),
         (
             "app@127.0.0.1:PORT/postgres?sslmode=verify-ca&sslrootcert=FOLDER/other.crt",
-            "not trusted",
+            "untrusted issuer",
         ),
         ("app@127.0.0.1:PORT/postgres?sslmode=verify-full&CA", "for another host"),
         ("APP?sslmode=require&sslrootcert=FOLDER/none.crt", "cannot read sslrootcert"),
@@ -129,6 +129,6 @@ async fn prefer_does_without_tls_where_the_server_has_none() {
 
     for demand in ["ssl=true", "sslmode=prefer&channel_binding=require", "sslnegotiation=direct"] {
         let error = builder(demand).build().unwrap().migrate().await.unwrap_err();
-        assert!(error.to_string().contains("has no TLS"), "{demand}: {error}");
+        assert!(error.to_string().contains("does not support TLS"), "{demand}: {error}");
     }
 }

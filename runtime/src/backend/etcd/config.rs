@@ -47,7 +47,7 @@ impl EtcdConfig {
         let servers = Servers::read(url, "etcd", DEFAULT_PORT)?;
         refuse_parameters(url)?;
         if url.fragment().is_some() {
-            return Err("it has a #".to_owned());
+            return Err("it has a fragment (#)".to_owned());
         }
         let login = url.login()?;
         if login.as_ref().is_some_and(|it| it.user.is_empty() || it.password.is_none()) {
@@ -110,14 +110,14 @@ mod tests {
             ("etcd://h1,,h2", "host is missing"),
             ("etcd://h1:secret", "a port is not"),
             ("etcd://h1:70000", "a port is not"),
-            ("etcd://https://h1:2379,https://h2:2379", "a scheme of its own"),
+            ("etcd://https://h1:2379,https://h2:2379", "its own scheme"),
             ("etcd://secret@h1", "a user and a password"),
             ("etcd://:secret@h1", "a user and a password"),
             ("etcd://u:secret?@h1", "stray @"),
             ("etcd://u:1?secret@h1", "stray @"),
             ("etcd://h1/?ssl=true", "\"ssl\" is unknown"),
             ("etcd://h1/?password=secret", "\"password\" is unknown"),
-            ("etcd://h1/a#secret", "a #"),
+            ("etcd://h1/a#secret", "a fragment"),
             ("etcd://u:secret%ff@h1", "UTF-8"),
         ] {
             let error = EtcdConfig::from_url(url).unwrap_err();

@@ -61,9 +61,7 @@ impl EtcdBackend {
 impl Backend for EtcdBackend {
     fn capabilities(&self) -> Capabilities {
         Capabilities {
-            shared: Err(
-                "locks in etcd have one holder: use Redis or PostgreSQL for shared and limited locks",
-            ),
+            shared: Err("etcd does not support shared or limited locks: use Redis or PostgreSQL"),
             min_hold: Ok(()),
             detach: Ok(()),
             admin: Ok(()),

@@ -199,8 +199,11 @@ impl Session {
         let mut responses = Vec::with_capacity(count);
         while responses.len() < count {
             let response = stream.message().await?;
-            responses
-                .push(response.ok_or_else(|| Status::unavailable("it renewed only some leases"))?);
+            responses.push(
+                response.ok_or_else(|| {
+                    Status::unavailable("it answered only some of the keep-alives")
+                })?,
+            );
         }
         Ok(responses)
     }
@@ -272,11 +275,11 @@ async fn hung_up(config: &EtcdConfig, server: &Server) -> StoreError {
         return refusal;
     }
     let advice = if config.servers.is_encrypted() {
-        "check that this is its port for clients"
+        "check that this is its client port"
     } else {
-        "check that this is its port for clients, and write etcds:// if it needs TLS"
+        "check that this is its client port, and write etcds:// if it needs TLS"
     };
-    let text = format!("etcd at {} closed the connection without an answer: {advice}", server.host);
+    let text = format!("etcd at {} closed the connection without a reply: {advice}", server.host);
     StoreError::unavailable(text)
 }
 

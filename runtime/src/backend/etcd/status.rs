@@ -41,14 +41,17 @@ pub(super) fn explain(status: &Status, address: &str, prefix: &str) -> StoreErro
     let message = status.message().trim_start_matches("etcdserver: ");
     let says = |words: &str| message.contains(words);
     let (kind, text) = match status.code() {
-        _ if is_broken(status) => (Unavailable, format!("broke off the connection: {message}")),
+        _ if is_broken(status) => (Unavailable, format!("closed the connection: {message}")),
         // The code of this one depends on the version.
-        _ if says("not supported for learner") => {
-            (Unavailable, "is a learner, which serves no locks: name voting members".to_owned())
-        }
+        _ if says("not supported for learner") => (
+            Unavailable,
+            "is a learner, which cannot grant locks: list only voting members in the URL"
+                .to_owned(),
+        ),
         _ if is_full(status) => (
             Unavailable,
-            "is full, and grants no locks: run etcdctl compact, defrag and alarm disarm".to_owned(),
+            "is out of space, and cannot grant locks: run etcdctl compact, defrag and alarm disarm"
+                .to_owned(),
         ),
         Code::PermissionDenied => (
             Refused,

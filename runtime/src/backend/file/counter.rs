@@ -96,7 +96,8 @@ impl Opened {
         let length = file.read_at(&mut first, 0)?;
         let digits = str::from_utf8(&first).ok().filter(|_| length == DIGITS);
         let counts_from = digits.and_then(|digits| digits.parse().ok()).ok_or_else(|| {
-            let text = "it does not begin with a number, so it is not a counter: remove it";
+            let text =
+                "the file does not begin with a number, so it is not a token counter: remove it";
             io::Error::new(ErrorKind::InvalidData, text)
         })?;
         let metadata = file.metadata()?;

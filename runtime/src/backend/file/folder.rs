@@ -62,8 +62,8 @@ impl Folder {
         // File system magic numbers have 32 bits, whatever type the platform uses for them.
         if let Some(name) = mount::unsafe_for_locks(file_system.f_type as u32) {
             let text = format!(
-                "{path:?} is on {name}, where two processes may both have the lock of one file: use a \
-                 folder on a disk of this machine, or in its memory"
+                "{path:?} is on {name}, where file locks are not reliably exclusive: use a \
+                 folder on a local disk or on tmpfs"
             );
             return Err(StoreError::refused(text));
         }
@@ -129,7 +129,7 @@ impl Folder {
                 if is_new {
                     self.release(lock)?;
                 }
-                Err(explain("count fencing tokens in", &self.path.join("counter"), &error))
+                Err(explain("update the fencing token counter", &self.path.join("counter"), &error))
             }
         }
     }
@@ -328,11 +328,11 @@ fn protect(folder: &File) {
 /// Converts an error of the operating system, and adds a remedy if one is known.
 fn explain(doing: &str, path: &Path, error: &io::Error) -> StoreError {
     let help = match error.kind() {
-        ErrorKind::NotADirectory => ": name a folder of its own for the locks",
-        ErrorKind::NotFound => ": make the folder that it is to be in first",
+        ErrorKind::NotADirectory => ": use a dedicated folder for the locks",
+        ErrorKind::NotFound => ": create its parent folder first",
         ErrorKind::PermissionDenied => &rights::advice(path),
         _ if error.raw_os_error() == Some(rustix::io::Errno::MFILE.raw_os_error()) => {
-            ": each lock that is held is an open file, so raise their limit (ulimit -n)"
+            ": each held lock is an open file, so raise the limit on open files (ulimit -n)"
         }
         _ => "",
     };

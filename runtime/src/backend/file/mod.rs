@@ -62,11 +62,9 @@ impl Client {
 impl Backend for FileBackend {
     fn capabilities(&self) -> Capabilities {
         Capabilities {
-            shared: Err(
-                "locks in files have one holder: use a server for locks that several hold at once",
-            ),
+            shared: Err("file locks cannot be shared or limited: use Redis or PostgreSQL"),
             min_hold: Err(
-                "locks in files end with their process, so min_hold is not supported: use a server",
+                "file locks end with their process, so min_hold is not supported: use a store with a server",
             ),
             detach: Err(BOUND_TO_PROCESS),
             admin: Err(BOUND_TO_PROCESS),
@@ -228,8 +226,8 @@ impl Channel for FileChannel {
     }
 }
 
-const BOUND_TO_PROCESS: &str = "a lock in a file belongs to its process until that ends, and nobody else can have it: \
-                                use a store with a server for this";
+const BOUND_TO_PROCESS: &str = "file locks belong to their process, and cannot be detached, listed or unlocked \
+                                by force: use a store with a server";
 
 /// How often held files are checked, so that a removal is noticed within a second.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

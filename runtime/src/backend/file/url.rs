@@ -20,19 +20,24 @@ pub(crate) fn folder_of(url: &StoreUrl) -> Result<PathBuf, String> {
 fn read(url: &StoreUrl) -> Result<PathBuf, String> {
     let (host, path) = (url.encoded_hosts(), url.encoded_path());
     if url.encoded_login().is_some() {
-        return Err("names a user, but files are used with the rights of the process".to_owned());
+        return Err(
+            "names a user, but files are opened with the permissions of the process".to_owned()
+        );
     }
     if url.has_slashes() && !matches!(host, "" | "localhost") {
         // Without a password's `@`, its `:` makes it look like a port.
         let host = url.quote(host.split(':').next().unwrap_or_default());
-        return Err(format!("names the host {host}, but locks in files are for one machine"));
+        return Err(format!("names the host {host}, but file locks work on one machine only"));
     }
     if !url.has_slashes() && !host.is_empty() || path.bytes().all(|byte| byte == b'/') {
         return Err("names no folder for the locks".to_owned());
     }
     // This may be meant as a part of the folder's name, so it is not passed over.
     if url.untaken().next().is_some() || url.fragment().is_some() {
-        return Err("has something after the folder, where nothing can be set (a ? in its name is %3F, a # is %23)".to_owned());
+        return Err(
+            "takes no parameters or fragment (in the name of a folder, ? is %3F and # is %23)"
+                .to_owned(),
+        );
     }
     let bytes: Vec<u8> = percent_decode_str(path).collect();
     // The decoder leaves an invalid escape as it is, and shortens each valid one by two bytes.
@@ -76,8 +81,8 @@ mod tests {
             ("file:locks", "no folder"),
             ("file://var/lib/app/locks", "the host \"var\""),
             ("file://app:secret@localhost/locks", "names a user"),
-            ("file:///run/locks#1", "nothing can be set"),
-            ("file:///run/locks?mode=0600", "nothing can be set"),
+            ("file:///run/locks#1", "takes no parameters"),
+            ("file:///run/locks?mode=0600", "takes no parameters"),
             ("file:///run/locks%2", "%25"),
             ("file:///run/locks%+1", "%25"),
             ("file:///run/%00", "%25"),

@@ -35,7 +35,7 @@ impl Faults {
     /// Fails while the store is down.
     pub(super) fn check(&self) -> StoreResult<()> {
         if self.is_down.load(Ordering::Relaxed) {
-            return Err(StoreError::unavailable("the store in memory is down"));
+            return Err(StoreError::unavailable("the memory store is down"));
         }
         Ok(())
     }

@@ -162,7 +162,7 @@ impl Channel for MysqlChannel {
                 (0, None) if takes => Ok(None),
                 (0, None) => Ok(Some(Issued::Gone)),
                 (0, Some(holder)) if holder == owner => Err(StoreError::refused(
-                    "the table distlock_tokens has lost its row: call the client's migrate()",
+                    "the table distlock_tokens is missing its row: call the client's migrate()",
                 )),
                 (0, Some(holder)) => Ok(Some(Issued::HeldBy(holder))),
                 (token, _) => Ok(Some(Issued::Token(token))),

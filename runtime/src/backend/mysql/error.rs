@@ -20,19 +20,19 @@ pub(super) fn explain(error: &Error, config: &MysqlConfig) -> StoreError {
             StoreError::unavailable(format!("no connection to the database at {name}: {error}"))
         }
         #[cfg(feature = "tls")]
-        Error::Io(IoError::Tls(error)) => {
-            StoreError::refused(format!("no TLS with the database at {name}: {error}"))
-        }
+        Error::Io(IoError::Tls(error)) => StoreError::refused(format!(
+            "the TLS connection to the database at {name} failed: {error}"
+        )),
         Error::Driver(DriverError::NoClientSslFlagFromServer) => StoreError::refused(format!(
-            "the database at {name} offers no TLS, but the URL asks for it: give the server a certificate"
+            "the database at {name} does not support TLS, but the URL requires it: give the server a certificate"
         )),
         Error::Driver(DriverError::CleartextPluginDisabled) => StoreError::refused(format!(
-            "the database at {name} wants this user's password in clear, which distlock sends only inside TLS: \
+            "the database at {name} asks for this user's password in cleartext, which distlock sends only over TLS: \
              {ADD_TLS}"
         )),
         Error::Driver(DriverError::UnknownAuthPlugin { name: plugin }) => {
             StoreError::refused(format!(
-                "the database at {name} wants this user to sign in with {plugin}, which distlock does not support: give the user a \
+                "the database at {name} requires this user to sign in with {plugin}, which distlock does not support: give the user a \
              password (IDENTIFIED BY)"
             ))
         }
@@ -51,7 +51,7 @@ fn explain_reply(error: &ServerError, config: &MysqlConfig) -> StoreError {
         )),
         // A right on a table, on a column, or on the database is missing.
         1142 | 1143 | 1044 => StoreError::refused(format!(
-            "the database at {name} denies this user a right: GRANT SELECT, INSERT, UPDATE, DELETE on distlock_locks \
+            "the database at {name} denies this user a privilege: GRANT SELECT, INSERT, UPDATE, DELETE on distlock_locks \
              and distlock_tokens, and CREATE for migrate() ({message})"
         )),
         // The servers give this reply for a wrong password, and also if they miss TLS.
@@ -64,30 +64,32 @@ fn explain_reply(error: &ServerError, config: &MysqlConfig) -> StoreError {
             StoreError::refused(format!("the database at {name} refuses this client: {message}"))
         }
         // The server's setting require_secure_transport.
-        3159 => {
-            StoreError::refused(format!("the database at {name} wants TLS: {ADD_TLS} ({message})"))
-        }
+        3159 => StoreError::refused(format!(
+            "the database at {name} requires TLS: {ADD_TLS} ({message})"
+        )),
         // A syntax error.
         1064 => StoreError::refused(format!(
-            "the database at {name} does not understand distlock: it must be MariaDB or MySQL, and a proxy must \
+            "the database at {name} cannot parse distlock's SQL: it must be MariaDB or MySQL, and a proxy must \
              pass on several statements in one message ({message})"
         )),
         // Data too long for a column.
         1406 => StoreError::refused(format!(
-            "a key may have 512 bytes in the table distlock_locks, and the name of an instance 980 ({message}): use \
-             shorter ones"
+            "the key or the instance name is too long for the table distlock_locks: use at most 512 bytes for a \
+             key and 980 for an instance name ({message})"
         )),
         &ROLE_CHECK_FAILED => not_primary(config, "it has become read-only, or gone offline"),
         _ if is_demoted(error) => not_primary(config, message),
-        _ => StoreError::unavailable(format!("the database at {name} answered {code}: {message}")),
+        _ => StoreError::unavailable(format!(
+            "the database at {name} returned error {code}: {message}"
+        )),
     }
 }
 
 pub(super) fn not_primary(config: &MysqlConfig, reason: &str) -> StoreError {
     let name = &config.name;
     StoreError::unavailable(format!(
-        "the database at {name} is not the primary ({reason}): unless a failover is under way, name the \
-         primary in the URL"
+        "the database at {name} is not the primary ({reason}): unless a failover is under way, point the \
+         URL at the primary"
     ))
 }
 

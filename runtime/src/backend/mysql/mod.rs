@@ -54,7 +54,7 @@ impl Backend for MysqlBackend {
     fn capabilities(&self) -> Capabilities {
         Capabilities {
             shared: Err(
-                "locks in MariaDB and MySQL have one holder: use Redis for locks that several hold at once",
+                "MariaDB and MySQL do not support shared or limited locks: use Redis or PostgreSQL",
             ),
             min_hold: Ok(()),
             detach: Ok(()),

@@ -21,21 +21,22 @@ impl Encryption {
     /// Joins what the URL asks for and what the builder was `given`.
     pub(super) fn new(request: Option<TlsRequest>, given: &Pem) -> Result<Option<Self>, String> {
         let Some(TlsRequest { is_optional, root_file, client_files }) = request else {
-            let text = "certificates are set, but the URL asks for no TLS: add ?ssl-mode=REQUIRED";
+            let text =
+                "certificates are set, but the URL does not enable TLS: add ?ssl-mode=REQUIRED";
             return if given.is_empty() { Ok(None) } else { Err(text.to_owned()) };
         };
         let mut pem = given.clone();
         if let Some(file) = root_file
             && pem.root.replace(read_pem("ssl-ca", &file)?).is_some()
         {
-            return Err("both ssl-ca in the URL and tls_root_cert are set: keep one".to_owned());
+            return Err("both ssl-ca in the URL and tls_root_cert are set: remove one".to_owned());
         }
         if let Some((chain, key)) = client_files {
             let client =
                 ClientPem { chain: read_pem("ssl-cert", &chain)?, key: read_pem("ssl-key", &key)? };
             if pem.client.replace(client).is_some() || pem.ask_client.is_some() {
                 return Err(
-                    "both ssl-cert in the URL and tls_client_cert are set: keep one".to_owned()
+                    "both ssl-cert in the URL and tls_client_cert are set: remove one".to_owned()
                 );
             }
         }

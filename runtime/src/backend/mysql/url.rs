@@ -50,7 +50,7 @@ impl Address {
         let database = decode(database.ok_or("it names no database")?);
         let (login, mut tls) = (login(url)?, tls(url)?);
         if matches!(place, Place::Socket(_)) && tls.take().is_some_and(|tls| !tls.is_optional) {
-            return Err("it asks for TLS on a socket, which has none".to_owned());
+            return Err("it asks for TLS on a socket, where TLS is not available".to_owned());
         }
         refuse_unknown(url)?;
         Ok(Self { place, database, login, tls })
@@ -90,8 +90,7 @@ fn tls(url: &mut StoreUrl) -> Result<Option<TlsRequest>, String> {
     let mut mode = None;
     for name in TLS_SWITCHES {
         if let Some(value) = take(url, &[name]) {
-            let unknown =
-                || format!("{name} is none of DISABLED, PREFERRED, REQUIRED, true and false");
+            let unknown = || format!("{name} must be DISABLED, PREFERRED, REQUIRED, true or false");
             mode = mode.max(Some(tls_mode(&value).ok_or_else(unknown)?));
         }
     }
@@ -250,7 +249,7 @@ mod tests {
             ("mysql://app:secret@host/shop?sslidentity=a.p12", "parameter sslidentity is"),
             ("mysql://app:secret@host/shop?tls-version=TLSv1", "parameter tls-version is"),
             ("mysql://host/shop?password=a&secretssl", "parameter after the password"),
-            ("mysql://app:secret@host/shop?ssl-mode=secret", "sslmode is none of"),
+            ("mysql://app:secret@host/shop?ssl-mode=secret", "sslmode must be"),
             ("mysql://app:secret@host/shop?ssl-key=/k", "only one of"),
             ("mysql://app:secret@host/shop?ssl=false&ssl-ca=/ca", "switches TLS off"),
             ("mysql://app:secret@host/shop?ssl=true&socket=/s", "TLS on a socket"),

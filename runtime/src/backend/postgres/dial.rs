@@ -34,8 +34,8 @@ pub(super) async fn connect(shared: &Shared, channel: Option<&str>) -> StoreResu
         None => shared.note_writable(),
         Some(Scope::Role) => {}
         Some(Scope::Database | Scope::Server) => shared.warn(format!(
-            "postgres at {} is read-only by default, and takes locks all the same: if it is a former \
-             primary, they exclude nobody on the new one; add target_session_attrs=read-write to the \
+            "postgres at {} is read-only by default, but still grants locks: if it is a former \
+             primary, its locks do not exclude those on the new one; add target_session_attrs=read-write to the \
              URL to refuse such a server",
             link.name
         )),
@@ -91,7 +91,7 @@ async fn try_server(config: &PostgresConfig, server: &Server, channel: Option<&s
     }
     found.into_iter().min_by_key(Found::rank).unwrap_or_else(|| {
         Found::Failure(StoreError::unavailable(format!(
-            "the host of postgres at {} has no address",
+            "the host name of postgres at {} resolves to no address",
             server.name
         )))
     })
@@ -143,8 +143,8 @@ fn choose(shared: &Shared, found: Vec<Option<Found>>) -> StoreResult<Link> {
         failures.push(match found {
             Found::Link(link) if !link.read_only.is_some_and(is_fence) => return Ok(*link),
             Found::Link(link) => StoreError::unavailable(format!(
-                "postgres at {} is read-only by default_transaction_read_only, as a former primary or \
-                 a full server is: if it should grant locks, switch that off for this user",
+                "postgres at {} is read-only by default_transaction_read_only, which often marks a former \
+                 primary or a full disk: if it should grant locks, switch that off for this user",
                 link.name
             )),
             Found::Standby(name) => {

@@ -124,7 +124,7 @@ fn demands_tls(url: &mut StoreUrl) -> Result<bool, String> {
     let is_strict = match url.take("sslaccept")?.as_deref() {
         None => false,
         Some("strict") => true,
-        Some(_) => return Err(must_be("sslaccept", "strict; name a private CA as sslrootcert")),
+        Some(_) => return Err(must_be("sslaccept", "strict; for a private CA, set sslrootcert")),
     };
     match take_any(url, &["ssl", "requiressl"])?.as_deref() {
         None | Some("0" | "false" | "disable") => Ok(is_strict),
@@ -153,11 +153,9 @@ fn client_files(url: &mut StoreUrl) -> Result<Option<(PemFile, PemFile)>, String
     match (file(url, &["sslcert", "ssl-cert"])?, file(url, &["sslkey", "ssl-key"])?) {
         (Some(certificate), Some(key)) => Ok(Some((certificate, key))),
         (None, None) => Ok(None),
-        _ => {
-            Err("a postgres: URL needs both sslcert and sslkey for the client's certificate: name \
-                  the server's CA as sslrootcert"
-                .to_owned())
-        }
+        _ => Err("a postgres: URL needs both sslcert and sslkey for a client certificate (the \
+                  server's CA goes in sslrootcert)"
+            .to_owned()),
     }
 }
 

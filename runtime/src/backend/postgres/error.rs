@@ -16,19 +16,19 @@ pub(super) fn explain_sign_in(error: &Error, name: &str) -> StoreError {
     let class = error.code().map(|code| &code.code()[..2]);
     let is_ours = |kind: &str| class.is_none() && error.to_string().starts_with(kind);
     let text = if says(&["server does not support tls"]) {
-        "has no TLS: switch it on there, or write sslmode=disable"
+        "does not support TLS: enable it on the server, or write sslmode=disable"
     } else if is_ours("authentication error") && says(&["channel binding"]) {
-        "does not bind the sign-in to its certificate, which needs TLS and a password by \
-         scram-sha-256: set that up there, or remove channel_binding=require"
+        "does not support channel binding, which needs TLS and scram-sha-256 authentication: \
+         set those up on the server, or remove channel_binding=require"
     } else if is_ours("invalid configuration") && says(&["password missing"]) {
-        "asks for a password: write it into the URL"
+        "asks for a password: add it to the URL"
     } else if says(&["no encryption", "ssl required", "connection is insecure"]) {
         "refuses this client without TLS: add sslmode=require to the URL"
     } else if class == Some("28") && says(&["client certificate"]) {
-        "asks for a client certificate: name one as sslcert and sslkey in the URL, or set \
+        "asks for a client certificate: set sslcert and sslkey in the URL, or set \
          tls_client_cert"
     } else if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) {
-        "denies this user a right: it needs GRANT CONNECT ON DATABASE, and may set only its own \
+        "denies this user a privilege: it needs GRANT CONNECT ON DATABASE, and may set only its own \
          settings in options"
     } else if class.is_some() && says(&["startup parameter", "command-line"]) {
         "refuses the URL's options: remove them"
@@ -65,7 +65,7 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
     }
     if *code == SqlState::INSUFFICIENT_PRIVILEGE {
         return StoreError::refused(format!(
-            "postgres at {name} denies this user a right: locks need GRANT USAGE ON SCHEMA distlock, and migrate() \
+            "postgres at {name} denies this user a privilege: locks need GRANT USAGE ON SCHEMA distlock, and migrate() \
              needs GRANT CREATE ON DATABASE ({message})"
         ));
     }
@@ -84,7 +84,7 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
         );
         return StoreError::unavailable(text);
     }
-    StoreError::unavailable(format!("postgres at {name} answered {}: {message}", code.code()))
+    StoreError::unavailable(format!("postgres at {name} returned error {}: {message}", code.code()))
 }
 
 /// The error for a call that never got past another transaction.

@@ -186,7 +186,8 @@ async fn stall(
         }
         Some(_) => "the disk of its write-ahead log",
     };
-    let text = format!("postgres at {name} grants no locks while earlier ones wait for {cause}");
+    let text =
+        format!("postgres at {name} cannot grant locks while earlier commits wait for {cause}");
     Ok(Some(StoreError::unavailable(text)))
 }
 

@@ -27,7 +27,7 @@ impl PostgresProbe {
 
     /// The hosts of `url`, and then those of its `direct`.
     pub fn all(url: &str) -> Result<Vec<Self>, String> {
-        let mut url = StoreUrl::parse(url).ok_or("this is no URL")?;
+        let mut url = StoreUrl::parse(url).ok_or("this is not a URL")?;
         #[cfg(feature = "tls")]
         let pem = crate::backend::certificates::of_url(&mut url, Pem::default())?;
         let config = PostgresConfig::from_url(&mut url)?;

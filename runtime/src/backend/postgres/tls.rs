@@ -36,7 +36,7 @@ impl PostgresConfig {
     pub(crate) fn secured(self, pem: &Pem) -> Result<Self, String> {
         let is_encrypted = |server: &Server| server.config.get_ssl_mode() != SslMode::Disable;
         if !self.servers.iter().chain(&self.direct).any(is_encrypted) {
-            let text = "certificates are set, but the store is not asked for TLS: add sslmode=require to the URL";
+            let text = "certificates are set, but the URL does not enable TLS: add sslmode=require";
             return if pem.is_empty() { Ok(self) } else { Err(text.to_owned()) };
         }
         let encryption = &self.encryption;
@@ -73,7 +73,9 @@ impl TlsConnect<Socket> for Handshake {
 
     fn connect(self, socket: Socket) -> Self::Future {
         Box::pin(async move {
-            let tls = self.tls.ok_or_else(|| io::Error::other("this client has no TLS"))?;
+            let tls = self
+                .tls
+                .ok_or_else(|| io::Error::other("TLS is not configured for this client"))?;
             tls.connect(&self.host, socket).await.map(Encrypted)
         })
     }

@@ -88,7 +88,7 @@ fn hosts(url: &mut StoreUrl) -> Result<Vec<(Host, Option<IpAddr>)>, String> {
 /// The values of a parameter, which commas separate.
 fn list<T: std::str::FromStr>(url: &mut StoreUrl, name: &str) -> Result<Vec<T>, String> {
     if url.untaken().filter(|(it, _)| *it == name).count() > 1 {
-        return Err(format!("it has {name} twice, where one list with commas is needed"));
+        return Err(format!("it has {name} more than once, instead of one comma-separated list"));
     }
     let Some(values) = url.take(name)?.filter(|values| !values.is_empty()) else {
         return Ok(Vec::new());
@@ -152,8 +152,8 @@ fn demands_writable(url: &mut StoreUrl) -> Result<bool, String> {
         None | Some("any" | "primary") => Ok(false),
         Some("read-write") => Ok(true),
         Some(_) => {
-            Err("target_session_attrs in a postgres: URL must allow the primary, which alone \
-                        grants locks: write read-write, or leave it out"
+            Err("target_session_attrs in a postgres: URL must allow the primary, since only \
+                        the primary grants locks: write read-write, or leave it out"
                 .to_owned())
         }
     }
@@ -216,9 +216,9 @@ const UNSUPPORTED: [(&[&str], &str); 8] = [
     ),
     (
         &["channel_binding", "channelbinding", "require_auth"],
-        "channel_binding=require insists on SCRAM over TLS",
+        "to require SCRAM over TLS, write channel_binding=require",
     ),
-    (&["requirepeer"], "protect the folder of the socket by its permissions"),
+    (&["requirepeer"], "restrict the permissions of the socket's folder instead"),
     (&["sslcrl", "sslcrldir"], "revoked certificates are not checked, so leave it out"),
     (&["sslpassword"], "give sslkey a key that is not encrypted"),
 ];

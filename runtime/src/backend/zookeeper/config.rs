@@ -103,7 +103,7 @@ fn session(text: &str) -> Result<Duration, String> {
     let session = distlock_template::duration(text).map_err(|error| format!("session: {error}"))?;
     if session < SHORTEST_SESSION {
         return Err(format!(
-            "a session of {text} cannot tell a busy process from a dead one (the shortest is \
+            "a session of {text} is too short to tell a busy process from a dead one (the minimum is \
              ?session=1s)"
         ));
     }

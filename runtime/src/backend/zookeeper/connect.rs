@@ -68,7 +68,7 @@ async fn route(
         // Some sandboxes let no process listen. A silent host then costs more time.
         Err(_) if !servers.is_encrypted() => Ok((connector, servers.to_string())),
         Err(error) => Err(StoreError::unavailable(format!(
-            "TLS to ZooKeeper needs a port on the loopback interface, and got none: {error}"
+            "TLS to ZooKeeper needs a port on the loopback interface, but none could be opened: {error}"
         ))),
     }
 }
@@ -90,8 +90,8 @@ async fn close(client: Client, config: &ZookeeperConfig) {
 fn explain(error: &Error, config: &ZookeeperConfig) -> StoreError {
     match error {
         Error::AuthFailed => StoreError::refused(format!(
-            "{config:?} refused the login: write user:password@ before the hosts, and let the \
-             servers accept the scheme digest (distlock has no SASL)"
+            "{config:?} refused the login: write user:password@ before the hosts, and enable \
+             digest authentication on the servers (distlock does not support SASL)"
         )),
         Error::NoHosts => StoreError::unavailable(format!(
             "no server of {config:?} accepted a session: they are unreachable, have no quorum, or \

@@ -9,14 +9,14 @@ use crate::backend::StoreError;
 pub(super) fn of_request(error: &Error, config: &ZookeeperConfig) -> StoreError {
     let reason = match error {
         Error::NoAuth => {
-            "the nodes belong to another user, or this one lacks a right: all clients need the same \
-             user, with the rights to create, read, write and delete"
+            "the nodes belong to another user, or this user lacks a permission: all clients need the \
+             same user, with permission to create, read, write and delete"
         }
         Error::AuthFailed | Error::InvalidAcl => "the login is not valid: check user and password",
         Error::Unimplemented => "it does not support container nodes: use ZooKeeper 3.5.3 or later",
         Error::QuotaExceeded => "the path has reached its quota: raise it",
         Error::NoChildrenForEphemerals => {
-            "the path is or lies below an ephemeral node: use another"
+            "the path is an ephemeral node, or is below one: use another path"
         }
         Error::UnexpectedErrorCode(EPHEMERAL_ON_LOCAL_SESSION) => {
             "its sessions are local, and cannot own nodes: set localSessionsUpgradingEnabled=true"

@@ -45,10 +45,10 @@ impl Backend for ZookeeperBackend {
     fn capabilities(&self) -> Capabilities {
         Capabilities {
             shared: Err(
-                "locks in ZooKeeper have one holder: use Redis or PostgreSQL for shared and limited locks",
+                "ZooKeeper does not support shared or limited locks: use Redis or PostgreSQL",
             ),
             min_hold: Err(
-                "a lock in ZooKeeper ends with its process, so min_hold is not supported: use Redis for this",
+                "a lock in ZooKeeper ends with its process, so min_hold is not supported: use Redis or PostgreSQL",
             ),
             detach: Err(
                 "a lock in ZooKeeper ends with its process, so it cannot be detached: use a store with leases, such as Redis",
