@@ -3,10 +3,10 @@
 use std::fs;
 
 use testkit::{Etcd, coded, eventually, patient, server_folder};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use super::{client, with_users};
-use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, WOKEN, literal, ms, unpolled};
+use super::{assert_release_wakes, client, with_users};
+use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, literal, ms, unpolled};
 use crate::tls::Authority;
 
 /// The stream of watches keeps the token with which it was opened.
@@ -25,12 +25,7 @@ async fn waiter_that_comes_after_its_first_login_has_lapsed_is_woken() {
     let waiting = tokio::spawn(other.on("k").wait(LONG).acquire());
     let waits = async || holder.inspect(literal("k")).await.unwrap().waiting_total() == Some(1);
     eventually("it waits", LONG, waits).await;
-    let released = Instant::now();
-    guard.release().await.unwrap();
-
-    let next = waiting.await.unwrap().unwrap();
-    assert!(released.elapsed() < WOKEN, "{:?}", released.elapsed());
-    next.release().await.unwrap();
+    assert_release_wakes(guard, waiting).await;
 }
 
 /// Any change of users or roles ends all JSON web tokens, and newer servers check the token of a

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use distlock::{LockClient, LockErrorKind, LockOptions};
+use distlock::{LockClient, LockError, LockErrorKind, LockGuard, LockOptions};
 use futures_util::future::try_join_all;
 use tempfile::TempDir;
 use testkit::{Etcd, Orders, Process, coded, eventually, free_port, patient, unique_key};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::common::{LONG, LockText, RENEWED, SOON, WOKEN, ms, unpolled};
@@ -25,6 +26,15 @@ const FAILOVER: Duration = Duration::from_secs(30);
 
 fn client(url: impl Into<String>) -> LockClient {
     patient(url).build().unwrap()
+}
+
+/// Releases `guard`, and asserts that the waiter gets the lock sooner than a poll would find it.
+async fn assert_release_wakes(guard: LockGuard, waiting: JoinHandle<Result<LockGuard, LockError>>) {
+    let released = Instant::now();
+    guard.release().await.unwrap();
+    let next = waiting.await.unwrap().unwrap();
+    assert!(released.elapsed() < WOKEN, "{:?}", released.elapsed());
+    next.release().await.unwrap();
 }
 
 /// The body of a child process, not a test.
@@ -89,12 +99,7 @@ async fn lock_that_is_older_than_the_history_is_handed_over_at_once() {
 
     let waiting = tokio::spawn(other.on(&key).lease(LONG).wait(LONG).acquire());
     eventually("it waits", SOON, async || etcd.entries(&key).await.len() == 2).await;
-    let released = Instant::now();
-    guard.release().await.unwrap();
-
-    let next = waiting.await.unwrap().unwrap();
-    assert!(released.elapsed() < WOKEN, "{:?}", released.elapsed());
-    next.release().await.unwrap();
+    assert_release_wakes(guard, waiting).await;
 }
 
 /// Within `min_hold`, each renewal moves the entries to new leases, one after the other.

@@ -15,12 +15,30 @@ use tokio_postgres::NoTls;
 
 use crate::common::{LONG, LockText, SLACK, SOON, ms};
 use crate::processes::{Play, assert_no_overlap, freeze_and_kill_processes};
+use crate::tls::Authority;
 
 mod pooler;
 mod roles;
 mod settings;
 mod sharing;
 mod urls;
+
+/// Starts a server whose certificate for `localhost` is from `authority`, and returns its port too.
+/// `files` must include `hba.conf`.
+fn start_with_tls(authority: &Authority, files: &[(&str, &str)]) -> (PostgresServer, u16) {
+    let (port, ours, trusted) = (free_port(), authority.issue(&["localhost"]), authority.pem());
+    let settings = [
+        "listen_addresses=127.0.0.1",
+        &format!("port={port}"),
+        "ssl=on",
+        "ssl_cert_file=../server.crt",
+        "ssl_key_file=../server.key",
+        "ssl_ca_file=../ca.crt",
+        "hba_file=hba.conf",
+    ];
+    let tls = [("server.crt", &*ours.certificate), ("server.key", &ours.key), ("ca.crt", &trusted)];
+    (PostgresServer::start_with(&settings, &[&tls, files].concat()), port)
+}
 
 /// Makes a database with the tables, and returns its name.
 async fn new_database(server: &PostgresServer) -> String {
@@ -219,30 +237,11 @@ async fn a_step_whose_reply_is_lost_is_done_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_are_encrypted_and_the_server_is_checked() {
-    let authority = crate::tls::Authority::new("ours");
-    let [ours, us] = ["localhost", "us"].map(|name| authority.issue(&[name]));
-    let trusted = authority.pem();
-    let port = free_port();
-    let settings = [
-        "listen_addresses=127.0.0.1",
-        &format!("port={port}"),
-        "ssl=on",
-        "ssl_cert_file=../server.crt",
-        "ssl_key_file=../server.key",
-        "ssl_ca_file=../ca.crt",
-        "hba_file=hba.conf",
-    ];
-    let files = [
-        ("server.crt", &*ours.certificate),
-        ("server.key", &*ours.key),
-        ("ca.crt", &*trusted),
-        // Clients that connect over TCP must present a certificate.
-        (
-            "hba.conf",
-            "local all all trust\nhostssl all all 127.0.0.1/32 trust clientcert=verify-ca\n",
-        ),
-    ];
-    let server = PostgresServer::start_with(&settings, &files);
+    let authority = Authority::new("ours");
+    let (us, trusted) = (authority.issue(&["us"]), authority.pem());
+    // Clients that connect over TCP must present a certificate.
+    let rules = "local all all trust\nhostssl all all 127.0.0.1/32 trust clientcert=verify-ca\n";
+    let (server, port) = start_with_tls(&authority, &[("hba.conf", rules)]);
     let builder = |host: &str, mode: &str| {
         let url = format!("postgres://postgres@{host}:{port}/postgres?sslmode={mode}");
         patient(url).connect_timeout(LONG)

@@ -4,36 +4,23 @@ use std::net::Ipv4Addr;
 
 use testkit::{PostgresServer, Proxy, free_port, patient, postgres_query};
 
-use super::{client, value};
+use super::{client, start_with_tls, value};
 use crate::common::{LONG, LockText};
 use crate::tls::Authority;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn urls_that_psql_and_frameworks_take_work() {
     let (authority, stranger) = (Authority::new("ours"), Authority::new("theirs"));
-    let [ours, us] = ["localhost", "us"].map(|name| authority.issue(&[name]));
-    let (port, trusted, other) = (free_port(), authority.pem(), stranger.pem());
-    let settings = [
-        "listen_addresses=127.0.0.1",
-        &format!("port={port}"),
-        "ssl=on",
-        "ssl_cert_file=../server.crt",
-        "ssl_key_file=../server.key",
-        "ssl_ca_file=../ca.crt",
-        "hba_file=hba.conf",
-    ];
+    let (us, other) = (authority.issue(&["us"]), stranger.pem());
     let rules = "local all all trust\nhostssl all app all scram-sha-256\nhostssl all trusted all trust\n\
                  hostssl all known all trust clientcert=verify-ca\nhostnossl all plain all scram-sha-256\n";
     let files = [
-        ("server.crt", &*ours.certificate),
-        ("server.key", &*ours.key),
         ("client.crt", &*us.certificate),
         ("client.key", &*us.key),
-        ("ca.crt", &*trusted),
         ("other.crt", &*other),
         ("hba.conf", rules),
     ];
-    let server = PostgresServer::start_with(&settings, &files);
+    let (server, port) = start_with_tls(&authority, &files);
     let admin = server.url_at(port, "postgres");
     client(&admin).await;
     postgres_query(
