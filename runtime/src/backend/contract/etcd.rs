@@ -8,8 +8,8 @@ use testkit::Etcd;
 
 use super::TestStore;
 use crate::backend::Backend;
-use crate::backend::etcd::tests::Probe;
-use crate::backend::etcd::{EtcdBackend, EtcdConfig};
+use crate::backend::etcd::EtcdBackend;
+use crate::backend::etcd::tests::{Probe, patient};
 
 /// A test's own part of the shared server.
 pub(crate) struct Visit {
@@ -28,10 +28,7 @@ impl Visit {
 
 impl TestStore for Visit {
     fn backend(&self) -> Arc<dyn Backend> {
-        // Use long timeouts, so that slow replies on a busy machine do not fail tests.
-        let patience = Duration::from_secs(30);
-        let config = EtcdConfig::from_url(&self.url).unwrap();
-        Arc::new(EtcdBackend::new(config.with_timeouts(patience, patience)))
+        Arc::new(EtcdBackend::new(patient(&self.url)))
     }
 
     fn get(&self, key: &str) -> Option<String> {

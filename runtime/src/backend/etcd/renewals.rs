@@ -100,10 +100,9 @@ impl Requests {
     async fn change_lease(&self, renewal: &Renewal, first: Entry) -> StoreResult<Option<Renewed>> {
         let (id, seconds) = self.create_lease(renewal.lease).await?;
         let put = PutRequest { lease: id, ignore_value: true, ..PutRequest::default() };
-        self.grants.begin_move();
-        let response = self.session.txn(rewrite(&first, put)).await;
-        self.grants.end_move();
-        let response = response?;
+        let moving = self.grants.begin_move();
+        let response = self.session.txn(rewrite(&first, put)).await?;
+        drop(moving);
         if !response.succeeded {
             self.revoke_in_background(id);
             return Ok(None);

@@ -1,6 +1,8 @@
 //! Test helpers that read etcd directly, and tests that need private settings.
 
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 use std::thread;
 use std::time::Duration;
 
@@ -8,9 +10,11 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::config::EtcdConfig;
 use super::members::Members;
+use super::requests::Requests;
 use super::rpc::messages::RangeRequest;
 use super::session::Session;
-use crate::backend::StoreResult;
+use crate::backend::contract::{LEASE, lock};
+use crate::backend::{Renewal, StoreResult};
 
 /// Reads the keys in etcd, bypassing the clients under test.
 pub(crate) struct Probe {
@@ -30,10 +34,7 @@ pub(crate) struct Written {
 impl Probe {
     pub(crate) fn at(url: &str) -> Self {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        // Longer than the busiest machine needs.
-        let timeout = Duration::from_secs(10);
-        let config = EtcdConfig::from_url(url).unwrap().with_timeouts(timeout, timeout);
-        let members = Members::new(config);
+        let members = Members::new(patient(url));
         Self { members, session: Default::default(), runtime: Some(runtime) }
     }
 
@@ -76,12 +77,16 @@ impl Drop for Probe {
     }
 }
 
+/// The settings of `url`, with timeouts that are longer than the busiest machine needs.
+pub(crate) fn patient(url: &str) -> EtcdConfig {
+    let timeout = Duration::from_secs(30);
+    EtcdConfig::from_url(url).unwrap().with_timeouts(timeout, timeout)
+}
+
 /// etcd hangs up at the fourth ping on a connection without a stream.
 #[tokio::test]
 async fn an_idle_connection_stays_open() {
-    let patience = Duration::from_secs(30);
-    let config = EtcdConfig::from_url(&testkit::Etcd::shared().url()).unwrap();
-    let config = config.with_timeouts(patience, patience);
+    let config = patient(&testkit::Etcd::shared().url());
     let config = EtcdConfig { ping_every: Duration::from_millis(200), ..config };
     let session = Members::new(config).connect().await.unwrap();
 
@@ -89,4 +94,27 @@ async fn an_idle_connection_stays_open() {
 
     assert!(closed.is_err());
     session.check_login().await.unwrap();
+}
+
+/// A release reads the queue a second time while an entry may be moving to another lease.
+#[tokio::test]
+async fn a_move_ends_when_its_renewal_is_dropped() {
+    let url = format!("{}/dropped-move", testkit::Etcd::shared().url());
+    let session = Arc::new(Members::new(patient(&url)).connect().await.unwrap());
+    let requests = Requests { session, grants: Arc::default() };
+    let ours = lock("k", "ours");
+    requests.acquire(&ours, LEASE / 3).await.unwrap();
+
+    let has_begun = requests.grants.watch_moves();
+    let longer = [Renewal::new(ours, LEASE)];
+    let mut renewing = Box::pin(requests.renew(&longer));
+    poll_fn(|context| {
+        assert!(renewing.as_mut().poll(context).is_pending());
+        if has_begun() { Poll::Ready(()) } else { Poll::Pending }
+    })
+    .await;
+    drop(renewing);
+
+    let may_have_moved = requests.grants.watch_moves();
+    assert!(!may_have_moved());
 }
