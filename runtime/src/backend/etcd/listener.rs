@@ -325,10 +325,8 @@ async fn connect(requests: &Requests) -> StoreResult<Stream> {
     let mut changes = session.watch(UnboundedReceiverStream::new(receiver)).await?;
     let response = changes.message().await.map_err(|status| session.failed(&status))?;
     let refusal = match response {
-        Some(response) if response.created && !response.canceled => {
-            return Ok((watch_requests, changes));
-        }
-        Some(response) => response.cancel_reason,
+        Some(first) if first.created && !first.canceled => return Ok((watch_requests, changes)),
+        Some(first) => first.cancel_reason,
         None => "it ended the stream".to_owned(),
     };
     let text = format!("etcd at {} did not start a watch: {refusal}", session.address());

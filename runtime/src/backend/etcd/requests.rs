@@ -74,7 +74,7 @@ impl Requests {
         if queue.0.is_empty() {
             match self.enter(lock, lease, EnterIf::Empty).await? {
                 EnterResult::New(_, queue) => {
-                    queue.first().inspect(|entry| self.record_grant(lock, entry, lease));
+                    self.record_grant(lock, &queue, lease);
                     return Ok(Contended::Granted);
                 }
                 EnterResult::Refused(others) => queue = others,
@@ -186,8 +186,9 @@ impl Requests {
         tokio::spawn(async move { session.revoke(lease).await });
     }
 
-    /// Records in `grants` that the owner holds the lock for `lease`.
-    fn record_grant(&self, lock: &Lock, entry: &Entry, lease: Duration) {
+    /// Records in `grants` that the owner, who is first in `queue`, holds the lock for `lease`.
+    fn record_grant(&self, lock: &Lock, queue: &Queue, lease: Duration) {
+        let Some(entry) = queue.first() else { return };
         let seconds = self.grants.seconds(lease);
         let lease = Lease { id: entry.lease, seconds, is_of_place: false };
         self.grants.hold(lock, Grant { name: entry.name.clone(), lease, revision: entry.seen });
@@ -202,7 +203,7 @@ impl Requests {
         loop {
             match self.enter(lock, lease, EnterIf::Empty).await? {
                 EnterResult::New(revision, queue) => {
-                    queue.first().inspect(|entry| self.record_grant(lock, entry, lease));
+                    self.record_grant(lock, &queue, lease);
                     return Ok(Ok(revision));
                 }
                 EnterResult::Refused(queue) => {
@@ -223,13 +224,9 @@ impl Requests {
     ) -> StoreResult<EnterResult> {
         let (lease, _) = self.create_lease(lease).await?;
         let names = &self.session.config().names;
-        let mut response =
-            self.session.txn(enter(names, &lock.key, &lock.owner, lease, condition)).await?;
-        let queue = response
-            .responses
-            .pop()
-            .map(|last| Queue::of_operation(last, names))
-            .unwrap_or_default();
+        let request = enter(names, &lock.key, &lock.owner, lease, condition);
+        let mut response = self.session.txn(request).await?;
+        let queue = Queue::of_operation(response.responses.pop().unwrap_or_default(), names);
         if response.succeeded {
             return Ok(EnterResult::New(response.header.unwrap_or_default().revision, queue));
         }

@@ -198,12 +198,8 @@ impl Session {
         let mut stream = self.wire.stream(path, signed(iter(requests), token)).await?;
         let mut responses = Vec::with_capacity(count);
         while responses.len() < count {
-            let response = stream.message().await?;
-            responses.push(
-                response.ok_or_else(|| {
-                    Status::unavailable("it answered only some of the keep-alives")
-                })?,
-            );
+            let too_few = || Status::unavailable("it answered only some of the keep-alives");
+            responses.push(stream.message().await?.ok_or_else(too_few)?);
         }
         Ok(responses)
     }

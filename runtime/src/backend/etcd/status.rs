@@ -43,15 +43,12 @@ pub(super) fn explain(status: &Status, address: &str, prefix: &str) -> StoreErro
     let (kind, text) = match status.code() {
         _ if is_broken(status) => (Unavailable, format!("closed the connection: {message}")),
         // The code of this one depends on the version.
-        _ if says("not supported for learner") => (
-            Unavailable,
-            "is a learner, which cannot grant locks: list only voting members in the URL"
-                .to_owned(),
-        ),
+        _ if says("not supported for learner") => {
+            (Unavailable, "is a learner, which cannot grant locks: use voting members".to_owned())
+        }
         _ if is_full(status) => (
             Unavailable,
-            "is out of space, and cannot grant locks: run etcdctl compact, defrag and alarm disarm"
-                .to_owned(),
+            "is out of space: run etcdctl compact, defrag and alarm disarm".to_owned(),
         ),
         Code::PermissionDenied => (
             Refused,

@@ -86,12 +86,12 @@ impl MysqlChannel {
             _ => {}
         }
         let together = self.renew_together(batch, Some(BATCH_HELD_UP));
-        let alone = join_all(batch.iter().map(alone));
+        let alone: Vec<_> = batch.iter().map(alone).collect();
         let connection = Arc::clone(&self.connection);
         Box::pin(async move {
             match together.await {
                 Err(error) if error.kind == StoreErrorKind::Unavailable && connection.is_open() => {
-                    let results = alone.await.into_iter().map(|result| Ok(result?[0]));
+                    let results = join_all(alone).await.into_iter().map(|result| Ok(result?[0]));
                     Renewed::of_batch(results).map_err(|_| error)
                 }
                 result => result,

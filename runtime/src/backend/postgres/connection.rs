@@ -143,7 +143,9 @@ impl Connection {
         loop {
             let left = limit.saturating_sub(waited.unwrap_or_default());
             let Some(result) = within(left, pin!(self.send_once(call, patience))).await else {
-                key.inspect(|key| blocked.insert(key));
+                if let Some(key) = key {
+                    blocked.insert(key);
+                }
                 if waited.is_some() {
                     // The server has answered the first try, so the connection is not dead.
                     return Ok(None);
@@ -154,7 +156,9 @@ impl Connection {
             };
             match result {
                 Ok(rows) => {
-                    key.inspect(|key| blocked.remove(key));
+                    if let Some(key) = key {
+                        blocked.remove(key);
+                    }
                     return Ok(Some(rows));
                 }
                 Err(error) if is_conflict(&error) => {}
@@ -168,7 +172,9 @@ impl Connection {
             }
             let so_far = *waited.insert(Clock::Boot.now().since(began));
             if patience != Patience::Repeated || so_far > limit / 4 * 3 {
-                key.inspect(|key| blocked.insert(key));
+                if let Some(key) = key {
+                    blocked.insert(key);
+                }
                 return Ok(None);
             }
             if !tickets.iter().all(Ticket::is_latest) {

@@ -90,10 +90,8 @@ async fn try_server(config: &PostgresConfig, server: &Server, channel: Option<&s
         }
     }
     found.into_iter().min_by_key(Found::rank).unwrap_or_else(|| {
-        Found::Failure(StoreError::unavailable(format!(
-            "the host name of postgres at {} resolves to no address",
-            server.name
-        )))
+        let text = format!("the host name of postgres at {} resolves to no address", server.name);
+        Found::Failure(StoreError::unavailable(text))
     })
 }
 
@@ -116,10 +114,8 @@ async fn in_time<T>(
 ) -> StoreResult<T> {
     let limit = config.connect_timeout;
     each_trip_within(limit, pin!(step)).await.unwrap_or_else(|| {
-        Err(StoreError::unavailable(format!(
-            "no connection to postgres at {} within {limit:?}",
-            server.name
-        )))
+        let text = format!("no connection to postgres at {} within {limit:?}", server.name);
+        Err(StoreError::unavailable(text))
     })
 }
 
@@ -147,9 +143,9 @@ fn choose(shared: &Shared, found: Vec<Option<Found>>) -> StoreResult<Link> {
                  primary or a full disk: if it should grant locks, switch that off for this user",
                 link.name
             )),
-            Found::Standby(name) => {
-                StoreError::unavailable(format!("postgres at {name} is a standby: there is no primary yet"))
-            }
+            Found::Standby(name) => StoreError::unavailable(format!(
+                "postgres at {name} is a standby: there is no primary yet"
+            )),
             Found::Failure(failure) => failure,
         });
     }

@@ -40,9 +40,8 @@ impl GroupBatches {
         lease: Duration,
     ) -> StoreResult<Contended> {
         let start = Instant::now();
-        if let Some(reply) =
-            self.enters.submit(connection, Enter { lock: lock.clone(), lease }).await?
-        {
+        let request = Enter { lock: lock.clone(), lease };
+        if let Some(reply) = self.enters.submit(connection, request).await? {
             return Ok(reply);
         }
         // Both calls together have the time of one request.

@@ -73,9 +73,7 @@ impl TlsConnect<Socket> for Handshake {
 
     fn connect(self, socket: Socket) -> Self::Future {
         Box::pin(async move {
-            let tls = self
-                .tls
-                .ok_or_else(|| io::Error::other("TLS is not configured for this client"))?;
+            let tls = self.tls.ok_or_else(|| io::Error::other("TLS is not configured"))?;
             tls.connect(&self.host, socket).await.map(Encrypted)
         })
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use zookeeper_client::{CreateMode, Error, MultiWriteError};
 
-use super::place;
+use super::place::{self, Place};
 use super::session::Session;
 use crate::backend::{Holder, ListPage, Lock, Occupancy, Replaced, StoreResult};
 
@@ -17,7 +17,7 @@ impl Session {
         let Some((head, waiting)) = queue.split_first() else { return Ok(Occupancy::default()) };
         Ok(Occupancy {
             holders: vec![self.holder(head)],
-            waiting: waiting.iter().take(most).map(place::Place::owner).collect(),
+            waiting: waiting.iter().take(most).map(Place::owner).collect(),
             waiting_total: waiting.len(),
         })
     }

@@ -55,8 +55,8 @@ async fn with_timeout<T>(
     let limit = config.response_timeout;
     let mut work = pin!(work);
     loop {
-        // `select` polls `work` first, so that a reply counts even if a blocked runtime polls it late.
         let until = Instant::now() + limit;
+        // `work` is polled first, so that a reply counts even if a blocked runtime polls it late.
         if let Either::Left((result, _)) = select(work.as_mut(), Timer::at(until)).await {
             return result;
         }

@@ -16,10 +16,8 @@ use crate::util::timeout::each_trip_within;
 pub(super) async fn connect(config: &Arc<ZookeeperConfig>) -> StoreResult<Client> {
     let limit = config.connect_timeout;
     let client = each_trip_within(limit, pin!(greet(config))).await.ok_or_else(|| {
-        StoreError::unavailable(format!(
-            "{config:?} did not answer within {limit:?}{}",
-            tls_advice(config)
-        ))
+        let advice = tls_advice(config);
+        StoreError::unavailable(format!("{config:?} did not answer within {limit:?}{advice}"))
     })??;
     if client.session_timeout() == config.session {
         return Ok(client);
