@@ -18,8 +18,8 @@ pub(crate) struct Capabilities {
     /// The driver's channel reports lost holds at once ([`replaced`](super::Events::replaced)), so
     /// the driver opens it with the first hold instead of the first renewal.
     pub(crate) watches_holds: bool,
-    /// Clients of the second release cannot join the first holder of a shared or limited lock before
-    /// it has renewed, so it does that soon.
+    /// Clients of the second release cannot join the first holder of a shared or limited lock
+    /// before it has renewed, so it does that soon.
     pub(crate) groups_by_renewal: bool,
     pub(crate) holds_end: HoldsEnd,
     /// The store rounds shorter leases up to this one.
@@ -54,7 +54,8 @@ impl Capabilities {
         min_hold: Err("min_hold is not supported by this store: use Redis or PostgreSQL"),
         detach: Err("this store does not support detaching a lock: use Redis or PostgreSQL"),
         admin: Err(
-            "this store does not support listing locks or unlocking them by force: use Redis or PostgreSQL",
+            "this store does not support listing locks or unlocking them by force: use Redis or \
+             PostgreSQL",
         ),
         has_queue: false,
         watches_holds: false,

@@ -2,8 +2,8 @@
 //!
 //! A store keeps one record for each key: the owner of the lock, and when its lease ends. For a
 //! contended key it may also keep a queue of contenders, one for each waiting process, so that a
-//! release can grant the lock to the next of them in the same step. It decides nothing about waiting:
-//! when to ask, and what to do with a reply, is up to [`protocol`](crate::protocol).
+//! release can grant the lock to the next of them in the same step. It decides nothing about
+//! waiting: when to ask, and what to do with a reply, is up to [`protocol`](crate::protocol).
 //!
 //! # Writing a store
 //!
@@ -37,9 +37,9 @@
 //!   the store, and also poll from time to time.
 //!
 //! A store lists what it supports in its [`Capabilities`]. Its replies show what it lacks too:
-//! without a queue, [`contend`](Channel::contend) returns [`Held`](Contended::Held); without events,
-//! [`delivers_events`](Channel::delivers_events) is false; and a request that it does not support
-//! fails with [`Refused`](StoreErrorKind::Refused).
+//! without a queue, [`contend`](Channel::contend) returns [`Held`](Contended::Held); without
+//! events, [`delivers_events`](Channel::delivers_events) is false; and a request that it does not
+//! support fails with [`Refused`](StoreErrorKind::Refused).
 //!
 //! Optional capabilities are separate traits, reached through [`Channel`]: [`NodeChannel`] for the
 //! nodes of a quorum, [`PrimaryChannel`] for servers with replicas, [`AdminChannel`] for listing
@@ -202,11 +202,11 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>>;
 
     /// Renews `holder`, a place in a group. If it is held, admits queued contenders as a renewal
-    /// does, and then gives places to `others` (same key and limit, each for its own lease), in order,
-    /// while there is room, whatever the queue says. All in one step of the store.
+    /// does, and then gives places to `others` (same key and limit, each for its own lease), in
+    /// order, while there is room, whatever the queue says. All in one step of the store.
     ///
-    /// Returns the renewal's reply, and how many of the first `others` have a place, also if they had
-    /// it before. Override this if the store has shared locks.
+    /// Returns the renewal's reply, and how many of the first `others` have a place, also if they
+    /// had it before. Override this if the store has shared locks.
     fn bring_along(
         &self,
         holder: &Renewal,
@@ -216,9 +216,9 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
         Box::pin(async { Ok((renewing.await?.pop().unwrap_or(Renewed::Unanswered), 0)) })
     }
 
-    /// Ends this owner's hold if there is one, and its place in the queue. The lock goes to the next
-    /// contender, who has it for `claim` unless it renews it in that time, or becomes free. The next
-    /// contender also gets a lock that nobody held.
+    /// Ends this owner's hold if there is one, and its place in the queue. The lock goes to the
+    /// next contender, who has it for `claim` unless it renews it in that time, or becomes free.
+    /// The next contender also gets a lock that nobody held.
     fn release(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>>;
 
     /// A [`release`](Self::release) that takes effect before any later request on this channel, and
@@ -270,15 +270,16 @@ impl<C: Channel + ?Sized + 'static> Pooled for Arc<C> {
 
 /// The additional requests that a node of a [`quorum`] supports.
 ///
-/// Two nodes could grant a lock to two contenders. So a node of a quorum grants nothing by a release: the
-/// quorum [frees](Self::free) the lock on all nodes first, and then [wakes](Channel::wake) a contender.
+/// Two nodes could grant a lock to two contenders. So a node of a quorum grants nothing by a
+/// release: the quorum [frees](Self::free) the lock on all nodes first, and then
+/// [wakes](Channel::wake) a contender.
 ///
 /// A contender asks the nodes in rounds, each with the owner `<contender>~<round>`. The lock is
 /// held under that full string; the place in the queue belongs to the [contender](contender_of)
 /// across rounds.
 pub(crate) trait NodeChannel: Channel {
-    /// Ends this owner's hold if there is one, and its place in the queue. The lock becomes free, and
-    /// nobody is told.
+    /// Ends this owner's hold if there is one, and its place in the queue. The lock becomes free,
+    /// and nobody is told.
     fn free(&self, lock: &Lock) -> BoxFuture<StoreResult<Freed>>;
 
     /// A [`free`](Self::free) that is sent like a [`release_in_order`](Channel::release_in_order).
@@ -287,8 +288,8 @@ pub(crate) trait NodeChannel: Channel {
         self.free(lock)
     }
 
-    /// Raises the last fencing token of `lock` to `token` at least, if its owner holds it: the quorum
-    /// hands out the highest of the tokens that its nodes issued.
+    /// Raises the last fencing token of `lock` to `token` at least, if its owner holds it: the
+    /// quorum hands out the highest of the tokens that its nodes issued.
     fn raise(&self, lock: &Lock, token: u64) -> BoxFuture<StoreResult<Issued>>;
 }
 
@@ -323,9 +324,10 @@ pub(crate) trait AdminChannel: Channel {
     /// The holders and the queued contenders of `key`, at most `most` of each.
     fn look(&self, key: &Arc<str>, most: usize) -> BoxFuture<StoreResult<Occupancy>>;
 
-    /// The held locks whose keys begin with `prefix`, page by page. A page takes the store about the same time
-    /// however many keys it has, so it may be empty. A lock that is held from the first page to the last is on one
-    /// of them, perhaps on two. `from` is the last page's [`next`](ListPage::next), or empty for the first page.
+    /// The held locks whose keys begin with `prefix`, page by page. A page takes the store about
+    /// the same time however many keys it has, so it may be empty. A lock that is held from the
+    /// first page to the last is on one of them, perhaps on two. `from` is the last page's
+    /// [`next`](ListPage::next), or empty for the first page.
     fn list(&self, prefix: &Arc<str>, from: Arc<str>) -> BoxFuture<StoreResult<ListPage>>;
 
     /// Atomically transfers the hold of `former` to `lock.owner`, for `lease` from now. If the new
@@ -333,7 +335,8 @@ pub(crate) trait AdminChannel: Channel {
     /// owners hold the lock, the others are unaffected, and the old and new owner must have the
     /// same [kind](Lock::kind).
     ///
-    /// Without `former` the new owner replaces whoever holds the lock, all of them if there are several.
+    /// Without `former` the new owner replaces whoever holds the lock, all of them if there are
+    /// several.
     fn replace(
         &self,
         former: Option<&Arc<str>>,
@@ -352,14 +355,14 @@ pub(crate) trait AdminChannel: Channel {
 
 /// Notifications that a store pushes to the driver of a client.
 ///
-/// The store calls these methods from its own code, so they must neither block nor call back into the
-/// store.
+/// The store calls these methods from its own code, so they must neither block nor call back into
+/// the store.
 pub(crate) trait Events: Send + Sync {
     /// A release granted `key` to `owner`, a contender of this process, until its claim ends.
     fn granted(&self, key: &str, owner: &str);
 
-    /// `owner` is the next contender for `key`, which is free after `claim` unless the one before it
-    /// confirms its grant. With a `claim` of zero it is free now.
+    /// `owner` is the next contender for `key`, which is free after `claim` unless the one before
+    /// it confirms its grant. With a `claim` of zero it is free now.
     fn next_in_line(&self, key: &str, owner: &str, claim: Duration);
 
     /// An owner of `key` was [replaced](AdminChannel::replace): holds on that key must be verified.

@@ -1,7 +1,8 @@
-//! Encrypted connections: which authorities to trust, the client's own certificate, and what a failure means.
+//! Encrypted connections: which authorities to trust, the client's own certificate, and what a
+//! failure means.
 //!
-//! The settings are made once for a client, so that the machine's certificates are read once, and a connection
-//! that is opened again can resume its session.
+//! The settings are made once for a client, so that the machine's certificates are read once, and a
+//! connection that is opened again can resume its session.
 
 use std::error::Error;
 use std::fmt;
@@ -188,7 +189,8 @@ fn machine_roots() -> StoreResult<RootCertStore> {
         let reasons = reasons.join(", ");
         let text = format!(
             "this machine has no certificates to verify a server with ({reasons}): install them (a \
-             package such as ca-certificates), or set your CA with tls_root_cert, in the URL or on the builder"
+             package such as ca-certificates), or set your CA with tls_root_cert, in the URL or on \
+             the builder"
         );
         return Err(StoreError::refused(text));
     }
@@ -232,13 +234,15 @@ pub(crate) fn explain(error: &io::Error, server: &str) -> Option<StoreError> {
             | CertificateError::NotValidYet
             | CertificateError::NotValidYetContext { .. },
         ) => format!(
-            "the certificate of {server} has expired or is not valid yet ({error}): renew it, or check this machine's clock"
+            "the certificate of {server} has expired or is not valid yet ({error}): renew it, or \
+             check this machine's clock"
         ),
         InvalidCertificate(reason) if format!("{reason:?}").contains("CaUsedAsEndEntity") => {
             format!(
                 "the certificate of {server} is a CA certificate (the default of openssl req \
-             -x509), not a server certificate: make it with -addext basicConstraints=critical,CA:FALSE \
-             -addext subjectAltName=DNS:<host>, or have a CA issue one"
+                 -x509), not a server certificate: make it with -addext \
+                 basicConstraints=critical,CA:FALSE -addext subjectAltName=DNS:<host>, or have a \
+                 CA issue one"
             )
         }
         InvalidCertificate(_) => {

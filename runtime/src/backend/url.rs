@@ -211,8 +211,8 @@ impl StoreUrl {
     /// The message for a URL that cannot be used. `form` shows one that can.
     pub(crate) fn unusable(&self, reason: &str, form: &str) -> String {
         format!(
-            "the {}: URL cannot be used: {reason}: write {form}, with special characters in user and \
-             password percent-encoded (@ is %40, / is %2F, ? is %3F, # is %23)",
+            "the {}: URL cannot be used: {reason}: write {form}, with special characters in user \
+             and password percent-encoded (@ is %40, / is %2F, ? is %3F, # is %23)",
             self.scheme
         )
     }

@@ -38,7 +38,8 @@ impl Members {
         let connecting = servers.first_to_answer(self.first.fetch_add(1, Relaxed), attempt);
         each_trip_within(limit, pin!(connecting)).await.unwrap_or_else(|| {
             let text = format!(
-                "etcd at {servers} did not answer within {limit:?}: it is unreachable or has no leader"
+                "etcd at {servers} did not answer within {limit:?}: it is unreachable or has no \
+                 leader"
             );
             Err(StoreError::unavailable(text))
         })

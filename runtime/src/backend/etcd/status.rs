@@ -53,8 +53,8 @@ pub(super) fn explain(status: &Status, address: &str, prefix: &str) -> StoreErro
         Code::PermissionDenied => (
             Refused,
             format!(
-                "does not let this user read and write the locks: run etcdctl role grant-permission \
-                 <role> readwrite --prefix=true {prefix}"
+                "does not let this user read and write the locks: run etcdctl role \
+                 grant-permission <role> readwrite --prefix=true {prefix}"
             ),
         ),
         Code::InvalidArgument if says("user name is empty") => {

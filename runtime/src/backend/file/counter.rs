@@ -5,8 +5,9 @@
 //! bytes mean nothing, and their disk space is freed periodically.
 //!
 //! The file starts with the base that is added to the length: the clock when it was made, on the
-//! scale of Redis. A client that finds the counter behind the clock before its first token puts a new
-//! file in its place. So tokens also grow after a deletion or a restore, and when a service moves here.
+//! scale of Redis. A client that finds the counter behind the clock before its first token puts a
+//! new file in its place. So tokens also grow after a deletion or a restore, and when a service
+//! moves here.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -103,7 +104,8 @@ impl Opened {
         let metadata = file.metadata()?;
         let started_at = unix_micros().saturating_sub(Clock::Boot.now().as_nanos() / 1000);
         if u64::try_from(metadata.mtime()).unwrap_or(0) < started_at / 1_000_000 {
-            // The last write predates this boot. Skip any tokens that a power failure may have lost.
+            // The last write predates this boot. Skip any tokens that a power failure may have
+            // lost.
             let extended = OpenOptions::new().write(true).open(path)?;
             extended.write_all_at(b"\n", metadata.len() + MAX_LOST_TOKENS)?;
         }
@@ -127,8 +129,8 @@ impl Opened {
     /// Puts a file that counts from `base` in the place of this one. Clients of all releases notice
     /// that at their next token.
     ///
-    /// Does nothing if another process is about to do it, or if another user would lose the right to
-    /// write. Tokens then grow from the present counter.
+    /// Does nothing if another process is about to do it, or if another user would lose the right
+    /// to write. Tokens then grow from the present counter.
     fn replace(&self, path: &Path, base: u64) -> io::Result<()> {
         // The lock ends when the file is closed. Requests for tokens do not wait for it.
         let is_ours = flock(&self.file, FlockOperation::NonBlockingLockExclusive).is_ok();

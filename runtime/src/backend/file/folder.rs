@@ -1,7 +1,7 @@
 //! The locks of one client in one folder.
 //!
-//! A held key is a [`LockFile`]. Its name is a hash, since a key may be longer than the name of a file, and
-//! may contain anything.
+//! A held key is a [`LockFile`]. Its name is a hash, since a key may be longer than the name of a
+//! file, and may contain anything.
 //!
 //! A release does not hand the lock over, so a process that keeps reacquiring could starve the
 //! others. A waiting process therefore locks a second file, which makes it the [next](State::next)
@@ -188,7 +188,8 @@ impl Folder {
         self.is_watched.store(true, Ordering::SeqCst);
     }
 
-    /// Whether somebody removed or replaced the file of a lock that is held. `None` if none is held.
+    /// Whether somebody removed or replaced the file of a lock that is held. `None` if none is
+    /// held.
     pub(super) fn has_lost_a_lock(&self) -> Option<bool> {
         // Retry, in case `systemd-tmpfiles` had the folder locked when it was opened.
         protect(&self.guard.lock().unwrap_or_else(PoisonError::into_inner));

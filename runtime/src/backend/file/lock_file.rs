@@ -61,8 +61,8 @@ impl LockFile {
             }
             found = Occupant::find(path)?;
             match &mut found {
-                // Another process found our new file before it was locked, and is about to remove it. The
-                // caller must not take our own text for a lock that it has.
+                // Another process found our new file before it was locked, and is about to remove
+                // it. The caller must not take our own text for a lock that it has.
                 Some(holder) if holder.text == text => {
                     holder.text = ANOTHER_PROCESS.to_owned();
                     thread::yield_now();
@@ -165,8 +165,8 @@ impl Drop for LockFile {
 }
 
 impl Occupant {
-    /// The process that has locked the file at `path`, if one has. A file that nobody has locked any more is
-    /// removed.
+    /// The process that has locked the file at `path`, if one has. A file that nobody has locked
+    /// any more is removed.
     pub(super) fn find(path: &Path) -> io::Result<Option<Self>> {
         // Do not follow a symlink, and do not block if the path is a named pipe.
         let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;

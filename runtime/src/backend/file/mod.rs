@@ -64,7 +64,8 @@ impl Backend for FileBackend {
         Capabilities {
             shared: Err("file locks cannot be shared or limited: use Redis or PostgreSQL"),
             min_hold: Err(
-                "file locks end with their process, so min_hold is not supported: use a store with a server",
+                "file locks end with their process, so min_hold is not supported: use a store with \
+                 a server",
             ),
             detach: Err(BOUND_TO_PROCESS),
             admin: Err(BOUND_TO_PROCESS),

@@ -5,8 +5,8 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
 
-/// Lets those write to the new `file` who may write to `model`, whatever the umask and the groups of
-/// this process. Returns whether that is so.
+/// Lets those write to the new `file` who may write to `model`, whatever the umask and the groups
+/// of this process. Returns whether that is so.
 pub(super) fn share_like(file: &File, model: &Metadata) -> io::Result<bool> {
     // Only root can give a file away, and only a member can give it to a group.
     let has_owner = fchown(file, Some(model.uid()), None).is_ok();

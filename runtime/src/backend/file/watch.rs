@@ -1,7 +1,7 @@
 //! Notifies waiters when a lock may be free.
 //!
-//! A release removes the file of the lock, and the end of a process closes it. The system reports both
-//! (`inotify`) to every process that watches the file.
+//! A release removes the file of the lock, and the end of a process closes it. The system reports
+//! both (`inotify`) to every process that watches the file.
 
 use std::collections::HashMap;
 use std::io;

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use crate::options::LockKind;
 use crate::util::clock::Timestamp;
 
-/// The owners that hold a lock together. A stored group is never empty. No change reads all members.
+/// The owners that hold a lock together. A stored group is never empty. No change reads all
+/// members.
 #[derive(Clone, Default)]
 pub(crate) struct Group {
     /// When the lease of each member ends.
@@ -51,7 +52,8 @@ impl Group {
         self.ends.is_empty()
     }
 
-    /// Whether an owner of this kind can join without exceeding its own limit or that of any member.
+    /// Whether an owner of this kind can join without exceeding its own limit or that of any
+    /// member.
     pub(super) fn has_room_for(&self, kind: LockKind) -> bool {
         let is_below = |limit: u32| self.ends.len() < limit as usize;
         let lowest = self.limits.keys().next();

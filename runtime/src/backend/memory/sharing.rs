@@ -1,7 +1,7 @@
 //! Joining, renewing and leaving a group of owners that hold a lock together.
 //!
-//! As in Redis, a lone holder is stored under the key itself. It becomes a group when a second owner
-//! comes, or when it renews.
+//! As in Redis, a lone holder is stored under the key itself. It becomes a group when a second
+//! owner comes, or when it renews.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use crate::backend::{Contended, Lock, Released, Renewal, Renewed, StoreResult};
 use crate::options::LockKind;
 use crate::util::clock::Timestamp;
 
-/// A group that a request has taken out of the store, to change it and [put it back](State::keep_group).
+/// A group that a request has taken out of the store, to change it and [put it
+/// back](State::keep_group).
 struct OpenGroup<'a> {
     key: &'a Arc<str>,
     members: Group,
@@ -45,8 +46,8 @@ impl State {
         Ok(contended)
     }
 
-    /// As [`enter`](Self::enter), for an owner that may have a place in the queue. If it comes in, it
-    /// gives that up, and those behind it follow. Otherwise the reply is [`Contended::Held`].
+    /// As [`enter`](Self::enter), for an owner that may have a place in the queue. If it comes in,
+    /// it gives that up, and those behind it follow. Otherwise the reply is [`Contended::Held`].
     pub(super) fn enter_from_queue(
         &mut self,
         lock: &Lock,
@@ -85,8 +86,8 @@ impl State {
         Ok(contended)
     }
 
-    /// Renews the lease of a member. See [`Channel::bring_along`](crate::backend::Channel::bring_along)
-    /// for `others`.
+    /// Renews the lease of a member. See
+    /// [`Channel::bring_along`](crate::backend::Channel::bring_along) for `others`.
     pub(crate) fn bring_along(
         &mut self,
         holder: &Renewal,
@@ -192,9 +193,9 @@ impl State {
         }
     }
 
-    /// Admits contenders from the head of the queue while there is room, but stops at the place `own`.
-    /// Unreachable contenders are skipped and keep their places. Returns whether nobody who can be
-    /// reached is left ahead of `own`.
+    /// Admits contenders from the head of the queue while there is room, but stops at the place
+    /// `own`. Unreachable contenders are skipped and keep their places. Returns whether nobody who
+    /// can be reached is left ahead of `own`.
     fn admit(&mut self, group: &mut OpenGroup<'_>, own: Option<&str>) -> bool {
         let OpenGroup { key, members, claim, now, has_changed } = group;
         let mut places = self.take_queue(key);

@@ -99,7 +99,8 @@ impl MysqlChannel {
         })
     }
 
-    /// After the request that ends a hold, occasionally deletes old rows. So no cleanup job is needed.
+    /// After the request that ends a hold, occasionally deletes old rows. So no cleanup job is
+    /// needed.
     fn cleaning_after<T: Send + 'static>(
         &self,
         ending: BoxFuture<StoreResult<T>>,

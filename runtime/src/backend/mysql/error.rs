@@ -24,16 +24,17 @@ pub(super) fn explain(error: &Error, config: &MysqlConfig) -> StoreError {
             "the TLS connection to the database at {name} failed: {error}"
         )),
         Error::Driver(DriverError::NoClientSslFlagFromServer) => StoreError::refused(format!(
-            "the database at {name} does not support TLS, but the URL requires it: give the server a certificate"
+            "the database at {name} does not support TLS, but the URL requires it: give the server \
+             a certificate"
         )),
         Error::Driver(DriverError::CleartextPluginDisabled) => StoreError::refused(format!(
-            "the database at {name} asks for this user's password in cleartext, which distlock sends only over TLS: \
-             {ADD_TLS}"
+            "the database at {name} asks for this user's password in cleartext, which distlock \
+             sends only over TLS: {ADD_TLS}"
         )),
         Error::Driver(DriverError::UnknownAuthPlugin { name: plugin }) => {
             StoreError::refused(format!(
-                "the database at {name} requires this user to sign in with {plugin}, which distlock does not support: give the user a \
-             password (IDENTIFIED BY)"
+                "the database at {name} requires this user to sign in with {plugin}, which \
+                 distlock does not support: give the user a password (IDENTIFIED BY)"
             ))
         }
         // Other errors may quote part of a reply, but never the URL.
@@ -46,18 +47,19 @@ fn explain_reply(error: &ServerError, config: &MysqlConfig) -> StoreError {
     match code {
         // No such table, or no such column in it.
         1146 | 1054 => StoreError::refused(format!(
-            "the database {name} has no distlock tables, or incompatible ones: call the client's migrate() once, or run \
-             its statements ({message})"
+            "the database {name} has no distlock tables, or incompatible ones: call the client's \
+             migrate() once, or run its statements ({message})"
         )),
         // A right on a table, on a column, or on the database is missing.
         1142 | 1143 | 1044 => StoreError::refused(format!(
-            "the database at {name} denies this user a privilege: GRANT SELECT, INSERT, UPDATE, DELETE on distlock_locks \
-             and distlock_tokens, and CREATE for migrate() ({message})"
+            "the database at {name} denies this user a privilege: GRANT SELECT, INSERT, UPDATE, \
+             DELETE on distlock_locks and distlock_tokens, and CREATE for migrate() ({message})"
         )),
         // The servers give this reply for a wrong password, and also if they miss TLS.
         1045 => StoreError::refused(format!(
-            "the database at {name} refuses this client: {message}: check user and password, and whether the \
-             server or the user requires TLS (ssl-mode=REQUIRED) or a client certificate"
+            "the database at {name} refuses this client: {message}: check user and password, and \
+             whether the server or the user requires TLS (ssl-mode=REQUIRED) or a client \
+             certificate"
         )),
         // Wrong host or database; an account that is locked or expired; its plugin is not usable.
         1049 | 1130 | 1251 | 1524 | 1698 | 1820 | 1862 | 3118 | 3955 | 4150 | 4151 => {
@@ -69,13 +71,13 @@ fn explain_reply(error: &ServerError, config: &MysqlConfig) -> StoreError {
         )),
         // A syntax error.
         1064 => StoreError::refused(format!(
-            "the database at {name} cannot parse distlock's SQL: it must be MariaDB or MySQL, and a proxy must \
-             pass on several statements in one message ({message})"
+            "the database at {name} cannot parse distlock's SQL: it must be MariaDB or MySQL, and \
+             a proxy must pass on several statements in one message ({message})"
         )),
         // Data too long for a column.
         1406 => StoreError::refused(format!(
-            "the key or the instance name is too long for the table distlock_locks: use at most 512 bytes for a \
-             key and 980 for an instance name ({message})"
+            "the key or the instance name is too long for the table distlock_locks: use at most \
+             512 bytes for a key and 980 for an instance name ({message})"
         )),
         &ROLE_CHECK_FAILED => not_primary(config, "it has become read-only, or gone offline"),
         _ if is_demoted(error) => not_primary(config, message),
@@ -88,16 +90,16 @@ fn explain_reply(error: &ServerError, config: &MysqlConfig) -> StoreError {
 pub(super) fn not_primary(config: &MysqlConfig, reason: &str) -> StoreError {
     let name = &config.name;
     StoreError::unavailable(format!(
-        "the database at {name} is not the primary ({reason}): unless a failover is under way, point the \
-         URL at the primary"
+        "the database at {name} is not the primary ({reason}): unless a failover is under way, \
+         point the URL at the primary"
     ))
 }
 
 pub(super) fn row_stays_locked(config: &MysqlConfig) -> StoreError {
     let name = &config.name;
     StoreError::unavailable(format!(
-        "another transaction keeps a row or a table of distlock locked in the database at {name}: find it in \
-         information_schema.innodb_trx, and end it"
+        "another transaction keeps a row or a table of distlock locked in the database at {name}: \
+         find it in information_schema.innodb_trx, and end it"
     ))
 }
 

@@ -68,8 +68,8 @@ impl NewSession {
             return Ok(());
         };
         let text = format!(
-            "the database at {} is still running earlier statements of this client ({state}), so no more are \
-             sent until they finish: check its replicas and its disk",
+            "the database at {} is still running earlier statements of this client ({state}), so \
+             no more are sent until they finish: check its replicas and its disk",
             config.name
         );
         Err(StoreError::unavailable(text))

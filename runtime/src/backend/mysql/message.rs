@@ -9,7 +9,8 @@ use super::queue::QueuedStep;
 use super::row::TextRow;
 
 /// Sends `message`, which is the text of `batch`, and passes each step with its reply to `deliver`.
-/// After an error, `batch` contains the failed step, followed by those that the server did not reach.
+/// After an error, `batch` contains the failed step, followed by those that the server did not
+/// reach.
 pub(super) async fn exchange(
     conn: &mut Conn,
     message: String,

@@ -157,7 +157,8 @@ fn refuse_unknown(url: &StoreUrl) -> Result<(), String> {
     }
     let name = url.ignored().into_iter().find(|name| matters(name));
     Err(format!(
-        "the parameter {} is not supported (those for TLS are ssl-mode, ssl-ca, ssl-cert and ssl-key)",
+        "the parameter {} is not supported (those for TLS are ssl-mode, ssl-ca, ssl-cert and \
+         ssl-key)",
         name.as_deref().unwrap_or("after the password")
     ))
 }

@@ -1,5 +1,5 @@
-//! Channel binding: the sign-in proves which certificate the client has seen (`tls-server-end-point`
-//! in RFC 5929).
+//! Channel binding: the sign-in proves which certificate the client has seen
+//! (`tls-server-end-point` in RFC 5929).
 
 use ring::digest::{SHA256, SHA384, SHA512, digest};
 use tokio_rustls::rustls::pki_types::alg_id;

@@ -119,8 +119,8 @@ impl Call {
     }
 }
 
-/// The SQL that prepares calls in an unshared session. That saves the server a third of the work for
-/// an uncontended lock.
+/// The SQL that prepares calls in an unshared session. That saves the server a third of the work
+/// for an uncontended lock.
 pub(super) fn prepare() -> String {
     let prepare =
         |name| format!("PREPARE distlock_{name} AS SELECT * FROM distlock.{name}($1, $2, $3)");
@@ -152,8 +152,8 @@ pub(super) fn number(rows: &Rows, column: usize) -> Option<i64> {
     text(rows, column)?.parse().ok()
 }
 
-/// Reads the reply to a call that stands for `count` requests. It has a row for each, which ends with
-/// the request's position, from 1.
+/// Reads the reply to a call that stands for `count` requests. It has a row for each, which ends
+/// with the request's position, from 1.
 pub(super) fn by_position<T>(
     rows: &Rows,
     count: usize,

@@ -45,8 +45,8 @@ pub(super) struct Server {
 
 impl PostgresConfig {
     /// How long a call waits in the server for another transaction. All later calls on its
-    /// connection wait with it, so this is a small part of their time. It is not shorter because the
-    /// server logs an error each time, and usual commits of other clients must fit in.
+    /// connection wait with it, so this is a small part of their time. It is not shorter because
+    /// the server logs an error each time, and usual commits of other clients must fit in.
     pub(super) fn lock_wait(&self) -> Duration {
         (self.response_timeout / 10).min(Duration::from_millis(250))
     }

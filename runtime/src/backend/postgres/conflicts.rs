@@ -1,7 +1,8 @@
 //! What decides whether a call that met another transaction waits, or is sent again.
 //!
 //! The calls of a connection run one after the other. While one waits for a row that somebody has
-//! locked, all wait. So the server gives it up early, and the client sends it again behind the others.
+//! locked, all wait. So the server gives it up early, and the client sends it again behind the
+//! others.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,8 +12,8 @@ use std::time::Duration;
 use crate::backend::Lock;
 use crate::util::clock::{Clock, Timestamp};
 
-/// The keys whose latest call gave up waiting for its row. Further calls for them hardly wait, so that even many
-/// of them do not hold up the calls for other keys.
+/// The keys whose latest call gave up waiting for its row. Further calls for them hardly wait, so
+/// that even many of them do not hold up the calls for other keys.
 #[derive(Debug)]
 pub(super) struct BlockedKeys {
     state: Mutex<Blocked>,
@@ -53,8 +54,8 @@ impl BlockedKeys {
         locked(&self.state).keys.contains(key)
     }
 
-    /// Whether a call for `key` must not wait. One call in each period does wait: a key that is only
-    /// very busy might never get through otherwise.
+    /// Whether a call for `key` must not wait. One call in each period does wait: a key that is
+    /// only very busy might never get through otherwise.
     pub(super) fn must_hurry(&self, key: &str) -> bool {
         let Blocked { keys, next_wait } = &mut *locked(&self.state);
         if !keys.contains(key) {
@@ -94,8 +95,8 @@ impl LatestCalls {
 }
 
 impl Ticket<'_> {
-    /// Whether no call for this lock has been sent since. Otherwise this one must not be sent again:
-    /// an acquire would take effect after the release that was meant to undo it.
+    /// Whether no call for this lock has been sent since. Otherwise this one must not be sent
+    /// again: an acquire would take effect after the release that was meant to undo it.
     pub(super) fn is_latest(&self) -> bool {
         locked(&self.calls.latest).get(self.lock) == Some(&self.number)
     }

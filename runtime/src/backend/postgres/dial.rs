@@ -35,16 +35,16 @@ pub(super) async fn connect(shared: &Shared, channel: Option<&str>) -> StoreResu
         Some(Scope::Role) => {}
         Some(Scope::Database | Scope::Server) => shared.warn(format!(
             "postgres at {} is read-only by default, but still grants locks: if it is a former \
-             primary, its locks do not exclude those on the new one; add target_session_attrs=read-write to the \
-             URL to refuse such a server",
+             primary, its locks do not exclude those on the new one; add \
+             target_session_attrs=read-write to the URL to refuse such a server",
             link.name
         )),
     }
     Ok(link)
 }
 
-/// Tries all servers at once, so that a silent one costs little time. `None` for those that were not
-/// waited for.
+/// Tries all servers at once, so that a silent one costs little time. `None` for those that were
+/// not waited for.
 async fn try_all(
     config: &PostgresConfig,
     servers: &[Server],
@@ -72,7 +72,8 @@ async fn try_all(
     found
 }
 
-/// Tries the addresses of a host one by one, since one name may stand for a primary and its standbys.
+/// Tries the addresses of a host one by one, since one name may stand for a primary and its
+/// standbys.
 async fn try_server(config: &PostgresConfig, server: &Server, channel: Option<&str>) -> Found {
     let addresses = match in_time(config, server, addresses(server)).await {
         Ok(addresses) => addresses,
@@ -139,8 +140,9 @@ fn choose(shared: &Shared, found: Vec<Option<Found>>) -> StoreResult<Link> {
         failures.push(match found {
             Found::Link(link) if !link.read_only.is_some_and(is_fence) => return Ok(*link),
             Found::Link(link) => StoreError::unavailable(format!(
-                "postgres at {} is read-only by default_transaction_read_only, which often marks a former \
-                 primary or a full disk: if it should grant locks, switch that off for this user",
+                "postgres at {} is read-only by default_transaction_read_only, which often marks a \
+                 former primary or a full disk: if it should grant locks, switch that off for this \
+                 user",
                 link.name
             )),
             Found::Standby(name) => StoreError::unavailable(format!(

@@ -82,8 +82,8 @@ impl Encryption {
         Ok(Self { mode, negotiation, binding, trusts_any_host, root, client })
     }
 
-    /// Whether a parameter for TLS that is left over weakens nothing. Most are left over only beside
-    /// `sslmode=disable`.
+    /// Whether a parameter for TLS that is left over weakens nothing. Most are left over only
+    /// beside `sslmode=disable`.
     pub(super) fn may_ignore(name: &str) -> bool {
         const HARMLESS: [&str; 11] = [
             "ssl-ca",
@@ -119,7 +119,8 @@ fn mode(text: &str) -> Result<SslMode, String> {
     }
 }
 
-/// Reads the ways in which JDBC, node-postgres, asyncpg, Prisma and old versions of libpq ask for TLS.
+/// Reads the ways in which JDBC, node-postgres, asyncpg, Prisma and old versions of libpq ask for
+/// TLS.
 fn demands_tls(url: &mut StoreUrl) -> Result<bool, String> {
     let is_strict = match url.take("sslaccept")?.as_deref() {
         None => false,

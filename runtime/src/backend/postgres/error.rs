@@ -28,8 +28,8 @@ pub(super) fn explain_sign_in(error: &Error, name: &str) -> StoreError {
         "asks for a client certificate: set sslcert and sslkey in the URL, or set \
          tls_client_cert"
     } else if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) {
-        "denies this user a privilege: it needs GRANT CONNECT ON DATABASE, and may set only its own \
-         settings in options"
+        "denies this user a privilege: it needs GRANT CONNECT ON DATABASE, and may set only its \
+         own settings in options"
     } else if class.is_some() && says(&["startup parameter", "command-line"]) {
         "refuses the URL's options: remove them"
     } else if matches!(class, Some("0A" | "22" | "28" | "3D" | "42"))
@@ -59,14 +59,14 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
         .contains(code)
     {
         return StoreError::refused(format!(
-            "the database {name} has no distlock tables, or outdated ones: call the client's migrate() once \
-             ({message})"
+            "the database {name} has no distlock tables, or outdated ones: call the client's \
+             migrate() once ({message})"
         ));
     }
     if *code == SqlState::INSUFFICIENT_PRIVILEGE {
         return StoreError::refused(format!(
-            "postgres at {name} denies this user a privilege: locks need GRANT USAGE ON SCHEMA distlock, and migrate() \
-             needs GRANT CREATE ON DATABASE ({message})"
+            "postgres at {name} denies this user a privilege: locks need GRANT USAGE ON SCHEMA \
+             distlock, and migrate() needs GRANT CREATE ON DATABASE ({message})"
         ));
     }
     if *code == SqlState::PROGRAM_LIMIT_EXCEEDED && message.contains("index") {
@@ -119,14 +119,16 @@ pub(super) fn is_unprepared(error: &Error) -> bool {
     error.code() == Some(&SqlState::INVALID_SQL_STATEMENT_NAME)
 }
 
-/// Whether the server has been made read-only, or is a standby, which rejects the mode `READ WRITE`.
+/// Whether the server has been made read-only, or is a standby, which rejects the mode `READ
+/// WRITE`.
 pub(super) fn is_read_only(error: &Error) -> bool {
     let refusals = [SqlState::READ_ONLY_SQL_TRANSACTION, SqlState::FEATURE_NOT_SUPPORTED];
     error.code().is_some_and(|code| refusals.contains(code))
 }
 
-/// Whether a pooler may have rejected the connection because of its startup options. PgBouncer calls
-/// that a violation of the protocol, RDS Proxy a missing feature, and others an internal error.
+/// Whether a pooler may have rejected the connection because of its startup options. PgBouncer
+/// calls that a violation of the protocol, RDS Proxy a missing feature, and others an internal
+/// error.
 pub(super) fn may_be_refused_option(error: &Error) -> bool {
     let codes =
         [SqlState::PROTOCOL_VIOLATION, SqlState::FEATURE_NOT_SUPPORTED, SqlState::INTERNAL_ERROR];

@@ -52,7 +52,8 @@ impl Link {
     }
 }
 
-/// Opens a session that listens on `channel` if given and possible. `None` if the server is a standby.
+/// Opens a session that listens on `channel` if given and possible. `None` if the server is a
+/// standby.
 pub(super) async fn greet(
     config: &PostgresConfig,
     server: &Server,

@@ -116,8 +116,8 @@ impl Link for Connection {
 
 impl Batched for Enter {
     type Link = Connection;
-    /// `None` if the batch met a locked row and did nothing. Only the caller can send its acquire again:
-    /// it may have given up and released the lock.
+    /// `None` if the batch met a locked row and did nothing. Only the caller can send its acquire
+    /// again: it may have given up and released the lock.
     type Reply = Option<Contended>;
 
     const OUTLIVES_ITS_CALLER: bool = false;

@@ -77,7 +77,7 @@ fn current(name: &str) -> String {
     format!("pg_catalog.current_setting('{name}')")
 }
 
-/// Uncovers the operator's `default_transaction_read_only`, where another client of a pooler has left
-/// its own in the session.
+/// Uncovers the operator's `default_transaction_read_only`, where another client of a pooler has
+/// left its own in the session.
 pub(super) const FORGET_SESSIONS_READ_ONLY: &str =
     "SET LOCAL default_transaction_read_only TO DEFAULT; ";

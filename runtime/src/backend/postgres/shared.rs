@@ -13,8 +13,8 @@ use crate::backend::StoreWarning;
 pub(super) struct Shared {
     pub(super) config: PostgresConfig,
     pub(super) blocked: BlockedKeys,
-    /// Whether a server of the URL has been writable by default. If it is not any more, somebody has
-    /// fenced it. Relaxed, as is `version`: neither guards other data.
+    /// Whether a server of the URL has been writable by default. If it is not any more, somebody
+    /// has fenced it. Relaxed, as is `version`: neither guards other data.
     was_writable: AtomicBool,
     version: AtomicU32,
     warnings: Mutex<Warnings>,

@@ -32,7 +32,8 @@ pub(super) struct Handshake {
 pub(super) struct Encrypted(tokio_rustls::client::TlsStream<Socket>);
 
 impl PostgresConfig {
-    /// Builds the TLS settings from the URL's files and the builder's `pem`, once for all connections.
+    /// Builds the TLS settings from the URL's files and the builder's `pem`, once for all
+    /// connections.
     pub(crate) fn secured(self, pem: &Pem) -> Result<Self, String> {
         let is_encrypted = |server: &Server| server.config.get_ssl_mode() != SslMode::Disable;
         if !self.servers.iter().chain(&self.direct).any(is_encrypted) {

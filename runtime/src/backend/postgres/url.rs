@@ -170,8 +170,8 @@ fn refuse_unsupported(url: &StoreUrl) -> Result<(), String> {
         if is_about_tls && !Encryption::may_ignore(written) {
             let may_show = url.ignored().iter().any(|shown| shown == written);
             return Err(format!(
-                "{} in a postgres: URL is not supported: TLS is set by sslmode, sslrootcert, sslcert \
-                 and sslkey",
+                "{} in a postgres: URL is not supported: TLS is set by sslmode, sslrootcert, \
+                 sslcert and sslkey",
                 if may_show { written } else { "a parameter for TLS" }
             ));
         }

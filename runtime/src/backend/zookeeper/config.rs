@@ -103,8 +103,8 @@ fn session(text: &str) -> Result<Duration, String> {
     let session = distlock_template::duration(text).map_err(|error| format!("session: {error}"))?;
     if session < SHORTEST_SESSION {
         return Err(format!(
-            "a session of {text} is too short to tell a busy process from a dead one (the minimum is \
-             ?session=1s)"
+            "a session of {text} is too short to tell a busy process from a dead one (the minimum \
+             is ?session=1s)"
         ));
     }
     Ok(session)

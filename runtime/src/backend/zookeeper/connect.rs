@@ -1,4 +1,5 @@
-//! Opens a session with the crate `zookeeper-client`, directly or through the [relay](super::relay).
+//! Opens a session with the crate `zookeeper-client`, directly or through the
+//! [relay](super::relay).
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -66,7 +67,8 @@ async fn route(
         // Some sandboxes let no process listen. A silent host then costs more time.
         Err(_) if !servers.is_encrypted() => Ok((connector, servers.to_string())),
         Err(error) => Err(StoreError::unavailable(format!(
-            "TLS to ZooKeeper needs a port on the loopback interface, but none could be opened: {error}"
+            "TLS to ZooKeeper needs a port on the loopback interface, but none could be opened: \
+             {error}"
         ))),
     }
 }

@@ -9,8 +9,8 @@ use crate::backend::StoreError;
 pub(super) fn of_request(error: &Error, config: &ZookeeperConfig) -> StoreError {
     let reason = match error {
         Error::NoAuth => {
-            "the nodes belong to another user, or this user lacks a permission: all clients need the \
-             same user, with permission to create, read, write and delete"
+            "the nodes belong to another user, or this user lacks a permission: all clients need \
+             the same user, with permission to create, read, write and delete"
         }
         Error::AuthFailed | Error::InvalidAcl => "the login is not valid: check user and password",
         Error::Unimplemented => "it does not support container nodes: use ZooKeeper 3.5.3 or later",

@@ -48,10 +48,12 @@ impl Backend for ZookeeperBackend {
                 "ZooKeeper does not support shared or limited locks: use Redis or PostgreSQL",
             ),
             min_hold: Err(
-                "a lock in ZooKeeper ends with its process, so min_hold is not supported: use Redis or PostgreSQL",
+                "a lock in ZooKeeper ends with its process, so min_hold is not supported: use \
+                 Redis or PostgreSQL",
             ),
             detach: Err(
-                "a lock in ZooKeeper ends with its process, so it cannot be detached: use a store with leases, such as Redis",
+                "a lock in ZooKeeper ends with its process, so it cannot be detached: use a store \
+                 with leases, such as Redis",
             ),
             admin: Ok(()),
             has_queue: true,

@@ -73,8 +73,8 @@ impl Nodes {
         // One request has the key, the path of its node, and the path of the owner's.
         if lock.key.len() + 2 * bytes > LARGEST_RECORD {
             return Err(StoreError::refused(format!(
-                "the request exceeds ZooKeeper's limit of {LARGEST_RECORD} bytes: use a shorter key, or a \
-                 shorter instance name"
+                "the request exceeds ZooKeeper's limit of {LARGEST_RECORD} bytes: use a shorter \
+                 key, or a shorter instance name"
             )));
         }
         if self.bytes + bytes > LARGEST_RECORD && !self.by_lock.contains_key(lock) {

@@ -235,7 +235,8 @@ impl Session {
         }
     }
 
-    /// Makes a node at the end of the queue. `is_missing` says that the key had no node a moment ago.
+    /// Makes a node at the end of the queue. `is_missing` says that the key had no node a moment
+    /// ago.
     async fn enter(&self, lock: &Lock, mut is_missing: bool) -> StoreResult<OwnNode> {
         let directory = self.directory(&lock.key);
         let prefix = format!("{directory}/{}", place::prefix(&lock.owner));

@@ -176,8 +176,8 @@ fn check_fork() -> StoreResult<()> {
     let me = process::id();
     match USED_BY.compare_exchange(0, me, Ordering::Relaxed, Ordering::Relaxed) {
         Err(other) if other != me => Err(StoreError::refused(
-            "ZooKeeper was used before this process forked, and a child does not inherit its threads: fork first, \
-             or start a separate program",
+            "ZooKeeper was used before this process forked, and a child does not inherit its \
+             threads: fork first, or start a separate program",
         )),
         _ => Ok(()),
     }
