@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
+use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 use tokio_postgres::{AsyncMessage, Client, Error, SimpleQueryRow};
 
@@ -63,6 +64,8 @@ impl Connection {
         let is_fenced = move |reader: &Reader| {
             watches_fence && reader.parameter("default_transaction_read_only") == Some("on")
         };
+        // Not `tokio::spawn`: during a shutdown, it drops the task where no runtime may be entered.
+        let reader = Handle::current().spawn(read(Lost(reporter), link.reader, is_fenced));
         Ok(Self {
             client: link.client,
             shared: Arc::clone(shared),
@@ -72,7 +75,7 @@ impl Connection {
             stall: link.stall.map(|stall| (stall, Clock::Boot.now() + STALL_LASTS)),
             is_prepared: AtomicBool::new(link.is_prepared),
             latest: LatestCalls::default(),
-            reader: tokio::spawn(read(Lost(reporter), link.reader, is_fenced)).abort_handle(),
+            reader: reader.abort_handle(),
             closed: AtomicBool::new(false),
             sent: AtomicU64::new(0),
             answered: AtomicU64::new(0),

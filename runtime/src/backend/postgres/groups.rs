@@ -126,10 +126,6 @@ impl Batched for Enter {
         may_join(&self.lock, connection)
     }
 
-    fn fits(&self, _other: &Self) -> bool {
-        true
-    }
-
     async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Reply> {
         enter(connection, &self.lock, self.lease, None).await.map(Some)
     }
