@@ -13,8 +13,8 @@ fn is_in_database(server: &RedisServer, database: u8, key: &str) -> bool {
 #[test]
 fn database_among_the_parameters_must_be_the_one_in_use() {
     for (url, told) in [
-        ("redis://h?db=2", "write /2 after the host, or /0 to stay"),
-        ("redis://h/1?database=2", "write /2 after the host, or /1 to stay"),
+        ("redis://h?db=2", "write /2 after the host, or /0 to share locks"),
+        ("redis://h/1?database=2", "write /2 after the host, or /1 to share locks"),
         ("rediss://h?DB=2", "write /2"),
         ("redisson+redis://h?db=2", "write /2"),
         ("redlock://a,b,c?db=2", "write /2"),
