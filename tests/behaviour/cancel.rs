@@ -253,14 +253,14 @@ async fn dropped_waiter_behind_another_leaves_the_other_its_turn(store: Store) {
             let first = client.on(&key).run(|_| body(&client, &key));
             let mut first = Box::pin(first);
             assert!(crate::common::poll_once(first.as_mut()).await.is_pending());
-            let second = tokio::spawn(client.on(&key).acquire());
+            // It releases by itself: on a busy machine it may overtake a `first` that is polled late.
+            let second = tokio::spawn(client.on(&key).run(|_| async {}));
             let release = async {
                 tokio::time::sleep(3 * DELAY).await;
                 guard.release().await.unwrap();
             };
             let (done, ()) = tokio::join!(dropped_after(polls, moment, first), release);
-            let guard = second.await.unwrap().unwrap();
-            guard.release().await.unwrap();
+            second.await.unwrap().unwrap();
             scene.nothing_is_left(&key, polls).await;
             if done {
                 break;

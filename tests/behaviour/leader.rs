@@ -82,12 +82,13 @@ impl Candidate {
 async fn successor_leads_once_the_work_has_ended_at_shutdown(store: Store) {
     let key = unique_key("leader");
     let [a, b] = ["a", "b"].map(|name| unpolled(store.builder().instance(name)));
-    let (is_told, may_end) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let signals = (Arc::clone(&is_told), Arc::clone(&may_end));
+    let signals: [Arc<Notify>; 3] = Default::default();
+    let [has_begun, is_told, may_end] = signals.clone();
     let first = Candidate::start(&a, &key, move |term| {
-        let (is_told, may_end) = signals.clone();
+        let [has_begun, is_told, may_end] = signals.clone();
         async move {
             assert!(!term.is_stopping());
+            has_begun.notify_one();
             term.stopping().await;
             assert!(term.is_stopping() && !term.is_lost());
             is_told.notify_one();
@@ -95,6 +96,7 @@ async fn successor_leads_once_the_work_has_ended_at_shutdown(store: Store) {
         }
     });
     let first_term = first.leads(None).await;
+    timeout(LONG, has_begun.notified()).await.expect("the work begins");
     let second = Candidate::steady(&b, &key);
     second.follows("a").await;
     queued(&store, &key, 1).await;

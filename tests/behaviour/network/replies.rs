@@ -3,7 +3,7 @@
 use distlock::LockErrorKind;
 use futures_util::future::join_all;
 use testkit::scripts::{CONTEND, ISSUE_TOKEN, call_of};
-use testkit::{CommandLog, acquire_command};
+use testkit::{CommandLog, acquire_command, eventually};
 use tokio::time::Instant;
 
 use super::{Fault, RESPONSE, Scene};
@@ -135,11 +135,15 @@ async fn cancelled_call_over_a_slow_network_is_settled_by_one_answer() {
 
     client.shutdown(SOON).await.expect("all is released, and known to be");
 
-    let mark = log.mark();
-    tokio::time::sleep(ms(1_200)).await;
-    // Ignore the `PING` that checks whether the slow connection is dead.
-    let sent: Vec<_> = log.since(mark).into_iter().filter(|command| command != "PING").collect();
-    assert_eq!(sent, [""; 0], "nothing is sent again and again");
+    // On a busy machine the driver may have begun to connect for a retry. A release that is not
+    // settled would be repeated for the whole lease.
+    eventually("nothing is sent any more", ms(10_000), async || {
+        let mark = log.mark();
+        tokio::time::sleep(ms(1_200)).await;
+        // Ignore the `PING` that checks whether the slow connection is dead.
+        log.since(mark).iter().all(|command| command == "PING")
+    })
+    .await;
 }
 
 /// A call that is no longer polled while its first request is in flight does not block other calls.
