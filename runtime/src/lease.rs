@@ -257,14 +257,11 @@ impl Ended {
         let (kind, message) = match self {
             Self::Lost(End::Expired) => (
                 LockErrorKind::Lost { completed },
-                "lock lost: no renewal was confirmed by its \
-                                                     deadline",
+                "lock lost: no renewal was confirmed by its deadline",
             ),
-            Self::Lost(End::Limit) => (
-                LockErrorKind::HoldLimit,
-                "lock given up: it was held for \
-                                                                  all of max_hold",
-            ),
+            Self::Lost(End::Limit) => {
+                (LockErrorKind::HoldLimit, "lock given up: it was held for all of max_hold")
+            }
             Self::Lost(End::ShutDown) => {
                 (LockErrorKind::ShutDown, "lock given up: the client was shut down")
             }

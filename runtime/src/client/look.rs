@@ -149,7 +149,7 @@ impl LockClient {
         LocalLocks { holders: holders.collect(), waiting: waiting.collect() }
     }
 
-    /// How long each owner of this client has had its lock, in nanoseconds.
+    /// How long each owner of this client has had its lock.
     fn ages(&self) -> HashMap<Arc<str>, Duration> {
         let leases = self.0.state.table().watchdog.leases();
         leases.iter().map(|lease| (Arc::clone(&lease.lock().owner), lease.age())).collect()
@@ -236,7 +236,7 @@ impl LockPages {
     }
 }
 
-/// `ages` maps this client's owners to the ages of their locks, in nanoseconds.
+/// `ages` maps this client's owners to the ages of their locks.
 fn with_age(key: &Arc<str>, holder: Holder, ages: &HashMap<Arc<str>, Duration>) -> LockHolder {
     let age = ages.get(&*holder.owner).copied();
     LockHolder::new(key, holder, age)

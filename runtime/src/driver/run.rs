@@ -14,9 +14,9 @@ use crate::util::clock::Timestamp;
 
 /// Starts a driver that is registered in the table already.
 pub(crate) fn start(client: Arc<ClientState>, location: DriverLocation) {
-    let driver = Driver { client, location, is_registered: true, has_begun: false };
+    let mut driver = Driver { client, location, is_registered: true, has_begun: false };
     if location != DriverLocation::OwnThread {
-        return drop(tokio::spawn(driver.run()));
+        return drop(tokio::spawn(async move { driver.run().await }));
     }
     driver.client.home.driver_starts();
     // If no thread or no runtime can be made, the driver is dropped, which wakes the waiters. The
@@ -25,6 +25,7 @@ pub(crate) fn start(client: Arc<ClientState>, location: DriverLocation) {
         if let Ok(runtime) = runtime::Builder::new_current_thread().enable_all().build() {
             #[cfg(feature = "blocking")]
             driver.client.thread.set(Some(runtime.handle().clone()));
+            // The runtime is dropped first, so the jobs are gone before another driver starts.
             runtime.block_on(driver.run());
         }
     }));
@@ -41,7 +42,7 @@ struct Driver {
 }
 
 impl Driver {
-    async fn run(mut self) {
+    async fn run(&mut self) {
         self.has_begun = true;
         let client = Arc::clone(&self.client);
         let jobs = Jobs::new(Arc::clone(&client));

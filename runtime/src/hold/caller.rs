@@ -1,6 +1,6 @@
 //! How a caller gets a hold: by one direct try, and if the lock is not free, in the local queue.
 //!
-//! A [`DirectTry`] and then a [`Claim`] guard the lock from before it is requested, so a dropped
+//! [`DirectTry::run`] and then a [`Claim`] guard the lock from before it is requested, so a dropped
 //! caller leaves nothing behind in the store.
 
 use std::future::poll_fn;
@@ -30,8 +30,8 @@ use crate::util::clock::Timestamp;
 
 /// A caller and its place in the local queue. Its drop leaves the queue.
 ///
-/// Thousands may wait at a time, so this holds only the state needed for waiting. LockTable needed
-/// before or after the wait is boxed.
+/// Thousands may wait at a time, so this holds only the state needed for waiting. The futures
+/// before and after the wait are boxed.
 #[derive(Debug)]
 pub(crate) struct Caller {
     client: Arc<ClientState>,
@@ -43,7 +43,7 @@ pub(crate) struct Caller {
     until: Option<Timestamp>,
     place: QueuePlace,
     /// The channel on which the direct try got no answer.
-    silent: Option<Arc<dyn Channel>>,
+    failed_on: Option<Arc<dyn Channel>>,
     /// Why the last grant could not be used, if there was one.
     late_grant: Option<Box<Refusal>>,
 }
@@ -82,7 +82,7 @@ impl Caller {
             begun_at: Timestamp::ZERO,
             until: None,
             place: QueuePlace::None,
-            silent: None,
+            failed_on: None,
             late_grant: None,
         }
     }
@@ -153,7 +153,7 @@ impl Caller {
                 }
                 Err(refusal) if direct.is_worth_waiting(&refusal) => {
                     let DirectTry { lock, failed_on, .. } = direct;
-                    self.silent = failed_on;
+                    self.failed_on = failed_on;
                     self.queue_up(ticket, lock, refusal, now)?;
                 }
                 // The caller would wait, but `max_waiters` is zero.
@@ -276,7 +276,7 @@ impl Caller {
         }
         // The request may yet take the lock, for an owner that no contender goes on with.
         if is_unanswered && !matches!(adopted, Ok(true)) {
-            let settled_by = self.silent.clone().map_or(SettledBy::Finding, SettledBy::AnswerOn);
+            let settled_by = self.failed_on.clone().map_or(SettledBy::Finding, SettledBy::AnswerOn);
             let release = Release::new(lock, settled_by, now + settings.lease);
             release::in_background(&self.client, release);
         }
@@ -328,7 +328,7 @@ impl Caller {
         });
         if offered.is_ready() {
             self.place = QueuePlace::None;
-            if let (Poll::Ready(Ok(_)), Some(channel)) = (&offered, self.silent.take()) {
+            if let (Poll::Ready(Ok(_)), Some(channel)) = (&offered, self.failed_on.take()) {
                 channel.retire(&self.key);
             }
         }

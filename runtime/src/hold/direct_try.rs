@@ -1,5 +1,6 @@
 //! A caller's own request for a lock that, as far as this process knows, is free.
 
+use std::mem;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use crate::util::clock::Timestamp;
 use crate::util::instance;
 use crate::util::owner_id::{Mark, marked};
 
-/// A direct try. If it is dropped, whatever it may have taken is released in the background.
+/// A direct try.
 pub(super) struct DirectTry<'a> {
     client: &'a Arc<ClientState>,
     settings: &'a Settings,
@@ -58,44 +59,42 @@ impl<'a> DirectTry<'a> {
 
     /// Sends the request. A free lock needs no more than that; the rest is for refusals that may
     /// mislead.
+    ///
+    /// If the future is dropped, whatever it may have taken is released in the background. Not so
+    /// after a refusal that [is worth waiting](Self::is_worth_waiting): the caller must then pass
+    /// `lock` to its queue before it awaits anything.
     pub(super) async fn run(&mut self) -> Result<Claim, Refusal> {
         let client = self.client;
-        let mut outcome = self.send().await;
-        // The connection may have closed long ago, while its runtime was not polled, or lead to a
-        // former master. The store itself may be fine, so retry on a new connection.
-        if outcome.as_ref().is_err_and(|refusal| !self.is_worth_waiting(refusal))
-            && self.failed_on.as_ref().is_some_and(|channel| !channel.is_open())
-        {
-            *self = Self::new(client, &self.lock.key, self.settings, self.until, client.now());
-            outcome = self.send().await;
-        }
-        // The holder may be an earlier call of this client, whose release is on its way.
-        if let Err(Refusal::Held(Some(holder))) = &outcome
-            && client.instance.made(holder)
-            && client.table().releases.progress(holder, self.sent_at) != ReleaseProgress::None
-        {
-            let is_over = |table: &LockTable| {
-                table.releases.progress(holder, self.sent_at) != ReleaseProgress::UnderWay
+        let (mut may_reconnect, mut may_await_release) = (true, true);
+        loop {
+            let refusal = match self.send().await {
+                Ok(claim) => return Ok(claim),
+                Err(refusal) => refusal,
             };
-            within(self.left(), pin!(client.wait_until(&client.release_answered, is_over))).await?;
-            self.sent_at = client.now();
-            outcome = self.send().await;
-        }
-        // The key's value may name no owner: the lock has several holders, or belongs to another
-        // program, or the key is no lock at all. A waiter learns which from `contend`.
-        if let Err(Refusal::Held(Some(value))) = &outcome
-            && !self.may_wait()
-            && !instance::is_owner(value)
-        {
-            let inspect = async { client.channel().await?.inspect(&self.lock.key).await };
-            match within(self.left(), pin!(inspect)).await? {
-                Ok(Some(holder)) => return Err(Refusal::Held(Some(holder.owner))),
-                Err(error) if error.kind == StoreErrorKind::Foreign => return Err(error.into()),
-                // It is known already that the lock is held.
-                Ok(None) | Err(_) => {}
+            // The connection may have closed long ago, while its runtime was not polled, or lead to
+            // a former master. The store itself may be fine, so retry on a new connection.
+            if self.failed_on.as_ref().is_some_and(|channel| !channel.is_open())
+                && !self.is_worth_waiting(&refusal)
+                && mem::take(&mut may_reconnect)
+            {
+                *self = Self::new(client, &self.lock.key, self.settings, self.until, client.now());
+                continue;
             }
+            let Refusal::Held(Some(holder)) = refusal else { return Err(refusal) };
+            // The holder may be an earlier call of this client, whose release is on its way.
+            let progress = |table: &LockTable| table.releases.progress(&holder, self.sent_at);
+            if client.instance.made(&holder)
+                && progress(&client.table()) != ReleaseProgress::None
+                && mem::take(&mut may_await_release)
+            {
+                let is_over = |table: &LockTable| progress(table) != ReleaseProgress::UnderWay;
+                within(self.left(), pin!(client.wait_until(&client.release_answered, is_over)))
+                    .await?;
+                self.sent_at = client.now();
+                continue;
+            }
+            return Err(Refusal::Held(Some(self.identify(holder).await?)));
         }
-        outcome
     }
 
     /// Whether the caller becomes a waiter after this refusal, with the same owner.
@@ -120,8 +119,9 @@ impl<'a> DirectTry<'a> {
             }
         };
         // No timer is needed if the channel's own timeout ends sooner.
-        let left = self.until.map(|until| until.since(self.sent_at));
-        let left = left.filter(|left| *left <= channel.answers_within());
+        let is_bounded =
+            self.until.is_none_or(|until| self.sent_at + channel.answers_within() < until);
+        let left = if is_bounded { None } else { self.left() };
         let (lock, lease) = (&self.lock, self.settings.first_lease());
         let claim = |sent_at, token| {
             let granted = Granted::new(sent_at, lease);
@@ -163,6 +163,22 @@ impl<'a> DirectTry<'a> {
                 Ok(claim(Timestamp::ZERO, None))
             }
             outcome => outcome,
+        }
+    }
+
+    /// The owner that holds the lock, given the `value` of its key. That is no owner string if the
+    /// lock has several holders or belongs to another program. Fails if the key is no lock at all.
+    async fn identify(&self, value: Arc<str>) -> Result<Arc<str>, Refusal> {
+        // A waiter learns the same from `contend`.
+        if self.may_wait() || instance::is_owner(&value) {
+            return Ok(value);
+        }
+        let Some(channel) = self.client.backend.channel() else { return Ok(value) };
+        match within(self.left(), channel.inspect(&self.lock.key)).await? {
+            Ok(Some(holder)) => Ok(holder.owner),
+            Err(error) if error.kind == StoreErrorKind::Foreign => Err(error.into()),
+            // It is known already that the lock is held.
+            Ok(None) | Err(_) => Ok(value),
         }
     }
 

@@ -1,8 +1,8 @@
 //! The state that a client's handles, callers, holds and driver share.
 //!
-//! [`ClientState`] has what never changes, such as the store and the clock. What does change is in
-//! its [`LockTable`], behind one mutex that is only ever held briefly. Callers update the table, and
-//! the [driver](crate::driver) does the work that results.
+//! [`ClientState`] has the store, the clock and the settings. Waiters, holds and releases are in its
+//! [`LockTable`], behind one mutex that is only ever held briefly. Callers update the table, and the
+//! [driver](crate::driver) does the work that results.
 
 mod callers;
 mod client;

@@ -93,7 +93,8 @@ pub(crate) fn request_in_order(
 }
 
 /// Handles the reply to any release. Given `valid_until`, the deadline of the hold, it also logs a
-/// failed request or a lock that had been lost. Returns whether it has found such a loss.
+/// failed request, or a lock that was gone before that deadline; so with `Timestamp::ZERO`, only
+/// the former. Returns whether it has found such a loss.
 pub(crate) fn note_reply(
     client: &ClientState,
     lock: &Lock,
@@ -216,8 +217,8 @@ impl Drop for SentRelease {
 /// Replies on a channel come in order, so these wakers number at most the peak number of holds,
 /// plus one for each release that the driver knows to be in flight.
 ///
-/// The store's own code may call this waker from anywhere. So no driver mutex may be held while a
-/// request is polled, the waking code must not need one, and nothing here may run user code.
+/// The store's own code may call this waker from anywhere. So the table must not be locked while a
+/// request is polled, the waking code must not need it, and nothing here may run user code.
 struct ReplyWaker {
     /// The runtime where the request was first polled, which has its timers.
     here: Handle,

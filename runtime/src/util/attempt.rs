@@ -1,4 +1,4 @@
-//! An attempt whose outcome several callers wait for.
+//! An attempt whose outcome several callers wait for. They wake up in no particular order.
 
 use tokio::sync::watch;
 

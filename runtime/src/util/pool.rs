@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use foldhash::HashMap;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use tokio::runtime::Handle;
 
 use super::attempt::{Attempt, Report};
 
@@ -60,7 +61,8 @@ where
         if let Some(mut work) = work
             && (&mut work).now_or_never().is_none()
         {
-            tokio::spawn(work);
+            // During a shutdown `tokio::spawn` drops `work` where no `Drop` may enter a runtime.
+            Handle::current().spawn(work);
         }
         attempt.outcome().await
     }

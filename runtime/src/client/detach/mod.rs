@@ -130,10 +130,11 @@ impl LockGuard {
             return Err(LockError::config(text));
         }
         entries.into_hold().ok_or_else(|| {
-let text = "the lock cannot be detached while other code runs under it: wait for nested calls and \
-                        for tasks that use its scope, and detach the guard of the outermost call";
-LockError::config(text).with_key(&key)
-})
+            let text = "the lock cannot be detached while other code runs under it: wait for nested \
+                        calls and for tasks that use its scope, and detach the guard of the \
+                        outermost call";
+            LockError::config(text).with_key(&key)
+        })
     }
 }
 
