@@ -90,9 +90,7 @@ impl StoreSettings {
             #[cfg(feature = "etcd")]
             "etcd" | "etcds" => self.etcd(url),
             #[cfg(not(feature = "etcd"))]
-            "etcd" | "etcds" => Err(LockError::config(format!(
-                "{scheme}: URLs need the feature \"etcd\" of distlock"
-            ))),
+            "etcd" | "etcds" => Err(needs_feature(scheme, "etcd")),
             #[cfg(all(feature = "file", target_os = "linux"))]
             "file" => self.files(url),
             #[cfg(not(all(feature = "file", target_os = "linux")))]
@@ -102,15 +100,11 @@ impl StoreSettings {
             #[cfg(feature = "postgres")]
             "postgres" | "postgresql" => self.postgres(url),
             #[cfg(not(feature = "postgres"))]
-            "postgres" | "postgresql" => Err(LockError::config(format!(
-                "{scheme}: URLs need the feature \"postgres\" of distlock"
-            ))),
+            "postgres" | "postgresql" => Err(needs_feature(scheme, "postgres")),
             #[cfg(feature = "mysql")]
             "mysql" | "mariadb" => self.mysql(url),
             #[cfg(not(feature = "mysql"))]
-            "mysql" | "mariadb" => Err(LockError::config(format!(
-                "{scheme}: URLs need the feature \"mysql\" of distlock"
-            ))),
+            "mysql" | "mariadb" => Err(needs_feature(scheme, "mysql")),
             "redlock" => {
                 let urls = quorum::node_urls(url).map_err(LockError::config)?;
                 self.quorum(&urls.into_iter().map(Store::Url).collect::<Vec<_>>(), ignored)
@@ -122,9 +116,7 @@ impl StoreSettings {
             #[cfg(feature = "zookeeper")]
             "zookeeper" | "zookeepers" => self.zookeeper(url),
             #[cfg(not(feature = "zookeeper"))]
-            "zookeeper" | "zookeepers" => Err(LockError::config(format!(
-                "{scheme}: URLs need the feature \"zookeeper\" of distlock"
-            ))),
+            "zookeeper" | "zookeepers" => Err(needs_feature(scheme, "zookeeper")),
             _ if url.has_slashes() => {
                 Err(LockError::config(format!("{scheme:?} is not a known store: {SCHEMES}")))
             }
@@ -230,9 +222,7 @@ impl StoreSettings {
             #[cfg(feature = "tls")]
             return servers.encrypt(&self.pem).map_err(|it| LockError::config(it.to_string()));
             #[cfg(not(feature = "tls"))]
-            return Err(LockError::config(format!(
-                "{secure}: URLs need the feature \"tls\" of distlock"
-            )));
+            return Err(needs_feature(secure, "tls"));
         }
         #[cfg(feature = "tls")]
         if !self.pem.is_empty() {
@@ -287,14 +277,14 @@ impl StoreSettings {
         #[cfg(feature = "cluster")]
         return self.cluster(ClusterConfig::read(url).map_err(LockError::config)?);
         #[cfg(not(feature = "cluster"))]
-        Err(needs_feature(url, "cluster"))
+        Err(needs_feature(url.scheme(), "cluster"))
     }
 
     #[cfg(not(feature = "redis"))]
     #[allow(clippy::needless_pass_by_ref_mut, reason = "as with the feature")]
     fn at_redis_url(&self, url: &mut StoreUrl) -> Result<Arc<dyn Backend>, LockError> {
         let feature = url.scheme().split_once('-').map_or("redis", |(_, topology)| topology);
-        Err(needs_feature(url, feature))
+        Err(needs_feature(url.scheme(), feature))
     }
 
     #[cfg(feature = "redis")]
@@ -350,9 +340,9 @@ fn timeout_of(text: &str) -> Option<Duration> {
     timeout.ok().filter(|timeout| !timeout.is_zero())
 }
 
-#[cfg(not(feature = "cluster"))]
-fn needs_feature(url: &StoreUrl, feature: &str) -> LockError {
-    LockError::config(format!("{}: URLs need the feature {feature:?} of distlock", url.scheme()))
+#[allow(dead_code, reason = "with all features, no store is missing")]
+fn needs_feature(scheme: &str, feature: &str) -> LockError {
+    LockError::config(format!("{scheme}: URLs need the feature {feature:?} of distlock"))
 }
 
 fn not_a_url() -> LockError {
