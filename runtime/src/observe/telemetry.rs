@@ -15,7 +15,6 @@ use crate::backend::{Lock, StoreError, StoreWarning};
 use crate::error::LockError;
 use crate::fencing::FencingToken;
 use crate::key::LockKey;
-use crate::lease::Ended;
 use crate::protocol::hold::End;
 
 /// Without the `tracing` feature, logs nothing but still uses the arguments.
@@ -144,21 +143,18 @@ pub(crate) fn release_unanswered(lock: &Lock, error: &StoreError) {
 }
 
 /// A release found the lock already gone, so the body may have overlapped with another holder.
-pub(crate) fn release_found_gone(lock: &Lock, over: Ended) {
-    // Other kinds of loss were logged when they were detected.
-    if over == Ended::Lost(End::Taken) {
-        static GONE: Burst = Burst::new();
-        metrics::release_failed("gone");
-        if GONE.allows(|more| {
-            event!(WARN, "more locks were gone at their release", "distlock.locks" = more);
-        }) {
-            event!(
-                WARN,
-                "the lock was already lost when it was released",
-                "distlock.key" = lock.key,
-                "distlock.owner" = lock.owner
-            );
-        }
+pub(crate) fn release_found_gone(lock: &Lock) {
+    static GONE: Burst = Burst::new();
+    metrics::release_failed("gone");
+    if GONE.allows(|more| {
+        event!(WARN, "more locks were gone at their release", "distlock.locks" = more);
+    }) {
+        event!(
+            WARN,
+            "the lock was already lost when it was released",
+            "distlock.key" = lock.key,
+            "distlock.owner" = lock.owner
+        );
     }
 }
 

@@ -24,7 +24,6 @@ use crate::backend::{
     BoxFuture, Channel, DriverHome, Lock, Released, Renewal, Renewed, StoreError, StoreErrorKind,
     StoreResult,
 };
-use crate::lease::Ended;
 use crate::observe::telemetry;
 use crate::protocol::hold::End;
 use crate::protocol::releases::{Release, ReleaseId, SettledBy};
@@ -111,7 +110,7 @@ pub(crate) fn note_reply(
             if client.now() < deadline =>
         {
             client.recent.lost(lock, End::Taken);
-            telemetry::release_found_gone(lock, Ended::Lost(End::Taken));
+            telemetry::release_found_gone(lock);
             return true;
         }
         (Err(error), Some(_)) => telemetry::release_unanswered(lock, error),
