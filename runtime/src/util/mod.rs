@@ -3,13 +3,9 @@
 pub(crate) mod attempt;
 pub(crate) mod backoff;
 pub(crate) mod clock;
-pub(crate) mod group;
 pub(crate) mod instance;
-pub(crate) mod join;
 pub(crate) mod owner_id;
 #[cfg(feature = "tower")]
 pub(crate) mod percent;
 pub(crate) mod pool;
-pub(crate) mod sort;
-pub(crate) mod task;
 pub(crate) mod timeout;
