@@ -8,8 +8,8 @@ use std::time::Duration;
 use tokio::task::coop::consume_budget;
 
 use self::detach::Abandoned;
+use crate::backend::StoreError;
 use crate::backend::memory::{MemoryBackend, MemoryStore};
-use crate::backend::{StoreError, StoreErrorKind};
 use crate::error::LockError;
 use crate::hold::refusal;
 use crate::key::{IntoLockKey, LockKey};
@@ -255,9 +255,7 @@ impl LockClient {
     /// ```
     pub async fn migrate(&self) -> Result<(), LockError> {
         let state = &self.0.state;
-        state
-            .may_write()
-            .map_err(|text| refusal::store(StoreError::new(StoreErrorKind::Refused, text)))?;
+        state.may_write().map_err(StoreError::refused).map_err(refusal::store)?;
         let migrated = state.backend.migrate().await;
         state.log_warnings();
         migrated.map_err(refusal::store)

@@ -144,10 +144,11 @@ impl Takeover {
 
 /// The admin channel, if the store [supports one](crate::backend::Capabilities::admin).
 pub(super) async fn admin(client: &ClientState) -> StoreResult<Arc<dyn AdminChannel>> {
-    client.channel().await?.into_admin().ok_or_else(|| {
-        let text = "this store cannot change the owner of a lock";
-        StoreError::new(StoreErrorKind::Refused, text)
-    })
+    client
+        .channel()
+        .await?
+        .into_admin()
+        .ok_or_else(|| StoreError::refused("this store cannot change the owner of a lock"))
 }
 
 /// The pause before the next request, after this many that got no answer.

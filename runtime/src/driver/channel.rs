@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::backend::{Channel, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{Channel, StoreError, StoreResult};
 use crate::observe::telemetry;
 use crate::state::ClientState;
 use crate::util::pool::Pool;
@@ -28,8 +28,7 @@ impl DriverChannel {
         let (this, client) = (Arc::clone(self), Arc::clone(client));
         let open = || Box::pin(this.open(client)) as _;
         self.pool.get_or_open((), open).await.unwrap_or_else(|| {
-            let text = "the runtime shut down while connecting";
-            Err(StoreError::new(StoreErrorKind::Unavailable, text))
+            Err(StoreError::unavailable("the runtime shut down while connecting"))
         })
     }
 

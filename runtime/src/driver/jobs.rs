@@ -12,8 +12,8 @@ use super::renewals::{LARGEST_BATCH, renew};
 use super::roll_call;
 use super::window::Window;
 use crate::backend::{
-    AdminChannel, BoxFuture, Channel, Contended, Lock, Released, Renewal, StoreError,
-    StoreErrorKind, StoreResult, contender_of,
+    AdminChannel, BoxFuture, Channel, Contended, Lock, Released, Renewal, StoreError, StoreResult,
+    contender_of,
 };
 use crate::protocol::contender::Pace;
 use crate::protocol::hold::Granted;
@@ -189,7 +189,7 @@ impl Jobs {
         }
         // The channel of a runtime that is not polled never answers. Retry on the driver's channel.
         let text = "the caller's connection did not answer in time";
-        self.note_release(&due, &Err(StoreError::new(StoreErrorKind::Unavailable, text)));
+        self.note_release(&due, &Err(StoreError::unavailable(text)));
         // If the channel is only slow, its answer still settles the release for good.
         if let Ok(reply @ Ok(_)) = timeout(channel.answers_within(), request).await {
             client.update(|table| table.releases.settle(due.id, client.now()));

@@ -18,7 +18,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::timeout;
 
 use super::channel::DriverChannel;
-use crate::backend::{Channel, Renewal, Renewed, StoreError, StoreErrorKind};
+use crate::backend::{Channel, Renewal, Renewed, StoreError};
 use crate::observe::telemetry;
 use crate::protocol::hold::End;
 use crate::state::ClientState;
@@ -170,7 +170,7 @@ fn renewed(client: &Arc<ClientState>, batch: &Batch, outcome: &Outcome, sent_at:
     let (replies, failure) = match outcome {
         Ok(replies) => {
             let text = "some of the store's servers did not answer";
-            partial = failed(StoreError::new(StoreErrorKind::Unavailable, text));
+            partial = failed(StoreError::unavailable(text));
             (&replies[..], &partial)
         }
         Err(failure) => (&[][..], failure),
@@ -204,7 +204,7 @@ fn failed(error: StoreError) -> RenewalFailure {
 }
 
 fn late(text: &str) -> RenewalFailure {
-    RenewalFailure { error: StoreError::new(StoreErrorKind::Unavailable, text), is_timeout: true }
+    RenewalFailure { error: StoreError::unavailable(text), is_timeout: true }
 }
 
 /// A script over 100 keys occupied Redis for up to 1.2 ms where 100 000 locks were held.

@@ -79,7 +79,7 @@ impl Refusal {
             },
             Self::GrantGone => {
                 let text = "the lock was granted, but was gone before it could be confirmed";
-                store(StoreError::new(StoreErrorKind::Unavailable, text))
+                store(StoreError::unavailable(text))
             }
             Self::TooSlow { lease } => LockError::new(
                 LockErrorKind::Backend,

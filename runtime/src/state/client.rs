@@ -15,7 +15,7 @@ use super::thread::Thread;
 use crate::backend::roll_call::{RollCall, Roster};
 use crate::backend::{
     Backend, Capabilities, Channel, DriverHome, Events, HoldsEnd, Issued, Lock, StoreError,
-    StoreErrorKind, StoreResult,
+    StoreResult,
 };
 use crate::error::LockError;
 use crate::observe::by_name::Snapshot;
@@ -155,7 +155,7 @@ impl ClientState {
         if let Some(channel) = self.backend.channel() {
             return Ok(channel);
         }
-        self.home.check().map_err(|forked| StoreError::new(StoreErrorKind::Refused, forked))?;
+        self.home.check().map_err(StoreError::refused)?;
         if self.renews_on_own_thread() {
             // Before opening, which goes on if this call is dropped.
             self.callers.add_current();

@@ -21,8 +21,7 @@ use tokio::runtime::Handle;
 
 use super::client::ClientState;
 use crate::backend::{
-    BoxFuture, Channel, DriverHome, Lock, Released, Renewal, Renewed, StoreError, StoreErrorKind,
-    StoreResult,
+    BoxFuture, Channel, DriverHome, Lock, Released, Renewal, Renewed, StoreError, StoreResult,
 };
 use crate::observe::telemetry;
 use crate::protocol::hold::End;
@@ -155,8 +154,7 @@ fn expire_after(
             Some(Renewed::Gone) => Ok(Released::Gone),
             Some(Renewed::Taken) => Ok(Released::Taken),
             Some(Renewed::Unanswered) | None => {
-                let text = "the server that has the lock did not answer";
-                Err(StoreError::new(StoreErrorKind::Unavailable, text))
+                Err(StoreError::unavailable("the server that has the lock did not answer"))
             }
         }
     })
@@ -203,7 +201,7 @@ impl Drop for SentRelease {
     fn drop(&mut self) {
         if !self.answered {
             let text = "the runtime shut down before the release was answered";
-            let silence = Err(StoreError::new(StoreErrorKind::Unavailable, text));
+            let silence = Err(StoreError::unavailable(text));
             let now = self.client.now();
             self.client.update(|table| table.releases.answered_directly(self.id, &silence, now));
         }

@@ -353,7 +353,6 @@ const LOGS_OVERLONG_HOLDS: bool = cfg!(feature = "tracing");
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backend::StoreErrorKind;
     use crate::util::clock::Clock;
 
     const LEASE: Duration = Duration::from_secs(10);
@@ -369,7 +368,7 @@ mod tests {
     /// Checks each kind of reply against holds that began after the renewal was sent.
     #[test]
     fn late_renewal_of_an_ended_hold_changes_no_other_hold() {
-        let error = StoreError::new(StoreErrorKind::Unavailable, "down");
+        let error = StoreError::unavailable("down");
         let failure = RenewalFailure { error, is_timeout: false };
         let replies = [Ok(Renewed::Renewed), Ok(Renewed::Gone), Ok(Renewed::Taken), Err(&failure)];
         for reply in replies {
