@@ -211,7 +211,9 @@ impl<R: Batched> BatchSender<R> {
     fn spawn(batcher: &Arc<Batcher<R>>, connection: Arc<R::Link>, yields: usize) {
         let sender = Self { batcher: Arc::clone(batcher), taken: false };
         // The task ends when its batch is answered, or with its runtime.
-        tokio::spawn(sender.run(connection, yields));
+        // Not `tokio::spawn`: during a shutdown it drops the task where no runtime may be entered,
+        // as the wakers of the callers may do.
+        Handle::current().spawn(sender.run(connection, yields));
     }
 
     async fn run(mut self, connection: Arc<R::Link>, yields: usize) {

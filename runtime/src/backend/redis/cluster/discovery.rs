@@ -162,7 +162,9 @@ impl Discovery {
         state.count += 1;
         drop(state);
         let discovery = Arc::downgrade(self);
-        tokio::spawn(async move {
+        // Not `tokio::spawn`: during a shutdown it drops the task where no runtime may be entered,
+        // as the wakers of those who wait for the attempt may do.
+        Handle::current().spawn(async move {
             sleep(begin_at.since(CLOCK.now())).await;
             let Some(discovery) = discovery.upgrade() else { return };
             let found = discovery.ask_nodes(hint, count).await;

@@ -181,7 +181,9 @@ impl InFlight {
         drop(state);
         if !has_timer {
             // The task ends within one timeout of the last request, or with its runtime.
-            tokio::spawn(self.timer().run());
+            // Not `tokio::spawn`: during a shutdown it drops the task where no runtime may be entered,
+            // as the wakers of the requests may do.
+            Handle::current().spawn(self.timer().run());
         }
         Sent { number, sent_at, endings }
     }

@@ -12,6 +12,7 @@ use std::task::{Context, Poll, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, unconstrained};
 
 use crate::backend::BoxFuture;
@@ -45,8 +46,10 @@ impl IoTask {
             waker: OnceLock::new(),
         });
         let worker = Worker(Arc::clone(&work));
-        let handle = tokio::spawn(poll_fn(move |context| worker.poll(context))).abort_handle();
-        Self { handle, work }
+        // Not `tokio::spawn`: during a shutdown it drops the task where no runtime may be entered,
+        // as the wakers of the requests may do.
+        let task = Handle::current().spawn(poll_fn(move |context| worker.poll(context)));
+        Self { handle: task.abort_handle(), work }
     }
 
     /// Writes the queued requests, as far as the socket accepts them now. If another thread is

@@ -152,7 +152,10 @@ impl WaitConnection {
         let (report, outcome) = oneshot::channel();
         if self.wait_for_round(shard, Waiter { renewals, report }) {
             // Use a separate task, since this caller may be cancelled while others still wait.
-            tokio::spawn(Rounds { connection: Arc::clone(self), shard, ended: false }.run());
+            let rounds = Rounds { connection: Arc::clone(self), shard, ended: false };
+            // Not `tokio::spawn`: during a shutdown it drops the task where no runtime may be entered,
+            // as the wakers of the callers may do.
+            Handle::current().spawn(rounds.run());
         }
         outcome.await.unwrap_or_else(|_| Err(ended()))
     }
