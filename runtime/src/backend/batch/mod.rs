@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
-use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{BoxFuture, StoreError, StoreResult};
 
 #[cfg(test)]
 mod tests;
@@ -345,7 +345,7 @@ pub(crate) fn fail_all<T>(error: &StoreError, count: usize) -> Vec<StoreResult<T
 }
 
 fn runtime_ended() -> StoreError {
-    StoreError::new(StoreErrorKind::Unavailable, "the runtime shut down before the reply arrived")
+    StoreError::unavailable("the runtime shut down before the reply arrived")
 }
 
 /// The number of requests in flight from which a multi-thread runtime batches. Measured on two

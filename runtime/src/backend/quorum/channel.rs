@@ -9,7 +9,7 @@ use super::round::{Quorum, Round};
 use super::{inspect, release, renew, take, token};
 use crate::backend::{
     Acquired, BoxFuture, Channel, Contended, Holder, Issued, Lock, NodeChannel, Released, Renewal,
-    Renewed, StoreError, StoreErrorKind, StoreResult,
+    Renewed, StoreError, StoreResult,
 };
 
 pub(super) struct QuorumChannel {
@@ -74,7 +74,7 @@ impl Channel for QuorumChannel {
         keep: Duration,
     ) -> BoxFuture<StoreResult<Contended>> {
         if !self.connections.iter().all(|connection| connection.is_listening()) {
-            return Box::pin(async { Err(not_listening()) });
+            return Box::pin(async { Err(StoreError::not_listening()) });
         }
         take::contend(self.round(), lock.clone(), lease, keep)
     }
@@ -124,11 +124,4 @@ impl fmt::Debug for QuorumChannel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("QuorumChannel").field(&self.quorum).finish()
     }
-}
-
-fn not_listening() -> StoreError {
-    StoreError::new(
-        StoreErrorKind::Refused,
-        "a contender needs a listening channel: open one with open_listening",
-    )
 }

@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::ballot::Ballot;
 use super::owed_deletes::{OwedDelete, OwedDeletes};
-use crate::backend::{Backend, Channel, NodeChannel, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{Backend, Channel, NodeChannel, StoreError, StoreResult};
 use crate::util::backoff::{self, Chance};
 use crate::util::clock::{Clock, Timestamp};
 
@@ -69,13 +69,13 @@ impl Node {
 
     fn silent(&self) -> StoreError {
         let text = format!("node {} did not answer within {:?}", self.index + 1, self.timeout);
-        StoreError::new(StoreErrorKind::Unavailable, text)
+        StoreError::unavailable(text)
     }
 
     /// The error for a request that is not sent because the node is down.
     pub(super) fn down(&self) -> StoreError {
         let text = format!("node {} is down", self.index + 1);
-        StoreError::new(StoreErrorKind::Unavailable, text)
+        StoreError::unavailable(text)
     }
 
     /// Whether to try to connect again now: a few times a second at most.
@@ -221,7 +221,7 @@ impl Drop for DeleteTask {
 pub(super) fn as_node(channel: Arc<dyn Channel>) -> StoreResult<Arc<dyn NodeChannel>> {
     channel.into_node().ok_or_else(|| {
         let text = "this kind of store cannot be a node of a quorum";
-        StoreError::new(StoreErrorKind::Refused, text)
+        StoreError::refused(text)
     })
 }
 

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{BoxFuture, StoreError, StoreResult};
 
 /// A set of concurrent requests. The first poll of `next` sends them all, in the order in which
 /// they were added. `FuturesUnordered` would stop at the first one that is ready.
@@ -83,7 +83,7 @@ where
 }
 
 fn undecided() -> StoreError {
-    StoreError::new(StoreErrorKind::Unavailable, "the nodes of the quorum reached no decision")
+    StoreError::unavailable("the nodes of the quorum reached no decision")
 }
 
 /// Work that goes on in the background when this is dropped.

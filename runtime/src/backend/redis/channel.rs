@@ -27,7 +27,7 @@ use crate::backend::roll_call::{Line, RollCall, RollCallChannel, Traffic};
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Freed, Holder, Issued, ListPage, Lock,
     NodeChannel, Occupancy, PrimaryChannel, Released, Renewal, Renewed, Replaced, StoreError,
-    StoreErrorKind, StoreResult,
+    StoreResult,
 };
 use crate::util::timeout::READING_TIME;
 
@@ -170,7 +170,9 @@ impl Channel for RedisChannel {
     ) -> BoxFuture<StoreResult<Contended>> {
         let name = match &self.subscription {
             Subscription::Denied => "",
-            Subscription::NotListening => return Box::pin(async { Err(not_listening()) }),
+            Subscription::NotListening => {
+                return Box::pin(async { Err(StoreError::not_listening()) });
+            }
             Subscription::Subscribed(name) => name,
         };
         let request = if lock.kind.is_exclusive() {
@@ -364,11 +366,4 @@ async fn confirm_losses(connection: &Connection, renewed: &[Renewed]) -> StoreRe
         connection.confirm_master().await?;
     }
     Ok(())
-}
-
-pub(crate) fn not_listening() -> StoreError {
-    StoreError::new(
-        StoreErrorKind::Refused,
-        "a contender needs a listening channel: open one with open_listening",
-    )
 }

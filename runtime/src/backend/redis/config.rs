@@ -15,7 +15,7 @@ use super::url::{DOUBTFUL, PORT, Reader, address, info};
 use crate::backend::tls::{Pem, Tls};
 use crate::backend::url::StoreUrl;
 #[cfg(any(feature = "tls", test))]
-use crate::backend::{StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{StoreError, StoreResult};
 
 /// How to reach a server.
 #[derive(Clone, Debug)]
@@ -132,7 +132,7 @@ impl RedisConfig {
         }
         let text = "certificates are set, but the URL does not enable TLS: write rediss://, \
                     rediss-sentinel:// or rediss-cluster://";
-        Err(StoreError::new(StoreErrorKind::Refused, text))
+        Err(StoreError::refused(text))
     }
 }
 
@@ -182,7 +182,7 @@ fn under_sentinels(url: &mut StoreUrl) -> Result<RedisConfig, String> {
 pub(crate) fn config_from_url(url: &str) -> StoreResult<RedisConfig> {
     let url = StoreUrl::parse(url).ok_or_else(|| format!("not a URL: write {FORM}"));
     let config = url.and_then(|mut url| RedisConfig::read(&mut url));
-    config.map_err(|text| StoreError::new(StoreErrorKind::Refused, text))
+    config.map_err(|text| StoreError::refused(text))
 }
 
 const FORM: &str = "redis://[user:password@]host[:port][/database] or \
@@ -195,6 +195,7 @@ const DEFAULT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backend::StoreErrorKind;
 
     #[test]
     fn a_url_gives_user_password_and_database() {

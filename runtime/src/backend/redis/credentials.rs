@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use redis::ConnectionInfo;
 
-use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{BoxFuture, StoreError, StoreResult};
 
 /// User and password for a Redis server; see
 /// [`LockClientBuilder::credentials`](crate::LockClientBuilder::credentials).
@@ -52,7 +52,7 @@ impl AskCredentials {
     pub(crate) async fn fill_in(&self, info: ConnectionInfo) -> StoreResult<ConnectionInfo> {
         let Credentials { username, password } = (self.0)().await.map_err(|error| {
             let text = format!("could not get the credentials for redis: {error}");
-            StoreError::new(StoreErrorKind::Unavailable, text)
+            StoreError::unavailable(text)
         })?;
         let settings = info.redis_settings().clone().set_password(password);
         let settings = settings.set_username(username.as_deref().unwrap_or("default"));

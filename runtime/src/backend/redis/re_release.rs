@@ -9,7 +9,7 @@ use super::connection::Connection;
 use super::format::LockFormat;
 use super::redisson::names::channel_of;
 use crate::backend::batch::LARGEST_BATCH;
-use crate::backend::{Lock, Released, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{Lock, Released, StoreError, StoreResult};
 
 /// Records a release made on `connection`. Fails if its server had been replaced by then.
 pub(crate) fn remember(
@@ -23,7 +23,7 @@ pub(crate) fn remember(
     if was_ours && !connection.server.recent_releases.add(epoch, lock, claim) {
         let address = connection.address();
         let text = format!("redis at {address} released the lock, but was no longer the master");
-        return Err(StoreError::new(StoreErrorKind::Unavailable, text));
+        return Err(StoreError::unavailable(text));
     }
     Ok(())
 }

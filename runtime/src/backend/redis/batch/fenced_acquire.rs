@@ -16,7 +16,7 @@ use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::{error, reply};
 use crate::backend::redis::connection::Connection;
-use crate::backend::{Acquired, Issued, Lock, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{Acquired, Issued, Lock, StoreError, StoreResult};
 
 /// One owner's attempt to acquire a free lock, and to get a token for it.
 pub(crate) struct FencedAcquire {
@@ -40,8 +40,7 @@ impl Batched for FencedAcquire {
     const OUTLIVES_ITS_CALLER: bool = false;
 
     async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Progress> {
-        let nothing =
-            || StoreError::new(StoreErrorKind::Unavailable, "redis sent no fencing token");
+        let nothing = || StoreError::unavailable("redis sent no fencing token");
         transact(&[self], connection).await?.pop().ok_or_else(nothing)?
     }
 

@@ -12,7 +12,6 @@ use super::renew;
 use super::replicas;
 use super::requests::WAKE_WITHIN;
 use super::router::ClusterRouter;
-use crate::backend::redis::channel::not_listening;
 use crate::backend::redis::command::admin_reply;
 use crate::backend::redis::command::fence::FenceKey;
 use crate::backend::redis::command::messages::roll_key;
@@ -23,7 +22,8 @@ use crate::backend::redis::connection::Connection;
 use crate::backend::roll_call::{Line, RollCall, RollCallChannel, Traffic};
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Freed, Holder, Issued, ListPage, Lock,
-    NodeChannel, Occupancy, PrimaryChannel, Released, Renewal, Renewed, Replaced, StoreResult,
+    NodeChannel, Occupancy, PrimaryChannel, Released, Renewal, Renewed, Replaced, StoreError,
+    StoreResult,
 };
 
 #[derive(Clone, Debug)]
@@ -102,7 +102,7 @@ impl Channel for ClusterChannel {
         keep: Duration,
     ) -> BoxFuture<StoreResult<Contended>> {
         if self.0.nodes.subscriptions.is_none() {
-            return Box::pin(async { Err(not_listening()) });
+            return Box::pin(async { Err(StoreError::not_listening()) });
         }
         let (router, lock) = (self.0.clone(), lock.clone());
         Box::pin(async move { Ok(router.contend(&lock, lease, keep).await?) })

@@ -18,7 +18,7 @@ use super::node_connections::{NodeConnections, Purpose};
 use super::topology::{Address, Layout};
 use crate::backend::per_runtime::{current_runtime, given_up};
 use crate::backend::redis::command::error;
-use crate::backend::{StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{StoreError, StoreResult};
 use crate::util::attempt::Attempt;
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::timeout::within;
@@ -221,7 +221,7 @@ async fn ask_node(connections: &Arc<NodeConnections>, address: Address) -> Store
         Some(reply) => reply.and_then(Value::extract_error),
         None => {
             let text = format!("redis at {address} did not answer within {limit:?}");
-            return Err(StoreError::new(StoreErrorKind::Unavailable, text));
+            return Err(StoreError::unavailable(text));
         }
     };
     let reply = reply.map_err(|error| {
@@ -229,13 +229,13 @@ async fn ask_node(connections: &Arc<NodeConnections>, address: Address) -> Store
             let text = format!(
                 "redis at {address} is not a cluster node: write redis:// for a single server"
             );
-            return StoreError::new(StoreErrorKind::Refused, text);
+            return StoreError::refused(text);
         }
         error::explain(&error, &address.to_string())
     })?;
     Layout::read(&reply, &address).ok_or_else(|| {
         let text = format!("redis at {address} reports no slots: its cluster is not set up");
-        StoreError::new(StoreErrorKind::Unavailable, text)
+        StoreError::unavailable(text)
     })
 }
 

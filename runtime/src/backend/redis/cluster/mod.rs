@@ -20,8 +20,7 @@ use self::per_runtime::{RuntimeNodes, channel_of};
 use self::state::ClusterState;
 use crate::backend::per_runtime::current_runtime;
 use crate::backend::{
-    Backend, BoxFuture, Capabilities, Channel, Events, StoreError, StoreErrorKind, StoreResult,
-    StoreWarning,
+    Backend, BoxFuture, Capabilities, Channel, Events, StoreError, StoreResult, StoreWarning,
 };
 
 mod admin;
@@ -129,5 +128,5 @@ impl Backend for ClusterBackend {
 
 fn no_topology() -> StoreError {
     let text = "no cluster node has reported the slot map yet";
-    StoreError::new(StoreErrorKind::Unavailable, text)
+    StoreError::unavailable(text)
 }

@@ -8,7 +8,6 @@ use redis::Value;
 use super::channel::ClusterChannel;
 use super::router::{ClusterRouter, Reply, RouteError};
 use super::send_order::SendPosition;
-use crate::backend::redis::channel::not_listening;
 use crate::backend::redis::command::reply::issued;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::role::Role;
@@ -18,7 +17,7 @@ use crate::backend::redis::redisson::names::{channel_of, token_of};
 use crate::backend::redis::redisson::reply;
 use crate::backend::{
     AdminChannel, BoxFuture, Contended, Issued, Lock, PrimaryChannel, Released, StoreError,
-    StoreErrorKind, StoreResult,
+    StoreResult,
 };
 
 #[derive(Debug)]
@@ -61,7 +60,7 @@ impl Deployment for InCluster {
         let (router, lock) = (self.router().clone(), lock.clone());
         Box::pin(async move {
             if router.nodes.subscriptions.is_none() {
-                return Err(not_listening());
+                return Err(StoreError::not_listening());
             }
             check_slot(&lock.key)?;
             let request = Request::redisson_acquire(&lock, lease);
@@ -155,5 +154,5 @@ fn check_slot(key: &str) -> StoreResult<()> {
     }
     let text = "in a cluster, Redisson cannot lock a key whose braces do not form a hash tag: \
                 remove them, or write them as in {tag}";
-    Err(StoreError::new(StoreErrorKind::Refused, text))
+    Err(StoreError::refused(text))
 }

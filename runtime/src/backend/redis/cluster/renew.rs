@@ -19,7 +19,7 @@ use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::slot::slot;
 use crate::backend::redis::format::LockFormat;
-use crate::backend::{Renewal, Renewed, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{Renewal, Renewed, StoreError, StoreResult};
 use crate::util::timeout::within;
 
 /// Renews `batch` on all nodes concurrently, and returns the answers in the batch's order.
@@ -30,7 +30,7 @@ pub(super) async fn renew(router: &ClusterRouter, batch: &[Renewal]) -> StoreRes
     let renewed = renew_parts(&nodes, renew).await?;
     if !batch.is_empty() && is_unanswered(&renewed) {
         let text = "no node of the cluster answered for any of these locks";
-        return Err(StoreError::new(StoreErrorKind::Unavailable, text));
+        return Err(StoreError::unavailable(text));
     }
     Ok(renewed)
 }
@@ -168,5 +168,5 @@ async fn renew_in_slot(
 
 fn unreadable(address: &Arc<str>) -> StoreError {
     let text = format!("redis at {address} did not return one valid result per renewal");
-    StoreError::new(StoreErrorKind::Unavailable, text)
+    StoreError::unavailable(text)
 }

@@ -12,7 +12,7 @@ use super::router::{ClusterRouter, Outcome, RouteError};
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::connection::Connection;
-use crate::backend::{Renewal, Renewed, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{Renewal, Renewed, StoreError, StoreResult};
 
 /// Renews the locks of one node, then waits for the replicas of every node that answered. Also
 /// returns the lowest number of acknowledgements among these nodes.
@@ -63,5 +63,5 @@ async fn wait(
 
 fn lost(node: &str) -> StoreError {
     let text = format!("redis at {node} renewed a lock, but its replication cannot be checked");
-    StoreError::new(StoreErrorKind::Unavailable, text)
+    StoreError::unavailable(text)
 }

@@ -74,7 +74,7 @@ impl ClusterRouter {
         within(limit, search.as_mut()).await.unwrap_or_else(|| {
             let text =
                 format!("no node of the cluster took the request for slot {slot} within {limit:?}");
-            Err(StoreError::new(StoreErrorKind::Unavailable, text).into())
+            Err(StoreError::unavailable(text).into())
         })
     }
 
@@ -120,7 +120,7 @@ impl ClusterRouter {
             }
         }
         let text = format!("too many redirects in the cluster, the last to {address}");
-        Err(StoreError::new(StoreErrorKind::Unavailable, text).into())
+        Err(StoreError::unavailable(text).into())
     }
 
     /// Sends `request` on one connection, unless a release has overtaken it.
@@ -198,7 +198,7 @@ impl ClusterRouter {
         let mut steps = Box::pin(steps);
         within(limit, steps.as_mut()).await.unwrap_or_else(|| {
             let text = format!("the nodes of the cluster did not answer within {limit:?}");
-            Err(StoreError::new(StoreErrorKind::Unavailable, text).into())
+            Err(StoreError::unavailable(text).into())
         })
     }
 
@@ -222,7 +222,7 @@ impl ClusterRouter {
         self.connections.topology().owner(slot).ok_or_else(|| {
             self.nodes.discovery.refresh(None);
             let text = format!("no node of the cluster serves slot {slot}");
-            StoreError::new(StoreErrorKind::Unavailable, text).into()
+            StoreError::unavailable(text).into()
         })
     }
 
@@ -256,14 +256,14 @@ impl From<RouteError> for StoreError {
 fn redirected(to: &str, by: &Address) -> StoreResult<Address> {
     Address::of_redirection(to, by).ok_or_else(|| {
         let text = format!("redis at {by} redirected to an address that is not host:port: {to:?}");
-        StoreError::new(StoreErrorKind::Unavailable, text)
+        StoreError::unavailable(text)
     })
 }
 
 fn overtaken() -> StoreError {
     let text = "the request was cancelled, because a release overtook it while it waited for a \
                 cluster node: try again";
-    StoreError::new(StoreErrorKind::Unavailable, text)
+    StoreError::unavailable(text)
 }
 
 /// Enough to follow a slot that moves several times during one request.

@@ -149,7 +149,7 @@ impl Subscriptions {
             }
         }
         let text = format!("no node of the cluster accepted a subscription for slot {slot}");
-        Err(StoreError::new(StoreErrorKind::Unavailable, text))
+        Err(StoreError::unavailable(text))
     }
 
     async fn subscribe_at(
@@ -264,7 +264,7 @@ impl Node {
             state.close("the server did not confirm a subscription in time");
             let text =
                 format!("redis at {address} did not confirm a subscription within {limit:?}");
-            return Err(Refusal::Store(StoreError::new(StoreErrorKind::Unavailable, text)));
+            return Err(Refusal::Store(StoreError::unavailable(text)));
         };
         let is_ours =
             |name: &Value| matches!(name, Value::BulkString(it) if it == channel.as_bytes());
@@ -297,7 +297,7 @@ impl Node {
     fn close_out_of_sync(&self, address: &Address) -> StoreError {
         let text = format!("redis at {address} sent an unexpected reply to a subscribe command");
         self.connection.state().close(&text);
-        StoreError::new(StoreErrorKind::Unavailable, text)
+        StoreError::unavailable(text)
     }
 }
 

@@ -7,6 +7,7 @@ use testkit::RedisServer;
 use tokio::runtime::{Builder, Runtime};
 
 use super::*;
+use crate::backend::StoreErrorKind;
 use crate::backend::contract::cluster::Visit;
 use crate::backend::contract::server::patient;
 use crate::backend::contract::{

@@ -91,7 +91,7 @@ pub(crate) fn no_token(address: &str) -> StoreError {
         "redis at {address} cannot issue a fencing token: the counter's key, {FENCE}, holds a \
          value of another type; remove it"
     );
-    StoreError::new(StoreErrorKind::Refused, message)
+    StoreError::refused(message)
 }
 
 /// The error that `reply` is, if it is one.

@@ -94,10 +94,9 @@ pub(crate) fn next_token(reply: &Value, address: &str) -> StoreResult<u64> {
     let Value::BulkString(id) = reply else { return Err(unexpected(reply, address)) };
     match fence::counter_reply(id) {
         Some(CounterReply::Token(token)) => Ok(token),
-        Some(CounterReply::Unready) => Err(StoreError::new(
-            StoreErrorKind::Unavailable,
-            format!("the clock of redis at {address} is too far behind to issue a fencing token"),
-        )),
+        Some(CounterReply::Unready) => Err(StoreError::unavailable(format!(
+            "the clock of redis at {address} is too far behind to issue a fencing token"
+        ))),
         None => Err(unexpected(reply, address)),
     }
 }
@@ -249,10 +248,7 @@ fn without_ttl(value: &str, address: &str) -> StoreError {
 }
 
 pub(crate) fn unexpected(reply: &Value, address: &str) -> StoreError {
-    StoreError::new(
-        StoreErrorKind::Unavailable,
-        format!("redis at {address} sent an unexpected reply: {reply:?}"),
-    )
+    StoreError::unavailable(format!("redis at {address} sent an unexpected reply: {reply:?}"))
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use super::sharding;
 use crate::backend::redis::command::{error, script};
 use crate::backend::redis::found::FoundServer;
 use crate::backend::redis::server::Server;
-use crate::backend::{StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{StoreError, StoreResult};
 
 /// The role of a server in replication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ pub(super) async fn introduce(
             "redis at {address} is a sentinel: write redis-sentinel://{address}/service (needs the \
              feature \"sentinel\")"
         );
-        return Err(StoreError::new(StoreErrorKind::Refused, text));
+        return Err(StoreError::refused(text));
     }
     // Not that of `HELLO`, which proxies refuse in many ways.
     let others = replies.iter().enumerate().filter(|(index, _)| !asked.hello.contains(index));
@@ -171,7 +171,7 @@ fn no_database(refusal: &RedisError, found: &FoundServer) -> StoreError {
         found.info.redis_settings().db(),
         error::detail(refusal)
     );
-    StoreError::new(StoreErrorKind::Refused, text)
+    StoreError::refused(text)
 }
 
 fn hung_up(error: &RedisError, found: &FoundServer, dialect: Dialect) -> StoreError {

@@ -28,7 +28,7 @@ use super::command::error::{self, Redirect};
 use super::command::request::Request;
 use super::command::role::Role;
 use super::server::Server;
-use crate::backend::{BoxFuture, StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{BoxFuture, StoreError, StoreResult};
 use crate::util::clock::{Clock, Timestamp};
 
 mod demotion;
@@ -332,7 +332,7 @@ impl Connection {
              list locks or wait for replicas, connect to a server behind it",
             self.address()
         );
-        StoreError::new(StoreErrorKind::Refused, message)
+        StoreError::refused(message)
     }
 
     fn overtaken(&self) -> StoreError {
@@ -341,7 +341,7 @@ impl Connection {
              it could be resent: try again",
             self.address()
         );
-        StoreError::new(StoreErrorKind::Unavailable, message)
+        StoreError::unavailable(message)
     }
 }
 

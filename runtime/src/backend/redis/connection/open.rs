@@ -19,7 +19,7 @@ use crate::backend::redis::command::error;
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::found::FoundServer;
 use crate::backend::redis::server::Server;
-use crate::backend::{StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{StoreError, StoreResult};
 use crate::util::timeout::each_trip_within;
 
 /// A new connection, and whether it receives grant notifications.
@@ -62,7 +62,7 @@ pub(crate) async fn open(
                 Err(Failed::Store(error)) => return Err(error),
             };
             let text = format!("redis at {} is a replica: there is no master yet", found.address);
-            let error = StoreError::new(StoreErrorKind::Unavailable, text);
+            let error = StoreError::unavailable(text);
             // The sentinels name a new master soon, and the caller tries again.
             if server.follows_sentinels() {
                 return Err(error);
@@ -163,7 +163,7 @@ fn timed_out(server: &Server, found: Option<&FoundServer>) -> StoreError {
     let is_tls = found.is_some_and(|found| matches!(found.info.addr(), TcpTls { .. }));
     let hint = if is_tls { ": does it speak TLS on this port?" } else { "" };
     let message = format!("could not connect to redis at {address} within {limit:?}{hint}");
-    StoreError::new(StoreErrorKind::Unavailable, message)
+    StoreError::unavailable(message)
 }
 
 impl From<StoreError> for Failed {

@@ -7,7 +7,7 @@ use redis::{Cmd, Value};
 
 use crate::backend::redis::command::error;
 use crate::backend::redis::command::script;
-use crate::backend::{StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{StoreError, StoreResult};
 
 /// The rights of a user. If the server does not tell them, everything counts as allowed.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -44,7 +44,7 @@ impl Rights {
                 "the user lacks permissions that every lock needs on redis at {address}: \
                  grant{missing}"
             );
-            return Err(StoreError::new(StoreErrorKind::Refused, text));
+            return Err(StoreError::refused(text));
         }
         // Check the right to run scripts at all.
         let mut refusals = [in_full, by_hash].into_iter().filter_map(error::in_reply);
@@ -66,7 +66,7 @@ impl Rights {
         }
         let text =
             format!("redis at {address} does not let this user look at locks: grant{missing}");
-        Err(StoreError::new(StoreErrorKind::Refused, text))
+        Err(StoreError::refused(text))
     }
 
     pub(crate) fn denies(&self, command: &str) -> bool {
@@ -97,6 +97,7 @@ const KEY: &str = "distlock:rights";
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backend::StoreErrorKind;
 
     #[test]
     fn missing_rights_are_named_unless_locks_work_without_them() {

@@ -10,7 +10,7 @@ use redis::{PushInfo, PushKind, Value};
 use super::in_flight::{InFlight, Sent};
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::found::FoundServer;
-use crate::backend::{StoreError, StoreErrorKind, StoreResult};
+use crate::backend::{StoreError, StoreResult};
 
 /// The part of a connection that it shares with the task that reads it.
 pub(crate) struct ConnectionState {
@@ -66,7 +66,7 @@ impl ConnectionState {
         self.closed.get().map_or(Ok(()), |reason| {
             let message =
                 format!("the connection to redis at {} was closed: {reason}", self.address);
-            Err(StoreError::new(StoreErrorKind::Unavailable, message))
+            Err(StoreError::unavailable(message))
         })
     }
 
@@ -101,7 +101,7 @@ impl ConnectionState {
     pub(crate) fn silent(&self) -> StoreError {
         let limit = self.in_flight.limit();
         let message = format!("redis at {} did not answer within {limit:?}", self.address);
-        StoreError::new(StoreErrorKind::Unavailable, message)
+        StoreError::unavailable(message)
     }
 }
 

@@ -9,12 +9,12 @@ use super::channel::{Deployment, RedissonChannel};
 use super::contenders::Contenders;
 use super::names::{channel_of, token_of};
 use super::reply;
-use crate::backend::redis::channel::{RedisChannel, not_listening};
+use crate::backend::redis::channel::RedisChannel;
 use crate::backend::redis::command::reply::issued;
 use crate::backend::redis::command::request::Request;
 use crate::backend::{
     AdminChannel, BoxFuture, Channel, Contended, Issued, Lock, PrimaryChannel, Released,
-    StoreResult,
+    StoreError, StoreResult,
 };
 
 #[derive(Debug)]
@@ -58,7 +58,7 @@ impl Deployment for OneServer {
         keep: Duration,
     ) -> BoxFuture<StoreResult<Contended>> {
         let Some(contenders) = self.contenders.clone() else {
-            return Box::pin(async { Err(not_listening()) });
+            return Box::pin(async { Err(StoreError::not_listening()) });
         };
         let acquiring = self.request(lock, Request::redisson_acquire(lock, lease), reply::holder);
         let (lock, hears) = (lock.clone(), self.redis.delivers_events());

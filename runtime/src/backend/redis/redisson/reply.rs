@@ -45,8 +45,7 @@ pub(crate) fn occupancy(reply: Value, address: &str) -> StoreResult<Occupancy> {
 pub(crate) fn replaced(reply: Value, address: &str) -> StoreResult<Replaced> {
     match reply {
         Value::Int(4) => Err(foreign(address)),
-        Value::Int(5) => Err(StoreError::new(
-            StoreErrorKind::Refused,
+        Value::Int(5) => Err(StoreError::refused(
             "the key holds a read-write lock of Redisson, which may have several holders: free it \
              by forceUnlock() in Java",
         )),

@@ -264,42 +264,38 @@ fn result_for(
 
 fn gone() -> StoreError {
     let text = "the lock was granted, but was gone before its replicas had it";
-    StoreError::new(StoreErrorKind::Unavailable, text)
+    StoreError::unavailable(text)
 }
 
 fn unanswered() -> StoreError {
     let text = "redis answered for other locks of a batch, but not for this one";
-    StoreError::new(StoreErrorKind::Unavailable, text)
+    StoreError::unavailable(text)
 }
 
 fn ended() -> StoreError {
     let text = "the runtime shut down while waiting for replicas";
-    StoreError::new(StoreErrorKind::Unavailable, text)
+    StoreError::unavailable(text)
 }
 
 fn too_few(requirement: Requirement, acknowledged: u32) -> StoreError {
     let Requirement { replicas, within } = requirement;
-    StoreError::new(
-        StoreErrorKind::Unavailable,
-        format!(
-            "{acknowledged} of the {replicas} replicas that min_replicas asks for acknowledged the \
+    StoreError::unavailable(format!(
+        "{acknowledged} of the {replicas} replicas that min_replicas asks for acknowledged the \
              lock within {within:?}"
-        ),
-    )
+    ))
 }
 
 fn no_replicas() -> StoreError {
     let text = "this kind of store has no replicas to wait for";
-    StoreError::new(StoreErrorKind::Refused, text)
+    StoreError::refused(text)
 }
 
 /// Adds to a refusal of the first `WAIT` that `min_replicas` needs this command.
 fn forbidden(error: StoreError) -> StoreError {
     match error.kind {
-        StoreErrorKind::Refused => StoreError::new(
-            StoreErrorKind::Refused,
-            format!("min_replicas needs the command WAIT, which is refused: {error}"),
-        ),
+        StoreErrorKind::Refused => StoreError::refused(format!(
+            "min_replicas needs the command WAIT, which is refused: {error}"
+        )),
         StoreErrorKind::Foreign | StoreErrorKind::Unavailable => error,
     }
 }

@@ -6,10 +6,10 @@ use redis::aio::MultiplexedConnection;
 use redis::{ConnectionInfo, RedisError, RedisResult, Value};
 
 use super::service::Master;
+use crate::backend::StoreError;
 use crate::backend::redis::command::error;
 use crate::backend::redis::connection::dial::{Dialed, Dialer, Observers};
 use crate::backend::redis::connection::greeting::field;
-use crate::backend::{StoreError, StoreErrorKind};
 
 /// The outcome of asking a sentinel.
 #[derive(Clone, Debug)]
@@ -24,7 +24,7 @@ impl Report {
     pub(super) fn silent(sentinel: &ConnectionInfo, limit: Duration) -> Self {
         let address = sentinel.addr();
         let text = format!("the sentinel at {address} did not answer within {limit:?}");
-        Self::Failed(StoreError::new(StoreErrorKind::Unavailable, text))
+        Self::Failed(StoreError::unavailable(text))
     }
 }
 
@@ -86,5 +86,5 @@ fn explain(error: &RedisError, sentinel: &ConnectionInfo) -> StoreError {
         }
         _ => return error::explain(error, &format!("{address} (a sentinel)")),
     };
-    StoreError::new(StoreErrorKind::Refused, format!("the sentinel at {address} {remedy}"))
+    StoreError::refused(format!("the sentinel at {address} {remedy}"))
 }

@@ -92,7 +92,7 @@ impl Tally {
             "the sentinels do not know a service {service:?}; they monitor: {known} (asked for \
              {sentinels})"
         );
-        Some(StoreError::new(StoreErrorKind::Refused, text))
+        Some(StoreError::refused(text))
     }
 }
 
