@@ -1,8 +1,8 @@
 //! Rooms of the runtime: each file imports from its own room and from rooms below, never upward, and in no
 //! published crate do files import each other in circles.
 //!
-//! The test reads the paths that start with `crate`, `super` or `self`. Code for tests is left out: it may
-//! use the whole library.
+//! The test reads the paths that start with `crate`, `super`, `self` or the name of a child module. Code for
+//! tests is left out: it may use the whole library.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -162,7 +162,7 @@ fn file_of(path: &[String], sources: &BTreeMap<String, TokenStream>) -> Option<S
         .find(|module| sources.contains_key(module))
 }
 
-/// Adds each path in `tokens` that starts at the crate, at a parent or at the module `place` itself.
+/// Adds each path in `tokens` that starts at the crate, at a parent, at the module `place` or at a child.
 fn find_paths(tokens: TokenStream, place: &[String], paths: &mut Vec<Vec<String>>) {
     let tokens: Vec<TokenTree> = tokens.into_iter().collect();
     let mut at = 0;
@@ -180,7 +180,9 @@ fn find_paths(tokens: TokenStream, place: &[String], paths: &mut Vec<Vec<String>
                     "crate" => Some(Vec::new()),
                     "self" => Some(place.to_vec()),
                     "super" => Some(place[..place.len().saturating_sub(1)].to_vec()),
-                    _ => None,
+                    _ if follows_pub_use(&tokens, at) => None,
+                    // It may be a child. Any other name leads back to this file.
+                    name => Some([place, &[name.to_owned()]].concat()),
                 };
                 if let Some(start) = start
                     && is_path_separator(&tokens[at + 1..])
@@ -240,6 +242,11 @@ fn is_path_separator(tokens: &[TokenTree]) -> bool {
 
 fn follows_colon(tokens: &[TokenTree], at: usize) -> bool {
     at > 1 && is_path_separator(&tokens[at - 2..])
+}
+
+/// A module that only re-exports an item of its child does not depend on it.
+fn follows_pub_use(tokens: &[TokenTree], at: usize) -> bool {
+    matches!(&tokens[..at], [.., TokenTree::Ident(a), TokenTree::Ident(b)] if a == "pub" && b == "use")
 }
 
 fn is_for_tests(attribute: Option<&TokenTree>) -> bool {

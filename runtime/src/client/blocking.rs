@@ -41,11 +41,15 @@ pub struct BlockingClient {
     client: LockClient,
 }
 
-impl BlockingClient {
-    pub(crate) fn new(client: LockClient) -> Self {
-        Self { client }
+impl LockClient {
+    /// A client of the same store whose calls block the calling thread, for code that is not async.
+    #[must_use]
+    pub fn blocking(&self) -> BlockingClient {
+        BlockingClient { client: self.clone() }
     }
+}
 
+impl BlockingClient {
     /// Starts a request for the lock of `key`.
     pub fn lock(&self, key: impl IntoLockKey) -> BlockingRequest {
         BlockingRequest { request: self.client.lock(key) }

@@ -11,7 +11,7 @@ use super::quorum::QuorumNode;
 use super::store::{LONGEST_TIMEOUT, Store, StoreSettings};
 use super::{Handle, LockClient};
 use crate::backend::Backend;
-use crate::backend::memory::MemoryStore;
+use crate::backend::memory::{MemoryBackend, MemoryStore};
 #[cfg(feature = "redis")]
 use crate::backend::redis::{AskCredentials, Credentials, LockFormat};
 #[cfg(feature = "tls")]
@@ -54,6 +54,64 @@ pub struct LockClientBuilder {
     defaults: LockOptions,
     tuning: Tuning,
     max_key_bytes: usize,
+}
+
+impl LockClient {
+    /// Connects to the store at `url`, with default settings.
+    ///
+    /// The URL's scheme selects the store, as in `redis://127.0.0.1/`, `postgres://host/database` or
+    /// `memory:`. [Stores](crate::guide::stores) lists every scheme and the feature that it needs.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the call closes what it opened.
+    ///
+    /// # Errors
+    ///
+    /// - `Config`: the URL cannot be used; the message says why.
+    /// - `Backend`: the server did not answer within the default `wait` (3 seconds), or refused.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
+    /// let locks = distlock::LockClient::connect("memory:").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn connect(url: &str) -> Result<Self, LockError> {
+        Self::builder().url(url).connect().await
+    }
+
+    /// Returns a builder for a client with custom settings.
+    pub fn builder() -> LockClientBuilder {
+        LockClientBuilder::new()
+    }
+
+    /// Creates a client with its own in-memory store, for tests and examples.
+    ///
+    /// The store follows tokio's clock, so tests can pause and advance its time.
+    #[must_use]
+    pub fn in_memory() -> Self {
+        Self::on(Arc::new(MemoryBackend::new(&MemoryStore::new())))
+    }
+
+    /// A client with default settings on a store in this process.
+    pub(crate) fn on(backend: Arc<dyn Backend>) -> Self {
+        let defaults = LockClientBuilder::new();
+        Self(Arc::new(Handle {
+            state: ClientState::new(
+                backend,
+                Instance::of_process(),
+                None,
+                defaults.tuning,
+                driver::start,
+            ),
+            abandoned: Arc::default(),
+            defaults: Settings::DEFAULT,
+            max_key_bytes: defaults.max_key_bytes,
+            address: "memory:".to_owned(),
+            ignored: Vec::new(),
+        }))
+    }
 }
 
 impl LockClientBuilder {
@@ -503,25 +561,6 @@ impl LockClientBuilder {
         }
         Ok(defaults)
     }
-}
-
-/// A client with default settings.
-pub(super) fn on(backend: Arc<dyn Backend>) -> LockClient {
-    let defaults = LockClientBuilder::new();
-    LockClient(Arc::new(Handle {
-        state: ClientState::new(
-            backend,
-            Instance::of_process(),
-            None,
-            defaults.tuning,
-            driver::start,
-        ),
-        abandoned: Arc::default(),
-        defaults: Settings::DEFAULT,
-        max_key_bytes: defaults.max_key_bytes,
-        address: "memory:".to_owned(),
-        ignored: Vec::new(),
-    }))
 }
 
 pub(super) const HAND_OFF: HandOff = HandOff { passes: 1024, within: Duration::from_millis(20) };

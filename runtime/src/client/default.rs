@@ -12,25 +12,75 @@ tokio::task_local! {
     static SCOPED: LockClient;
 }
 
-pub(super) fn install(client: &LockClient) -> Result<(), LockError> {
-    let installed = INSTALLED.get_or_init(|| client.clone());
-    if Arc::ptr_eq(&installed.0, &client.0) {
-        return Ok(());
+impl LockClient {
+    /// Makes this the client that the attribute uses without `client = ...`. Installing the same
+    /// client again is fine.
+    ///
+    /// # Errors
+    ///
+    /// `Config`: another client is installed already.
+    pub fn install_default(&self) -> Result<(), LockError> {
+        let installed = INSTALLED.get_or_init(|| self.clone());
+        if Arc::ptr_eq(&installed.0, &self.0) {
+            return Ok(());
+        }
+        Err(LockError::new(
+            LockErrorKind::Config,
+            "another default client is installed already: name this one by `client = ...`, or use \
+             scope_default for a call chain of its own",
+        ))
     }
-    Err(LockError::new(
-        LockErrorKind::Config,
-        "another default client is installed already: name this one by `client = ...`, or use \
-         scope_default for a call chain of its own",
-    ))
-}
 
-pub(super) fn scope<F: Future>(client: LockClient, future: F) -> impl Future<Output = F::Output> {
-    SCOPED.scope(client, future)
-}
+    /// The client that the attribute uses without `client = ...`: that of the nearest
+    /// [`scope_default`](Self::scope_default) around the calling code, or else the installed
+    /// client.
+    ///
+    /// # Errors
+    ///
+    /// `NotInstalled`: there is no default client.
+    ///
+    /// ```
+    /// # fn main() -> Result<(), distlock::LockError> {
+    /// use distlock::{LockClient, LockErrorKind};
+    ///
+    /// assert_eq!(LockClient::installed().unwrap_err().kind(), LockErrorKind::NotInstalled);
+    /// LockClient::in_memory().install_default()?;
+    /// let locks = LockClient::installed()?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn installed() -> Result<Self, LockError> {
+        default_client()
+    }
 
-#[cfg(feature = "blocking")]
-pub(super) fn scope_blocking<T>(client: LockClient, body: impl FnOnce() -> T) -> T {
-    SCOPED.sync_scope(client, body)
+    /// Runs `future` with this client as the default one, for this call chain only: so each test can
+    /// have its own. Spawned tasks do not inherit it.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe if `future` is.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
+    /// use distlock::{distributed_lock, LockClient, LockError};
+    ///
+    /// #[distributed_lock(key = "jobs:nightly")]
+    /// async fn nightly() -> Result<&'static str, LockError> {
+    ///     Ok("done")
+    /// }
+    ///
+    /// assert_eq!(LockClient::in_memory().scope_default(nightly()).await?, "done");
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn scope_default<F: Future>(&self, future: F) -> impl Future<Output = F::Output> {
+        SCOPED.scope(self.clone(), future)
+    }
+
+    #[cfg(feature = "blocking")]
+    pub(crate) fn scope_default_blocking<T>(&self, body: impl FnOnce() -> T) -> T {
+        SCOPED.sync_scope(self.clone(), body)
+    }
 }
 
 /// The nearest scope's client, else the installed one.

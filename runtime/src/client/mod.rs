@@ -1,18 +1,16 @@
 //! The client, which a service creates once and uses for all its locks.
 
 use std::fmt;
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::coop::consume_budget;
 
-use self::detach::Abandoned;
+use self::detach::abandoned::Abandoned;
 use crate::backend::StoreError;
-use crate::backend::memory::{MemoryBackend, MemoryStore};
 use crate::error::LockError;
 use crate::hold::refusal;
-use crate::key::{IntoLockKey, LockKey};
+use crate::key::LockKey;
 use crate::options::Settings;
 use crate::state::{ClientState, Phase};
 use crate::util::owner_id::OwnerId;
@@ -78,140 +76,6 @@ struct Handle {
 }
 
 impl LockClient {
-    /// Connects to the store at `url`, with default settings.
-    ///
-    /// The URL's scheme selects the store, as in `redis://127.0.0.1/`, `postgres://host/database` or
-    /// `memory:`. [Stores](crate::guide::stores) lists every scheme and the feature that it needs.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the call closes what it opened.
-    ///
-    /// # Errors
-    ///
-    /// - `Config`: the URL cannot be used; the message says why.
-    /// - `Backend`: the server did not answer within the default `wait` (3 seconds), or refused.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
-    /// let locks = distlock::LockClient::connect("memory:").await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub async fn connect(url: &str) -> Result<Self, LockError> {
-        Self::builder().url(url).connect().await
-    }
-
-    /// Returns a builder for a client with custom settings.
-    pub fn builder() -> LockClientBuilder {
-        LockClientBuilder::new()
-    }
-
-    /// Creates a client with its own in-memory store, for tests and examples.
-    ///
-    /// The store follows tokio's clock, so tests can pause and advance its time.
-    #[must_use]
-    pub fn in_memory() -> Self {
-        builder::on(Arc::new(MemoryBackend::new(&MemoryStore::new())))
-    }
-
-    /// A client on a backend that a test supplies.
-    #[cfg(test)]
-    pub(crate) fn on(backend: Arc<dyn crate::backend::Backend>) -> Self {
-        builder::on(backend)
-    }
-
-    /// Starts a request for the lock of `key`, with the settings of the client and of the key.
-    #[inline]
-    pub fn lock(&self, key: impl IntoLockKey) -> LockRequest {
-        LockRequest::one(self, key.into_lock_key())
-    }
-
-    /// Starts a request for the locks of all `keys`. It acquires all or none, in an order that
-    /// cannot deadlock with other `lock_all` calls. Duplicate keys are locked once.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
-    /// use distlock::{LockClient, LockKey};
-    ///
-    /// let locks = LockClient::in_memory();
-    /// let accounts = [LockKey::literal("account:7"), LockKey::literal("account:3")];
-    /// locks.lock_all(accounts).run(|_held| async { "transferred" }).await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn lock_all(&self, keys: impl IntoIterator<Item = LockKey>) -> LockRequest {
-        LockRequest::all(self, keys.into_iter().collect())
-    }
-
-    /// A client of the same store whose calls block the calling thread, for code that is not async.
-    #[cfg(feature = "blocking")]
-    #[must_use]
-    pub fn blocking(&self) -> crate::BlockingClient {
-        crate::BlockingClient::new(self.clone())
-    }
-
-    /// Makes this the client that the attribute uses without `client = ...`. Installing the same
-    /// client again is fine.
-    ///
-    /// # Errors
-    ///
-    /// `Config`: another client is installed already.
-    pub fn install_default(&self) -> Result<(), LockError> {
-        default::install(self)
-    }
-
-    /// The client that the attribute uses without `client = ...`: that of the nearest
-    /// [`scope_default`](Self::scope_default) around the calling code, or else the installed
-    /// client.
-    ///
-    /// # Errors
-    ///
-    /// `NotInstalled`: there is no default client.
-    ///
-    /// ```
-    /// # fn main() -> Result<(), distlock::LockError> {
-    /// use distlock::{LockClient, LockErrorKind};
-    ///
-    /// assert_eq!(LockClient::installed().unwrap_err().kind(), LockErrorKind::NotInstalled);
-    /// LockClient::in_memory().install_default()?;
-    /// let locks = LockClient::installed()?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn installed() -> Result<Self, LockError> {
-        default_client()
-    }
-
-    /// Runs `future` with this client as the default one, for this call chain only: so each test can
-    /// have its own. Spawned tasks do not inherit it.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe if `future` is.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
-    /// use distlock::{distributed_lock, LockClient, LockError};
-    ///
-    /// #[distributed_lock(key = "jobs:nightly")]
-    /// async fn nightly() -> Result<&'static str, LockError> {
-    ///     Ok("done")
-    /// }
-    ///
-    /// assert_eq!(LockClient::in_memory().scope_default(nightly()).await?, "done");
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn scope_default<F: Future>(&self, future: F) -> impl Future<Output = F::Output> {
-        default::scope(self.clone(), future)
-    }
-
-    #[cfg(feature = "blocking")]
-    pub(crate) fn scope_default_blocking<T>(&self, body: impl FnOnce() -> T) -> T {
-        default::scope_blocking(self.clone(), body)
-    }
-
     /// Asks the store who holds `key`. Returns the owner string and the remaining lease, or `None`
     /// if the lock is free. On stores where a lock lasts as long as its process, the remaining
     /// lease is [`Duration::MAX`].

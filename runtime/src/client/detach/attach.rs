@@ -3,14 +3,14 @@
 //! Each request names a new owner. If no hold begins under that owner, the lock goes back to the
 //! detached one. So the request that gives it back can arrive at any time, and never meets a holder.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::Arc;
 
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
+use super::abandoned::{Abandoned, Attempt, Unsettled, holders};
 use super::detached_lock::DetachedLock;
-use crate::backend::{Holder, Lock, Replaced, StoreErrorKind, StoreResult};
+use crate::backend::{Lock, Replaced, StoreErrorKind};
 use crate::call::entries::Entries;
 use crate::call::guard::LockGuard;
 use crate::client::LockClient;
@@ -108,30 +108,6 @@ struct Attach<'a> {
     settings: &'a Settings,
 }
 
-/// The failed attempts of a client whose locks may not be back yet. Its next `attach` takes the lock
-/// from their owners, too.
-#[derive(Debug, Default)]
-pub(crate) struct Abandoned(Mutex<Vec<Arc<Attempt>>>);
-
-/// One request to replace the detached owner.
-#[derive(Debug)]
-struct Attempt {
-    client: Arc<ClientState>,
-    detached: Lock,
-    /// When the detached lock would have ended.
-    detached_until: Timestamp,
-    owner: Arc<str>,
-}
-
-/// An attempt that may have taken the lock. Its drop gives the lock back in the background.
-struct Unsettled<'a> {
-    attempt: Option<Arc<Attempt>>,
-    abandoned: &'a Arc<Abandoned>,
-    runtime: Handle,
-    /// Until then an unanswered request may still take effect.
-    uncertain_until: Timestamp,
-}
-
 impl Attach<'_> {
     /// Tries until the store answers or `wait` is over. `Held` means that the lock is not detached any
     /// more, and has the current holder, if any.
@@ -224,60 +200,6 @@ impl Attach<'_> {
     }
 }
 
-impl Abandoned {
-    fn owners_for(&self, detached: &Lock) -> Vec<Arc<str>> {
-        let attempts = self.attempts();
-        let ours = attempts.iter().filter(|attempt| attempt.detached == *detached);
-        ours.map(|attempt| Arc::clone(&attempt.owner)).collect()
-    }
-
-    fn attempts(&self) -> MutexGuard<'_, Vec<Arc<Attempt>>> {
-        // Poisoning is harmless: no update leaves the list inconsistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Attempt {
-    /// Makes the detached owner the holder again, if this attempt's owner has the lock.
-    async fn give_back(&self) -> StoreResult<()> {
-        // Look first: on a lock that is detached already, `replace` could extend the TTL.
-        let holders = holders(&self.client, &self.detached.key).await?;
-        if holders.iter().any(|holder| holder.owner == self.owner) {
-            let left = self.detached_until.since(self.client.now()).max(SHORTEST_TTL);
-            admin(&self.client).await?.replace(Some(&self.owner), &self.detached, left).await?;
-        }
-        Ok(())
-    }
-
-    /// Repeats `give_back` until it is answered after `uncertain_until`, or the lock has ended.
-    async fn keep_giving_back(&self, uncertain_until: Timestamp) {
-        for failures in 0.. {
-            let now = self.client.now();
-            let is_answered = self.give_back().await.is_ok();
-            if now >= uncertain_until && (is_answered || now >= self.detached_until) {
-                return;
-            }
-            sleep(pause_after(failures)).await;
-        }
-    }
-}
-
-impl Drop for Unsettled<'_> {
-    fn drop(&mut self) {
-        let Some(attempt) = self.attempt.take() else { return };
-        let (abandoned, uncertain_until) = (Arc::clone(self.abandoned), self.uncertain_until);
-        abandoned.attempts().push(Arc::clone(&attempt));
-        self.runtime.spawn(async move {
-            attempt.keep_giving_back(uncertain_until).await;
-            abandoned.attempts().retain(|other| !Arc::ptr_eq(other, &attempt));
-        });
-    }
-}
-
-async fn holders(client: &ClientState, key: &Arc<str>) -> StoreResult<Vec<Holder>> {
-    Ok(admin(client).await?.look(key, ALL_HOLDERS).await?.holders)
-}
-
 /// The error for a detached lock that has expired, or that another owner has taken.
 fn too_late(owner: Option<Arc<str>>) -> LockError {
     let found = if owner.is_some() { "held by another owner" } else { "gone" };
@@ -287,7 +209,3 @@ fn too_late(owner: Option<Arc<str>>) -> LockError {
     );
     LockError::new(LockErrorKind::Lost { completed: false }, text).with_owner(owner).refused()
 }
-
-/// More holders than any lock has.
-const ALL_HOLDERS: usize = 1_000_000;
-const SHORTEST_TTL: Duration = Duration::from_millis(1);

@@ -12,10 +12,10 @@ use crate::options::{LockKind, LockOptions};
 use crate::protocol::hold::End;
 use crate::util::owner_id::{Mark, marked};
 
+pub(super) mod abandoned;
 mod attach;
 mod detached_lock;
 
-pub(super) use self::attach::Abandoned;
 pub use self::detached_lock::DetachedLock;
 
 impl LockGuard {

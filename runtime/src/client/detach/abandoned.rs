@@ -1,0 +1,94 @@
+//! Gives a lock back to its detached owner after an `attach` has failed or was dropped.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+use tokio::time::sleep;
+
+use crate::backend::{Holder, Lock, StoreResult};
+use crate::client::takeover::{admin, pause_after};
+use crate::state::ClientState;
+use crate::util::clock::Timestamp;
+
+/// The failed attempts of a client whose locks may not be back yet. Its next `attach` takes the lock
+/// from their owners, too.
+#[derive(Debug, Default)]
+pub(crate) struct Abandoned(Mutex<Vec<Arc<Attempt>>>);
+
+/// One request to replace the detached owner.
+#[derive(Debug)]
+pub(super) struct Attempt {
+    pub(super) client: Arc<ClientState>,
+    pub(super) detached: Lock,
+    /// When the detached lock would have ended.
+    pub(super) detached_until: Timestamp,
+    pub(super) owner: Arc<str>,
+}
+
+/// An attempt that may have taken the lock. Its drop gives the lock back in the background.
+pub(super) struct Unsettled<'a> {
+    pub(super) attempt: Option<Arc<Attempt>>,
+    pub(super) abandoned: &'a Arc<Abandoned>,
+    pub(super) runtime: Handle,
+    /// Until then an unanswered request may still take effect.
+    pub(super) uncertain_until: Timestamp,
+}
+
+impl Abandoned {
+    pub(super) fn owners_for(&self, detached: &Lock) -> Vec<Arc<str>> {
+        let attempts = self.attempts();
+        let ours = attempts.iter().filter(|attempt| attempt.detached == *detached);
+        ours.map(|attempt| Arc::clone(&attempt.owner)).collect()
+    }
+
+    fn attempts(&self) -> MutexGuard<'_, Vec<Arc<Attempt>>> {
+        // Poisoning is harmless: no update leaves the list inconsistent.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Attempt {
+    /// Makes the detached owner the holder again, if this attempt's owner has the lock.
+    pub(super) async fn give_back(&self) -> StoreResult<()> {
+        // Look first: on a lock that is detached already, `replace` could extend the TTL.
+        let holders = holders(&self.client, &self.detached.key).await?;
+        if holders.iter().any(|holder| holder.owner == self.owner) {
+            let left = self.detached_until.since(self.client.now()).max(SHORTEST_TTL);
+            admin(&self.client).await?.replace(Some(&self.owner), &self.detached, left).await?;
+        }
+        Ok(())
+    }
+
+    /// Repeats `give_back` until it is answered after `uncertain_until`, or the lock has ended.
+    async fn keep_giving_back(&self, uncertain_until: Timestamp) {
+        for failures in 0.. {
+            let now = self.client.now();
+            let is_answered = self.give_back().await.is_ok();
+            if now >= uncertain_until && (is_answered || now >= self.detached_until) {
+                return;
+            }
+            sleep(pause_after(failures)).await;
+        }
+    }
+}
+
+impl Drop for Unsettled<'_> {
+    fn drop(&mut self) {
+        let Some(attempt) = self.attempt.take() else { return };
+        let (abandoned, uncertain_until) = (Arc::clone(self.abandoned), self.uncertain_until);
+        abandoned.attempts().push(Arc::clone(&attempt));
+        self.runtime.spawn(async move {
+            attempt.keep_giving_back(uncertain_until).await;
+            abandoned.attempts().retain(|other| !Arc::ptr_eq(other, &attempt));
+        });
+    }
+}
+
+pub(super) async fn holders(client: &ClientState, key: &Arc<str>) -> StoreResult<Vec<Holder>> {
+    Ok(admin(client).await?.look(key, ALL_HOLDERS).await?.holders)
+}
+
+/// More holders than any lock has.
+const ALL_HOLDERS: usize = 1_000_000;
+const SHORTEST_TTL: Duration = Duration::from_millis(1);
