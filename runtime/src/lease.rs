@@ -266,7 +266,7 @@ impl Ended {
                 (LockErrorKind::ShutDown, "lock given up: the client was shut down")
             }
             Self::Lost(End::Taken) => {
-                (LockErrorKind::Lost { completed }, "lock lost: the store says it is not ours")
+                (LockErrorKind::Lost { completed }, "lock lost: the store no longer has this owner")
             }
             Self::Released => (LockErrorKind::Lost { completed }, "lock released already"),
         };
