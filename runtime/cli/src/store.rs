@@ -2,6 +2,7 @@
 
 use std::env::{self, VarError};
 use std::path::Path;
+use std::sync::OnceLock;
 
 use distlock::{LockClient, LockClientBuilder};
 
@@ -32,7 +33,9 @@ fn check_features(url: String) -> Result<String, String> {
 
 /// The URL that the user has configured.
 pub(crate) fn url(arguments: &StoreArguments) -> Result<String, String> {
-    configured_url(arguments).and_then(check_features)
+    // Read only once, since the file may be a pipe.
+    static READ: OnceLock<Result<String, String>> = OnceLock::new();
+    READ.get_or_init(|| configured_url(arguments).and_then(check_features)).clone()
 }
 
 fn configured_url(arguments: &StoreArguments) -> Result<String, String> {

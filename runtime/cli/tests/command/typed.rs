@@ -50,6 +50,17 @@ fn url_file_may_be_one_that_a_shell_reads() {
 }
 
 #[test]
+fn url_file_may_be_a_pipe() {
+    let place = Place::shared();
+
+    let done =
+        output(&mut place.shell("echo $DISTLOCK_URL | distlock doctor --url-file /dev/stdin"));
+
+    assert!(text(&done.stdout).contains("taken, waited for and released"), "{done:?}");
+    assert_eq!(text(&done.stderr), "");
+}
+
+#[test]
 fn options_of_flock_work() {
     let place = Place::shared();
     for (script, said) in [
