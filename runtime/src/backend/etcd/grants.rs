@@ -28,7 +28,7 @@ struct State {
     /// The leases of places in queues.
     waiting: HashMap<Lock, Lease>,
     listener: Option<UnboundedSender<Command>>,
-    /// How many moves of an entry to another lease have begun, and how many have ended.
+    /// How many moves of an entry to another lease have begun, and how many have had their reply.
     moves_begun: u64,
     moves_ended: u64,
 }
@@ -75,10 +75,6 @@ pub(super) struct QueuePlace {
     pub(super) revision: i64,
 }
 
-/// Ends a [move](Grants::begin_move) when it is dropped, also with a cancelled renewal.
-#[must_use]
-pub(super) struct MoveGuard<'a>(&'a Grants);
-
 impl Grants {
     /// Returns the lease of the owner's lock or queue place, if this client knows it.
     pub(super) fn lease_of(&self, lock: &Lock) -> Option<Lease> {
@@ -123,10 +119,12 @@ impl Grants {
         state.listener = Some(listener);
     }
 
-    /// Records that an entry is moving to another lease, until the guard is dropped.
-    pub(super) fn begin_move(&self) -> MoveGuard<'_> {
+    pub(super) fn begin_move(&self) {
         self.state().moves_begun += 1;
-        MoveGuard(self)
+    }
+
+    pub(super) fn end_move(&self) {
+        self.state().moves_ended += 1;
     }
 
     /// Returns a function that tells whether an entry may have moved to another lease since now.
@@ -153,12 +151,6 @@ impl Grants {
     fn state(&self) -> MutexGuard<'_, State> {
         // Poisoning is harmless: each change is a single insertion or removal.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Drop for MoveGuard<'_> {
-    fn drop(&mut self) {
-        self.0.state().moves_ended += 1;
     }
 }
 

@@ -100,9 +100,12 @@ impl Requests {
     async fn change_lease(&self, renewal: &Renewal, first: Entry) -> StoreResult<Option<Renewed>> {
         let (id, seconds) = self.create_lease(renewal.lease).await?;
         let put = PutRequest { lease: id, ignore_value: true, ..PutRequest::default() };
-        let moving = self.grants.begin_move();
-        let response = self.session.txn(rewrite(&first, put)).await?;
-        drop(moving);
+        // Not ended by a drop: the request may still take effect then. Later releases make one more
+        // read, which is better than an entry that outlives its release.
+        self.grants.begin_move();
+        let response = self.session.txn(rewrite(&first, put)).await;
+        self.grants.end_move();
+        let response = response?;
         if !response.succeeded {
             self.revoke_in_background(id);
             return Ok(None);

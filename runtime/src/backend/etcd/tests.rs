@@ -98,7 +98,7 @@ async fn an_idle_connection_stays_open() {
 
 /// A release reads the queue a second time while an entry may be moving to another lease.
 #[tokio::test]
-async fn a_move_ends_when_its_renewal_is_dropped() {
+async fn a_move_stays_in_doubt_when_its_renewal_is_dropped() {
     let url = format!("{}/dropped-move", testkit::Etcd::shared().url());
     let session = Arc::new(Members::new(patient(&url)).connect().await.unwrap());
     let requests = Requests { session, grants: Arc::default() };
@@ -116,5 +116,5 @@ async fn a_move_ends_when_its_renewal_is_dropped() {
     drop(renewing);
 
     let may_have_moved = requests.grants.watch_moves();
-    assert!(!may_have_moved());
+    assert!(may_have_moved());
 }
