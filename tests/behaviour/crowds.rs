@@ -25,6 +25,7 @@ on_every_store! {
     eight_processes_of_forty_tasks_have_eight_places_in_the_queue: groups,
     all_that_waited_come_in_with_one_turn_if_there_is_room: groups,
     callers_of_a_process_keep_their_order_whichever_kind_they_want: groups,
+    callers_keep_their_order_after_many_before_them_gave_up: groups,
     readers_behind_a_writer_of_their_process_come_in_when_it_gives_up: groups,
     place_is_passed_on_until_the_turn_is_over_and_then_the_next_process_has_it: groups,
     writer_gets_in_between_the_readers_of_one_busy_process: groups,
@@ -119,6 +120,36 @@ async fn callers_of_a_process_keep_their_order_whichever_kind_they_want(store: S
     // The first two are inside together.
     order[..2].sort_unstable();
     assert_eq!(order, [0, 1, 2, 3, 4, 5, 6]);
+}
+
+/// The process loses three places in the store's queue, and keeps the fourth, which is not of the
+/// kind that its first caller wants.
+async fn callers_keep_their_order_after_many_before_them_gave_up(store: Store) {
+    let (client, other) = (store.client(), store.client());
+    for kinds in [[SHARED, ALONE], [ALONE, SHARED]] {
+        let key = unique_key("overloaded");
+        let holder = other.on(&key).lease(LONG).acquire().await.unwrap();
+        let mut calls = Vec::new();
+        for options in kinds.into_iter().cycle().take(6) {
+            calls.push(tokio::spawn(client.on(&key).options(options).wait(LONG).acquire()));
+            wait_in(&client, calls.len()).await;
+        }
+        let places = async || other.inspect(literal(&key)).await.unwrap().waiting().to_vec();
+        let mut former = Vec::new();
+        for call in calls.drain(..4) {
+            let is_new = async || matches!(&places().await[..], [it] if !former.contains(it));
+            eventually("the process has a new place", LONG, is_new).await;
+            former = places().await;
+            call.abort();
+        }
+        wait_in(&client, 2).await;
+
+        holder.release().await.unwrap();
+
+        for call in calls {
+            drop(timeout(LONG / 2, call).await.expect("it is next").unwrap().unwrap());
+        }
+    }
 }
 
 async fn readers_behind_a_writer_of_their_process_come_in_when_it_gives_up(store: Store) {

@@ -53,8 +53,11 @@ impl Model for Explored {
     fn init_states(&self) -> Vec<World> {
         let holder = (self.0.lined_up > 0).then_some(Action::Come(1, 0));
         let others = (0..self.0.lined_up).map(|caller| Action::Come(0, caller));
-        let arrivals = holder.into_iter().chain(others);
-        vec![arrivals.fold(World::new(&self.0), |world, come| self.at_leisure(world, come))]
+        let departures = (0..self.0.gave_up).map(|caller| Action::Drop(0, caller));
+        let mut world = World::new(&self.0);
+        world.left.drops += self.0.gave_up as u8;
+        let prelude = holder.into_iter().chain(others).chain(departures);
+        vec![prelude.fold(world, |world, action| self.at_leisure(world, action))]
     }
 
     fn actions(&self, world: &World, actions: &mut Vec<Action>) {

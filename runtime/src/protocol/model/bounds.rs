@@ -15,6 +15,8 @@ pub(super) struct Bounds {
     /// So many callers of the first process have come when the run begins, after one of the second
     /// has taken the lock. That leaves far fewer orders to try.
     pub(super) lined_up: usize,
+    /// So many of those have given up again, from the front.
+    pub(super) gave_up: usize,
     /// The kinds of lock that the callers of each process want, in turn.
     pub(super) kinds: [&'static [LockKind]; 2],
     /// How many further places the confirmation of one asks for.
@@ -86,13 +88,13 @@ impl Bounds {
 impl fmt::Display for Bounds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { callers: [first, second], body, come_within, driver, release, .. } = self;
-        let Self { lined_up, kinds, companions, wait, faults: kind, budget, .. } = self;
+        let Self { lined_up, gave_up, kinds, companions, wait, faults: kind, budget, .. } = self;
         let Budget { faults, drops, stalls, extensions, clock_changes } = budget;
         write!(
             f,
             "{first}+{second} callers of {kinds:?} within {come_within:?}, body {body:?}, driver {driver:?}, \
-             release {release:?}, wait {wait:?}, {lined_up} lined up, {companions} companions, \
-             {faults} faults of {kind:?}, {drops} drops, {stalls} stalls, \
+             release {release:?}, wait {wait:?}, {lined_up} lined up, {gave_up} gave up, \
+             {companions} companions, {faults} faults of {kind:?}, {drops} drops, {stalls} stalls, \
              {extensions} extensions, {clock_changes} changes of the clock"
         )
     }

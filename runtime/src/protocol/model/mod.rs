@@ -1,5 +1,4 @@
-//! A model of the protocol, tried in every order: two processes, up to three callers in each, one
-//! lock.
+//! A model of the protocol, tried in every order: two processes, a few callers in each, one lock.
 //!
 //! A model checker ([`stateright`]) takes every path through a small world in which everything that
 //! can happen at a time may happen next, and looks for a state that breaks one of the [`rules`].
@@ -54,6 +53,7 @@
 //! | a waiter is not woken when a lock is passed on to it | without a fault no lock stands idle |
 //! | a queued contender relies on being told | every waiter is served in time |
 //! | a waiter is passed over and not told | every waiter is served in time |
+//! | a place that is kept under overload goes to a later waiter | waiters of a process get offers in their order |
 //! | a hold that was passed on takes the next one out of the queue | each hold is known to its queue |
 //!
 //! Passing on or taking a lock after its deadline breaks no rule, because two later checks catch

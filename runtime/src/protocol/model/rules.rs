@@ -1,5 +1,6 @@
 //! The invariants that are checked in every state.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use super::Explored;
@@ -26,6 +27,9 @@ pub(super) fn all() -> Vec<Property<Explored>> {
     vec![
         Property::always("never more valid holds than each of them allows", |_, world: &World| {
             world.valid_holds_are_lawful()
+        }),
+        Property::always("each hold is as strict as its caller asked", |_, world: &World| {
+            world.processes.iter().flat_map(Process::strictness).all(Ordering::is_ge)
         }),
         Property::always(
             "the store has each valid hold's lock until its deadline",
@@ -64,14 +68,9 @@ pub(super) fn all() -> Vec<Property<Explored>> {
             "no waiter gives up on a lock that was free for a claim, whatever wake-up is lost",
             |_, world: &World| !world.left_free,
         ),
-        Property::always(
-            "waiters of a process get offers in their order",
-            |explored, world: &World| {
-                !world.processes.iter().any(|process| process.overtook)
-                    || world.had_faults(explored)
-                    || world.had_stalls(explored)
-            },
-        ),
+        Property::always("waiters of a process get offers in their order", |_, world: &World| {
+            !world.processes.iter().any(|process| process.overtook)
+        }),
         Property::always(
             "without a fault nobody overtakes the next process, but by a lock that is passed on",
             |_, world: &World| !world.has_intruder(),
@@ -98,6 +97,14 @@ pub(super) fn all() -> Vec<Property<Explored>> {
                 || explored.0.kinds[1].iter().all(|kind| !kind.is_exclusive())
                 || world.processes[0].brought_along
         }),
+        Property::sometimes(
+            "a reader gets a place that was kept for writers",
+            |explored, world: &World| {
+                explored.0.gave_up == 0
+                    || explored.0.kinds[0][0].is_exclusive()
+                    || world.processes[0].strictness().any(Ordering::is_gt)
+            },
+        ),
         Property::sometimes(
             "a postponed release goes with the next try",
             |explored, world: &World| {
@@ -188,6 +195,14 @@ impl World {
 impl Process {
     pub(super) fn made(&self, owner: &str) -> bool {
         owner.starts_with(&format!("{}/", self.index))
+    }
+
+    /// For each hold, how strict it is compared with what its caller asked for.
+    fn strictness(&self) -> impl Iterator<Item = Ordering> {
+        self.callers.iter().zip(self.kinds.iter().cycle()).filter_map(|(caller, wanted)| {
+            let Caller::Holding(holding) = caller else { return None };
+            Some(wanted.at_most().cmp(&holding.lock.kind.at_most()))
+        })
     }
 
     fn knows_its_holds(&self) -> bool {

@@ -153,6 +153,18 @@ fn kinds_keep_their_order_within_a_process() {
     explore(three.drops(1), &[Bounds { lined_up: 0, ..three }, three.stalls(1), faulty]);
 }
 
+/// A process has lost three places in the store's queue to changes of kind, and keeps the next one:
+/// a writer's in the first run, a reader's in the second.
+#[test]
+fn kinds_keep_their_order_in_an_overloaded_process() {
+    for kinds in [&[Shared, Exclusive], &[Exclusive, Shared]] {
+        let three = Bounds { gave_up: 3, ..lined_up(6, [6, 1], [kinds, &[Exclusive]]) }.drops(1);
+        let four = Bounds { callers: [7, 2], lined_up: 7, ..three };
+        let faulty = Bounds { budget: bounds(1).budget, ..three }.drops(1);
+        explore(three, &[four.drops(2), three.stalls(1), faulty]);
+    }
+}
+
 /// More callers than places, in both processes.
 #[test]
 fn processes_take_turns_on_the_places_of_a_limited_lock() {
@@ -170,6 +182,7 @@ fn bounds(faults: u8) -> Bounds {
         callers: [1, 1],
         kinds: [&[Exclusive]; 2],
         lined_up: 0,
+        gave_up: 0,
         companions: 2,
         body: BODY,
         come_within: Duration::ZERO,

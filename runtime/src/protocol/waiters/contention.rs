@@ -2,6 +2,12 @@
 //!
 //! Locks go to waiters in their order. So the contender asks for the kind of lock that the first
 //! waiter wants, and is replaced if another kind comes to the front.
+//!
+//! Each new contender begins at the end of the store's queue. Under overload, first waiters of
+//! changing kinds time out one after another, and the process would never reach the front. So after
+//! a few lost places it keeps its place for as long as any of its waiters wants that kind. The grant
+//! still goes to the first waiter, even if it is stricter than that one asked for. A grant that is
+//! too lax is given back, and the next place is a stricter one: an exclusive lock suits everybody.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -22,8 +28,10 @@ pub(super) struct Contention {
     /// The waiters with an offer, in the order in which the offers end.
     offered: VecDeque<(Waiter, Offer)>,
     pub(super) contender: Option<Box<Contender>>,
-    /// How many contenders were replaced since a first waiter last got an offer.
-    replaced: u8,
+    /// How many contenders were replaced since a waiter was last offered its own kind of lock.
+    lost_places: u8,
+    /// The waiter for whose sake an overloaded process keeps its place.
+    kept_for: Option<Ticket>,
     /// The last waiter that may come along with the contender's grant: one that came later waits
     /// for the next turn of this process, so that a stream of readers cannot keep a writer out.
     pub(super) last_companion: Option<Ticket>,
@@ -45,7 +53,8 @@ impl Contention {
             waiters: WaiterQueue::default(),
             offered: VecDeque::new(),
             contender: None,
-            replaced: 0,
+            lost_places: 0,
+            kept_for: None,
             last_companion: None,
             plans_at: Timestamp::NEVER,
             other_holds: BTreeMap::new(),
@@ -77,16 +86,16 @@ impl Contention {
         }
     }
 
-    /// Offers a lock to the next waiter, and returns its waker. Returns the offer if no waiter is
-    /// next for this kind of lock.
+    /// Offers a lock to the first waiter, and returns its waker. Returns the offer if there is no
+    /// waiter, or the lock does not suit it.
     pub(super) fn offer(&mut self, offer: Offer) -> Result<Option<Waker>, Offer> {
-        let next = self.next_for(offer.lock.kind).map(|waiter| waiter.ticket);
-        if self.replaced > 0 && next == self.waiters.first_awake().map(|first| first.ticket) {
-            self.replaced = 0;
-        }
-        let Some(mut waiter) = next.and_then(|ticket| self.waiters.leave(ticket)) else {
+        let Some(first) = self.waiters.first_awake() else { return Err(offer) };
+        if first.kind == offer.lock.kind {
+            self.lost_places = 0;
+        } else if !self.is_overloaded() || offer.lock.kind.at_most() > first.kind.at_most() {
             return Err(offer);
-        };
+        }
+        let Some(mut waiter) = self.waiters.leave(first.ticket) else { return Err(offer) };
         let waker = waiter.waker.take();
         // An offer ends before an earlier one only if its lease does.
         match self.offered.iter().rev().take_while(|(_, it)| it.until() > offer.until()).count() {
@@ -119,10 +128,23 @@ impl Contention {
         self.offered.iter_mut().map(|(waiter, _)| waiter.waker.take())
     }
 
-    /// Drops the contender, for which no waiter is next.
+    /// If the process is overloaded, looks for a waiter that still wants the contender's kind. The
+    /// search is repeated only when that waiter has left, since the queue may be very long.
+    pub(super) fn keep_place(&mut self) {
+        if self.is_overloaded()
+            && self.wanted().is_none()
+            && let Some(contender) = &self.contender
+        {
+            let alike = self.waiters.awake().find(|waiter| waiter.kind == contender.lock().kind);
+            self.kept_for = alike.map(|waiter| waiter.ticket);
+        }
+    }
+
+    /// Drops the contender, which no waiter wants.
     pub(super) fn give_up_contender(&mut self) {
         self.contender = None;
-        self.replaced = self.waiters.first_awake().map_or(0, |_| self.replaced.saturating_add(1));
+        self.lost_places =
+            self.waiters.first_awake().map_or(0, |_| self.lost_places.saturating_add(1));
     }
 
     /// Has the contender, whose request of `asked_at` was answered, ask again early enough for the
@@ -145,18 +167,22 @@ impl Contention {
         }
     }
 
-    /// The leases of the waiters that may come in together with the [wanted](Self::wanted) one:
-    /// those of its `kind` that follow it without a gap.
+    /// The leases of the waiters that may come in together with the first one, if that wants this
+    /// `kind`: those of the same kind that follow it without a gap.
     pub(super) fn companions(&self, kind: LockKind) -> impl Iterator<Item = Duration> {
         let last = self.last_companion.unwrap_or(Ticket::MAX);
-        let from_wanted =
-            self.waiters.awake().skip_while(move |waiter| waiter.kind != kind).skip(1);
-        from_wanted.take_while(move |it| it.kind == kind && it.ticket <= last).map(Waiter::lease)
+        let alike = self.waiters.awake().take_while(move |it| it.kind == kind && it.ticket <= last);
+        alike.skip(1).map(Waiter::lease)
     }
 
-    /// The waiter that the contender works for.
+    /// The first waiter, if the contender is still wanted.
     pub(super) fn wanted(&self) -> Option<&Waiter> {
-        self.next_for(self.contender.as_ref()?.lock().kind)
+        let kind = self.contender.as_ref()?.lock().kind;
+        let is_kept = || {
+            let kept_for = self.kept_for.and_then(|ticket| self.waiters.get(ticket));
+            self.is_overloaded() && kept_for.is_some_and(|it| it.is_awake() && it.kind == kind)
+        };
+        self.waiters.first_awake().filter(|first| first.kind == kind || is_kept())
     }
 
     /// The kind of lock to contend for, if a contender is needed and there is none.
@@ -201,23 +227,13 @@ impl Contention {
             && self.due == Timestamp::NEVER
     }
 
-    /// The waiter that gets the next lock of this `kind`: the first one, if it wants that kind.
-    ///
-    /// Under overload, first waiters of changing kinds time out one after another. Each new
-    /// contender begins at the end of the store's queue, so the process would never be served. Then
-    /// a waiter further back inherits the contender, and overtakes those of other kinds.
-    fn next_for(&self, kind: LockKind) -> Option<&Waiter> {
-        let first = self.waiters.first_awake()?;
-        if first.kind == kind {
-            return Some(first);
-        }
-        let reach = if self.replaced < REPLACED_AT_MOST { 0 } else { FEW };
-        self.waiters.awake().take(reach).find(|waiter| waiter.kind == kind)
+    fn is_overloaded(&self) -> bool {
+        self.lost_places >= LOST_PLACES_AT_MOST
     }
 }
 
 /// So many waiters are read in next to no time.
 const FEW: usize = 64;
 
-/// How often in a row a process gives up its place in the store's queue to keep its own order.
-const REPLACED_AT_MOST: u8 = 3;
+/// After losing so many places in a row to changes of kind, a process counts as overloaded.
+const LOST_PLACES_AT_MOST: u8 = 3;

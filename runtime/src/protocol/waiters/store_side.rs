@@ -198,6 +198,7 @@ impl<E: Environment> QueueContext<E> {
 
     fn step_contender(&mut self, contention: &mut Contention, now: Timestamp) {
         contention.plan(now);
+        contention.keep_place();
         let wanted = contention.wanted().map(Waiter::lease);
         let Some(contender) = &mut contention.contender else { return };
         let lock = contender.lock().clone();

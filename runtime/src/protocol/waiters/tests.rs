@@ -183,12 +183,15 @@ impl Line {
 
     /// Answers the contender that it is queued. Returns its lock.
     fn queued(&mut self) -> Lock {
-        let Some(Command::Contend { lock, .. }) = self.commands().pop() else {
-            panic!("nobody asks")
-        };
+        self.new_place().expect("nobody asks")
+    }
+
+    /// As `queued`, if a contender asks.
+    fn new_place(&mut self) -> Option<Lock> {
+        let Command::Contend { lock, .. } = self.commands().pop()? else { return None };
         let reply = Contended::Queued { holder: "theirs".into(), remaining: LEASE, ahead: 0 };
         self.waiters.contended(&lock, Ok(reply), granted());
-        lock
+        Some(lock)
     }
 
     /// Grants the lock to the contender. Returns its confirmation.
@@ -291,26 +294,74 @@ fn reader_that_is_not_polled_keeps_no_other_reader_waiting() {
     assert!(line.served(1..3).into_keys().eq([1, 2]));
 }
 
-/// First waiters of changing kinds time out before any contender reaches the front of the store's
-/// queue.
+/// At each tick the first waiter times out and a new one comes, with `kinds` in rotation. A place in
+/// the store's queue is granted after `round` ticks. Returns the first waiter at the time when one
+/// gets the lock, and the one that gets it.
+fn serve_overloaded(kinds: &[LockKind], round: Ticket) -> Option<(Ticket, Ticket)> {
+    const WAITERS: Ticket = 300;
+    let kind_of = |ticket| kinds[ticket as usize % kinds.len()];
+    let mut line = Line::of((0..WAITERS).map(kind_of));
+    let (mut place, mut granted_at) = (line.queued(), round);
+    for first in 1..=4 * kinds.len() as Ticket + 3 * round {
+        line.waiters.leave(&line.key, first - 1);
+        line.come(kind_of(first - 1 + WAITERS));
+        if let Some(new_place) = line.new_place() {
+            (place, granted_at) = (new_place, first + round);
+        }
+        if first == granted_at {
+            line.waiters.granted(&place.key, &place.owner);
+            let confirmation = line.confirmation().unwrap();
+            line.confirm(confirmation, usize::MAX);
+            if let Some((served, owner)) = line.served(first..first + WAITERS).pop_first() {
+                assert!(LockKind::of(&owner).at_most() <= kind_of(served).at_most(), "{owner}");
+                return Some((first, served));
+            }
+            (place, granted_at) = (line.queued(), first + round);
+        }
+    }
+    None
+}
+
 #[test]
-fn overloaded_process_keeps_its_place_in_the_end() {
-    let mut line = Line::of([Shared, Exclusive].repeat(10));
-    let mut contender = line.queued();
+fn overloaded_process_gets_the_lock_and_gives_it_to_its_first_waiter() {
+    for kinds in [
+        vec![Shared, Exclusive],
+        vec![Exclusive, Shared],
+        vec![Shared, Shared, Exclusive],
+        vec![Shared, Limited(3), Exclusive],
+        vec![Limited(3), Limited(5)],
+    ] {
+        for round in 1..=12 {
+            let (first, served) = serve_overloaded(&kinds, round).expect("the process starves");
+            assert_eq!(served, first, "{kinds:?}, rounds of {round}");
+        }
+    }
+}
+
+#[test]
+fn process_that_is_overloaded_by_long_runs_of_each_kind_gets_the_lock() {
+    let kinds = [[Shared; 100], [Exclusive; 100]].concat();
+    for round in [150, 200, 250] {
+        let (first, served) = serve_overloaded(&kinds, round).expect("the process starves");
+        assert_eq!(served, first, "rounds of {round}");
+    }
+}
+
+/// That place would keep out the readers of all processes.
+#[test]
+fn overloaded_process_gives_up_a_place_for_writers_when_the_last_of_them_leaves() {
+    let mut line = Line::of([Shared, Exclusive].repeat(3));
+    line.queued();
     for ticket in 0..3 {
         line.waiters.leave(&line.key, ticket);
-        contender = line.queued();
+        line.queued();
     }
+    line.waiters.leave(&line.key, 3);
+    assert_eq!(line.new_place(), None);
 
-    for ticket in 3..10 {
-        line.waiters.leave(&line.key, ticket);
-        assert!(line.commands().is_empty(), "the contender was replaced");
-    }
+    line.waiters.leave(&line.key, 5);
 
-    line.waiters.granted(&contender.key, &contender.owner);
-    let confirmation = line.confirmation().unwrap();
-    line.confirm(confirmation, 0);
-    assert!(line.served(10..20).into_keys().eq([11]));
+    assert_eq!(line.queued().kind, Shared);
 }
 
 #[test]

@@ -111,11 +111,12 @@ impl WaiterQueue {
     }
 
     pub(super) fn get_mut(&mut self, ticket: Ticket) -> Option<&mut Waiter> {
-        let at = match self.waiters.front() {
-            Some(first) if first.ticket == ticket => 0,
-            _ => self.position(ticket),
-        };
-        self.waiters.get_mut(at).filter(|waiter| waiter.ticket == ticket && !waiter.has_left())
+        let at = self.position(ticket);
+        self.waiters.get_mut(at).filter(|waiter| waiter.is(ticket))
+    }
+
+    pub(super) fn get(&self, ticket: Ticket) -> Option<&Waiter> {
+        self.waiters.get(self.position(ticket)).filter(|waiter| waiter.is(ticket))
     }
 
     /// A ticket that no waiter's is above.
@@ -166,7 +167,10 @@ impl WaiterQueue {
 
     /// The index at which `ticket` is, or belongs.
     fn position(&self, ticket: Ticket) -> usize {
-        self.waiters.partition_point(|other| other.ticket < ticket)
+        match self.waiters.front() {
+            Some(first) if first.ticket == ticket => 0,
+            _ => self.waiters.partition_point(|other| other.ticket < ticket),
+        }
     }
 
     fn close_gaps(&mut self) {
@@ -213,8 +217,13 @@ impl Waiter {
         Duration::from_nanos(self.lease)
     }
 
-    fn is_awake(&self) -> bool {
+    pub(super) fn is_awake(&self) -> bool {
         self.state == WaiterState::Awake
+    }
+
+    /// Whether this is the waiter with `ticket`, and not the gap that it left.
+    fn is(&self, ticket: Ticket) -> bool {
+        self.ticket == ticket && !self.has_left()
     }
 
     fn has_left(&self) -> bool {
