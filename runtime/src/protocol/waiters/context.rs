@@ -49,15 +49,6 @@ pub(crate) enum Command {
     },
 }
 
-/// Whether a key is still needed after a change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[must_use]
-pub(super) enum KeyUse {
-    /// No caller of this process tries, holds or awaits it: forget it.
-    Idle,
-    Needed,
-}
-
 impl<E: Environment> QueueContext<E> {
     pub(super) fn new(environment: E, pace: Pace, hand_off: HandOff) -> Self {
         let (due, commands, wakers) = (Schedule::new(), Vec::new(), Wakers::default());
@@ -66,19 +57,17 @@ impl<E: Environment> QueueContext<E> {
 
     /// Call this after each change of a key. Creates a contender if a waiter needs one, and
     /// schedules the driver's next check.
-    pub(super) fn settle(&mut self, key: &Arc<str>, state: &mut KeyState) -> KeyUse {
-        if let Some(kind) = state.contention.as_ref().and_then(|it| it.kind_without_contender()) {
+    pub(super) fn settle(&mut self, key: &Arc<str>, state: &mut KeyState) {
+        // Without contention nothing is due, nor will it be.
+        let Some(contention) = &state.contention else { return };
+        if let Some(kind) = contention.kind_without_contender() {
             let lock = self.new_lock(key, kind);
             let contender = Contender::new(lock, self.first_request_at(state, kind), self.pace);
             state.contention().contender = Some(contender.into());
         }
-        // Without contention nothing is due, nor will it be.
-        if let Some(contention) = &mut state.contention {
-            let at = contention.next_step();
-            self.schedule(key, contention, at);
-            state.tidy();
-        }
-        if state.is_idle() { KeyUse::Idle } else { KeyUse::Needed }
+        let contention = state.contention();
+        self.schedule(key, contention, contention.next_step());
+        state.tidy();
     }
 
     /// Schedules a check of the key for `at`; `NEVER` cancels it. An earlier check is kept, and
@@ -149,12 +138,6 @@ impl Command {
                 lock
             }
         }
-    }
-}
-
-impl KeyUse {
-    pub(super) fn is_idle(self) -> bool {
-        self == Self::Idle
     }
 }
 

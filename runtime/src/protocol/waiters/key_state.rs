@@ -116,7 +116,7 @@ impl KeyState {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.is_quiet() && self.waiting() == 0
+        self.is_quiet() && self.contention.as_ref().is_none_or(|it| it.waiters.is_empty())
     }
 
     /// How many more callers of this `kind` could hold the lock if no other process did.

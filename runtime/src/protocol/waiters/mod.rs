@@ -120,8 +120,7 @@ impl<E: Environment> Waiters<E> {
             return Admission::Full;
         }
         state.contention().join(settings.waiter(ticket, Some(waker.clone())));
-        // The key cannot be idle here.
-        let _ = self.context.settle(&known, state);
+        self.context.settle(&known, state);
         Admission::Wait(ticket, known)
     }
 
@@ -206,8 +205,7 @@ impl<E: Environment> Waiters<E> {
         if let Some((waiter, offer)) = contention.take_offer(ticket, |offer| offer.stands(now)) {
             context.wakers.spent.add(waiter.waker);
             state.add_hold(&offer.lock, offer.turn);
-            // The key cannot be idle here.
-            let _ = context.settle(key, state);
+            context.settle(key, state);
             return Poll::Ready(Ok((offer.lock, offer.granted)));
         }
         let Some(waiter) = contention.waiter(ticket) else { return Poll::Pending };
@@ -217,8 +215,7 @@ impl<E: Environment> Waiters<E> {
         match waiter.state() {
             WaiterState::Asleep => {
                 contention.waiters.wake_up(ticket);
-                // The key cannot be idle here.
-                let _ = context.settle(key, state);
+                context.settle(key, state);
             }
             WaiterState::Awake | WaiterState::Gone => {}
             WaiterState::Refused => {
@@ -281,8 +278,7 @@ impl<E: Environment> Waiters<E> {
         }
         state.remove_hold(&lock.owner);
         context.offer(state.contention(), offer, now);
-        // The key cannot be idle here.
-        let _ = context.settle(&lock.key, state);
+        context.settle(&lock.key, state);
         true
     }
 
@@ -360,7 +356,8 @@ impl<E: Environment> Waiters<E> {
     ) -> Option<R> {
         let state = self.keys.get_mut(key)?;
         let result = change(state, &mut self.context);
-        if self.context.settle(key, state).is_idle() {
+        self.context.settle(key, state);
+        if state.is_idle() {
             self.keys.remove(key);
         }
         Some(result)
