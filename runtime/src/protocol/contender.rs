@@ -47,8 +47,8 @@ enum State {
     /// About to ask the store.
     Start,
     /// A `contend` is in flight, and messages may overtake its reply. `announced` records a message
-    /// about a grant; `look_at` is the earliest retry that `next_in_line` asked for.
-    Asking { announced: bool, look_at: Timestamp },
+    /// about a grant; `retry_at` is the earliest retry that `next_in_line` asked for.
+    Asking { announced: bool, retry_at: Timestamp },
     /// In the store's queue. Asks again at `verify_at` if no message comes before.
     Queued { verify_at: Timestamp },
     /// The lock was granted for a claim, and must be confirmed next.
@@ -178,8 +178,8 @@ impl Contender {
         now: Timestamp,
         chance: Chance,
     ) -> Result<Option<Granted>, StoreError> {
-        let (announced, look_at) = match self.state {
-            State::Asking { announced, look_at } => (announced, look_at),
+        let (announced, retry_at) = match self.state {
+            State::Asking { announced, retry_at } => (announced, retry_at),
             _ => (false, Timestamp::NEVER),
         };
         self.asked_at = granted.sent_at;
@@ -199,14 +199,14 @@ impl Contender {
                 self.holder = Some(SeenHolder { owner: holder, expected_end: now + remaining });
                 let pause = backoff::pause(self.failures, FIRST_PAUSE, UNANNOUNCED_PAUSE, chance);
                 self.failures = self.failures.saturating_add(1);
-                let verify_at = now + pause.min(remaining.saturating_add(SETTLE));
-                self.state = State::Queued { verify_at: verify_at.min(look_at) };
+                let verify_at = now + pause.min(remaining.saturating_add(TTL_MARGIN));
+                self.state = State::Queued { verify_at: verify_at.min(retry_at) };
                 self.trouble = None;
             }
             Ok(Contended::Queued { holder, remaining, ahead }) => {
                 self.holder = Some(SeenHolder { owner: holder, expected_end: now + remaining });
                 let verify_at = now + self.verify_after(remaining, ahead, chance);
-                self.state = State::Queued { verify_at: verify_at.min(look_at) };
+                self.state = State::Queued { verify_at: verify_at.min(retry_at) };
                 self.trouble = None;
                 if self.pace.announced {
                     self.failures = 0;
@@ -248,7 +248,7 @@ impl Contender {
     /// Schedules retries for a local waiter that times out at `until`: half-way there, and just
     /// before. The last retry leaves time for two round trips, since a claim must be confirmed.
     pub(crate) fn ask_before(&mut self, until: Timestamp) {
-        let last = until - self.answered_in - self.answered_in - SCHEDULING;
+        let last = until - self.answered_in - self.answered_in - TIMER_DELAY;
         if until == Timestamp::NEVER || last < self.asked_at + BETWEEN_REQUESTS {
             // The previous request is recent enough. When thousands of waiters time out one after
             // another, one request must serve many of them.
@@ -286,10 +286,11 @@ impl Contender {
     /// Handles a message that the contender ahead was granted the lock for `claim`. If that
     /// contender is dead, the lock is free afterwards.
     pub(crate) fn next_in_line(&mut self, claim: Duration, now: Timestamp) {
-        if let State::Queued { verify_at: at } | State::Asking { look_at: at, .. } = &mut self.state
+        if let State::Queued { verify_at: at } | State::Asking { retry_at: at, .. } =
+            &mut self.state
         {
             // A lock that is free now has no TTL to outwait, and others may race for it.
-            let settle = if claim.is_zero() { Duration::ZERO } else { SETTLE };
+            let settle = if claim.is_zero() { Duration::ZERO } else { TTL_MARGIN };
             *at = (*at).min(now + claim + settle);
         }
     }
@@ -313,7 +314,7 @@ impl Contender {
     /// Records that the request in flight will never be answered.
     pub(crate) fn abandoned(&mut self, now: Timestamp) {
         if matches!(self.state, State::Asking { .. } | State::Confirming) {
-            self.doubt(now);
+            self.note_uncertainty(now);
             self.state = State::Start;
         }
     }
@@ -339,7 +340,7 @@ impl Contender {
             self.state = State::Confirming;
             Step::Confirm(lease)
         } else {
-            self.state = State::Asking { announced: false, look_at: Timestamp::NEVER };
+            self.state = State::Asking { announced: false, retry_at: Timestamp::NEVER };
             Step::Contend(lease)
         }
     }
@@ -370,7 +371,7 @@ impl Contender {
     }
 
     /// Records an unanswered request, which may still take the lock for a lease.
-    fn doubt(&mut self, now: Timestamp) {
+    fn note_uncertainty(&mut self, now: Timestamp) {
         self.leftovers = Leftovers::Uncertain { until: now + self.lease };
     }
 
@@ -384,7 +385,7 @@ impl Contender {
             self.state = State::Start;
             return Err(error);
         }
-        self.doubt(now);
+        self.note_uncertainty(now);
         let pause = backoff::pause(self.failures, FIRST_PAUSE, LONGEST_PAUSE, chance);
         self.failures = self.failures.saturating_add(1);
         self.trouble = Some(error);
@@ -397,30 +398,29 @@ impl Contender {
     /// after a crash.
     fn verify_after(&self, remaining: Duration, ahead: usize, chance: Chance) -> Duration {
         let ahead = u32::try_from(ahead).unwrap_or(u32::MAX);
-        let turn = SETTLE + STAGGER.saturating_mul(ahead).min(LONGEST_STAGGER);
-        let at_end = remaining.saturating_add(turn + chance.part_of(SETTLE));
+        let delay = TTL_MARGIN + STAGGER.saturating_mul(ahead).min(LONGEST_STAGGER);
+        let at_end = remaining.saturating_add(delay + chance.part_of(TTL_MARGIN));
         let at_most = if self.pace.announced {
             self.pace.poll - chance.part_of(self.pace.poll / 4)
         } else {
             backoff::pause(self.failures, FIRST_PAUSE, UNANNOUNCED_PAUSE, chance)
         };
-        let at_most =
-            if self.lock.kind.is_exclusive() { at_most } else { at_most.min(LOOKS_AGAIN) };
+        let at_most = if self.lock.kind.is_exclusive() { at_most } else { at_most.min(GROUP_POLL) };
         at_end.min(at_most)
     }
 }
 
 /// The longest pause between retries for a lock with several holders. A contender may be admitted
-/// as soon as those ahead of it give up, and those of the first release do not announce that.
-const LOOKS_AGAIN: Duration = Duration::from_secs(1);
+/// as soon as those ahead of it give up, which clients of the first release do not announce.
+const GROUP_POLL: Duration = Duration::from_secs(1);
 
 /// A TTL in a store ends up to a millisecond late.
-const SETTLE: Duration = Duration::from_millis(2);
+const TTL_MARGIN: Duration = Duration::from_millis(2);
 const STAGGER: Duration = Duration::from_millis(5);
 const LONGEST_STAGGER: Duration = Duration::from_millis(200);
 
 /// How late a timer may be on a busy machine.
-const SCHEDULING: Duration = Duration::from_millis(10);
+const TIMER_DELAY: Duration = Duration::from_millis(10);
 
 /// The shortest interval between requests that `ask_before` schedules. Shorter than a claim, so
 /// that a lock that stays free for that long is found.
@@ -455,7 +455,7 @@ mod tests {
         let granted = Granted::new(now, lease);
         contender.contended(Ok(reply), granted, now, Chance::fixed(0.0)).unwrap();
 
-        assert_eq!(contender.step(now, Some(lease)), Step::Wait(now + claim + SETTLE));
+        assert_eq!(contender.step(now, Some(lease)), Step::Wait(now + claim + TTL_MARGIN));
     }
 
     #[test]

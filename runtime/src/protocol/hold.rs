@@ -77,8 +77,8 @@ pub(crate) struct HoldState {
     min_hold_end: Timestamp,
     /// Whether no renewal has asked for a `min_hold` that was added to the hold.
     owes_min_hold: bool,
-    /// When the body is stopped for `max_hold`: `max_hold_end` less the clocks' drift, so that the TTL
-    /// in the store ends later.
+    /// When the body is stopped for `max_hold`: `max_hold_end` less the clocks' drift, so that the
+    /// TTL in the store ends later.
     limit: Timestamp,
     renew_at: Timestamp,
     failures: u8,
@@ -117,7 +117,7 @@ pub(crate) enum End {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     End(End),
-    /// Send a renewal to [`HoldState::next_renewal`], then call [`HoldState::renewed`] or
+    /// Send [`HoldState::next_renewal`], then call [`HoldState::renewed`] or
     /// [`HoldState::failed`].
     Renew,
     /// Do nothing until this time.

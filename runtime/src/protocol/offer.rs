@@ -3,7 +3,7 @@
 //! It comes from the store, or from a hold of this process that ended while others waited. The
 //! next waiter must take it by a poll while the offer stands, since a future that is no longer
 //! polled must not own the lock. A lock that goes from one waiter to the next costs no command, but
-//! other processes wait meanwhile, so a process's [`ProcessTurn`] is bounded in number and in time. Each
+//! other processes wait meanwhile, so a [`ProcessTurn`] is bounded in number and in time. Each
 //! place of a shared or limited lock has a turn of its own.
 
 use std::time::Duration;
@@ -84,8 +84,8 @@ impl ProcessTurn {
     /// The turn with one more pass, if the bounds allow it.
     pub(crate) fn pass(self, now: Timestamp, bounds: HandOff) -> Option<Self> {
         let passes = self.passes + 1;
-        let goes_on = passes <= bounds.passes && now < self.began_at + bounds.within;
-        goes_on.then_some(Self { passes, ..self })
+        let is_within_bounds = passes <= bounds.passes && now < self.began_at + bounds.within;
+        is_within_bounds.then_some(Self { passes, ..self })
     }
 }
 

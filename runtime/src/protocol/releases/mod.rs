@@ -22,7 +22,7 @@ pub(crate) use self::release::{Release, SettledBy};
 
 pub(crate) type ReleaseId = u64;
 
-/// The releases in the background, on channels of the kind `C`.
+/// The releases in the background, on channels of type `C`.
 #[derive(Clone, Debug)]
 pub(crate) struct Releases<C = Arc<dyn Channel>> {
     pending: HashMap<ReleaseId, Pending<C>>,
@@ -89,12 +89,13 @@ impl<C: Clone> Releases<C> {
         self.insert(release, Timestamp::ZERO, due);
     }
 
-    /// Adds a release to be sent within [two moments](MOMENT), batched with others: one command for
-    /// all of them costs callers less than a release ahead of each next acquire. The next caller of
-    /// the same key must [take it back](Self::take_postponed) and send it first.
+    /// Adds a release to be sent [shortly](BATCH_WINDOW), batched with others: one command for all
+    /// of them costs callers less than a release ahead of each next acquire. The next caller of the
+    /// same key must [take it back](Self::take_postponed) and send it first.
     pub(crate) fn postpone(&mut self, release: Release<C>, now: Timestamp) {
         let key = Arc::clone(&release.lock.key);
-        let id = self.insert(release, Timestamp::ZERO, (now + MOMENT).rounded_up(MOMENT));
+        let id =
+            self.insert(release, Timestamp::ZERO, (now + BATCH_WINDOW).rounded_up(BATCH_WINDOW));
         self.postponed.insert(key, id);
     }
 
@@ -280,6 +281,6 @@ const DIRECT_REPLY_WITHIN: Duration = Duration::from_millis(100);
 
 /// A release is postponed for one to two times this: long enough for a busy process to batch
 /// several, and short enough for other processes that want the lock.
-const MOMENT: Duration = Duration::from_millis(1);
+const BATCH_WINDOW: Duration = Duration::from_millis(1);
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);

@@ -5,9 +5,10 @@
 //!
 //! Each new contender begins at the end of the store's queue. Under overload, first waiters of
 //! changing kinds time out one after another, and the process would never reach the front. So after
-//! a few lost places it keeps its place for as long as any of its waiters wants that kind. The grant
-//! still goes to the first waiter, even if it is stricter than that one asked for. A grant that is
-//! too lax is given back, and the next place is a stricter one: an exclusive lock suits everybody.
+//! a few lost places it keeps its place for as long as any of its waiters wants that kind. The
+//! grant still goes to the first waiter, even if it is stricter than that one asked for. A grant
+//! that is too lax is given back. The next place is then a stricter one, and the strictest, an
+//! exclusive lock, suits every waiter.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -39,12 +40,19 @@ pub(super) struct Contention {
     plans_at: Timestamp,
     /// By owner, the holds besides the one in the `KeyState`: the other places of a shared or
     /// limited lock, and lost holds whose loss is not noticed yet.
-    pub(super) other_holds: BTreeMap<Arc<str>, (LockKind, ProcessTurn)>,
+    pub(super) other_holds: BTreeMap<Arc<str>, LocalHold>,
     /// The owner that was last seen to hold the lock, and when. Errors name it when a caller's time
     /// runs out before the contender has an answer.
     pub(super) last_seen: Option<(Arc<str>, Timestamp)>,
     /// When the driver next checks this key.
     pub(super) due: Timestamp,
+}
+
+/// A lock that a caller of this process holds.
+#[derive(Clone, Copy, Debug, Hash)]
+pub(super) struct LocalHold {
+    pub(super) kind: LockKind,
+    pub(super) turn: ProcessTurn,
 }
 
 impl Contention {
@@ -105,14 +113,14 @@ impl Contention {
         Ok(waker)
     }
 
-    /// Removes a waiter together with its offer, if it has one that `is_it`.
+    /// Removes a waiter together with its offer, if it has one that `matches`.
     pub(super) fn take_offer(
         &mut self,
         ticket: Ticket,
-        is_it: impl Fn(&Offer) -> bool,
+        matches: impl Fn(&Offer) -> bool,
     ) -> Option<(Waiter, Offer)> {
         // Waiters are woken, and so mostly come, in this order.
-        match self.offered.iter().position(|(it, offer)| it.ticket == ticket && is_it(offer))? {
+        match self.offered.iter().position(|(it, offer)| it.ticket == ticket && matches(offer))? {
             0 => self.offered.pop_front(),
             at => self.offered.remove(at),
         }
@@ -120,7 +128,8 @@ impl Contention {
 
     /// Removes an offer that has ended by `now`, together with its waiter.
     pub(super) fn take_ended_offer(&mut self, now: Timestamp) -> Option<(Waiter, Offer)> {
-        if self.offered.front()?.1.stands(now) { None } else { self.offered.pop_front() }
+        let (_, offer) = self.offered.front()?;
+        if offer.stands(now) { None } else { self.offered.pop_front() }
     }
 
     /// The wakers of the waiters with an offer.
@@ -152,7 +161,7 @@ impl Contention {
     /// lock may take one request for each holder.
     pub(super) fn plan_after(&mut self, asked_at: Timestamp) {
         self.plans_at =
-            if self.waiters.len() > FEW { asked_at + BETWEEN_REQUESTS } else { asked_at };
+            if self.waiters.len() > SHORT_QUEUE { asked_at + BETWEEN_REQUESTS } else { asked_at };
         self.plan(asked_at);
     }
 
@@ -220,8 +229,8 @@ impl Contention {
 
     /// Whether there is nothing to do or to remember, apart from `last_seen`.
     pub(super) fn is_idle(&self) -> bool {
-        let nobody_is_here = self.waiters.is_empty() && self.other_holds.is_empty();
-        nobody_is_here
+        self.waiters.is_empty()
+            && self.other_holds.is_empty()
             && self.offered.is_empty()
             && self.contender.is_none()
             && self.due == Timestamp::NEVER
@@ -232,8 +241,8 @@ impl Contention {
     }
 }
 
-/// So many waiters are read in next to no time.
-const FEW: usize = 64;
+/// A queue up to this length is cheap to scan.
+const SHORT_QUEUE: usize = 64;
 
 /// After losing so many places in a row to changes of kind, a process counts as overloaded.
 const LOST_PLACES_AT_MOST: u8 = 3;

@@ -121,10 +121,10 @@ impl<E: Environment> QueueContext<E> {
         let room = state.room_for(kind);
         if state.trying > 0 && room <= state.trying as usize {
             // The direct tries should finish soon, unless their callers are no longer polled.
-            self.environment.now() + PATIENCE_WITH_A_TRY
+            self.environment.now() + WAIT_FOR_DIRECT_TRY
         } else if room == 0 && state.held_as() == Some(kind) {
             // A hold is likely passed on before the store could answer.
-            self.environment.now() + PATIENCE
+            self.environment.now() + WAIT_FOR_HAND_OFF
         } else {
             Timestamp::ZERO
         }
@@ -142,7 +142,7 @@ impl Command {
 }
 
 /// How long a new contender waits for a local hold to be passed on before it asks the store.
-const PATIENCE: Duration = Duration::from_millis(1);
+const WAIT_FOR_HAND_OFF: Duration = Duration::from_millis(1);
 
 /// How long a new contender waits for a local direct try: a round trip on a typical network.
-pub(super) const PATIENCE_WITH_A_TRY: Duration = Duration::from_millis(50);
+pub(super) const WAIT_FOR_DIRECT_TRY: Duration = Duration::from_millis(50);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::contention::Contention;
+use super::contention::{Contention, LocalHold};
 use crate::backend::{Lock, StoreError};
 use crate::options::LockKind;
 use crate::protocol::contender::Contender;
@@ -13,7 +13,7 @@ use crate::util::clock::Timestamp;
 #[derive(Clone, Debug, Hash)]
 pub(super) struct KeyState {
     /// One of this process's holds, with its owner. `None` only if it has none.
-    hold: Option<(Arc<str>, (LockKind, ProcessTurn))>,
+    hold: Option<(Arc<str>, LocalHold)>,
     /// How many direct tries are in progress. A new contender waits briefly for their outcome.
     pub(super) trying: u32,
     /// The state needed beyond a single hold or direct try. Boxed, since a process may hold very
@@ -70,7 +70,7 @@ impl KeyState {
     }
 
     pub(super) fn add_hold(&mut self, lock: &Lock, turn: ProcessTurn) {
-        let hold = (Arc::clone(&lock.owner), (lock.kind, turn));
+        let hold = (Arc::clone(&lock.owner), LocalHold { kind: lock.kind, turn });
         if let Some((owner, earlier)) = self.hold.replace(hold) {
             self.contention().other_holds.insert(owner, earlier);
         }
@@ -79,7 +79,7 @@ impl KeyState {
     /// Removes a hold. False if there is none of `owner`.
     pub(super) fn remove_hold(&mut self, owner: &str) -> bool {
         let others = self.contention.as_mut().map(|contention| &mut contention.other_holds);
-        if self.hold.take_if(|(known, _)| is_same_text(known, owner)).is_some() {
+        if self.hold.take_if(|(known, _)| is_same_owner(known, owner)).is_some() {
             self.hold = others.and_then(|others| others.pop_last());
             return true;
         }
@@ -89,8 +89,8 @@ impl KeyState {
     /// The turn of a hold.
     pub(super) fn turn_of(&self, owner: &str) -> Option<ProcessTurn> {
         match &self.hold {
-            Some((known, (_, turn))) if is_same_text(known, owner) => Some(*turn),
-            _ => self.contention.as_ref()?.other_holds.get(owner).map(|(_, turn)| *turn),
+            Some((known, hold)) if is_same_owner(known, owner) => Some(hold.turn),
+            _ => self.contention.as_ref()?.other_holds.get(owner).map(|hold| hold.turn),
         }
     }
 
@@ -106,13 +106,13 @@ impl KeyState {
 
     /// The kind of lock that this process holds, or of one of its locks.
     pub(super) fn held_as(&self) -> Option<LockKind> {
-        self.hold.as_ref().map(|(_, (kind, _))| *kind)
+        self.hold.as_ref().map(|(_, hold)| hold.kind)
     }
 
     /// Whether nothing is in the store, or on its way there, for any caller of this process.
     pub(super) fn is_quiet(&self) -> bool {
-        let at_work = |it: &Contention| it.offers() > 0 || it.contender.is_some();
-        self.trying == 0 && !self.is_held() && !self.contention.as_deref().is_some_and(at_work)
+        let is_active = |it: &Contention| it.offers() > 0 || it.contender.is_some();
+        self.trying == 0 && !self.is_held() && !self.contention.as_deref().is_some_and(is_active)
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -130,14 +130,14 @@ impl KeyState {
         (limit as usize).saturating_sub(taken)
     }
 
-    /// Whether a caller that does not wait may succeed. Those that wait for a shared or limited
-    /// lock may be coming in, with room to spare, so there the store decides.
+    /// Whether a caller that does not wait may succeed. A shared or limited lock may have room for
+    /// it as well as for the local waiters, so for those kinds the store decides.
     pub(super) fn is_worth_a_single_try(&self, kind: LockKind) -> bool {
         self.room_for(kind) > 0 && (!kind.is_exclusive() || !self.is_awaited())
     }
 
     /// Whether a caller that may wait asks the store directly, though other callers are here.
-    pub(super) fn has_nobody_to_wait_for(&self, kind: LockKind) -> bool {
+    pub(super) fn may_skip_queue(&self, kind: LockKind) -> bool {
         !kind.is_exclusive() && !self.is_awaited() && self.room_for(kind) > self.trying as usize
     }
 
@@ -175,6 +175,6 @@ impl KeyState {
 }
 
 /// Compares two owners, which are usually clones of one `Arc`.
-fn is_same_text(one: &str, other: &str) -> bool {
+fn is_same_owner(one: &str, other: &str) -> bool {
     std::ptr::eq(one, other) || one == other
 }

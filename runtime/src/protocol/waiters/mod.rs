@@ -107,7 +107,7 @@ impl<E: Environment> Waiters<E> {
         };
         let tries = match settings.until {
             None => state.is_worth_a_single_try(settings.kind),
-            Some(_) => state.has_nobody_to_wait_for(settings.kind),
+            Some(_) => state.may_skip_queue(settings.kind),
         };
         if tries {
             state.trying += 1;

@@ -4,6 +4,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use super::Waiters;
+use super::contention::Contention;
 use super::key_state::KeyState;
 use crate::backend::Lock;
 
@@ -50,7 +51,7 @@ impl KeyState {
     fn owners(&self) -> impl Iterator<Item = &Arc<str>> {
         let contention = self.contention.as_deref();
         let contender = contention.and_then(|it| it.contender.as_ref()).map(|it| &it.lock().owner);
-        let offered = contention.into_iter().flat_map(|it| it.offered_owners());
+        let offered = contention.into_iter().flat_map(Contention::offered_owners);
         contender.into_iter().chain(offered).chain(self.held_by())
     }
 }

@@ -34,12 +34,12 @@ impl<E: Environment> Waiters<E> {
 
     /// Handles a message or reply that the lock was granted to `owner` for a claim.
     pub(crate) fn granted(&mut self, key: &str, owner: &str) {
-        self.tell(key, owner, &|contender, _| contender.announced());
+        self.notify(key, owner, |contender, _| contender.announced());
     }
 
-    /// The store says that the contender before `owner` has the lock for `claim`.
+    /// Handles a message that the contender ahead of `owner` has the lock for `claim`.
     pub(crate) fn next_in_line(&mut self, key: &str, owner: &str, claim: Duration) {
-        self.tell(key, owner, &|contender, now| contender.next_in_line(claim, now));
+        self.notify(key, owner, |contender, now| contender.next_in_line(claim, now));
     }
 
     /// Makes all contenders retry soon, because messages may have been missed.
@@ -68,13 +68,16 @@ impl<E: Environment> Waiters<E> {
             {
                 reply = Ok(Contended::Mine);
             }
-            context.answered(state.contention(), lock, granted, |contender, now, chance| {
-                contender.contended(reply, granted, now, chance)
-            });
+            context.handle_reply(
+                state.contention(),
+                lock,
+                granted.sent_at,
+                |contender, now, chance| contender.contended(reply, granted, now, chance),
+            );
         });
     }
 
-    /// Handles the outcome of a [`Command::Confirm`]: the answer for `lock`, and how many of its
+    /// Handles the outcome of a [`Command::Confirm`]: the reply for `lock`, and how many of its
     /// `companions` have got a place.
     pub(crate) fn confirmed(
         &mut self,
@@ -84,13 +87,13 @@ impl<E: Environment> Waiters<E> {
         granted: Granted,
     ) {
         if reply.as_ref().is_err_and(|error| error.kind == StoreErrorKind::Unavailable) {
-            self.context.doubt(&companions);
+            self.context.give_up_companions(&companions);
         }
         companions.truncate(reply.as_ref().map_or(0, |(_, admitted)| *admitted));
         let reply = reply.map(|(renewed, _)| renewed);
         self.change(&lock.key, |state, context| {
             let contention = state.contention();
-            context.answered(contention, lock, granted, |contender, now, chance| {
+            context.handle_reply(contention, lock, granted.sent_at, |contender, now, chance| {
                 contender.confirmed(reply, granted, now, chance)
             });
             // There may be room for more than one request takes. The last place brings those along.
@@ -103,7 +106,7 @@ impl<E: Environment> Waiters<E> {
             }
         });
         // If the driver was restarted, the key may be forgotten by now.
-        self.context.doubt(&companions);
+        self.context.give_up_companions(&companions);
     }
 
     /// Collects the commands that are due at `now`.
@@ -134,7 +137,8 @@ impl<E: Environment> Waiters<E> {
         }
     }
 
-    fn tell(&mut self, key: &str, owner: &str, event: &dyn Fn(&mut Contender, Timestamp)) {
+    /// Passes an event to the contender of `key`, if it has this `owner`.
+    fn notify(&mut self, key: &str, owner: &str, event: impl FnOnce(&mut Contender, Timestamp)) {
         let Some((key, _)) = self.keys.get_key_value(key) else { return };
         self.change(&Arc::clone(key), |state, context| {
             // Ignore events for an owner that was given up: its release is already pending.
@@ -149,18 +153,18 @@ impl<E: Environment> Waiters<E> {
 type Outcome = Result<Option<Granted>, StoreError>;
 
 impl<E: Environment> QueueContext<E> {
-    /// Passes the reply to the request `asked` to the contender of `lock`, and acts on the outcome.
-    fn answered(
+    /// Lets the contender of `lock` `handle` the reply to its request, and acts on the outcome.
+    fn handle_reply(
         &mut self,
         contention: &mut Contention,
         lock: &Lock,
-        asked: Granted,
-        hear: impl FnOnce(&mut Contender, Timestamp, Chance) -> Outcome,
+        sent_at: Timestamp,
+        handle: impl FnOnce(&mut Contender, Timestamp, Chance) -> Outcome,
     ) {
         let contender = contention.contender.as_mut();
         let Some(contender) = contender.filter(|it| it.lock().owner == lock.owner) else { return };
-        match hear(contender, self.environment.now(), self.environment.roll()) {
-            Ok(None) => contention.plan_after(asked.sent_at),
+        match handle(contender, self.environment.now(), self.environment.roll()) {
+            Ok(None) => contention.plan_after(sent_at),
             Ok(Some(granted)) => {
                 contention.contender = None;
                 self.offer_grant(contention, lock.clone(), granted);
@@ -178,7 +182,7 @@ impl<E: Environment> QueueContext<E> {
     }
 
     /// Gives up companions that may have a place, now or later.
-    fn doubt(&mut self, companions: &[Renewal]) {
+    fn give_up_companions(&mut self, companions: &[Renewal]) {
         for Renewal { lock, lease, .. } in companions {
             let leftovers = Leftovers::Uncertain { until: self.environment.now() + *lease };
             self.commands.push(Command::GiveUp { lock: lock.clone(), lease: *lease, leftovers });

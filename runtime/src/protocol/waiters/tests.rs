@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Wake;
 
-use super::context::PATIENCE_WITH_A_TRY;
+use super::context::WAIT_FOR_DIRECT_TRY;
 use super::*;
 use crate::backend::{Contended, Renewal, Renewed, StoreErrorKind};
 use crate::options::LockKind::{Exclusive, Limited, Shared};
@@ -101,7 +101,7 @@ fn late_grant_does_not_replace_an_offer_that_reaches_further() {
         panic!("no queue")
     };
     assert!(poll(&mut waiters, &key, ticket, Waker::noop()).is_pending());
-    let sent_at = Timestamp::ZERO + PATIENCE_WITH_A_TRY;
+    let sent_at = Timestamp::ZERO + WAIT_FOR_DIRECT_TRY;
     waiters.context.environment.now = sent_at;
     let mut commands = Vec::new();
     waiters.step(sent_at, &mut commands);
@@ -149,17 +149,17 @@ fn contend_that_nobody_wants_any_more_is_not_sent() {
 }
 
 /// Callers of one key that another process holds.
-struct Line {
+struct Fixture {
     waiters: Waiters<TestEnvironment>,
     key: Arc<str>,
 }
 
-impl Line {
+impl Fixture {
     /// Their tickets count from zero.
     fn of(kinds: impl IntoIterator<Item = LockKind>) -> Self {
-        let mut line = Self { waiters: waiters(), key: "report".into() };
-        kinds.into_iter().for_each(|kind| line.come(kind));
-        line
+        let mut fixture = Self { waiters: waiters(), key: "report".into() };
+        kinds.into_iter().for_each(|kind| fixture.come(kind));
+        fixture
     }
 
     fn come(&mut self, kind: LockKind) {
@@ -230,17 +230,17 @@ fn granted() -> Granted {
 
 #[test]
 fn five_thousand_readers_come_in_with_one_turn_and_those_who_come_meanwhile_do_not() {
-    let mut line = Line::of(vec![Shared; 5_000]);
-    let (mut next, mut requests) = (Some(line.claimed()), 0);
+    let mut fixture = Fixture::of(vec![Shared; 5_000]);
+    let (mut next, mut requests) = (Some(fixture.claimed()), 0);
 
     while let Some(confirmation) = next {
-        (0..100).for_each(|_| line.come(Shared));
-        line.confirm(confirmation, usize::MAX);
+        (0..100).for_each(|_| fixture.come(Shared));
+        fixture.confirm(confirmation, usize::MAX);
         requests += 1;
-        next = line.confirmation();
+        next = fixture.confirmation();
     }
 
-    let served = line.served(0..line.waiters.next_ticket);
+    let served = fixture.served(0..fixture.waiters.next_ticket);
     assert!(served.keys().copied().eq(0..5_000), "{} are served", served.len());
     assert_eq!(served.values().collect::<HashSet<_>>().len(), 5_000, "each has an owner");
     assert_eq!(requests, 5_000_usize.div_ceil(64));
@@ -254,30 +254,30 @@ fn companions_end_at_another_kind_and_at_the_limit() {
         (vec![Limited(3), Limited(5)], 0),
         (vec![Exclusive; 2], 0),
     ] {
-        assert_eq!(Line::of(kinds.clone()).claimed().1.len(), companions, "{kinds:?}");
+        assert_eq!(Fixture::of(kinds.clone()).claimed().1.len(), companions, "{kinds:?}");
     }
 }
 
 #[test]
 fn waiters_for_whom_there_is_no_room_get_a_new_contender() {
-    let mut line = Line::of([Limited(4); 4]);
-    let confirmation = line.claimed();
+    let mut fixture = Fixture::of([Limited(4); 4]);
+    let confirmation = fixture.claimed();
 
-    line.confirm(confirmation, 1);
+    fixture.confirm(confirmation, 1);
 
-    assert!(line.served(0..4).into_keys().eq([0, 1]));
-    assert!(matches!(line.commands()[..], [Command::Contend { .. }]));
+    assert!(fixture.served(0..4).into_keys().eq([0, 1]));
+    assert!(matches!(fixture.commands()[..], [Command::Contend { .. }]));
 }
 
 #[test]
 fn places_of_an_unanswered_confirmation_are_released() {
-    let mut line = Line::of([Shared; 3]);
-    let (lock, companions) = line.claimed();
+    let mut fixture = Fixture::of([Shared; 3]);
+    let (lock, companions) = fixture.claimed();
     let silence = StoreError::new(StoreErrorKind::Unavailable, "cut");
 
-    line.waiters.confirmed(&lock, companions.clone(), Err(silence), granted());
+    fixture.waiters.confirmed(&lock, companions.clone(), Err(silence), granted());
 
-    let released = line.commands().into_iter().filter_map(|command| match command {
+    let released = fixture.commands().into_iter().filter_map(|command| match command {
         Command::GiveUp { lock, leftovers: Leftovers::Uncertain { .. }, .. } => Some(lock),
         _ => None,
     });
@@ -286,37 +286,37 @@ fn places_of_an_unanswered_confirmation_are_released() {
 
 #[test]
 fn reader_that_is_not_polled_keeps_no_other_reader_waiting() {
-    let mut line = Line::of([Shared; 3]);
-    let confirmation = line.claimed();
+    let mut fixture = Fixture::of([Shared; 3]);
+    let confirmation = fixture.claimed();
 
-    line.confirm(confirmation, usize::MAX);
+    fixture.confirm(confirmation, usize::MAX);
 
-    assert!(line.served(1..3).into_keys().eq([1, 2]));
+    assert!(fixture.served(1..3).into_keys().eq([1, 2]));
 }
 
-/// At each tick the first waiter times out and a new one comes, with `kinds` in rotation. A place in
-/// the store's queue is granted after `round` ticks. Returns the first waiter at the time when one
-/// gets the lock, and the one that gets it.
+/// At each tick the first waiter times out and a new one comes, with `kinds` in rotation. A place
+/// in the store's queue is granted after `round` ticks. Returns the first waiter at the time when
+/// one gets the lock, and the one that gets it.
 fn serve_overloaded(kinds: &[LockKind], round: Ticket) -> Option<(Ticket, Ticket)> {
     const WAITERS: Ticket = 300;
     let kind_of = |ticket| kinds[ticket as usize % kinds.len()];
-    let mut line = Line::of((0..WAITERS).map(kind_of));
-    let (mut place, mut granted_at) = (line.queued(), round);
+    let mut fixture = Fixture::of((0..WAITERS).map(kind_of));
+    let (mut place, mut granted_at) = (fixture.queued(), round);
     for first in 1..=4 * kinds.len() as Ticket + 3 * round {
-        line.waiters.leave(&line.key, first - 1);
-        line.come(kind_of(first - 1 + WAITERS));
-        if let Some(new_place) = line.new_place() {
+        fixture.waiters.leave(&fixture.key, first - 1);
+        fixture.come(kind_of(first - 1 + WAITERS));
+        if let Some(new_place) = fixture.new_place() {
             (place, granted_at) = (new_place, first + round);
         }
         if first == granted_at {
-            line.waiters.granted(&place.key, &place.owner);
-            let confirmation = line.confirmation().unwrap();
-            line.confirm(confirmation, usize::MAX);
-            if let Some((served, owner)) = line.served(first..first + WAITERS).pop_first() {
+            fixture.waiters.granted(&place.key, &place.owner);
+            let confirmation = fixture.confirmation().unwrap();
+            fixture.confirm(confirmation, usize::MAX);
+            if let Some((served, owner)) = fixture.served(first..first + WAITERS).pop_first() {
                 assert!(LockKind::of(&owner).at_most() <= kind_of(served).at_most(), "{owner}");
                 return Some((first, served));
             }
-            (place, granted_at) = (line.queued(), first + round);
+            (place, granted_at) = (fixture.queued(), first + round);
         }
     }
     None
@@ -350,32 +350,32 @@ fn process_that_is_overloaded_by_long_runs_of_each_kind_gets_the_lock() {
 /// That place would keep out the readers of all processes.
 #[test]
 fn overloaded_process_gives_up_a_place_for_writers_when_the_last_of_them_leaves() {
-    let mut line = Line::of([Shared, Exclusive].repeat(3));
-    line.queued();
+    let mut fixture = Fixture::of([Shared, Exclusive].repeat(3));
+    fixture.queued();
     for ticket in 0..3 {
-        line.waiters.leave(&line.key, ticket);
-        line.queued();
+        fixture.waiters.leave(&fixture.key, ticket);
+        fixture.queued();
     }
-    line.waiters.leave(&line.key, 3);
-    assert_eq!(line.new_place(), None);
+    fixture.waiters.leave(&fixture.key, 3);
+    assert_eq!(fixture.new_place(), None);
 
-    line.waiters.leave(&line.key, 5);
+    fixture.waiters.leave(&fixture.key, 5);
 
-    assert_eq!(line.queued().kind, Shared);
+    assert_eq!(fixture.queued().kind, Shared);
 }
 
 #[test]
 fn short_wait_at_the_end_of_a_long_queue_is_heeded() {
-    let mut line = Line::of([Exclusive; 100]);
+    let mut fixture = Fixture::of([Exclusive; 100]);
     let until = Timestamp::ZERO + CLAIM;
     let settings = WaitSettings { until: Some(until), max_waiters: usize::MAX, ..SETTINGS };
-    line.waiters.enter(&line.key, settings, Waker::noop());
-    line.queued();
+    fixture.waiters.enter(&fixture.key, settings, Waker::noop());
+    fixture.queued();
 
-    while line.commands().is_empty() {
-        line.waiters.environment_mut().now = line.waiters.next_due();
+    while fixture.commands().is_empty() {
+        fixture.waiters.environment_mut().now = fixture.waiters.next_due();
     }
 
-    let asks_at = line.waiters.environment().now;
+    let asks_at = fixture.waiters.environment().now;
     assert!((Timestamp::ZERO + CLAIM / 2..until).contains(&asks_at), "{asks_at:?}");
 }

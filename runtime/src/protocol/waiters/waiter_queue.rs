@@ -186,7 +186,9 @@ impl WaiterQueue {
             self.error = None;
         }
         // The space of very many waiters is given back as they leave.
-        if self.waiters.capacity() > MANY && self.waiters.len() < self.waiters.capacity() / 4 {
+        if self.waiters.capacity() > KEPT_CAPACITY
+            && self.waiters.len() < self.waiters.capacity() / 4
+        {
             self.waiters.shrink_to(2 * self.waiters.len());
         }
     }
@@ -248,7 +250,7 @@ impl Hash for Waiter {
 }
 
 /// Queues up to this capacity never shrink.
-const MANY: usize = 64;
+const KEPT_CAPACITY: usize = 64;
 
 #[cfg(test)]
 mod tests {

@@ -27,12 +27,7 @@ impl Wakers {
     /// Wakes and drops what was collected.
     pub(crate) fn wake(self) {
         let WakerList { first, more } = self.wake;
-        if let Some(first) = first {
-            first.wake();
-        }
-        for waker in more {
-            waker.wake();
-        }
+        first.into_iter().chain(more).for_each(Waker::wake);
     }
 }
 
