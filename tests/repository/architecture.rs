@@ -2,7 +2,7 @@
 //! published crate do files import each other in circles.
 //!
 //! The test reads the paths that start with `crate`, `super`, `self` or the name of a child module. Code for
-//! tests is left out: it may use the whole library.
+//! tests is left out: it may use the whole library. The model of the protocol is checked all the same.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -135,7 +135,7 @@ fn collect(folder: &Path, paths: &mut Vec<PathBuf>) {
     }
 }
 
-const FOR_TESTS: &[&str] = &["contract", "model", "tests"];
+const FOR_TESTS: &[&str] = &["contract", "tests"];
 
 fn module_of(path: &Path) -> String {
     let path = path.with_extension("");

@@ -5,7 +5,7 @@ use stateright::{Model, Property};
 use super::bounds::{Bounds, CLAIM, Driver, Faults, PROMPT, SERVED_BY};
 use super::caller::{Attention, BodyEnd, Caller};
 use super::fault::Fault;
-use super::messages::{Answer, Reply, Request};
+use super::messages::{Reply, Request, Response};
 use super::process::{Life, Process};
 use super::world::World;
 use super::{Explored, rules};
@@ -14,15 +14,15 @@ use crate::util::clock::Timestamp;
 /// One step. The fields are indices: a process, then a caller, route or message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    /// A caller comes.
-    Come(usize, usize),
-    /// The driver takes its turn.
+    /// A caller arrives.
+    Arrive(usize, usize),
+    /// The driver takes a step.
     Drive(usize),
     /// A caller's future is dropped.
     Drop(usize, usize),
     /// A body ends.
     End(usize, usize),
-    /// The store carries out the next request of a route.
+    /// The store executes the next request of a route.
     Execute(usize, usize),
     ExecuteStray(usize, usize),
     /// A holder asks for a longer lease.
@@ -31,9 +31,9 @@ pub(super) enum Action {
     /// The `wait` of a caller ends.
     GiveUp(usize, usize),
     /// Time advances to the next due event.
-    GoOn,
-    HearAnswer(usize, usize),
-    HearNews(usize, usize),
+    AdvanceTime,
+    ReceiveResponse(usize, usize),
+    ReceiveEvent(usize, usize),
     /// The keys of the queue are deleted in the store.
     LoseQueue,
     Poll(usize, usize),
@@ -51,13 +51,13 @@ impl Model for Explored {
     type Action = Action;
 
     fn init_states(&self) -> Vec<World> {
-        let holder = (self.0.lined_up > 0).then_some(Action::Come(1, 0));
-        let others = (0..self.0.lined_up).map(|caller| Action::Come(0, caller));
+        let holder = (self.0.lined_up > 0).then_some(Action::Arrive(1, 0));
+        let others = (0..self.0.lined_up).map(|caller| Action::Arrive(0, caller));
         let departures = (0..self.0.gave_up).map(|caller| Action::Drop(0, caller));
         let mut world = World::new(&self.0);
         world.left.drops += self.0.gave_up as u8;
         let prelude = holder.into_iter().chain(others).chain(departures);
-        vec![prelude.fold(world, |world, action| self.at_leisure(world, action))]
+        vec![prelude.fold(world, |world, action| self.after_all_messages(world, action))]
     }
 
     fn actions(&self, world: &World, actions: &mut Vec<Action>) {
@@ -77,7 +77,7 @@ impl Model for Explored {
             actions.push(Action::LoseQueue);
         }
         if !world.is_urgent() && world.now <= SERVED_BY && !world.is_at_rest() {
-            actions.push(Action::GoOn);
+            actions.push(Action::AdvanceTime);
         }
     }
 
@@ -85,7 +85,7 @@ impl Model for Explored {
         let mut world = world.clone();
         world.act(action, &self.0);
         if self.0.wait.is_some() {
-            world.note_freedom();
+            world.update_free_since();
         }
         for process in &mut world.processes {
             process.note_woken();
@@ -103,14 +103,17 @@ impl Model for Explored {
 
 impl Explored {
     /// The world after `action`, when all messages that it causes have arrived.
-    fn at_leisure(&self, world: World, action: Action) -> World {
+    fn after_all_messages(&self, world: World, action: Action) -> World {
         let (world, actions) = (self.next_state(&world, action).unwrap_or(world), &mut Vec::new());
         self.actions(&world, actions);
         let is_message = |action: &&Action| {
-            matches!(action, Action::Execute(..) | Action::HearAnswer(..) | Action::HearNews(..))
+            matches!(
+                action,
+                Action::Execute(..) | Action::ReceiveResponse(..) | Action::ReceiveEvent(..)
+            )
         };
         match actions.iter().find(is_message) {
-            Some(action) => self.at_leisure(world, *action),
+            Some(action) => self.after_all_messages(world, *action),
             None => world,
         }
     }
@@ -124,9 +127,9 @@ impl Explored {
         let [kind, other] = self.0.kinds;
         let must_be_second = process.index == 1 && first == second && kind == other;
         let is_first = world.processes[0].callers.first().is_some_and(is_away);
-        let in_time = world.now <= Timestamp::ZERO + self.0.come_within;
+        let in_time = world.now <= Timestamp::ZERO + self.0.arrive_within;
         if in_time && process.is_running() && !(must_be_second && is_first) {
-            actions.extend(next.map(|caller| Action::Come(process.index, caller)));
+            actions.extend(next.map(|caller| Action::Arrive(process.index, caller)));
         }
     }
 }
@@ -146,8 +149,8 @@ impl World {
         if process.next_due() <= self.now {
             actions.push(Action::Drive(index));
         }
-        actions.extend((0..messages.answers.len()).map(|at| Action::HearAnswer(index, at)));
-        actions.extend((0..messages.news.len()).map(|at| Action::HearNews(index, at)));
+        actions.extend((0..messages.responses.len()).map(|at| Action::ReceiveResponse(index, at)));
+        actions.extend((0..messages.events.len()).map(|at| Action::ReceiveEvent(index, at)));
         for (at, caller) in process.callers.iter().enumerate() {
             match caller {
                 Caller::Holding(holding) if holding.is_valid(self.now) => {
@@ -171,7 +174,10 @@ impl World {
             if is_here && self.left.drops > 0 {
                 actions.push(Action::Drop(index, at));
             }
-            if matches!(caller, Caller::Waiting { .. }) && caller.hopes() && self.left.stalls > 0 {
+            if matches!(caller, Caller::Waiting { .. })
+                && caller.expects_lock()
+                && self.left.stalls > 0
+            {
                 actions.push(Action::Stall(index, at));
             }
         }
@@ -182,12 +188,12 @@ impl World {
 
     fn act(&mut self, action: Action, bounds: &Bounds) {
         match action {
-            Action::Come(process, caller) => {
+            Action::Arrive(process, caller) => {
                 // In runs with faults it would multiply the states, for a rule that holds without.
                 let before =
                     self.next_in_line_before(process).filter(|_| bounds.budget.faults == 0);
                 self.processes[process].came_behind[caller] = before;
-                self.processes[process].come(caller);
+                self.processes[process].arrive(caller);
             }
             Action::Drive(process) => self.processes[process].drive(),
             Action::Drop(process, caller) => {
@@ -200,8 +206,8 @@ impl World {
                 let reply = self.execute(process, &request);
                 let delay = None;
                 if self.processes[process].life != Life::Dead {
-                    let answers = &mut self.processes[process].messages.answers;
-                    answers.push(Answer { request, reply: Some(reply), delay });
+                    let responses = &mut self.processes[process].messages.responses;
+                    responses.push(Response { request, reply: Some(reply), delay });
                 }
             }
             Action::ExecuteStray(process, stray) => {
@@ -214,20 +220,20 @@ impl World {
             }
             Action::Fault(process, fault) => {
                 self.left.faults -= 1;
-                fault.strike(&mut self.processes[process], bounds);
+                fault.inject(&mut self.processes[process], bounds);
             }
             Action::GiveUp(process, caller) => {
                 self.left_free |= self.free_for() >= CLAIM + PROMPT;
                 self.processes[process].drop_caller(caller);
             }
-            Action::GoOn => self.go_on(),
-            Action::HearAnswer(process, at) => {
-                let answer = self.processes[process].messages.answers.remove(at);
-                self.processes[process].hear_answer(answer);
+            Action::AdvanceTime => self.advance_time(),
+            Action::ReceiveResponse(process, at) => {
+                let response = self.processes[process].messages.responses.remove(at);
+                self.processes[process].receive_response(response);
             }
-            Action::HearNews(process, at) => {
-                let (news, _) = self.processes[process].messages.news.remove(at);
-                self.processes[process].hear_news(&news);
+            Action::ReceiveEvent(process, at) => {
+                let (event, _) = self.processes[process].messages.events.remove(at);
+                self.processes[process].receive_event(&event);
             }
             Action::LoseQueue => {
                 self.left.faults -= 1;
@@ -256,11 +262,11 @@ impl World {
     }
 
     fn execute(&mut self, process: usize, request: &Request) -> Reply {
-        let (reply, news) = self.store.carry_out(process, request, self.now);
-        for news in news {
-            let listener = &mut self.processes[news.process];
+        let (reply, events) = self.store.execute(process, request, self.now);
+        for event in events {
+            let listener = &mut self.processes[event.process];
             if listener.life != Life::Dead {
-                listener.messages.news.push((news, None));
+                listener.messages.events.push((event, None));
             }
         }
         reply

@@ -10,21 +10,21 @@ use crate::util::clock::Timestamp;
 /// The bounds of one run. The checker tries every action within them, in every order.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
-    /// How many callers come in each of the two processes.
+    /// How many callers arrive in each of the two processes.
     pub(super) callers: [usize; 2],
-    /// So many callers of the first process have come when the run begins, after one of the second
-    /// has taken the lock. That leaves far fewer orders to try.
+    /// So many callers of the first process have arrived when the run begins, after one of the
+    /// second has taken the lock. That leaves far fewer orders to try.
     pub(super) lined_up: usize,
     /// So many of those have given up again, from the front.
     pub(super) gave_up: usize,
-    /// The kinds of lock that the callers of each process want, in turn.
+    /// The kinds of lock that the callers of each process want, in rotation.
     pub(super) kinds: [&'static [LockKind]; 2],
     /// How many further places the confirmation of one asks for.
     pub(super) companions: usize,
     /// How long a body runs at most; it may end at any time before.
     pub(super) body: Duration,
-    /// Callers come until this long after the beginning.
-    pub(super) come_within: Duration,
+    /// Callers arrive until this long after the beginning.
+    pub(super) arrive_within: Duration,
     /// How long a caller waits. `None` for callers that never give up.
     pub(super) wait: Option<Duration>,
     pub(super) faults: Faults,
@@ -34,7 +34,7 @@ pub(super) struct Bounds {
     pub(super) budget: Budget,
 }
 
-/// When a driver takes its turn.
+/// When a driver takes a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Driver {
     /// Before or after whatever else happens at the time.
@@ -87,15 +87,16 @@ impl Bounds {
 
 impl fmt::Display for Bounds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { callers: [first, second], body, come_within, driver, release, .. } = self;
+        let Self { callers: [first, second], body, arrive_within, driver, release, .. } = self;
         let Self { lined_up, gave_up, kinds, companions, wait, faults: kind, budget, .. } = self;
         let Budget { faults, drops, stalls, extensions, clock_changes } = budget;
         write!(
             f,
-            "{first}+{second} callers of {kinds:?} within {come_within:?}, body {body:?}, driver {driver:?}, \
-             release {release:?}, wait {wait:?}, {lined_up} lined up, {gave_up} gave up, \
-             {companions} companions, {faults} faults of {kind:?}, {drops} drops, {stalls} stalls, \
-             {extensions} extensions, {clock_changes} changes of the clock"
+            "{first}+{second} callers of {kinds:?} within {arrive_within:?}, body {body:?}, \
+             driver {driver:?}, release {release:?}, wait {wait:?}, {lined_up} lined up, \
+             {gave_up} gave up, {companions} companions, {faults} faults of {kind:?}, \
+             {drops} drops, {stalls} stalls, {extensions} extensions, \
+             {clock_changes} changes of the clock"
         )
     }
 }

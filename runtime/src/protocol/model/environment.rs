@@ -17,12 +17,12 @@ use crate::util::clock::Timestamp;
 pub(super) struct ModelEnvironment {
     pub(super) now: Timestamp,
     process: usize,
-    minted: u32,
+    owners: u32,
 }
 
 /// A message that the store pushes to a process.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct News {
+pub(super) struct Event {
     pub(super) process: usize,
     pub(super) owner: Arc<str>,
     /// The claim of the contender ahead of `owner`. `None` if the lock was granted to `owner`.
@@ -31,7 +31,7 @@ pub(super) struct News {
 
 impl ModelEnvironment {
     pub(super) const fn new(process: usize) -> Self {
-        Self { now: Timestamp::ZERO, process, minted: 0 }
+        Self { now: Timestamp::ZERO, process, owners: 0 }
     }
 }
 
@@ -45,8 +45,8 @@ impl Environment for ModelEnvironment {
     }
 
     fn new_owner(&mut self, kind: LockKind) -> Arc<str> {
-        self.minted += 1;
-        owner(self.process, &format!("contender-{}", self.minted), kind)
+        self.owners += 1;
+        owner(self.process, &format!("contender-{}", self.owners), kind)
     }
 }
 
@@ -77,8 +77,8 @@ pub(super) fn listener(process: usize) -> Weak<dyn Events> {
 }
 
 /// The messages sent since the last call.
-pub(super) fn take_heard() -> Vec<News> {
-    HEARD.take()
+pub(super) fn take_events() -> Vec<Event> {
+    EVENTS.take()
 }
 
 struct CallerWaker(usize);
@@ -94,19 +94,19 @@ impl Wake for CallerWaker {
 struct Listener(usize);
 
 impl Listener {
-    fn hear(&self, owner: &str, claim: Option<Duration>) {
-        let news = News { process: self.0, owner: owner.into(), claim };
-        HEARD.with_borrow_mut(|heard| heard.push(news));
+    fn record(&self, owner: &str, claim: Option<Duration>) {
+        let event = Event { process: self.0, owner: owner.into(), claim };
+        EVENTS.with_borrow_mut(|events| events.push(event));
     }
 }
 
 impl Events for Listener {
     fn granted(&self, _: &str, owner: &str) {
-        self.hear(owner, None);
+        self.record(owner, None);
     }
 
     fn next_in_line(&self, _: &str, owner: &str, claim: Duration) {
-        self.hear(owner, Some(claim));
+        self.record(owner, Some(claim));
     }
 
     fn interrupted(&self) {}
@@ -117,7 +117,7 @@ const CALLERS: usize = 7;
 // A step of the model runs on one thread from begin to end.
 thread_local! {
     static WOKEN: Cell<[bool; CALLERS]> = const { Cell::new([false; CALLERS]) };
-    static HEARD: RefCell<Vec<News>> = const { RefCell::new(Vec::new()) };
+    static EVENTS: RefCell<Vec<Event>> = const { RefCell::new(Vec::new()) };
 }
 
 static WAKERS: LazyLock<Vec<Waker>> =

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::environment::News;
+use super::environment::Event;
 use crate::backend::{Acquired, Contended, Lock, Released, Renewal, Renewed};
 use crate::protocol::releases::ReleaseId;
 use crate::util::clock::Timestamp;
@@ -20,8 +20,8 @@ pub(super) struct Messages {
     pub(super) channel: Channel,
     /// Requests that nobody waits for any more, and that take effect at any time.
     pub(super) strays: Vec<Request>,
-    pub(super) answers: Vec<Answer>,
-    pub(super) news: Vec<(News, Delay)>,
+    pub(super) responses: Vec<Response>,
+    pub(super) events: Vec<(Event, Delay)>,
 }
 
 /// Which connection a request goes by.
@@ -48,8 +48,9 @@ pub(super) struct Request {
     pub(super) delay: Delay,
 }
 
+/// The outcome of a request, on its way to the sender.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Answer {
+pub(super) struct Response {
     pub(super) request: Request,
     /// The store's reply. `None` if the sender timed out.
     pub(super) reply: Option<Reply>,
@@ -103,31 +104,31 @@ impl Messages {
         let head =
             |route: &VecDeque<Request>| route.front().is_some_and(|head| head.delay.is_none());
         self.routes.iter().any(head)
-            || listens && self.answers.iter().any(|answer| answer.delay.is_none())
-            || listens && self.news.iter().any(|(_, delay)| delay.is_none())
+            || listens && self.responses.iter().any(|response| response.delay.is_none())
+            || listens && self.events.iter().any(|(_, delay)| delay.is_none())
     }
 
     /// Whether nothing is under way.
     pub(super) fn is_idle(&self) -> bool {
         self.routes.iter().all(VecDeque::is_empty)
             && self.strays.is_empty()
-            && self.answers.is_empty()
-            && self.news.is_empty()
+            && self.responses.is_empty()
+            && self.events.is_empty()
     }
 
     /// The latest arrival times of the delayed messages.
     pub(super) fn delays(&self, listens: bool) -> impl Iterator<Item = Timestamp> {
         let heads = self.routes.iter().filter_map(VecDeque::front).chain(&self.strays);
         let requests = heads.filter_map(|request| request.delay);
-        let answers = self.answers.iter().filter_map(|answer| answer.delay);
-        let news = self.news.iter().filter_map(|(_, delay)| *delay);
-        requests.chain(answers.chain(news).filter(move |_| listens))
+        let responses = self.responses.iter().filter_map(|response| response.delay);
+        let events = self.events.iter().filter_map(|(_, delay)| *delay);
+        requests.chain(responses.chain(events).filter(move |_| listens))
     }
 
     /// Whether a request of `owner` is under way, or the answer to one.
     pub(super) fn carries(&self, owner: &str) -> bool {
         let requests = self.routes.iter().flatten().chain(&self.strays);
-        let answered = self.answers.iter().map(|answer| &answer.request);
+        let answered = self.responses.iter().map(|response| &response.request);
         requests.chain(answered).any(|request| {
             let companions = request.companions.iter().map(|companion| &companion.lock);
             companions.chain([&request.lock]).any(|lock| *lock.owner == *owner)

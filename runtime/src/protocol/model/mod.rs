@@ -7,9 +7,9 @@
 //! hold (`protocol/`), the [`Waiters`](super::waiters::Waiters) and the background
 //! [`Releases`](super::releases::Releases) of a process, and the store's
 //! [`State`](crate::backend::memory::state::State), which decides as the Redis scripts do. Only the
-//! asynchronous code around them has a counterpart here: [`caller`] for `hold/` and
-//! `driver/background_release.rs`, [`process`] for the rest of `driver/`, [`messages`] for
-//! connections. A change of those files needs the same change here.
+//! asynchronous code around them has a counterpart here: [`hold`] for `hold/` and the releases that
+//! callers send, [`driver`] for the rest of `driver/`, [`messages`] for connections. A change of
+//! those files needs the same change here.
 //!
 //! Rules are checked in every state. The checker's own "eventually" is not used, since it overlooks
 //! paths that meet.
@@ -77,8 +77,10 @@ use crate::util::backoff::Chance;
 mod action;
 mod bounds;
 mod caller;
+mod driver;
 mod environment;
 mod fault;
+mod hold;
 mod messages;
 mod process;
 mod rules;
@@ -102,7 +104,7 @@ const fn chance() -> Chance {
 }
 
 /// The error of a request that got no answer.
-fn silence() -> StoreError {
+fn no_reply() -> StoreError {
     static TEXT: LazyLock<Arc<str>> = LazyLock::new(|| "no answer".into());
     StoreError::new(StoreErrorKind::Unavailable, Arc::clone(&TEXT))
 }

@@ -1,21 +1,19 @@
-//! A process: its callers, their queue, its driver, and its messages to and from the store.
+//! A process: its callers, their queue, and its messages to and from the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::KEY;
 use super::bounds::{Bounds, CLAIM, HAND_OFF};
-use super::caller::{Attention, Caller};
-use super::environment::{self, ModelEnvironment, News};
-use super::messages::{Answer, Channel, Messages, Reply, Request, RequestKind, Route, Sender};
-use super::rules::Breach;
-use super::{KEY, chance, silence};
-use crate::backend::{Lock, Renewal, Renewed};
+use super::caller::{Attention, Caller, Holding};
+use super::environment::{self, ModelEnvironment};
+use super::messages::{Channel, Messages, Request, RequestKind, Route, Sender};
+use crate::backend::Lock;
 use crate::options::{LockKind, Release as ReleaseMode};
 use crate::protocol::contender::Pace;
-use crate::protocol::hold::{Granted, Step};
-use crate::protocol::releases::{Release, Releases};
-use crate::protocol::waiters::{Command, Waiters, Wakers};
+use crate::protocol::releases::Releases;
+use crate::protocol::waiters::{Waiters, Wakers};
 use crate::util::clock::Timestamp;
 
 #[derive(Clone, Debug, Hash)]
@@ -51,6 +49,17 @@ pub(super) enum Life {
     /// Suspended, at most until this time.
     Frozen(Timestamp),
     Running,
+}
+
+/// A rule that a process broke by what it did.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Breach {
+    /// A hold began under an owner that was given up.
+    HeldAfterRelease,
+    /// A hold that was passed on is not due for a renewal within a hundredth of its lease.
+    PassedOnUnchecked,
+    /// A request other than a release was sent for an owner that was given up.
+    UsedAfterRelease,
 }
 
 impl Process {
@@ -96,89 +105,7 @@ impl Process {
         self.life = Life::Dead;
         self.callers.fill(Caller::Gone);
         // Requests already sent still take effect.
-        self.messages = Messages { answers: Vec::new(), news: Vec::new(), ..messages };
-    }
-
-    /// One turn of the driver: sends what is due.
-    pub(super) fn drive(&mut self) {
-        let now = self.now();
-        self.watch(now);
-        let (mut commands, mut due) = (Vec::new(), Vec::new());
-        self.waiters.step(now, &mut commands);
-        self.releases.step(now, &mut due);
-        commands.into_iter().for_each(|command| self.carry_out(command));
-        for release in due {
-            let from = Sender::Driver(release.id);
-            match release.channel {
-                None => self.send(Route::Driver, from, release.lock, RequestKind::Release),
-                Some(open) if open == self.messages.channel => {
-                    self.send(Route::Callers, from, release.lock, RequestKind::Release);
-                }
-                Some(_) => self.releases.answered(release.id, &Err(silence()), now, chance()),
-            }
-        }
-    }
-
-    /// Takes the driver's turns that are due.
-    pub(super) fn drive_now(&mut self) {
-        while self.is_running() && self.next_due() <= self.now() {
-            self.drive();
-            self.note_woken();
-        }
-    }
-
-    /// When the driver's next turn is due.
-    pub(super) fn next_due(&self) -> Timestamp {
-        let watched = self.holdings().filter(|holding| holding.watched);
-        let due = watched.map(|holding| match holding.hold.clone().step(self.now()) {
-            Step::Wait(until) => until,
-            Step::End(_) | Step::Renew => Timestamp::ZERO,
-        });
-        due.min()
-            .unwrap_or(Timestamp::NEVER)
-            .min(self.waiters.next_due())
-            .min(self.releases.next_due())
-    }
-
-    /// An answer arrives.
-    pub(super) fn hear_answer(&mut self, answer: Answer) {
-        let Answer {
-            request: Request { from, lock, kind, companions, sent_at, .. }, reply, ..
-        } = answer;
-        match from {
-            Sender::Driver(id) => {
-                let released = match &reply {
-                    Some(Reply::Released(released)) => Ok(released.clone()),
-                    _ => Err(silence()),
-                };
-                self.releases.answered(id, &released, self.now(), chance());
-                self.note_release(reply.as_ref());
-                self.try_again();
-            }
-            Sender::Contender => self.contender_answered(&lock, kind, companions, sent_at, reply),
-            Sender::Direct(caller) => self.tried(caller, reply.as_ref()),
-            Sender::Background(id) => {
-                let released = match &reply {
-                    Some(Reply::Released(released)) => Ok(released.clone()),
-                    _ => Err(silence()),
-                };
-                self.releases.answered_directly(id, &released, self.now());
-                self.note_release(reply.as_ref());
-                self.try_again();
-            }
-            Sender::Extension(caller) => self.extended(caller, reply.as_ref(), sent_at),
-            Sender::Leaving(caller) => self.leave(caller, reply.as_ref()),
-            Sender::Settling(caller) => self.settled(caller, reply.as_ref(), sent_at),
-            Sender::Watchdog(caller) => self.renewed(caller, kind, sent_at, reply.as_ref()),
-        }
-    }
-
-    /// A message arrives.
-    pub(super) fn hear_news(&mut self, news: &News) {
-        match news.claim {
-            None => self.waiters.granted(KEY, &news.owner),
-            Some(claim) => self.waiters.next_in_line(KEY, &news.owner, claim),
-        }
+        self.messages = Messages { responses: Vec::new(), events: Vec::new(), ..messages };
     }
 
     /// Marks the callers that the last action woke.
@@ -225,7 +152,7 @@ impl Process {
     }
 
     /// Whether this process will use the lock of `owner`, release it, or learn of it from a reply.
-    pub(super) fn answers_for(&self, owner: &str) -> bool {
+    pub(super) fn accounts_for(&self, owner: &str) -> bool {
         let mut locks = self.callers.iter().filter_map(Caller::lock);
         locks.any(|lock| *lock.owner == *owner)
             || self.waiters.owners(KEY).iter().any(|known| **known == *owner)
@@ -233,118 +160,15 @@ impl Process {
             || self.messages.carries(owner)
     }
 
-    pub(super) fn holdings(&self) -> impl Iterator<Item = &super::caller::Holding> {
+    pub(super) fn holdings(&self) -> impl Iterator<Item = &Holding> {
         self.callers.iter().filter_map(|caller| match caller {
             Caller::Holding(holding) => Some(holding),
             _ => None,
         })
     }
 
-    /// The watchdog's turn.
-    fn watch(&mut self, now: Timestamp) {
-        for at in 0..self.callers.len() {
-            let Caller::Holding(holding) = &mut self.callers[at] else { continue };
-            if !holding.watched {
-                continue;
-            }
-            let lock = holding.lock.clone();
-            match holding.hold.step(now) {
-                Step::End(_) => {
-                    holding.lose();
-                    self.waiters.hold_ended(&lock);
-                }
-                Step::Renew => {
-                    let kind = match holding.hold.next_renewal(now) {
-                        None => continue,
-                        Some((lease, false)) => RequestKind::Renew(lease),
-                        Some((lease, true)) => RequestKind::Shorten(lease),
-                    };
-                    self.send(Route::Driver, Sender::Watchdog(at), lock, kind);
-                }
-                Step::Wait(_) => {}
-            }
-        }
-    }
-
-    /// Handles the outcome of a renewal by the watchdog.
-    fn renewed(
-        &mut self,
-        caller: usize,
-        kind: RequestKind,
-        sent_at: Timestamp,
-        reply: Option<&Reply>,
-    ) {
-        let now = self.now();
-        let (RequestKind::Renew(lease) | RequestKind::Shorten(lease)) = kind else { return };
-        let Caller::Holding(holding) = &mut self.callers[caller] else { return };
-        if !holding.watched {
-            return;
-        }
-        match reply {
-            Some(Reply::Renewed(renewed)) if renewed.is_renewed() => {
-                holding.hold.answered(now);
-                holding.hold.renewed(sent_at, lease);
-                if *renewed == Renewed::RenewedForLonger {
-                    holding.hold.lasts_too_long(lease, now);
-                }
-            }
-            Some(_) => {
-                holding.lose();
-                let lock = holding.lock.clone();
-                self.waiters.hold_ended(&lock);
-            }
-            None => holding.hold.failed(now),
-        }
-    }
-
-    fn contender_answered(
-        &mut self,
-        lock: &Lock,
-        kind: RequestKind,
-        companions: Vec<Renewal>,
-        sent_at: Timestamp,
-        reply: Option<Reply>,
-    ) {
-        match (kind, reply) {
-            (RequestKind::Contend(lease), Some(Reply::Contended(reply))) => {
-                self.waiters.contended(lock, Ok(reply), Granted::new(sent_at, lease));
-            }
-            (RequestKind::Contend(lease), _) => {
-                self.waiters.contended(lock, Err(silence()), Granted::new(sent_at, lease));
-            }
-            (RequestKind::Renew(lease), Some(Reply::Confirmed(renewed, admitted))) => {
-                self.brought_along |= admitted > 0;
-                let reply = Ok((renewed, admitted));
-                self.waiters.confirmed(lock, companions, reply, Granted::new(sent_at, lease));
-            }
-            (RequestKind::Renew(lease), _) => {
-                self.waiters.confirmed(
-                    lock,
-                    companions,
-                    Err(silence()),
-                    Granted::new(sent_at, lease),
-                );
-            }
-            (_, _) => unreachable!("a contender sends no such thing"),
-        }
-    }
-
-    fn carry_out(&mut self, command: Command) {
-        match command {
-            Command::Confirm { lock, lease, companions } => {
-                self.send(Route::Driver, Sender::Contender, lock, RequestKind::Renew(lease));
-                let sent = self.messages.routes[Route::Driver as usize].back_mut().unwrap();
-                sent.companions = companions;
-            }
-            Command::Contend { lock, lease } => {
-                self.send(Route::Driver, Sender::Contender, lock, RequestKind::Contend(lease));
-            }
-            Command::GiveUp { lock, lease, leftovers } => {
-                self.give_up(&lock);
-                if let Some(release) = Release::of_leftovers(lock, lease, leftovers, self.now()) {
-                    self.releases.add(release);
-                }
-            }
-        }
+    /// Whether this process created `owner`.
+    pub(super) fn made(&self, owner: &str) -> bool {
+        owner.starts_with(&format!("{}/", self.index))
     }
 }

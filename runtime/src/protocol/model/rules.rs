@@ -3,30 +3,19 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
+use stateright::Property;
+
 use super::Explored;
 use super::bounds::{HAND_OFF, SERVED_BY};
 use super::caller::Caller;
-use super::process::{Life, Process};
+use super::process::{Breach, Life, Process};
 use super::world::World;
 use crate::options::Release;
-
-use stateright::Property;
-
-/// A rule that a process broke by what it did.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Breach {
-    /// A hold began under an owner that was given up.
-    HeldAfterRelease,
-    /// A hold that was passed on is not due for a renewal within a hundredth of its lease.
-    PassedOnUnchecked,
-    /// A request other than a release was sent for an owner that was given up.
-    UsedAfterRelease,
-}
 
 pub(super) fn all() -> Vec<Property<Explored>> {
     vec![
         Property::always("never more valid holds than each of them allows", |_, world: &World| {
-            world.valid_holds_are_lawful()
+            world.valid_holds_are_within_limits()
         }),
         Property::always("each hold is as strict as its caller asked", |_, world: &World| {
             world.processes.iter().flat_map(Process::strictness).all(Ordering::is_ge)
@@ -62,7 +51,7 @@ pub(super) fn all() -> Vec<Property<Explored>> {
             !world.idled || world.had_faults(explored) || world.had_stalls(explored)
         }),
         Property::always("every waiter is served in time", |_, world: &World| {
-            world.now <= SERVED_BY && !world.is_at_rest() || !world.has_hope()
+            world.now <= SERVED_BY && !world.is_at_rest() || !world.is_awaited()
         }),
         Property::always(
             "no waiter gives up on a lock that was free for a claim, whatever wake-up is lost",
@@ -124,7 +113,7 @@ impl World {
         self.processes.iter().flat_map(|process| &process.callers)
     }
 
-    fn valid_holds_are_lawful(&self) -> bool {
+    fn valid_holds_are_within_limits(&self) -> bool {
         let holdings = self.processes.iter().flat_map(Process::holdings);
         let valid: Vec<_> = holdings.filter(|holding| holding.is_valid(self.now)).collect();
         valid.iter().all(|holding| match holding.lock.kind.limit() {
@@ -172,8 +161,8 @@ impl World {
         self.processes.iter().any(|process| process.breach == Some(breach))
     }
 
-    pub(super) fn has_hope(&self) -> bool {
-        self.callers().any(Caller::hopes)
+    pub(super) fn is_awaited(&self) -> bool {
+        self.callers().any(Caller::expects_lock)
     }
 
     fn holder_is_known(&self) -> bool {
@@ -187,16 +176,12 @@ impl World {
     /// Whether some process accounts for `owner`. The owners of a dead process are left to expire.
     fn is_known(&self, owner: &str) -> bool {
         self.processes.iter().any(|process| {
-            process.made(owner) && process.life == Life::Dead || process.answers_for(owner)
+            process.made(owner) && process.life == Life::Dead || process.accounts_for(owner)
         })
     }
 }
 
 impl Process {
-    pub(super) fn made(&self, owner: &str) -> bool {
-        owner.starts_with(&format!("{}/", self.index))
-    }
-
     /// For each hold, how strict it is compared with what its caller asked for.
     fn strictness(&self) -> impl Iterator<Item = Ordering> {
         self.callers.iter().zip(self.kinds.iter().cycle()).filter_map(|(caller, wanted)| {

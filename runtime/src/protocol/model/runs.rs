@@ -45,12 +45,12 @@ fn one_fault_among_waiters() {
 #[test]
 fn one_fault_around_a_hold() {
     let one_and_one = Bounds { driver: Driver::AnyOrder, ..bounds(1) };
-    let come_within = Duration::from_millis(1_500);
+    let arrive_within = Duration::from_millis(1_500);
     explore(
         one_and_one,
         &[
             Bounds { callers: [2, 1], ..bounds(1) },
-            Bounds { come_within, ..one_and_one }.drops(1).stalls(1),
+            Bounds { arrive_within, ..one_and_one }.drops(1).stalls(1),
         ],
     );
 }
@@ -185,7 +185,7 @@ fn bounds(faults: u8) -> Bounds {
         gave_up: 0,
         companions: 2,
         body: BODY,
-        come_within: Duration::ZERO,
+        arrive_within: Duration::ZERO,
         wait: None,
         faults: Faults::Any,
         driver: Driver::AtOnce,

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::KEY;
 use super::bounds::{CLAIM, SET_BACK};
-use super::environment::{self, News};
+use super::environment::{self, Event};
 use super::messages::{Reply, Request, RequestKind, Sender};
 use crate::backend::memory::entry::{Entry, Value};
 use crate::backend::memory::message::Message;
@@ -37,12 +37,12 @@ impl Store {
     }
 
     /// Executes a request of `process`. Returns the reply and the messages that it triggers.
-    pub(super) fn carry_out(
+    pub(super) fn execute(
         &mut self,
         process: usize,
         request: &Request,
         now: Timestamp,
-    ) -> (Reply, Vec<News>) {
+    ) -> (Reply, Vec<Event>) {
         let Request { from, lock, kind, companions, .. } = request;
         let state = &mut self.state;
         let reply = match *kind {
@@ -78,14 +78,14 @@ impl Store {
             }
         };
         state.take_messages().into_iter().for_each(Message::deliver);
-        self.look(now);
-        (reply, environment::take_heard())
+        self.refresh(now);
+        (reply, environment::take_events())
     }
 
     /// The clock is set back.
     pub(super) fn set_clock_back(&mut self, now: Timestamp) {
         self.state.set_clock_back(SET_BACK);
-        self.look(now);
+        self.refresh(now);
     }
 
     /// Somebody deletes the keys of the queue.
@@ -101,13 +101,14 @@ impl Store {
     }
 
     /// Advances to `now`. Returns whether a lock expired.
-    pub(super) fn go_on(&mut self, now: Timestamp) -> bool {
+    pub(super) fn advance_time(&mut self, now: Timestamp) -> bool {
         let lapses = self.holders.iter().any(|(_, expires)| *expires <= now);
-        self.look(now);
+        self.refresh(now);
         lapses
     }
 
-    fn look(&mut self, now: Timestamp) {
+    /// Reads `holders` and `places` from the store.
+    fn refresh(&mut self, now: Timestamp) {
         self.holders = match self.state.entry(KEY, now) {
             Some(Entry { value: Value::Text(owner), expires: Some(expires) }) => {
                 vec![(owner, expires)]

@@ -68,7 +68,7 @@ impl World {
     }
 
     /// Updates `free_since`. Call this after each step.
-    pub(super) fn note_freedom(&mut self) {
+    pub(super) fn update_free_since(&mut self) {
         let is_held = !self.store.holders.is_empty() && !self.store.is_claimed();
         self.free_since = (!is_held).then(|| self.free_since.unwrap_or(self.now));
     }
@@ -129,12 +129,12 @@ impl World {
     }
 
     /// Advances time to the next due event.
-    pub(super) fn go_on(&mut self) {
+    pub(super) fn advance_time(&mut self) {
         let next = self.next_due();
         let held = self.processes.iter().any(|process| process.holdings().next().is_some());
-        self.idled |= self.has_hope() && !held && next.since(self.now) > PROMPT;
+        self.idled |= self.is_awaited() && !held && next.since(self.now) > PROMPT;
         self.now = next;
-        self.lapsed |= self.store.go_on(self.now);
+        self.lapsed |= self.store.advance_time(self.now);
         self.processes.iter_mut().for_each(|process| process.set_now(self.now));
     }
 }
