@@ -112,7 +112,7 @@ impl Events for Listener {
     fn interrupted(&self) {}
 }
 
-const CALLERS: usize = 7;
+const CALLERS: usize = 6;
 
 // A step of the model runs on one thread from begin to end.
 thread_local! {

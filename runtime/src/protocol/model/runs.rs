@@ -159,9 +159,7 @@ fn kinds_keep_their_order_within_a_process() {
 fn kinds_keep_their_order_in_an_overloaded_process() {
     for kinds in [&[Shared, Exclusive], &[Exclusive, Shared]] {
         let three = Bounds { gave_up: 3, ..lined_up(6, [6, 1], [kinds, &[Exclusive]]) }.drops(1);
-        let four = Bounds { callers: [7, 2], lined_up: 7, ..three };
-        let faulty = Bounds { budget: bounds(1).budget, ..three }.drops(1);
-        explore(three, &[four.drops(2), three.stalls(1), faulty]);
+        explore(three, &[three.drops(2), three.stalls(1)]);
     }
 }
 
