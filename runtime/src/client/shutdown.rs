@@ -16,7 +16,8 @@ impl LockClient {
     /// holders have `deadline` to finish, as [`stopping`](crate::HeldLock::stopping) tells them.
     /// [Leaders](Self::leader) and [jobs](Self::job) end. Locks still held after that are marked
     /// lost: their bodies are dropped, their calls return `ShutDown`, and the locks are released.
-    /// Locks held through guards only stop being renewed, because their code cannot be cancelled.
+    /// Guards and bodies with [`OnLost::Signal`](crate::OnLost::Signal) are not cancelled, so their
+    /// locks only stop being renewed.
     ///
     /// Returns when the store has confirmed all releases, or at most one second after the deadline.
     /// Calling it again is harmless. If an abandoned acquire may still reach the store, the client

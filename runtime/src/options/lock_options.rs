@@ -95,7 +95,8 @@ impl LockOptions {
     }
 
     /// Sets the absolute cap on one hold: renewal never reaches past it, and at the cap the body is
-    /// cancelled. At least `lease`. (This is what Redisson calls `leaseTime`.)
+    /// treated as if its lock were [lost](Self::on_lost). At least `lease`. (This is what Redisson
+    /// calls `leaseTime`.)
     ///
     /// Defaults to no cap.
     pub const fn max_hold(mut self, max_hold: Duration) -> Self {
