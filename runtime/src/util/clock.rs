@@ -1,4 +1,4 @@
-//! The only file that reads time.
+//! The clocks by which leases and schedules are judged.
 //!
 //! Validity of a hold is judged on a clock that also counts suspend: a machine that slept past the
 //! lease must find its locks lost at the first check. The memory store uses tokio's clock instead,
