@@ -130,7 +130,7 @@ async fn callers_keep_their_order_after_many_before_them_gave_up(store: Store) {
         let key = unique_key("overloaded");
         let holder = other.on(&key).lease(LONG).acquire().await.unwrap();
         let mut calls = Vec::new();
-        for options in kinds.into_iter().cycle().take(6) {
+        for options in kinds.iter().cloned().cycle().take(6) {
             calls.push(tokio::spawn(client.on(&key).options(options).wait(LONG).acquire()));
             wait_in(&client, calls.len()).await;
         }
@@ -146,8 +146,11 @@ async fn callers_keep_their_order_after_many_before_them_gave_up(store: Store) {
 
         holder.release().await.unwrap();
 
-        for call in calls {
-            drop(timeout(LONG / 2, call).await.expect("it is next").unwrap().unwrap());
+        for (call, options) in calls.into_iter().zip(kinds) {
+            let guard = timeout(LONG / 2, call).await.expect("it is next").unwrap().unwrap();
+            // A reader remains one, though it may have been given the exclusive lock.
+            let is_alone = guard.scope(async { client.holds(&literal(&key)) }).await.unwrap();
+            assert_eq!(is_alone, options == ALONE);
         }
     }
 }

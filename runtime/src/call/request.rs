@@ -190,7 +190,7 @@ fn enter_nested(
         let error = LockError::new(LockErrorKind::Reentrant, text);
         return Begun::Decided(Err(refused(error.with_key(around.lease().key()))));
     }
-    if settings.capacity.kind().at_most() < around.lease().lock().kind.at_most() {
+    if settings.capacity.kind().at_most() < around.kind().at_most() {
         let text = "an outer call holds the lock together with others, and this call allows fewer \
                     holders, so it would wait for its own caller: take the stricter lock in the \
                     outer call";

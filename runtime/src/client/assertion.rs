@@ -31,7 +31,7 @@ impl LockClient {
     #[must_use]
     pub fn holds(&self, key: &LockKey) -> bool {
         let frame = self.frame_of(key);
-        frame.is_some_and(|frame| frame.lease().lock().kind.is_exclusive())
+        frame.is_some_and(|frame| frame.kind().is_exclusive())
     }
 
     /// Like [`holds`](Self::holds), but also true for a lock that allows several holders. This is
@@ -78,7 +78,7 @@ impl LockClient {
     /// ```
     #[track_caller]
     pub fn assert_holds(&self, key: &LockKey) {
-        let fault = match self.frame_of(key).map(|frame| frame.lease().lock().kind) {
+        let fault = match self.frame_of(key).map(|frame| frame.kind()) {
             Some(LockKind::Exclusive) => return,
             Some(LockKind::Limited(limit)) => format!(
                 " alone, but has only one of {limit} places: take it without max_holders, or check \

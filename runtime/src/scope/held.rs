@@ -316,7 +316,7 @@ impl HeldLock {
 impl Frame {
     async fn fencing_token(&self) -> Result<u64, LockError> {
         self.check()?;
-        if !self.lease().lock().kind.is_exclusive() {
+        if !self.kind().is_exclusive() {
             let text = "a shared or limited lock has no fencing tokens, since its holders would \
                         fence each other out: use an exclusive lock";
             return Err(LockError::config(text).with_key(self.lease().key()));

@@ -6,6 +6,7 @@
 //! at a time; a descendant has its own frame, so an ancestor never blocks it.
 
 use std::cell::RefCell;
+use std::cmp;
 use std::mem;
 use std::ptr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -69,6 +70,9 @@ struct HoldView {
     hold: Weak<Hold>,
     id: HoldId,
     lease: Arc<Lease>,
+    /// The kind of lock that the call asked for. An overloaded process may have given it a stricter
+    /// one, which must not change what its body can do.
+    kind: LockKind,
 }
 
 /// Frames, the innermost one first.
@@ -112,16 +116,20 @@ impl Frame {
         settings: &Settings,
         parent: Option<Arc<Self>>,
     ) -> Arc<Self> {
+        // The settings of `attach` name no kind, so the lock's own may be the laxer one.
+        let (asked, granted) = (settings.capacity.kind(), hold.lease().lock().kind);
+        let kind = cmp::max_by_key(asked, granted, |kind| kind.at_most());
         let view = HoldView {
             client: Arc::downgrade(hold.client()),
             hold: Arc::downgrade(hold),
             id: hold.id(),
             lease: Arc::clone(hold.lease()),
+            kind,
         };
         Arc::new(Self {
             entered: EnteredHold::New(view),
             limit: Timestamp::NEVER,
-            permits: Semaphore::new(permits(hold.lease())),
+            permits: Semaphore::new(permits(kind)),
             on_lost: settings.on_lost,
             is_drop_excused: AtomicBool::new(false),
             parent,
@@ -139,7 +147,7 @@ impl Frame {
         Arc::new(Self {
             entered: EnteredHold::Around(Arc::clone(self)),
             limit: limit.min(self.limit),
-            permits: Semaphore::new(permits(self.lease())),
+            permits: Semaphore::new(permits(self.kind())),
             on_lost: settings.on_lost,
             is_drop_excused: AtomicBool::new(false),
             parent,
@@ -231,6 +239,10 @@ impl Frame {
         self.view().client.upgrade()
     }
 
+    pub(crate) fn kind(&self) -> LockKind {
+        self.view().kind
+    }
+
     pub(crate) fn id(&self) -> HoldId {
         self.view().id
     }
@@ -248,9 +260,8 @@ impl Frame {
 }
 
 /// How many nested calls may run at once.
-fn permits(lease: &Lease) -> usize {
-    let is_shared = lease.lock().kind == LockKind::Shared;
-    if is_shared { Semaphore::MAX_PERMITS } else { 1 }
+fn permits(kind: LockKind) -> usize {
+    if kind == LockKind::Shared { Semaphore::MAX_PERMITS } else { 1 }
 }
 
 impl NestedPermit {
