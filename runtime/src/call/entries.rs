@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use crate::error::LockError;
 use crate::hold::Hold;
-use crate::observe::attempt::Stay;
+use crate::observe::attempt::HoldTimer;
 use crate::options::{OnLost, Release, Settings};
 use crate::scope::body::{self, BodyScope, Checked, Watch};
 use crate::scope::held::HeldLock;
@@ -39,7 +39,7 @@ struct Entry {
     /// `None` for the entry with which the hold began.
     permit: Option<NestedPermit>,
     /// Records the duration of the entry on drop.
-    _stay: Stay,
+    _timer: HoldTimer,
 }
 
 /// Holds whose last entry has ended, and which are yet to be released. Dropping this releases them
@@ -62,10 +62,10 @@ impl Entries {
         settings: &Settings,
         hold: Arc<Hold>,
         parent: Option<Arc<Frame>>,
-        stay: Stay,
+        timer: HoldTimer,
     ) -> Self {
         let frame = Frame::first(&hold, settings, parent);
-        Self::one(settings, Entry { hold, permit: None, _stay: stay }, frame)
+        Self::one(settings, Entry { hold, permit: None, _timer: timer }, frame)
     }
 
     /// One more entry into `hold`, by a nested call.
@@ -75,7 +75,7 @@ impl Entries {
         frame: Arc<Frame>,
         permit: NestedPermit,
     ) -> Self {
-        Self::one(settings, Entry { hold, permit: Some(permit), _stay: Stay::none() }, frame)
+        Self::one(settings, Entry { hold, permit: Some(permit), _timer: HoldTimer::none() }, frame)
     }
 
     fn one(settings: &Settings, entry: Entry, frame: Arc<Frame>) -> Self {

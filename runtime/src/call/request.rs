@@ -119,8 +119,8 @@ fn begin_one(
         match outcome {
             Ok(hold) => {
                 client.health.served(client.clock);
-                let stay = attempt.acquired(hold.lease());
-                Ok(Entries::first(caller.settings(), hold, scope, stay))
+                let timer = attempt.acquired(hold.lease());
+                Ok(Entries::first(caller.settings(), hold, scope, timer))
             }
             Err(error) => {
                 if error.kind() == LockErrorKind::Backend {

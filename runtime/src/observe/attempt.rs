@@ -25,7 +25,7 @@ pub(crate) struct Attempt {
 /// tell a loss from a release. Tasks that the call spawned may hold the lock for longer.
 // Boxed: it is moved with its call several times, and is empty unless metrics or spans are enabled.
 #[derive(Debug)]
-pub(crate) struct Stay(Option<Box<Held>>);
+pub(crate) struct HoldTimer(Option<Box<Held>>);
 
 #[derive(Debug)]
 struct Held {
@@ -52,19 +52,19 @@ impl Attempt {
     }
 
     #[inline]
-    pub(crate) fn acquired(self, lease: &Arc<Lease>) -> Stay {
-        if self.name.is_some() { self.record_grant(lease) } else { Stay::none() }
+    pub(crate) fn acquired(self, lease: &Arc<Lease>) -> HoldTimer {
+        if self.name.is_some() { self.record_grant(lease) } else { HoldTimer::none() }
     }
 
-    fn record_grant(mut self, lease: &Arc<Lease>) -> Stay {
-        let Some(name) = self.end("acquired") else { return Stay::none() };
+    fn record_grant(mut self, lease: &Arc<Lease>) -> HoldTimer {
+        let Some(name) = self.end("acquired") else { return HoldTimer::none() };
         let span = self.span.acquired(&name, lease);
         if !metrics::ENABLED && !span.is_enabled() {
-            return Stay::none();
+            return HoldTimer::none();
         }
         let at = lease.now();
         metrics::waited(&name, at.since(self.begun_at));
-        Stay(Some(Box::new(Held { name, at, lease: Arc::clone(lease), span })))
+        HoldTimer(Some(Box::new(Held { name, at, lease: Arc::clone(lease), span })))
     }
 
     pub(crate) fn refused(mut self, error: &LockError) {
@@ -96,7 +96,7 @@ impl Attempt {
     }
 }
 
-impl Stay {
+impl HoldTimer {
     /// Measures nothing, for a nested call or a call without a lock.
     pub(crate) fn none() -> Self {
         Self(None)
@@ -112,7 +112,7 @@ impl Drop for Attempt {
     }
 }
 
-impl Drop for Stay {
+impl Drop for HoldTimer {
     #[inline]
     fn drop(&mut self) {
         if let Some(held) = self.0.take() {

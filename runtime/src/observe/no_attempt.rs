@@ -12,7 +12,7 @@ use crate::util::clock::Clock;
 pub(crate) struct Attempt;
 
 #[derive(Debug)]
-pub(crate) struct Stay;
+pub(crate) struct HoldTimer;
 
 impl Attempt {
     pub(crate) fn new(_: &Name, _: &str, _: Clock, _: &Settings) -> Self {
@@ -23,8 +23,8 @@ impl Attempt {
         Self
     }
 
-    pub(crate) fn acquired(self, _: &Arc<Lease>) -> Stay {
-        Stay
+    pub(crate) fn acquired(self, _: &Arc<Lease>) -> HoldTimer {
+        HoldTimer
     }
 
     pub(crate) fn refused(self, _: &LockError) {}
@@ -32,7 +32,7 @@ impl Attempt {
     pub(crate) fn runs_unlocked(self) {}
 }
 
-impl Stay {
+impl HoldTimer {
     pub(crate) fn none() -> Self {
         Self
     }

@@ -18,7 +18,7 @@ use crate::client::takeover::{admin, pause_after};
 use crate::error::{LockError, LockErrorKind};
 use crate::hold::refusal::Refusal;
 use crate::hold::{Grant, Hold};
-use crate::observe::attempt::Stay;
+use crate::observe::attempt::HoldTimer;
 use crate::observe::name::Name;
 use crate::options::{Capacity, Settings};
 use crate::protocol::hold::Granted;
@@ -89,7 +89,7 @@ impl LockClient {
                 .await
             {
                 Ok(hold) => {
-                    Ok(LockGuard::new(Entries::first(&settings, hold, scope, Stay::none())))
+                    Ok(LockGuard::new(Entries::first(&settings, hold, scope, HoldTimer::none())))
                 }
                 Err(Refusal::Held(owner)) => Err(too_late(owner).with_key(key)),
                 Err(refusal) => {
