@@ -78,7 +78,7 @@ impl NewSession {
     /// Fails if the user lacks a right that the steps need.
     pub(super) async fn check_rights(&mut self, config: &MysqlConfig) -> StoreResult<()> {
         match self.conn.query_drop(self.tables.check()).await {
-            // HoldTimer connected if the tables are missing: the first request reports that.
+            // Stay connected if the tables are missing: the first request reports that.
             Err(Error::Server(error)) if is_no_table(&error) => Ok(()),
             checked => checked.map_err(|error| explain(&error, config)),
         }
