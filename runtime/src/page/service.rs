@@ -76,8 +76,7 @@ impl LocksPage {
             return self.read(query);
         }
         if head.method != Method::POST || query != "unlock" {
-            let mut response =
-                refuse(StatusCode::METHOD_NOT_ALLOWED, "this page only accepts GET and HEAD");
+            let mut response = refuse(StatusCode::METHOD_NOT_ALLOWED, "method not allowed");
             response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
             return response;
         }

@@ -104,7 +104,6 @@ struct Leaving<'a, R: Batched>(&'a Batcher<R>);
 /// A batch that was sent.
 struct SentBatch<R: Batched> {
     callers: Vec<ReplySender<R>>,
-
     replies: BoxFuture<Vec<StoreResult<R::Reply>>>,
     _under_way: UnderWay<R>,
 }

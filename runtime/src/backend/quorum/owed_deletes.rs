@@ -13,7 +13,7 @@ use crate::util::clock::Timestamp;
 #[derive(Default)]
 pub(super) struct OwedDeletes {
     owed: Vec<OwedDelete>,
-    /// Whether a `DeleteTask` task is running for these deletes.
+    /// Whether a `DeleteTask` is running for these deletes.
     pub(super) has_task: bool,
 }
 

@@ -35,7 +35,7 @@ pub(super) enum Vote {
 /// The outcome of a round that takes a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// The store as a has_majority could not be asked, for this reason.
+    /// The store as a whole could not be asked, for this reason.
     Failed(StoreErrorKind),
     Granted,
     /// Other owners prevent a majority. `owner` holds the most nodes, and `has_majority` is whether

@@ -182,7 +182,7 @@ fn under_sentinels(url: &mut StoreUrl) -> Result<RedisConfig, String> {
 pub(crate) fn config_from_url(url: &str) -> StoreResult<RedisConfig> {
     let url = StoreUrl::parse(url).ok_or_else(|| format!("not a URL: write {FORM}"));
     let config = url.and_then(|mut url| RedisConfig::read(&mut url));
-    config.map_err(|text| StoreError::refused(text))
+    config.map_err(StoreError::refused)
 }
 
 const FORM: &str = "redis://[user:password@]host[:port][/database] or \

@@ -29,8 +29,8 @@ impl LockFormat {
                      redisson+ or LockFormat::Redisson",
                 ),
                 detach: Err(
-                    "detach is not supported in Redisson's format: use a client without redisson+ \
-                     or LockFormat::Redisson",
+                    "detach and attach are not supported in Redisson's format: use a client without \
+                     redisson+ or LockFormat::Redisson",
                 ),
                 admin: Ok(()),
                 ..Capabilities::NONE

@@ -72,7 +72,7 @@ async fn held(connection: &Arc<Connection>, keys: &[Arc<str>]) -> StoreResult<He
         }
     });
     let parts: StoreResult<Vec<_>> = join_all(scripts).await.into_iter().collect();
-    Ok(parts?.concat())
+    Ok(parts?.into_iter().flatten().collect())
 }
 
 /// Whether the value under a key names a group of holders: `shared+<limit>/<id>`.

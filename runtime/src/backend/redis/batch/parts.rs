@@ -37,7 +37,8 @@ pub(crate) fn split<K: Ord>(
 }
 
 /// Renews all parts concurrently, and returns the results in the order of the batch. Fails only if
-/// no part got a reply, since the parts may be on different servers.
+/// no part got a reply, since the parts may be on different servers. Of very many parts, some may be
+/// sent a poll late. A release that overtakes one does no harm: the renewal finds the lock gone.
 pub(crate) async fn renew_parts<'a, K: Copy, F: Future<Output = StoreResult<Vec<Renewed>>>>(
     parts: &'a BTreeMap<K, Part>,
     renew: impl Fn(K, &'a [Renewal]) -> F,

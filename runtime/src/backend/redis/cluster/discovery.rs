@@ -142,7 +142,6 @@ impl Discovery {
     /// Begins an attempt, or joins the one under way. Must be called on a runtime.
     fn begin(
         self: &Arc<Self>,
-
         hint: Option<Address>,
         urgency: Urgency,
     ) -> Attempt<StoreResult<()>> {

@@ -105,7 +105,7 @@ impl Deployment for InCluster {
 }
 
 /// Issues a token with separate requests, since no script can use both the lock and its counter
-/// while their slot is moving. If the lock is ours after that, it was ours while it was issued: an
+/// while their slot is moving. If the lock is ours after that, it was ours at the issue: an
 /// owner acquires a lock only once.
 async fn issue_token_in_steps(
     router: &ClusterRouter,

@@ -128,7 +128,6 @@ impl ClusterRouter {
         &self,
         connection: &Connection,
         request: &Request,
-
         position: SendPosition<'_>,
     ) -> Result<Outcome, RouteError> {
         let sent = position.send(connection.send(request)).await;
