@@ -100,14 +100,16 @@ pub(super) async fn acquire_or_join(
 /// Gets the fencing token, trying at least once. The command still runs if the store has no tokens
 /// or forbids them.
 async fn token(guard: &LockGuard, mut patience: Patience) -> Result<Option<String>, Outcome> {
-    if patience.wait.is_none() {
-        // A wait without a limit may have used up the time that the store has to answer.
-        patience.start = Instant::now();
+    if patience.wait.is_none_or(|wait| wait.is_zero()) {
+        // Only a time that the user has set covers the token too.
+        patience = Patience { start: Instant::now(), wait: None };
     }
     match patience.repeat(async || guard.fencing_token().await).await {
         Ok(token) => Ok(Some(token.get().to_string())),
         Err(error) if error.is_retryable() => {
             say(error);
+            // The command has not run, so another machine may.
+            guard.give_up_min_hold();
             Err(Outcome::Failed)
         }
         Err(error) => {

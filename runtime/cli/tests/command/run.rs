@@ -136,7 +136,7 @@ fn wait_also_limits_getting_the_token() {
     let request = proxy.requests().into_iter().find(is_for_token).unwrap();
     let script: Vec<_> = request.split(' ').take(2).collect();
     proxy.answer_all(&script.join(" "), "-LOADING Redis is loading the dataset in memory");
-    let mut run = place.run("-w 5 --status status", "echo > wrong");
+    let mut run = place.run("-w 5 --min-hold 1h --status status", "echo > wrong");
 
     let start = Instant::now();
     let failed = output(run.env("DISTLOCK_URL", proxy.url()));
