@@ -64,7 +64,7 @@ async fn holder_learns_of_a_restart_without_data_at_its_next_renewal() {
     let error = outcome.unwrap_err();
     assert_eq!(error.kind(), LockErrorKind::Lost { completed: false });
     // The store reported the loss; the lease did not merely run out unconfirmed.
-    assert!(error.to_string().contains("the store says"), "{error}");
+    assert!(error.to_string().contains("no longer has this owner"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -80,7 +80,7 @@ async fn waiter_gets_in_after_everything_was_flushed() {
 
     guard.lost().await;
     let error = guard.check().unwrap_err();
-    assert!(error.to_string().contains("the store says"), "{error}");
+    assert!(error.to_string().contains("no longer has this owner"), "{error}");
     let guard = waiter.await.unwrap().unwrap();
     // No message came, so the waiter polls when the holder's lease would have ended.
     assert!(start.elapsed() < WOKEN, "{:?}", start.elapsed());
