@@ -1,4 +1,4 @@
-//! The runs of the checker, each exhaustive: small bounds in every test run, larger ones on demand.
+//! The runs of the checker: small bounds, exhaustively, in every test run, and larger ones on demand.
 
 use std::time::{Duration, Instant};
 
@@ -194,15 +194,20 @@ fn bounds(faults: u8) -> Bounds {
 
 /// Explores the `small` bounds, and with `DISTLOCK_MODEL=long` the `large` ones too.
 fn explore(small: Bounds, large: &[Bounds]) {
-    explore_one(small);
+    assert!(explore_one(small), "the small bounds are too large");
     if std::env::var("DISTLOCK_MODEL").is_ok_and(|form| form == "long") {
-        large.iter().copied().for_each(explore_one);
+        for bounds in large {
+            if !explore_one(*bounds) {
+                println!("  NOT EXHAUSTIVE: stopped at that depth");
+            }
+        }
     }
 }
 
-fn explore_one(bounds: Bounds) {
+/// Returns whether the search was exhaustive.
+fn explore_one(bounds: Bounds) -> bool {
     let begun_at = Instant::now();
-    let checker = Explored(bounds).checker().spawn_bfs().join();
+    let checker = Explored(bounds).checker().target_state_count(MOST_STEPS).spawn_bfs().join();
     println!(
         "{} states, {} steps between them, up to {} deep, {:.1?}: {bounds}",
         checker.unique_state_count(),
@@ -228,4 +233,8 @@ fn explore_one(bounds: Bounds) {
             }
         }
     }
+    checker.state_count() < MOST_STEPS
 }
+
+/// Some of the large bounds have more states than fit in memory.
+const MOST_STEPS: usize = 20_000_000;
