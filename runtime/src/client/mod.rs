@@ -10,7 +10,7 @@ use self::detach::abandoned::Abandoned;
 use crate::backend::StoreError;
 use crate::error::LockError;
 use crate::hold::refusal;
-use crate::key::LockKey;
+use crate::key::{IntoLockKey, LockKey};
 use crate::options::Settings;
 use crate::state::{ClientState, Phase};
 use crate::util::owner_id::OwnerId;
@@ -76,6 +76,30 @@ struct Handle {
 }
 
 impl LockClient {
+    // Not in `request.rs`: the compiler would name that module to users who pass a wrong key.
+    /// Starts a request for the lock of `key`, with the settings of the client and of the key.
+    #[inline]
+    pub fn lock(&self, key: impl IntoLockKey) -> LockRequest {
+        LockRequest::one(self, key.into_lock_key())
+    }
+
+    /// Starts a request for the locks of all `keys`. It acquires all or none, in an order that
+    /// cannot deadlock with other `lock_all` calls. Duplicate keys are locked once.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
+    /// use distlock::{LockClient, LockKey};
+    ///
+    /// let locks = LockClient::in_memory();
+    /// let accounts = [LockKey::literal("account:7"), LockKey::literal("account:3")];
+    /// locks.lock_all(accounts).run(|_held| async { "transferred" }).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn lock_all(&self, keys: impl IntoIterator<Item = LockKey>) -> LockRequest {
+        LockRequest::all(self, keys.into_iter().collect())
+    }
+
     /// Asks the store who holds `key`. Returns the owner string and the remaining lease, or `None`
     /// if the lock is free. On stores where a lock lasts as long as its process, the remaining
     /// lease is [`Duration::MAX`].

@@ -12,7 +12,7 @@ use crate::call::acquire::Acquire;
 use crate::call::guard::LockGuard;
 use crate::call::request::NamedKey;
 use crate::error::{LockError, LockErrorKind};
-use crate::key::{Extras, IntoLockKey, LockKey, UnusableKey};
+use crate::key::{Extras, LockKey, UnusableKey};
 use crate::observe::name::Name;
 use crate::options::{Capacity, LockOptions, OnLost, Release, Settings};
 use crate::scope::held::HeldLock;
@@ -38,34 +38,9 @@ enum Keys {
     Unusable(Box<(LockKey, LockClient)>, Name),
 }
 
-impl LockClient {
-    /// Starts a request for the lock of `key`, with the settings of the client and of the key.
-    #[inline]
-    pub fn lock(&self, key: impl IntoLockKey) -> LockRequest {
-        LockRequest::one(self, key.into_lock_key())
-    }
-
-    /// Starts a request for the locks of all `keys`. It acquires all or none, in an order that
-    /// cannot deadlock with other `lock_all` calls. Duplicate keys are locked once.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
-    /// use distlock::{LockClient, LockKey};
-    ///
-    /// let locks = LockClient::in_memory();
-    /// let accounts = [LockKey::literal("account:7"), LockKey::literal("account:3")];
-    /// locks.lock_all(accounts).run(|_held| async { "transferred" }).await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn lock_all(&self, keys: impl IntoIterator<Item = LockKey>) -> LockRequest {
-        LockRequest::all(self, keys.into_iter().collect())
-    }
-}
-
 impl LockRequest {
     #[inline]
-    fn one(client: &LockClient, key: LockKey) -> Self {
+    pub(super) fn one(client: &LockClient, key: LockKey) -> Self {
         let state = Arc::clone(&client.0.state);
         match named(client, key) {
             Ok((key, extras)) => {
@@ -84,7 +59,7 @@ impl LockRequest {
         Self::one(client, key).options(options).start()
     }
 
-    fn all(client: &LockClient, keys: Vec<LockKey>) -> Self {
+    pub(super) fn all(client: &LockClient, keys: Vec<LockKey>) -> Self {
         // The first key that declares a setting decides it for all of them.
         let settings = declared(client, keys.iter().rev().filter_map(LockKey::options));
         let keys = Keys::all(client, keys);
