@@ -1,0 +1,3 @@
+//! The simulated Redis, and the library's scripts on it.
+
+mod controls;
