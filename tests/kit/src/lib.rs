@@ -44,7 +44,7 @@ pub use self::cluster::{Cluster, Migration, Plan};
 pub use self::commands::{CommandLog, Mark};
 pub use self::eventually::{eventually, unique_key};
 pub use self::folder::server_folder;
-pub use self::port::free_port;
+pub use self::port::{free_port, is_port_free};
 pub use self::process::{Orders, Process, ran_in_own_process};
 pub use self::proxy::{Gate, Proxy};
 pub use self::redis_server::{Data, RedisServer};

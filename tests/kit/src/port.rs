@@ -1,12 +1,18 @@
 //! TCP ports for the servers of a test.
+//!
+//! A child process has a copy of each of our sockets until it has begun its own program, and some
+//! test is always starting one. So a socket that was dropped may go on listening for a while, and
+//! keep the next server from its port. Nothing here relies on a drop.
 
 use std::env;
 use std::fs::File;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, Shutdown, TcpStream};
 use std::ops::Range;
+use std::os::fd::OwnedFd;
 use std::sync::{Mutex, PoisonError};
 
 use rustix::fs::{FlockOperation, flock};
+use tokio::net::{TcpListener, TcpSocket};
 
 /// A port on which nothing listens, and which no other test is given: a proxy may close its socket and
 /// open it again.
@@ -19,8 +25,24 @@ pub fn free_port() -> u16 {
     (0..2 * BLOCK)
         .map(|_| ports.next())
         // An unrelated program may be listening there.
-        .find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok())
+        .find(|port| is_port_free(*port))
         .expect("one of a thousand ports is free")
+}
+
+/// Whether a server could listen on `port`. The probe never listens, so on Linux a copy of it is in
+/// the way of no socket with `SO_REUSEADDR`, which every server sets.
+pub fn is_port_free(port: u16) -> bool {
+    let probe = TcpSocket::new_v4().expect("a socket");
+    probe.set_reuseaddr(true).expect("a socket");
+    probe.bind((Ipv4Addr::LOCALHOST, port).into()).is_ok()
+}
+
+/// Makes `listener` and all its copies refuse connections and give up the port.
+pub(crate) fn stop_listening(listener: TcpListener) {
+    let socket = OwnedFd::from(listener.into_std().expect("its runtime runs"));
+    // Only Linux can shut a listener down. Elsewhere it is just closed.
+    let stopped = TcpStream::from(socket).shutdown(Shutdown::Read);
+    assert!(stopped.is_ok() || !cfg!(target_os = "linux"), "{stopped:?}");
 }
 
 /// The ports that this process has reserved.

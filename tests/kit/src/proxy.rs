@@ -20,7 +20,7 @@ use tokio::runtime;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use self::rules::{RequestFault, Shared};
-use super::port::free_port;
+use super::port::{free_port, stop_listening};
 
 pub use self::gate::Gate;
 
@@ -92,6 +92,11 @@ impl Proxy {
     /// How many connections were accepted so far.
     pub fn connections(&self) -> usize {
         self.shared.state().accepted
+    }
+
+    /// The first bytes of each connection that was opened into a [black hole](Self::blackhole).
+    pub fn swallowed_greetings(&self) -> Vec<Vec<u8>> {
+        self.shared.rules().swallowed_greetings.clone()
     }
 
     // Faults of the whole network; `heal` ends them.
@@ -262,20 +267,16 @@ async fn serve(
             // A pending `Close` must win over a connection that arrives at the same time.
             biased;
             order = socket_orders.recv() => {
-                let done = match order {
-                    Some(SocketOrder::Close(done)) => {
-                        listener = None;
-                        done
+                match (&order, listener.take()) {
+                    (Some(SocketOrder::Open(_)), Some(open)) => listener = Some(open),
+                    (Some(SocketOrder::Open(_)), None) => {
+                        let bound = TcpListener::bind(address).await;
+                        listener = Some(bound.expect("the port of the proxy is still free"));
                     }
-                    Some(SocketOrder::Open(done)) => {
-                        if listener.is_none() {
-                            let bound = TcpListener::bind(address).await;
-                            listener = Some(bound.expect("the port of the proxy is still free"));
-                        }
-                        done
-                    }
-                    None => return,
-                };
+                    (_, Some(open)) => stop_listening(open),
+                    (_, None) => {}
+                }
+                let Some(SocketOrder::Close(done) | SocketOrder::Open(done)) = order else { return };
                 let _ = done.send(());
             }
             accepted = accept => {

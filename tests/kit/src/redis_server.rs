@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 use super::at_exit;
 use super::folder::server_folder;
-use super::port::free_port;
+use super::port::{free_port, is_port_free};
 use super::process::freeze;
 use super::server_clock::ServerClock;
 
@@ -172,9 +172,14 @@ impl RedisServer {
 
     /// Ends the server at once (SIGKILL). Does nothing if it does not run.
     pub fn kill(&self) {
-        if let Some(mut child) = self.child().take() {
-            child.kill().expect("the server is our child");
-            child.wait().expect("the server is our child");
+        let Some(mut child) = self.child().take() else { return };
+        child.kill().expect("the server is our child");
+        child.wait().expect("the server is our child");
+        // Redis forks to write its data. A fork that has not run yet still listens.
+        let start = Instant::now();
+        while !is_port_free(self.port) {
+            assert!(start.elapsed() < START_LIMIT, "port {} is still in use", self.port);
+            thread::sleep(Duration::from_millis(2));
         }
     }
 

@@ -1,6 +1,7 @@
 //! Tests of the test kit: its servers, proxy, command log and stores. If it failed to inject a fault,
 //! every test that relies on that fault would pass without checking anything.
 
+use std::net::{Ipv4Addr, TcpListener};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -8,7 +9,8 @@ use distlock::LockKey;
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncCommands, AsyncConnectionConfig, PushInfo, PushKind, RedisResult, Script};
 use testkit::{
-    CommandLog, Data, Proxy, RedisServer, Store, eventually, free_port, on_every_store, unique_key,
+    CommandLog, Data, Proxy, RedisServer, Store, eventually, free_port, is_port_free,
+    on_every_store, unique_key,
 };
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::timeout;
@@ -23,6 +25,45 @@ fn no_port_is_given_to_two() {
     ports.dedup();
 
     assert_eq!(ports.len(), 800);
+}
+
+#[test]
+fn port_of_a_listener_is_not_free() {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+
+    assert!(!is_port_free(listener.local_addr().unwrap().port()));
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn probe_leaves_its_port_free_while_children_start() {
+    let port = free_port();
+    while_children_start(|| assert!(is_port_free(port)));
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn proxy_refuses_and_listens_again_while_children_start() {
+    let (_server, proxy) = behind_proxy();
+    while_children_start(|| {
+        proxy.refuse();
+        assert!(std::net::TcpStream::connect(proxy.address()).is_err());
+        proxy.heal();
+    });
+}
+
+/// Repeats `step` while another thread starts processes, each of which copies our sockets.
+#[cfg(target_os = "linux")]
+fn while_children_start(step: impl Fn()) {
+    let starter = thread::spawn(|| {
+        for _ in 0..100 {
+            assert!(std::process::Command::new("true").status().unwrap().success());
+        }
+    });
+    while !starter.is_finished() {
+        step();
+    }
+    starter.join().unwrap();
 }
 
 #[tokio::test]

@@ -42,11 +42,7 @@ fn own_exit_codes_are_those_of_timeout() {
     assert!(place.is_free());
 
     let mut nowhere = place.distlock("run -w 1 --status status K -- true");
-    let (_closed, address) = {
-        let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = socket.local_addr().unwrap();
-        (drop(socket), address)
-    };
+    let address = format!("127.0.0.1:{}", testkit::free_port());
     assert_eq!(code(nowhere.env("DISTLOCK_URL", format!("redis://{address}/"))), 125);
     assert_eq!(place.read("status"), "failed\n");
     assert_eq!(code(&mut place.distlock("run K")), 125);

@@ -256,11 +256,11 @@ async fn what_zookeeper_cannot_do_is_refused_by_the_request() {
 
 #[tokio::test]
 async fn a_server_that_is_not_there_is_named() {
-    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let closed = format!("127.0.0.1:{}", testkit::free_port());
     let config = ZookeeperConfig::from_url(&format!("zookeeper://{closed}/locks")).unwrap();
     let error = ZookeeperBackend::new(config).open().await.unwrap_err();
     assert_eq!(error.kind, StoreErrorKind::Unavailable);
-    assert!(error.message.contains(&closed.to_string()), "{error}");
+    assert!(error.message.contains(&closed), "{error}");
 }
 
 /// Only the watch removes the node of an owner that is gone, so it must outlive an error.

@@ -40,6 +40,10 @@ async fn carry(
     let mut state = shared.watch();
     let carry = async {
         if shared.state().blackhole {
+            let mut greeting = [0; 16];
+            if let Ok(length @ 1..) = client.peek(&mut greeting).await {
+                shared.rules().swallowed_greetings.push(greeting[..length].to_vec());
+            }
             pending::<()>().await;
         }
         let Ok(mut server) = TcpStream::connect(upstream).await else { return };

@@ -43,6 +43,7 @@ pub(super) struct Rules {
     /// The idle time after which a connection dies.
     pub(super) forget_idle: Option<Duration>,
     pub(super) requests: Vec<String>,
+    pub(super) swallowed_greetings: Vec<Vec<u8>>,
     next: Vec<(Vec<String>, RequestFault)>,
     /// Whether a rule was added that delays or holds a single request or reply. Until `heal`, a
     /// `PING` then cuts its connection, because the library considers a slow connection dead if a

@@ -300,7 +300,7 @@ async fn a_wrong_password_is_refused_at_once() {
 #[tokio::test]
 async fn any_one_of_the_named_nodes_is_enough() {
     let cluster = Visit::begin();
-    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let closed = format!("127.0.0.1:{}", testkit::free_port());
     let url = format!("redis-cluster://{closed},{}", cluster.nodes()[2].address());
     let backend = ClusterBackend::new(cluster_from_url(&url).unwrap());
     let channel = backend.open().await.unwrap();

@@ -164,7 +164,7 @@ async fn a_replica_cannot_say_that_a_lock_is_gone() {
 
 /// A port on which nothing listens.
 fn closed_port() -> String {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port().to_string()
+    testkit::free_port().to_string()
 }
 
 #[tokio::test]
