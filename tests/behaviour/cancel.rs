@@ -17,7 +17,7 @@ use testkit::{
     CommandLog, Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, patient,
     unique_key,
 };
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OnceCell};
 use tokio::time::Instant;
 
 use crate::common::{LONG, LockText, SLACK, SOON, bound, literal, ms, waits_for_its_own};
@@ -41,6 +41,8 @@ on_every_store! {
 struct Scene {
     store: Store,
     proxy: Option<Proxy>,
+    /// The client that takes a lock after it was left.
+    next: OnceCell<LockClient>,
 }
 
 const DELAY: Duration = ms(15);
@@ -56,15 +58,20 @@ impl Scene {
         if let Some(proxy) = &proxy {
             proxy.delay_replies(DELAY);
         }
-        Self { store, proxy }
+        Self { store, proxy, next: OnceCell::new() }
     }
 
     fn client(&self) -> LockClient {
         let builder = match &self.proxy {
             None => self.store.builder(),
-            Some(proxy) => LockClient::builder().url(proxy.url()),
+            Some(proxy) => patient(proxy.url()),
         };
         builder.lease(LEASE).wait(LONG).build().unwrap()
+    }
+
+    /// Another client, which has connected already: on a busy machine that can outlast a short wait.
+    async fn rival(&self) -> LockClient {
+        self.store.builder().wait(LONG).connect().await.unwrap()
     }
 
     async fn nothing_is_left(&self, key: &str, n: usize) {
@@ -93,9 +100,10 @@ impl Scene {
                 .await;
             }
         }
-        // Acquire with a fresh client. It may have to wait: the last request may only now reach the
+        // Acquire with another client. It may have to wait: the last request may only now reach the
         // server, with its release right behind it.
-        let next = self.store.client().on(key).wait(within).acquire().await;
+        let next = self.next.get_or_init(|| self.rival()).await;
+        let next = next.on(key).wait(within).acquire().await;
         next.unwrap_or_else(|error| panic!("n = {n}: {error}")).release().await.unwrap();
     }
 
@@ -223,7 +231,7 @@ async fn dropped_first_call_of_a_client_leaves_nothing(store: Store) {
 async fn dropped_waiter_leaves_nothing(store: Store) {
     let (scene, key) = (Scene::of(store), unique_key("cancel-wait"));
     let client = scene.client();
-    let holder = scene.store.client();
+    let holder = scene.rival().await;
     for moment in [Moment::AfterPoll, Moment::AfterWake] {
         for polls in 0.. {
             let guard = holder.on(&key).acquire().await.unwrap();
@@ -246,7 +254,7 @@ async fn dropped_waiter_leaves_nothing(store: Store) {
 async fn dropped_waiter_behind_another_leaves_the_other_its_turn(store: Store) {
     let (scene, key) = (Scene::of(store), unique_key("cancel-heir"));
     let client = scene.client();
-    let holder = scene.store.client();
+    let holder = scene.rival().await;
     for moment in [Moment::AfterPoll, Moment::AfterWake] {
         for polls in 1.. {
             let guard = holder.on(&key).acquire().await.unwrap();
@@ -300,7 +308,7 @@ async fn dropped_try_leaves_nothing(store: Store) {
     let call = || client.on(&key).try_acquire();
     at_every_await(call, async |n| scene.nothing_is_left(&key, n).await).await;
 
-    let guard = scene.store.client().on(&key).acquire().await.unwrap();
+    let guard = scene.rival().await.on(&key).acquire().await.unwrap();
     let held =
         async |_| assert_eq!(scene.store.owner_of(&key).await.as_deref(), Some(guard.owner()));
     at_every_await(call, held).await;

@@ -3,11 +3,14 @@
 //! `on_every_store!` tests the common guarantees on an in-memory quorum. Seeded mixes of late and
 //! lost requests are in the library's unit tests.
 
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use distlock::{LockClient, LockClientBuilder, LockErrorKind, MemoryStore};
+use distlock::{HeldLock, LockClient, LockClientBuilder, LockErrorKind, MemoryStore};
 use redis::AsyncCommands;
 use testkit::{Data, RedisServer, eventually, unique_key};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::common::{Inside, LONG, LockText, RENEWED, SLACK, SOON, WOKEN, ms, unpolled};
@@ -216,45 +219,55 @@ async fn fencing_tokens_grow_from_majority_to_majority() {
     }
 }
 
-/// Nodes freeze and come back, one or two of five at a time, and bodies never meet.
+/// Each of five nodes is frozen once and killed once, two at a time, and bodies go on without meeting.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bodies_never_meet_while_nodes_come_and_go() {
     let nodes = Nodes::durable(5);
-    let inside = Inside::default();
-    let until = Instant::now() + ms(8_000);
-    let workers: Vec<_> = (0..3)
-        .map(|_| {
-            let (client, inside) = (nodes.client(), inside.clone());
-            tokio::spawn(async move {
-                while Instant::now() < until {
-                    let call = client.on("nemesis").lease(ms(900)).wait(ms(3_000)).run(|_| async {
-                        let _visit = inside.enter();
-                        tokio::time::sleep(ms(5)).await;
-                    });
-                    // Errors are expected here; only an overlap fails the test.
-                    drop(call.await);
-                }
-            })
-        })
-        .collect();
-    let mut victim = 0;
-    while Instant::now() < until {
-        let [first, second] = [victim % 5, (victim + 2) % 5];
-        nodes.0[first].pause();
-        nodes.0[second].kill();
-        tokio::time::sleep(ms(600)).await;
-        nodes.0[second].restart(Data::Kept);
-        nodes.0[first].resume();
-        tokio::time::sleep(ms(200)).await;
-        victim += 1;
+    let holds = Arc::new(Mutex::new(Vec::<HeldLock>::new()));
+    let (stop, stopping) = watch::channel(());
+    let mut workers = JoinSet::new();
+    for _ in 0..3 {
+        let (client, holds, stopping) = (nodes.client(), Arc::clone(&holds), stopping.clone());
+        workers.spawn(async move {
+            let holds = &holds;
+            while stopping.has_changed().is_ok() {
+                let request = client.on("nemesis").lease(ms(900)).wait(ms(3_000));
+                let call = request.run(|held| async move {
+                    // After a stall, a body whose lease has ended may be dropped only after the next
+                    // has begun. So the question is whether two believe in their locks.
+                    let before = {
+                        let mut holds = holds.lock().unwrap();
+                        let before = holds.last().cloned();
+                        holds.push(held.clone());
+                        before
+                    };
+                    let is_alone = before.is_none_or(|before| before.is_lost());
+                    assert!(is_alone || held.is_lost(), "two holders");
+                    tokio::time::sleep(ms(5)).await;
+                });
+                // Errors are expected here; only an overlap fails the test.
+                drop(call.await);
+            }
+        });
     }
-    for worker in workers {
-        worker.await.unwrap();
+    let bodies = || holds.lock().unwrap().len();
+    for first in 0..5 {
+        let (frozen, killed) = (&nodes.0[first], &nodes.0[(first + 2) % 5]);
+        frozen.pause();
+        killed.kill();
+        let before = bodies();
+        // Long enough for requests to the frozen node to be given up.
+        tokio::time::sleep(2 * NODE_TIMEOUT).await;
+        eventually("bodies run on three nodes", LONG, async || bodies() >= before + 5).await;
+        killed.restart(Data::Kept);
+        frozen.resume();
+        let before = bodies();
+        eventually("bodies run while two return", LONG, async || bodies() >= before + 5).await;
     }
-    assert_eq!(inside.most(), 1);
-    assert!(inside.total() > 20, "{} bodies", inside.total());
+    drop(stop);
+    workers.join_all().await;
     // A frozen node may create a queue entry late, and the entry lasts 15 seconds.
-    nodes.are_empty(ms(20_000)).await;
+    nodes.are_empty(LONG).await;
 }
 
 #[tokio::test]

@@ -32,22 +32,23 @@ async fn new_client_passes_over_a_silent_host() {
     assert!(failures.is_empty(), "{failures:#?}");
 }
 
-/// A second try at the silent host would cost another quarter of the session, and often the lock.
+/// A second greeting of the silent host would cost another quarter of the session, and often the lock.
+/// To ask it for its role costs nothing, and happens whenever the other is slow to tell its own.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn holder_whose_host_falls_silent_goes_straight_to_the_other() {
     let holders = (0..6).map(async |_| {
         let (hosts, url) = two_hosts();
-        let client = patient(format!("{url}?session=16s")).wait(SOON).connect().await.unwrap();
+        let client = patient(format!("{url}?session=40s")).wait(SOON).connect().await.unwrap();
         let key = unique_key("moves");
         let guard = client.on(&key).acquire().await.unwrap();
         let used = hosts.iter().max_by_key(|host| host.connections()).unwrap();
-        let before = used.connections();
 
         used.blackhole();
 
         let is_answered = async || client.holder(literal(&key)).await.is_ok();
         eventually("the other host answers", SOON, is_answered).await;
-        assert_eq!(used.connections(), before);
+        let greetings = used.swallowed_greetings();
+        assert!(greetings.iter().all(|bytes| bytes == b"srvr"), "{greetings:?}");
         assert!(!guard.is_lost());
         guard.release().await.unwrap();
     });

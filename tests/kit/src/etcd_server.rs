@@ -111,12 +111,22 @@ impl Etcd {
 
     /// Adds a learner, a member that copies the data and has no vote. Returns its address.
     pub async fn add_learner(&mut self) -> SocketAddr {
+        // A new cluster serves before it has agreed on its version, and a member that joins then exits.
+        let has_version = async || {
+            let versions = self.exchange(0, "GET /version HTTP/1.0\r\n\r\n").await;
+            versions
+                .is_some_and(|it| field(&it, "etcdcluster").is_some_and(|it| it != "not_decided"))
+        };
+        eventually("the cluster has a version", PATIENCE, has_version).await;
         let (at, peer) = (self.members.len(), free_port());
         let member = format!(r#"{{"peerURLs":["{}"],"isLearner":true}}"#, url(peer));
         self.request("cluster/member/add", &member).await;
         self.peers.push(format!("m{at}={}", url(peer)));
         self.launch(free_port(), peer, None, "existing");
-        let answers = async || self.post(at, "maintenance/status", "{}").await.is_some();
+        let answers = async || {
+            self.members[at].assert_runs();
+            self.post(at, "maintenance/status", "{}").await.is_some()
+        };
         eventually("the learner answers", PATIENCE, answers).await;
         self.address(at)
     }
@@ -329,6 +339,18 @@ impl Member {
             panic!("cannot start etcd ({error}): install it, or run ./tests/run, which does")
         });
         *self.child() = Some(child);
+    }
+
+    /// Shows the log of a member that has exited, since its folder goes with the test.
+    fn assert_runs(&self) {
+        let status =
+            self.child().as_mut().expect("it was started").try_wait().expect("our own child");
+        if let Some(status) = status {
+            panic!(
+                "etcd has ended, {status}: {}",
+                std::fs::read_to_string(&self.log).unwrap_or_default()
+            );
+        }
     }
 
     fn kill(&self) {
