@@ -21,16 +21,23 @@ pub(crate) fn of_url(url: &mut StoreUrl, mut pem: Pem) -> Result<Pem, String> {
             );
         }
     };
+    read_client(&mut pem, ("tls_client_cert", chain), ("tls_client_key", key))?;
+    Ok(pem)
+}
+
+/// Takes the client's certificate from two files, each given by its parameter and its path. They
+/// are read now, and again for each connection: such files are replaced before they expire.
+pub(super) fn read_client(
+    pem: &mut Pem,
+    chain: (&'static str, String),
+    key: (&'static str, String),
+) -> Result<(), String> {
     let client = move || -> Result<_, String> {
-        Ok(ClientPem {
-            chain: read_pem("tls_client_cert", &chain)?,
-            key: read_pem("tls_client_key", &key)?,
-        })
+        Ok(ClientPem { chain: read_pem(chain.0, &chain.1)?, key: read_pem(key.0, &key.1)? })
     };
     pem.client = Some(client()?);
-    // Again for each connection: such files are replaced before they expire.
     pem.ask_client = Some(Arc::new(move || Ok(client()?)));
-    Ok(pem)
+    Ok(())
 }
 
 /// Reads the file that `parameter` of a URL names. The error does not quote `path`: somebody may

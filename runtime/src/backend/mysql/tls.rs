@@ -5,7 +5,7 @@ use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::crypto::CryptoProvider;
 
 use super::url::TlsRequest;
-use crate::backend::certificates::read_pem;
+use crate::backend::certificates::{read_client, read_pem};
 use crate::backend::tls::{AskClientCert, ClientPem, Pem, Tls, own_provider};
 use crate::backend::{StoreError, StoreResult};
 
@@ -32,13 +32,12 @@ impl Encryption {
             return Err("both ssl-ca in the URL and tls_root_cert are set: remove one".to_owned());
         }
         if let Some((chain, key)) = client_files {
-            let client =
-                ClientPem { chain: read_pem("ssl-cert", &chain)?, key: read_pem("ssl-key", &key)? };
-            if pem.client.replace(client).is_some() || pem.ask_client.is_some() {
+            if pem.client.is_some() || pem.ask_client.is_some() {
                 return Err(
                     "both ssl-cert in the URL and tls_client_cert are set: remove one".to_owned()
                 );
             }
+            read_client(&mut pem, ("ssl-cert", chain), ("ssl-key", key))?;
         }
         // The driver would report a bad certificate only when it connects.
         Tls::new(&pem).map_err(|error| error.to_string())?;

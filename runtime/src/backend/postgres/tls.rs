@@ -5,7 +5,6 @@ use std::convert::Infallible;
 use std::error::Error;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -15,9 +14,9 @@ use tokio_postgres::tls::{ChannelBinding, MakeTlsConnect, TlsConnect, TlsStream}
 
 use super::binding::end_point;
 use super::config::{PostgresConfig, Server};
-use super::encryption::{Encryption, PemFile};
-use crate::backend::certificates::read_pem;
-use crate::backend::tls::{self, ClientPem, Pem, Tls};
+use super::encryption::Encryption;
+use crate::backend::certificates::{read_client, read_pem};
+use crate::backend::tls::{self, Pem, Tls};
 use crate::backend::{BoxFuture, StoreError};
 
 /// Encrypts connections with the settings of a client, if it has any.
@@ -130,7 +129,7 @@ fn with_files(builders: &Pem, encryption: &Encryption) -> Result<Pem, String> {
                 "both sslrootcert in the URL and tls_root_cert are set: remove one".to_owned()
             );
         }
-        pem.root = Some(read(root)?);
+        pem.root = Some(read_pem(root.parameter, &root.path)?);
     }
     if let Some((chain, key)) = encryption.client.clone() {
         if pem.client.is_some() || pem.ask_client.is_some() {
@@ -138,14 +137,7 @@ fn with_files(builders: &Pem, encryption: &Encryption) -> Result<Pem, String> {
                 "both sslcert in the URL and tls_client_cert are set: remove one".to_owned()
             );
         }
-        let client = move || Ok::<_, String>(ClientPem { chain: read(&chain)?, key: read(&key)? });
-        pem.client = Some(client()?);
-        // Again for each connection, as libpq does: such files are renewed while a service runs.
-        pem.ask_client = Some(Arc::new(move || Ok(client()?)));
+        read_client(&mut pem, (chain.parameter, chain.path), (key.parameter, key.path))?;
     }
     Ok(pem)
-}
-
-fn read(file: &PemFile) -> Result<Arc<[u8]>, String> {
-    read_pem(file.parameter, &file.path)
 }
