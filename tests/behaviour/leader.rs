@@ -263,6 +263,38 @@ async fn standby_ends_at_once_at_shutdown_and_a_later_one_never_begins() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn drain_ends_a_standby_and_leaves_a_leader_its_term_until_the_shutdown() {
+    let (_, [a, b, c]) = instances(["a", "b", "c"]);
+    let first = Candidate::steady(&a, "leader");
+    let term = first.leads(None).await;
+    let second = Candidate::steady(&b, "leader");
+    second.follows("a").await;
+    let third = Candidate::steady(&c, "leader");
+
+    a.drain();
+    b.drain();
+
+    second.ends().await.unwrap();
+    a.drained().await;
+    sleep(LONG).await;
+    assert_eq!(first.watch.state(), LeaderState::Leading { term });
+    a.shutdown(LONG).await.unwrap();
+    third.leads(Some(term)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_that_loses_its_term_in_a_drain_does_not_stand_again() {
+    let (store, [locks]) = instances(["a"]);
+    let candidate = Candidate::steady(&locks, "leader");
+    candidate.leads(None).await;
+
+    locks.drain();
+    store.remove("leader");
+
+    candidate.ends().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn dropped_leader_releases_and_its_watch_ends() {
     let store = Store::memory();
     let mut candidate = Candidate::steady(&store.client(), "leader");

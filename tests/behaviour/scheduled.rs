@@ -10,7 +10,7 @@ use testkit::{
     Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, patient, unique_key,
 };
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::common::{Inside, LONG, LockText, literal, ms};
 
@@ -343,6 +343,103 @@ async fn shutdown_lets_a_run_end_and_drops_it_at_the_deadline() {
         fleet.quick("b", 0);
         fleet.until(1_025).await;
         assert_eq!(fleet.ticks(), [1_010, 1_020]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn instance_that_drains_leaves_the_ticks_to_others_and_still_grants_locks() {
+    let fleet = Fleet::new();
+    // With its fast clock it would be the first at each tick.
+    let leaving = fleet.quick("a", 1);
+    fleet.quick("b", 0);
+    fleet.until(1_015).await;
+
+    leaving.locks.drain();
+
+    leaving.running.await.unwrap().unwrap();
+    fleet.until(1_020).await;
+    let job = fleet.job(&leaving.locks, &Arc::default());
+    assert_eq!(job.run_once(|_| async {}).await.unwrap(), TickOutcome::ShutDown);
+    job.run(|_| pending::<()>()).await.unwrap();
+    fleet.until(1_031).await;
+    let instances: Vec<_> = fleet.runs().iter().map(|run| run.instance).collect();
+    assert_eq!(instances, ["a", "b", "b"]);
+    let is_stopping = leaving.locks.on("request").run(|held| async move { held.is_stopping() });
+    assert!(!is_stopping.await.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn drain_waits_for_a_tick_that_was_claimed_before() {
+    let fleet = Fleet::new();
+    let earlier_run = fleet.store.client().on(&fleet.key).acquire().await.unwrap();
+    let instance = fleet.start("a", 0, seconds(20), |job| job);
+
+    tokio::join!(
+        async {
+            instance.locks.drained().await;
+            assert_eq!((fleet.start_time + fleet.start.elapsed()).as_secs(), 1_033);
+        },
+        async {
+            fleet.until(1_011).await;
+            instance.locks.drain();
+            fleet.until(1_013).await;
+            earlier_run.release().await.unwrap();
+        }
+    );
+
+    instance.running.await.unwrap().unwrap();
+    assert_eq!(fleet.ticks(), [1_010]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tick_runs_though_the_drain_begins_while_its_claim_is_on_the_way() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.address());
+    let locks = patient(proxy.url()).wait(LONG).connect().await.unwrap();
+    let reply = proxy.hold_next_reply(acquire_command());
+    let job = locks.job(LockKey::literal("job")).at(SystemTime::now());
+
+    let (outcome, ()) = tokio::join!(job.run_once(|_| async {}), async {
+        reply.reached().await;
+        locks.drain();
+        reply.open();
+        locks.drained().await;
+        locks.shutdown(LONG).await.unwrap();
+    });
+
+    assert_eq!(outcome.unwrap(), TickOutcome::Done);
+}
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_that_is_dropped_while_it_waits_for_a_tick_leaves_the_client_shut_down() {
+    let fleet = Fleet::new();
+    let _earlier_run = fleet.store.client().on(&fleet.key).acquire().await.unwrap();
+    let instance = fleet.quick("a", 0);
+    fleet.until(1_011).await;
+
+    timeout(seconds(1), instance.locks.shutdown(LONG)).await.unwrap_err();
+
+    let error = instance.locks.on("request").acquire().await.unwrap_err();
+    assert_eq!(error.kind(), LockErrorKind::ShutDown);
+}
+
+/// The tick 1010 is claimed, and waits for the run before.
+#[tokio::test(start_paused = true)]
+async fn shutdown_lets_a_claimed_tick_begin_within_half_of_its_deadline() {
+    for (deadline, ticks) in [(seconds(6), &[1_010][..]), (seconds(2), &[])] {
+        let fleet = Fleet::new();
+        let earlier_run = fleet.store.client().on(&fleet.key).acquire().await.unwrap();
+        let instance = fleet.start("a", 0, seconds(1), |job| job);
+        fleet.until(1_011).await;
+
+        let earlier_run_ends = async {
+            fleet.until(1_013).await;
+            earlier_run.release().await
+        };
+        tokio::try_join!(instance.locks.shutdown(deadline), earlier_run_ends).unwrap();
+
+        instance.running.await.unwrap().unwrap();
+        assert_eq!(fleet.ticks(), ticks);
     }
 }
 

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::LockClient;
 use crate::error::{LockError, LockErrorKind};
 use crate::protocol::hold::End;
-use crate::state::{LockTable, Phase};
+use crate::state::{ClientState, LockTable, Phase};
 
 impl LockClient {
     /// Shuts the client down gracefully. No more locks are granted, waiters get `ShutDown`, and
@@ -18,6 +18,9 @@ impl LockClient {
     /// lost: their bodies are dropped, their calls return `ShutDown`, and the locks are released.
     /// Guards and bodies with [`OnLost::Signal`](crate::OnLost::Signal) are not cancelled, so their
     /// locks only stop being renewed.
+    ///
+    /// It begins with [`drain`](Self::drain). If a job has claimed a tick and does not have its lock
+    /// yet, the rest waits for that, for at most half of `deadline`.
     ///
     /// Returns when the store has confirmed all releases, or at most one second after the deadline.
     /// Calling it again is harmless. If an abandoned acquire may still reach the store, the client
@@ -32,13 +35,13 @@ impl LockClient {
     /// `ShutDown`: some locks could not be released; they expire with their leases.
     pub async fn shutdown(&self, deadline: Duration) -> Result<(), LockError> {
         let state = &self.0.state;
-        state.update(|table| {
-            table.phase = Phase::Closing { shut_down: true };
-            table.waiters.shut_down();
-        });
-        state.wake_driver.notify_waiters();
+        let (start, closer) = (Instant::now(), Closer(state));
+        self.drain();
+        // No other instance runs a tick that is claimed here. One that this leaves out is counted.
+        let _ = timeout(deadline / 2, self.duties_reach(|it| it.ticks_without_lock == 0)).await;
+        drop(closer);
         let quiet = || state.wait_until(&state.closing, LockTable::is_quiet);
-        if timeout(deadline, quiet()).await.is_ok() {
+        if timeout(deadline.saturating_sub(start.elapsed()), quiet()).await.is_ok() {
             return Ok(());
         }
         // The bodies notice that their holds have ended, and release.
@@ -60,6 +63,19 @@ impl LockClient {
             }
             output = future => Ok(output),
         }
+    }
+}
+
+/// Ends the granting of locks when it is dropped, so also if the call of `shutdown` is.
+struct Closer<'a>(&'a ClientState);
+
+impl Drop for Closer<'_> {
+    fn drop(&mut self) {
+        self.0.update(|table| {
+            table.phase = Phase::Closing { shut_down: true };
+            table.waiters.shut_down();
+        });
+        self.0.wake_driver.notify_waiters();
     }
 }
 

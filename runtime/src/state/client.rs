@@ -52,7 +52,8 @@ pub(crate) struct ClientState {
     pub(crate) wake_driver: Notify,
     /// Notified when the driver has opened its channel, or has failed to.
     pub(crate) connection_tried: Notify,
-    /// Notified at each update of a client that is closing, the first one included.
+    /// Notified at each update of a client that is closing, the first one included, and at each
+    /// change of the duties of one that drains.
     pub(crate) closing: Notify,
     /// Notified when a background release is answered.
     pub(crate) release_answered: Notify,

@@ -15,4 +15,4 @@ mod thread;
 pub(crate) mod watchdog;
 
 pub(crate) use self::client::{ClientState, Tuning};
-pub(crate) use self::table::{DriverConnection, DriverLocation, LockTable, Phase};
+pub(crate) use self::table::{DriverConnection, DriverLocation, Duties, LockTable, Phase};

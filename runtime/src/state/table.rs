@@ -21,6 +21,7 @@ pub(crate) struct LockTable {
     pub(crate) releases: Releases,
     pub(crate) roll_calls: RollCalls,
     pub(crate) phase: Phase,
+    pub(crate) duties: Duties,
     pub(crate) connection: DriverConnection,
     /// How many holds are not dropped yet. Lost holds count, since their code may still be running.
     holds: usize,
@@ -53,6 +54,16 @@ pub(crate) enum Phase {
     },
 }
 
+/// What a client that drains knows of its jobs and leaders.
+#[derive(Debug, Default)]
+pub(crate) struct Duties {
+    pub(crate) is_draining: bool,
+    /// How many ticks are being claimed or run.
+    pub(crate) ticks: usize,
+    /// How many of them do not have their job's lock yet.
+    pub(crate) ticks_without_lock: usize,
+}
+
 /// The driver's own connection to the store, as far as is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DriverConnection {
@@ -76,6 +87,7 @@ impl LockTable {
             releases: Releases::new(),
             roll_calls: RollCalls::default(),
             phase: Phase::Open,
+            duties: Duties::default(),
             connection: DriverConnection::Unknown { retry_from: Timestamp::ZERO },
             holds: 0,
             blocked: 0,

@@ -139,7 +139,8 @@ impl Job {
     }
 
     /// Runs `work` at each tick that this instance is the first to claim. Returns `Ok` when the
-    /// client is [shut down](LockClient::shutdown), or the schedule has no more ticks.
+    /// client [drains](LockClient::drain) or is [shut down](LockClient::shutdown), or the schedule has
+    /// no more ticks.
     ///
     /// Work that returns an error or panics is logged and counted, and so is a tick that is skipped.
     /// The job goes on with the next tick.

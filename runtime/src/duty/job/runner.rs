@@ -5,6 +5,7 @@
 //! slot over, unless its clock is that far behind the first claimer's.
 
 use std::future::Future;
+use std::mem;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -13,7 +14,7 @@ use tokio::time::sleep;
 use super::schedule::{Slot, Timetable};
 use super::tick::{Tick, TickOutcome};
 use crate::call::guard::LockGuard;
-use crate::client::{LockClient, LockRequest};
+use crate::client::{Admission, LockClient, LockRequest};
 use crate::duty::work::{Ending, WorkOutput, exclusive, perform};
 use crate::error::{LockError, LockErrorKind};
 use crate::key::LockKey;
@@ -40,7 +41,8 @@ pub(super) struct Runner {
 }
 
 /// Why the work of a tick does not begin.
-enum Skip {
+pub(super) enum Skip {
+    Draining,
     Elsewhere,
     Error(LockError),
     Late,
@@ -66,7 +68,12 @@ impl Runner {
     }
 
     /// Runs `work` if the tick is this instance's, and reports what became of it.
-    pub(super) async fn try_tick<F, W>(&self, slot: Slot, work: F) -> Result<TickOutcome, LockError>
+    pub(super) async fn try_tick<F, W>(
+        &self,
+        slot: Slot,
+        mut admission: Admission<'_>,
+        work: F,
+    ) -> Result<TickOutcome, LockError>
     where
         F: FnOnce(Tick) -> W,
         W: Future<Output: WorkOutput>,
@@ -76,6 +83,7 @@ impl Runner {
             Ok(guard) => guard,
             Err(skip) => return self.report_skip(slot, skip),
         };
+        admission.got_lock();
         let tick = Tick { held: HeldLock::clone(&guard), instant: UNIX_EPOCH + slot.tick };
         let mut has_begun = false;
         let in_time = async {
@@ -106,7 +114,13 @@ impl Runner {
 
     /// Claims the tick, and then waits for the job's own lock.
     async fn take(&self, slot: Slot) -> Result<LockGuard, Skip> {
-        self.retry(slot, |left| self.claim(slot, left)).await?;
+        // A drain lets an attempt finish, since the store may have granted it, but begins no other.
+        let mut is_first = true;
+        self.retry(slot, |left| {
+            let may_ask = mem::take(&mut is_first) || !self.locks.is_draining();
+            async move { if may_ask { self.claim(slot, left).await } else { Err(Skip::Draining) } }
+        })
+        .await?;
         self.retry(slot, |left| async move {
             Ok(self.request.clone().wait(left.max(SHORTEST_WAIT)).acquire().await?)
         })
@@ -130,7 +144,11 @@ impl Runner {
     }
 
     /// Repeats `attempt` while it may yet succeed within `slot`. It is given the time that is left.
-    async fn retry<T, A>(&self, slot: Slot, attempt: impl Fn(Duration) -> A) -> Result<T, Skip>
+    async fn retry<T, A>(
+        &self,
+        slot: Slot,
+        mut attempt: impl FnMut(Duration) -> A,
+    ) -> Result<T, Skip>
     where
         A: Future<Output = Result<T, Skip>>,
     {
@@ -163,8 +181,11 @@ impl Runner {
     }
 
     /// Fails with an error that the next tick would meet again.
-    fn report_skip(&self, slot: Slot, skip: Skip) -> Result<TickOutcome, LockError> {
+    pub(super) fn report_skip(&self, slot: Slot, skip: Skip) -> Result<TickOutcome, LockError> {
         let error = match skip {
+            Skip::Draining => {
+                return Ok(self.report(slot, TickOutcome::ShutDown, "the client drains"));
+            }
             Skip::Elsewhere => return Ok(self.report(slot, TickOutcome::Elsewhere, "")),
             Skip::Error(error) => error,
             Skip::Late => return Ok(self.report(slot, TickOutcome::Late, "max_lateness is over")),

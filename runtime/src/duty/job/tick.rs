@@ -27,7 +27,7 @@ pub enum TickOutcome {
     Late,
     /// Skipped: an earlier run lasted beyond the tick's `max_lateness`.
     Overlap,
-    /// Skipped: the client was shut down.
+    /// Skipped: the client drains, or was shut down.
     ShutDown,
     /// Skipped: the store was away until the tick's `max_lateness` was over.
     Unreachable,

@@ -11,7 +11,8 @@ use crate::duty::work::WorkOutput;
 use crate::error::LockError;
 use crate::observe::telemetry;
 
-/// Tries one tick after the other, until there is none left. A shut-down ends it with the error `ShutDown`.
+/// Tries one tick after the other, until there is none left. A drain ends it with the error
+/// `ShutDown`.
 pub(super) async fn run<F, W>(runner: &Runner, mut work: F) -> Result<(), LockError>
 where
     F: FnMut(Tick) -> W,
@@ -36,14 +37,15 @@ where
             next = timetable.left_at(now).next().filter(|slot| slot.tick > last_tried);
             next = next.or_else(|| timetable.after(last_tried).next());
         } else if now < slot.tick {
-            runner.locks.until_shutdown(sleep((slot.tick - now).min(LONGEST_SLEEP))).await?;
+            runner.locks.until_drain(sleep((slot.tick - now).min(LONGEST_SLEEP))).await?;
             absence = TickOutcome::Late;
         } else if slot.is_over(now) {
             let later = timetable.after(slot.tick).take_while(|slot| slot.is_over(now));
             runner.report_missed(slot, 1 + later.take(MAX_COUNTED).count(), absence);
             next = timetable.left_at(now).next();
         } else {
-            absence = match runner.try_tick(slot, &mut work).await? {
+            let admission = runner.locks.admit_tick()?;
+            absence = match runner.try_tick(slot, admission, &mut work).await? {
                 TickOutcome::Done | TickOutcome::Failed | TickOutcome::Overlap => {
                     TickOutcome::Overlap
                 }
@@ -72,7 +74,10 @@ where
         return Ok(TickOutcome::Late);
     };
     sleep(slot.tick.saturating_sub(now)).await;
-    runner.try_tick(slot, work).await
+    match runner.locks.admit_tick() {
+        Ok(admission) => runner.try_tick(slot, admission, work).await,
+        Err(error) => runner.report_skip(slot, error.into()),
+    }
 }
 
 /// Timers notice neither that the wall clock is set, nor that the machine was suspended.

@@ -29,7 +29,7 @@ pub(super) struct Election {
 }
 
 impl Election {
-    /// Leads as often as this instance is elected, until `work` returns. A shut-down may end it with
+    /// Leads as often as this instance is elected, until `work` returns. A drain may end it with
     /// the error `ShutDown`.
     pub(super) async fn run<F, W>(&self, mut work: F) -> Result<(), LockError>
     where
@@ -38,7 +38,7 @@ impl Election {
     {
         let mut short_terms = 0_u32;
         loop {
-            let guard = self.locks.until_shutdown(self.win()).await??;
+            let guard = self.locks.until_drain(self.win()).await??;
             let began_at = Instant::now();
             let ending = self.lead(&guard, &mut work).await;
             self.enter(LeaderState::Candidate, None);
@@ -53,7 +53,7 @@ impl Election {
             }
             let pause = backoff::pause(short_terms, FIRST_PAUSE, LONGEST_PAUSE, Chance::roll());
             short_terms = short_terms.saturating_add(1);
-            self.locks.until_shutdown(sleep(pause)).await?;
+            self.locks.until_drain(sleep(pause)).await?;
         }
     }
 

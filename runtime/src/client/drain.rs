@@ -1,0 +1,110 @@
+//! The first step of a shutdown: jobs and leaders begin nothing new, while calls still get locks.
+
+use super::LockClient;
+use crate::error::{LockError, LockErrorKind};
+use crate::state::{ClientState, Duties};
+
+impl LockClient {
+    /// Tells this client's [jobs](Self::job) and [leaders](Self::leader) to begin nothing new, so
+    /// that other instances take over. Call it as soon as the process is told to stop. It cannot be
+    /// undone. See [the guide](crate::guide::shutdown).
+    ///
+    /// - A job claims no further tick. One that it has claimed, or has asked the store for, runs as
+    ///   usual. Then its `run` returns `Ok`.
+    /// - A standby leaves the election, and its `run` returns `Ok`. A leader keeps its term until
+    ///   [`shutdown`](Self::shutdown), and does not stand again if the term ends earlier.
+    /// - All other calls get their locks as before, and no work is told to
+    ///   [stop](crate::HeldLock::stopping).
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
+    /// use std::time::Duration;
+    ///
+    /// # let locks = distlock::LockClient::in_memory();
+    /// locks.drain();
+    /// if tokio::time::timeout(Duration::from_secs(20), locks.drained()).await.is_err() {
+    ///     println!("a job is still running");
+    /// }
+    /// locks.shutdown(Duration::from_secs(5)).await
+    /// # }
+    /// ```
+    pub fn drain(&self) {
+        change(self.state(), |duties| duties.is_draining = true);
+    }
+
+    /// Waits until [`drain`](Self::drain) has been called, and the ticks that this client had
+    /// claimed have run or were skipped. It waits neither for leaders nor for other calls.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it only waits.
+    pub async fn drained(&self) {
+        self.duties_reach(|duties| duties.is_draining && duties.ticks == 0).await;
+    }
+
+    /// Awaits `future`. Drops it and fails with `ShutDown` when the client begins to drain.
+    pub(crate) async fn until_drain<F: Future>(&self, future: F) -> Result<F::Output, LockError> {
+        tokio::select! {
+            biased;
+            () = self.duties_reach(|duties| duties.is_draining) => Err(draining()),
+            output = future => Ok(output),
+        }
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.state().table().duties.is_draining
+    }
+
+    /// Lets a job try a tick. Fails with `ShutDown` if the client drains.
+    pub(crate) fn admit_tick(&self) -> Result<Admission<'_>, LockError> {
+        // Checked and counted under one mutex, so that `drained` misses no tick.
+        let duties = &mut self.state().table().duties;
+        if duties.is_draining {
+            return Err(draining());
+        }
+        duties.ticks += 1;
+        duties.ticks_without_lock += 1;
+        Ok(Admission { state: self.state(), has_lock: false })
+    }
+
+    pub(super) async fn duties_reach(&self, condition: impl Fn(&Duties) -> bool) {
+        let state = self.state();
+        state.wait_until(&state.closing, |table| condition(&table.duties)).await;
+    }
+}
+
+/// Counts a tick as under way, from before its claim until it is dropped.
+pub(crate) struct Admission<'a> {
+    state: &'a ClientState,
+    has_lock: bool,
+}
+
+impl Admission<'_> {
+    /// The tick has the job's lock, for which a shutdown waits as for any other.
+    pub(crate) fn got_lock(&mut self) {
+        self.has_lock = true;
+        change(self.state, |duties| duties.ticks_without_lock -= 1);
+    }
+}
+
+impl Drop for Admission<'_> {
+    fn drop(&mut self) {
+        change(self.state, |duties| {
+            duties.ticks -= 1;
+            duties.ticks_without_lock -= usize::from(!self.has_lock);
+        });
+    }
+}
+
+fn change(state: &ClientState, change: impl FnOnce(&mut Duties)) {
+    let mut table = state.table();
+    change(&mut table.duties);
+    if table.duties.is_draining {
+        drop(table);
+        state.closing.notify_waiters();
+    }
+}
+
+fn draining() -> LockError {
+    LockError::new(LockErrorKind::ShutDown, "the lock client is shutting down")
+}
