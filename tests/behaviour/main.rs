@@ -113,6 +113,7 @@ mod program_end;
 mod quorum;
 mod redis_as_run;
 mod reentrancy;
+mod refused_duties;
 mod release;
 mod renewal_connection;
 mod replicas;

@@ -8,4 +8,5 @@ pub use self::work::WorkOutput;
 
 mod job;
 mod leader;
+mod refusals;
 mod work;

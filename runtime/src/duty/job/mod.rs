@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use self::runner::Runner;
 use self::schedule::{Schedule, Timetable};
 pub use self::tick::{Tick, TickOutcome};
+use super::refusals::Refusals;
 use super::work::{WorkOutput, exclusive};
 use crate::client::{LockClient, LockRequest};
 use crate::error::{LockError, LockErrorKind};
@@ -155,7 +156,8 @@ impl Job {
     ///
     /// - `Config`, `InvalidKey`, before the first tick: the schedule, a setting or the key cannot
     ///   work, or the store has no `min_hold`.
-    /// - `Backend`: the store refuses this client, as for a wrong password.
+    /// - `Backend`: the store refuses this client, as for a wrong password. If it has accepted the
+    ///   client before, only after two minutes of nothing but refusals.
     /// - `ForeignValue`, `Reentrant`: the key is in use for something else.
     ///
     /// # Examples
@@ -189,7 +191,7 @@ impl Job {
     ///
     /// # Errors
     ///
-    /// As [`run`](Self::run).
+    /// As [`run`](Self::run). A refusal is also returned if it lasts until `max_lateness` is over.
     ///
     /// # Examples
     ///
@@ -224,6 +226,7 @@ impl Job {
             timetable: Timetable::new(schedule, self.max_lateness)?,
             clock: Arc::clone(&self.clock),
             meter: DutyMeter::job(self.name.clone()),
+            refusals: Refusals::default(),
         };
         runner.validate()?;
         Ok(runner)

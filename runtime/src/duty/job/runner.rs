@@ -15,6 +15,7 @@ use super::schedule::{Slot, Timetable};
 use super::tick::{Tick, TickOutcome};
 use crate::call::guard::LockGuard;
 use crate::client::{Admission, LockClient, LockRequest};
+use crate::duty::refusals::Refusals;
 use crate::duty::work::{Ending, WorkOutput, exclusive, perform};
 use crate::error::{LockError, LockErrorKind};
 use crate::key::LockKey;
@@ -38,6 +39,7 @@ pub(super) struct Runner {
     pub(super) timetable: Timetable,
     pub(super) clock: Arc<dyn Fn() -> SystemTime + Send + Sync>,
     pub(super) meter: DutyMeter,
+    pub(super) refusals: Refusals,
 }
 
 /// Why the work of a tick does not begin.
@@ -112,6 +114,17 @@ impl Runner {
         telemetry::ticks_missed(&self.key, first.tick, count, outcome.label());
     }
 
+    /// Finds out whether the store still refuses, by the claim of a tick that no schedule has. A read
+    /// would not do: it needs other rights.
+    pub(super) async fn probe(&self) -> Result<(), LockError> {
+        match self.claim_request(self.claim_key(Duration::from_millis(1))).try_acquire().await {
+            Ok(_) => self.refusals.served(),
+            Err(error) if self.refusals.may_pass(&self.locks, &error) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
     /// Claims the tick, and then waits for the job's own lock.
     async fn take(&self, slot: Slot) -> Result<LockGuard, Skip> {
         // A drain lets an attempt finish, since the store may have granted it, but begins no other.
@@ -161,7 +174,13 @@ impl Runner {
                 return Err(last_error.map_or(Skip::Late, Skip::Error));
             }
             last_error = match attempt(left).await {
-                Err(Skip::Error(error)) if error.is_retryable() => Some(error),
+                Err(Skip::Error(error)) if self.refusals.may_pass(&self.locks, &error) => {
+                    Some(error)
+                }
+                outcome @ (Ok(_) | Err(Skip::Elsewhere)) => {
+                    self.refusals.served();
+                    return outcome;
+                }
                 outcome => return outcome,
             };
             let pause = backoff::pause(failures, FIRST_PAUSE, LONGEST_PAUSE, Chance::roll());
@@ -180,7 +199,7 @@ impl Runner {
         exclusive(self.locks.lock(key)).options(options).without_max_hold()
     }
 
-    /// Fails with an error that the next tick would meet again.
+    /// Fails with an error that the next tick may well meet again.
     pub(super) fn report_skip(&self, slot: Slot, skip: Skip) -> Result<TickOutcome, LockError> {
         let error = match skip {
             Skip::Draining => {
@@ -192,6 +211,10 @@ impl Runner {
         };
         let outcome = match error.kind() {
             LockErrorKind::Backend if error.is_retryable() => TickOutcome::Unreachable,
+            LockErrorKind::Backend => {
+                self.report(slot, TickOutcome::Unreachable, &error.to_string());
+                return Err(error);
+            }
             // The process stood still between the grant and the work.
             LockErrorKind::HoldLimit | LockErrorKind::Lost { .. } => TickOutcome::Late,
             LockErrorKind::ShutDown => TickOutcome::ShutDown,

@@ -36,6 +36,10 @@ where
             // The claims of the ticks that were tried may have expired, so none is tried again.
             next = timetable.left_at(now).next().filter(|slot| slot.tick > last_tried);
             next = next.or_else(|| timetable.after(last_tried).next());
+        } else if now + PROBE_MARGIN < slot.tick && runner.refusals.go_on() {
+            // The next tick may be a day away, and could not tell whether the refusals ever stopped.
+            runner.locks.until_drain(runner.probe()).await??;
+            runner.locks.until_drain(sleep(LONGEST_SLEEP)).await?;
         } else if now < slot.tick {
             runner.locks.until_drain(sleep((slot.tick - now).min(LONGEST_SLEEP))).await?;
             absence = TickOutcome::Late;
@@ -45,7 +49,13 @@ where
             next = timetable.left_at(now).next();
         } else {
             let admission = runner.locks.admit_tick()?;
-            absence = match runner.try_tick(slot, admission, &mut work).await? {
+            let outcome = match runner.try_tick(slot, admission, &mut work).await {
+                Err(error) if runner.refusals.may_pass(&runner.locks, &error) => {
+                    TickOutcome::Unreachable
+                }
+                outcome => outcome?,
+            };
+            absence = match outcome {
                 TickOutcome::Done | TickOutcome::Failed | TickOutcome::Overlap => {
                     TickOutcome::Overlap
                 }
@@ -82,6 +92,9 @@ where
 
 /// Timers notice neither that the wall clock is set, nor that the machine was suspended.
 const LONGEST_SLEEP: Duration = Duration::from_secs(1);
+
+/// So close to a tick a probe is needless, and a slow one would make the tick late.
+const PROBE_MARGIN: Duration = Duration::from_secs(10);
 
 /// How early another scheduler's timer may fire.
 const MAX_EARLINESS: Duration = Duration::from_secs(1);

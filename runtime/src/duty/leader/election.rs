@@ -10,6 +10,7 @@ use super::term::Term;
 use crate::call::guard::LockGuard;
 use crate::client::{LockClient, LockRequest};
 use crate::driver::roll_call::Standby;
+use crate::duty::refusals::Refusals;
 use crate::duty::work::{Ending, WorkOutput, perform};
 use crate::error::{LockError, LockErrorKind};
 use crate::key::LockKey;
@@ -26,6 +27,7 @@ pub(super) struct Election {
     pub(super) request: LockRequest,
     pub(super) announcer: Announcer,
     pub(super) meter: DutyMeter,
+    pub(super) refusals: Refusals,
 }
 
 impl Election {
@@ -77,8 +79,8 @@ impl Election {
                 }
             };
             let error = match outcome {
-                Err(error) if error.is_retryable() => error,
-                outcome => return outcome,
+                Err(error) if self.refusals.may_pass(&self.locks, &error) => error,
+                outcome => return outcome.inspect(|_| self.refusals.served()),
             };
             is_in_doubt = error.kind() == LockErrorKind::Backend;
             if is_in_doubt {

@@ -9,6 +9,7 @@ use self::election::Election;
 use self::state::Announcer;
 pub use self::state::{LeaderState, LeaderWatch};
 pub use self::term::Term;
+use super::refusals::Refusals;
 use super::work::{WorkOutput, exclusive};
 use crate::client::{LockClient, LockRequest};
 use crate::error::{LockError, LockErrorKind};
@@ -104,7 +105,8 @@ impl Leader {
     ///
     /// Only those that waiting cannot mend. An outage is not among them.
     ///
-    /// - `Backend`: the store refuses this client, as for a wrong password.
+    /// - `Backend`: the store refuses this client, as for a wrong password. If it has accepted the
+    ///   client before, only after two minutes of nothing but refusals.
     /// - `Config`, `ForeignValue`, `InvalidKey`, `Reentrant`: the key or a setting cannot work.
     ///
     /// # Examples
@@ -116,7 +118,8 @@ impl Leader {
         W: Future<Output: WorkOutput>,
     {
         let Self { locks, key, name, request, announcer } = self;
-        let election = Election { locks, key, request, announcer, meter: DutyMeter::leader(name) };
+        let (meter, refusals) = (DutyMeter::leader(name), Refusals::default());
+        let election = Election { locks, key, request, announcer, meter, refusals };
         match election.run(work).await {
             Err(error) if error.kind() != LockErrorKind::ShutDown => {
                 telemetry::duty_abandoned(&election.key, &error);

@@ -25,7 +25,7 @@ pub enum LeaderState {
     },
     /// [`run`](crate::Leader::run) has returned, or was dropped.
     Stopped,
-    /// The store does not answer, or grants no locks. This instance keeps trying.
+    /// The store does not answer, refuses this client, or grants no locks. This instance keeps trying.
     Unreachable,
 }
 
