@@ -36,6 +36,14 @@ mod state;
 pub mod survey;
 mod util;
 
+/// For the project's simulator. Not a part of the API.
+#[cfg(feature = "__simulator")]
+#[doc(hidden)]
+pub mod __simulator {
+    pub use crate::client::inside::Inside;
+    pub use crate::util::simulated::{Action, Line, World, set_world};
+}
+
 // See `guide.rs` for how these pages and their links are made.
 
 /// See [`guide::stores`] for URLs and TLS, and [`guide::redis`] for Redis and Sentinel.

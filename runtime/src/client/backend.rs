@@ -128,6 +128,12 @@ impl StoreSettings {
         if self.min_replicas > 0 {
             return Err(LockError::config("min_replicas: a store in memory has no replicas"));
         }
+        #[cfg(feature = "__simulator")]
+        if crate::util::simulated::world().is_some() {
+            return Ok(Arc::new(crate::backend::memory::remote::RemoteBackend::new(
+                store, self.claim,
+            )));
+        }
         Ok(Arc::new(MemoryBackend::with_claim(store, self.claim)))
     }
 

@@ -332,6 +332,7 @@ impl LockClientBuilder {
 
     /// For distlock's own tests, which tell a waiter that was woken from one that has polled. A waiter
     /// that polls less often than every 15 seconds loses its place.
+    #[cfg(feature = "__simulator")]
     #[doc(hidden)]
     pub fn __poll_interval(mut self, interval: Duration) -> Self {
         self.tuning.poll = interval;

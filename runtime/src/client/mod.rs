@@ -28,6 +28,8 @@ mod drain;
 pub(crate) mod examined;
 mod force_unlock;
 mod health;
+#[cfg(feature = "__simulator")]
+pub(crate) mod inside;
 mod look;
 mod occupancy;
 mod pace;

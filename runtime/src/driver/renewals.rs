@@ -24,6 +24,7 @@ use crate::protocol::hold::End;
 use crate::state::ClientState;
 use crate::state::watchdog::{Batch, HoldId, RenewalFailure};
 use crate::util::clock::Timestamp;
+use crate::util::task;
 
 /// Renews the holds that `next` returns, one command at a time, until none is left.
 ///
@@ -46,7 +47,7 @@ pub(super) async fn renew(
         }
         let mut request = Box::pin(send(Arc::clone(client), Arc::clone(channel), batch));
         if timeout(PATIENCE, &mut request).await.is_err() {
-            unanswered.spawn(request);
+            unanswered.spawn(task::adopted(request));
         }
         while let Some(ended) = unanswered.try_join_next() {
             propagate_panic(ended);

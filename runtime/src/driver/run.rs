@@ -11,6 +11,7 @@ use super::jobs::Jobs;
 use crate::observe::telemetry;
 use crate::state::{ClientState, DriverConnection, DriverLocation, LockTable, Phase};
 use crate::util::clock::Timestamp;
+use crate::util::task;
 
 /// Starts a driver that is registered in the table already.
 pub(crate) fn start(client: Arc<ClientState>, location: DriverLocation) {
@@ -19,6 +20,10 @@ pub(crate) fn start(client: Arc<ClientState>, location: DriverLocation) {
         return drop(tokio::spawn(async move { driver.run().await }));
     }
     driver.client.home.driver_starts();
+    #[cfg(feature = "__simulator")]
+    if let Some(world) = crate::util::simulated::world() {
+        return world.start_thread(Box::pin(async move { driver.run().await }));
+    }
     // If no thread or no runtime can be made, the driver is dropped, which wakes the waiters. The
     // next update of the table tries again.
     drop(thread::Builder::new().name("distlock-driver".to_owned()).spawn(move || {
@@ -64,13 +69,14 @@ impl Driver {
             }
             for job in jobs.for_work(work) {
                 match self.location {
-                    DriverLocation::OwnThread => drop(under_way.spawn(job)),
+                    DriverLocation::OwnThread => drop(under_way.spawn(task::adopted(job))),
                     // The store answers at the first poll, so nothing stays half done if the
                     // runtime is not polled any more.
                     DriverLocation::Runtime(_) => job.await,
                 }
             }
             let mut finished = tokio::select! {
+                biased;
                 () = woken => None,
                 () = sleep_until(&client, wake_at) => None,
                 Some(finished) = under_way.join_next() => Some(finished),

@@ -38,6 +38,11 @@ struct Client {
 
 /// Reports on a client from now on, as long as it lives.
 pub(crate) fn add(client: Weak<dyn Reported>) {
+    // No other thread may touch a simulated client.
+    #[cfg(feature = "__simulator")]
+    if crate::util::simulated::world().is_some() {
+        return;
+    }
     let mut registry = registry();
     let here = process::id();
     if registry.process != here {

@@ -115,6 +115,7 @@ impl HeldLock {
     pub async fn stopping(&self) {
         let Some(client) = self.frame.client() else { return };
         tokio::select! {
+            biased;
             () = client.shutdown_begun() => {}
             () = self.lost() => {}
         }

@@ -28,6 +28,7 @@ use crate::protocol::hold::End;
 use crate::protocol::releases::{Release, ReleaseId, SettledBy};
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::owner_id::{Mark, marked};
+use crate::util::task;
 
 /// Sends a release without waiting for the reply. Outside a runtime, uses the channel of the runtime
 /// that connected last. If no channel is open, the driver sends the release.
@@ -248,9 +249,13 @@ impl ReplyWaker {
         match at_home.then(|| (&mut request).now_or_never()).flatten() {
             Some(reply @ Ok(Released::Freed | Released::Granted { .. })) => sent.answered(&reply),
             // This reply is logged, which runs user code and so needs a task.
-            Some(reply) => drop(self.here.spawn(async move { sent.answered(&reply) })),
+            Some(reply) => {
+                self.here.spawn(task::adopted(async move { sent.answered(&reply) }));
+            }
             // The task ends with the request, so within the store's response timeout.
-            None => drop(self.here.spawn(request.map(move |reply| sent.answered(&reply)))),
+            None => {
+                self.here.spawn(task::adopted(request.map(move |reply| sent.answered(&reply))));
+            }
         }
     }
 

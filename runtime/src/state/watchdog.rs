@@ -7,8 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use foldhash::HashMap;
-
 use crate::backend::{Lock, Renewal, Renewed, StoreError};
 use crate::lease::{Ended, Lease};
 use crate::observe::by_name::{Counts, LocksByName, NameId, Snapshot};
@@ -16,6 +14,7 @@ use crate::observe::name::Name;
 use crate::protocol::hold::{End, Granted, HoldState, Step};
 use crate::protocol::schedule::Schedule;
 use crate::util::clock::Timestamp;
+use crate::util::random::{self, Map};
 
 /// Identifies a watched hold. Never reused: the reply to a renewal may arrive after its hold has
 /// ended, and must not be applied to another hold.
@@ -24,7 +23,7 @@ pub(crate) type HoldId = u64;
 /// The holds of a client.
 #[derive(Debug)]
 pub(crate) struct Watchdog {
-    holds: HashMap<HoldId, Watched>,
+    holds: Map<HoldId, Watched>,
     next_id: HoldId,
     due: Schedule<HoldId>,
     /// Counters of holds and waiters, per lock name.
@@ -85,7 +84,7 @@ pub(crate) struct Confirmed {
 
 impl Watchdog {
     pub(crate) fn new() -> Self {
-        let (holds, due) = (HashMap::default(), Schedule::new());
+        let (holds, due) = (random::map(), Schedule::new());
         Self { holds, next_id: 0, due, by_name: LocksByName::new() }
     }
 

@@ -15,11 +15,9 @@ pub(crate) fn pause(failures: u32, first: Duration, cap: Duration, chance: Chanc
 pub(crate) struct Chance(f64);
 
 impl Chance {
-    /// Picks a number at random. UUIDs are the only source of randomness that the crate needs.
+    /// Picks a number at random.
     pub(crate) fn roll() -> Self {
-        let (_, low) = uuid::Uuid::new_v4().as_u64_pair();
-        // The top two bits of this half are fixed; the 32 taken here are random.
-        Self(f64::from((low >> 16) as u32) / (f64::from(u32::MAX) + 1.0))
+        Self(f64::from(super::random::draw() as u32) / (f64::from(u32::MAX) + 1.0))
     }
 
     /// A fixed number from 0 to 1, for tests.

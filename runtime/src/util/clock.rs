@@ -23,6 +23,10 @@ impl Clock {
     }
 
     pub(crate) fn now(self) -> Timestamp {
+        #[cfg(feature = "__simulator")]
+        if let (Self::Boot, Some(world)) = (self, super::simulated::world()) {
+            return Timestamp(nanos(world.now()));
+        }
         match self {
             Self::Boot => Timestamp(boot_nanos()),
             Self::Tokio { origin } => {

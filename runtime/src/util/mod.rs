@@ -8,4 +8,8 @@ pub(crate) mod owner_id;
 #[cfg(feature = "tower")]
 pub(crate) mod percent;
 pub(crate) mod pool;
+pub(crate) mod random;
+#[cfg(feature = "__simulator")]
+pub(crate) mod simulated;
+pub(crate) mod task;
 pub(crate) mod timeout;

@@ -45,7 +45,12 @@ impl OwnerId {
         // Relaxed: the numbers only have to differ.
         static CLIENTS: AtomicU16 = AtomicU16::new(0);
         let client = u128::from(CLIENTS.fetch_add(1, Ordering::Relaxed)) << COUNT.count_ones();
-        Self(FIXED_DIGITS | ((*PROCESS << 64) & PROCESS_DIGITS) | client | (random() & COUNT))
+        Self(
+            FIXED_DIGITS
+                | ((*PROCESS << 64) & PROCESS_DIGITS)
+                | client
+                | (u128::from(super::random::draw()) & COUNT),
+        )
     }
 
     /// The id in `owner`. `None` for an earlier release, or another program.

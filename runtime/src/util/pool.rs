@@ -11,9 +11,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use foldhash::HashMap;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tokio::runtime::Handle;
 
 use super::attempt::{Attempt, Report};
+use super::task;
 
 /// Something that takes time to open, and may close by itself.
 pub(crate) trait Pooled: Clone + Send + Sync + 'static {
@@ -61,8 +61,7 @@ where
         if let Some(mut work) = work
             && (&mut work).now_or_never().is_none()
         {
-            // During a shutdown `tokio::spawn` drops `work` where no `Drop` may enter a runtime.
-            Handle::current().spawn(work);
+            task::spawn(work);
         }
         attempt.outcome().await
     }

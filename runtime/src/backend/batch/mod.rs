@@ -20,6 +20,7 @@ use tokio::task::yield_now;
 use tokio::time::sleep;
 
 use crate::backend::{BoxFuture, StoreError, StoreResult};
+use crate::util::task;
 
 #[cfg(test)]
 mod tests;
@@ -158,7 +159,7 @@ impl<R: Batched> Batcher<R> {
             Joined::First(reply) => {
                 // Spawn the backup first: other workers can steal all but the last spawned task.
                 if let Some(backup) = self.backup() {
-                    tokio::spawn(backup.run(Arc::clone(connection)));
+                    task::spawn(backup.run(Arc::clone(connection)));
                 }
                 BatchSender::spawn(self, Arc::clone(connection), MOST_YIELDS);
                 reply
@@ -210,9 +211,7 @@ impl<R: Batched> BatchSender<R> {
     fn spawn(batcher: &Arc<Batcher<R>>, connection: Arc<R::Link>, yields: usize) {
         let sender = Self { batcher: Arc::clone(batcher), taken: false };
         // The task ends when its batch is answered, or with its runtime.
-        // Not `tokio::spawn`: during a shutdown it drops the task where no runtime may be entered,
-        // as the wakers of the callers may do.
-        Handle::current().spawn(sender.run(connection, yields));
+        task::spawn(sender.run(connection, yields));
     }
 
     async fn run(mut self, connection: Arc<R::Link>, yields: usize) {

@@ -26,6 +26,8 @@ pub(crate) mod group;
 pub(crate) mod message;
 mod place;
 mod queue;
+#[cfg(feature = "__simulator")]
+pub(crate) mod remote;
 mod sharing;
 pub(crate) mod state;
 #[cfg(test)]

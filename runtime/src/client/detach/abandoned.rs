@@ -10,6 +10,7 @@ use crate::backend::{Holder, Lock, StoreResult};
 use crate::client::takeover::{admin, pause_after};
 use crate::state::ClientState;
 use crate::util::clock::Timestamp;
+use crate::util::task;
 
 /// The failed attempts of a client whose locks may not be back yet. Its next `attach` takes the lock
 /// from their owners, too.
@@ -78,10 +79,10 @@ impl Drop for Unsettled<'_> {
         let Some(attempt) = self.attempt.take() else { return };
         let (abandoned, uncertain_until) = (Arc::clone(self.abandoned), self.uncertain_until);
         abandoned.attempts().push(Arc::clone(&attempt));
-        self.runtime.spawn(async move {
+        self.runtime.spawn(task::adopted(async move {
             attempt.keep_giving_back(uncertain_until).await;
             abandoned.attempts().retain(|other| !Arc::ptr_eq(other, &attempt));
-        });
+        }));
     }
 }
 

@@ -134,6 +134,7 @@ impl Job {
     }
 
     /// Replaces the wall clock, for this library's tests of clocks that differ.
+    #[cfg(feature = "__simulator")]
     #[doc(hidden)]
     pub fn __clock(self, clock: impl Fn() -> SystemTime + Send + Sync + 'static) -> Self {
         Self { clock: Arc::new(clock), ..self }

@@ -10,8 +10,6 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use foldhash::HashMap;
-
 use self::context::QueueContext;
 use self::key_state::KeyState;
 use self::waiter_queue::{Waiter, WaiterState};
@@ -21,6 +19,7 @@ use super::offer::{HandOff, Offer, ProcessTurn};
 use crate::backend::{Lock, StoreError};
 use crate::options::LockKind;
 use crate::util::clock::Timestamp;
+use crate::util::random::{self, Map};
 
 mod contention;
 mod context;
@@ -43,9 +42,7 @@ pub(crate) use self::wakers::Wakers;
 /// All keys that callers of this process try, hold or await.
 #[derive(Clone, Debug)]
 pub(crate) struct Waiters<E = Process> {
-    /// A call looks up its key several times, so the hasher is a fast one. Its seed is random, so
-    /// that outsiders who choose keys cannot make them collide.
-    keys: HashMap<Arc<str>, KeyState>,
+    keys: Map<Arc<str>, KeyState>,
     context: QueueContext<E>,
     next_ticket: Ticket,
 }
@@ -86,7 +83,7 @@ pub(crate) enum FailedTry {
 impl<E: Environment> Waiters<E> {
     pub(crate) fn new(environment: E, pace: Pace, hand_off: HandOff) -> Self {
         let context = QueueContext::new(environment, pace, hand_off);
-        Self { keys: HashMap::default(), context, next_ticket: 0 }
+        Self { keys: random::map(), context, next_ticket: 0 }
     }
 
     /// Registers a caller for `key`. If it has to wait, `waker` is called when it should poll.

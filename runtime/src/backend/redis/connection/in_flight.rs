@@ -19,6 +19,7 @@ use tokio::time::sleep;
 
 use crate::backend::redis::command::role::Role;
 use crate::util::clock::{Clock, Timestamp};
+use crate::util::task;
 use crate::util::timeout::READING_TIME;
 
 #[cfg(test)]
@@ -181,9 +182,7 @@ impl InFlight {
         drop(state);
         if !has_timer {
             // The task ends within one timeout of the last request, or with its runtime.
-            // Not `tokio::spawn`: during a shutdown it drops the task where no runtime may be entered,
-            // as the wakers of the requests may do.
-            Handle::current().spawn(self.timer().run());
+            task::spawn(self.timer().run());
         }
         Sent { number, sent_at, endings }
     }
@@ -270,7 +269,7 @@ impl InFlight {
         let has_timer = std::mem::replace(&mut self.state().has_timer, true);
         if !has_timer {
             // Outside the mutex: a runtime that shuts down drops the timer at once, which locks it.
-            here.spawn(self.timer().run());
+            here.spawn(task::adopted(self.timer().run()));
         }
     }
 

@@ -16,6 +16,7 @@ use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, unconstrained};
 
 use crate::backend::BoxFuture;
+use crate::util::task::adopted;
 
 /// Keeps the task alive: the connection ends when this is dropped.
 pub(crate) struct IoTask {
@@ -48,7 +49,7 @@ impl IoTask {
         let worker = Worker(Arc::clone(&work));
         // Not `tokio::spawn`: during a shutdown it drops the task where no runtime may be entered,
         // as the wakers of the requests may do.
-        let task = Handle::current().spawn(poll_fn(move |context| worker.poll(context)));
+        let task = Handle::current().spawn(adopted(poll_fn(move |context| worker.poll(context))));
         Self { handle: task.abort_handle(), work }
     }
 
@@ -60,7 +61,7 @@ impl IoTask {
         // Without a waker the task has not started yet; its first poll will write everything.
         if let Some(waker) = work.waker.get() {
             let begun_at = Instant::now();
-            while begun_at.elapsed() < FLUSH_TIMEOUT {
+            loop {
                 hurry();
                 // Unconstrained: the calling task's coop budget must not hold up the write.
                 let polled = pin!(unconstrained(poll_fn(|context| {
@@ -73,8 +74,9 @@ impl IoTask {
                 // connection, as it would in the task, but must not reach our caller, which may be
                 // a `Drop`. The panic hook has reported it.
                 match panic::catch_unwind(flush) {
-                    Ok(Poll::Ready(false) | Poll::Pending) => thread::yield_now(),
                     Ok(Poll::Ready(true)) => return,
+                    Ok(_) if begun_at.elapsed() < FLUSH_TIMEOUT => thread::yield_now(),
+                    Ok(_) => break,
                     Err(_) => return waker.wake_by_ref(),
                 }
             }

@@ -11,13 +11,14 @@ use redis::{Cmd, ConnectionInfo};
 
 use super::Connection;
 use super::dial::{Dialect, Dialed, Observers};
+use crate::util::task;
 use crate::util::timeout::{READING_TIME, each_trip_within};
 
 /// Watches over `connection`, which leads to the server at `info`.
 pub(crate) fn watch(connection: &Arc<Connection>, info: ConnectionInfo) {
     let weak = Arc::downgrade(connection);
     connection.state().in_flight.on_silence(Box::new(move || {
-        tokio::spawn(check(Weak::clone(&weak), info.clone()));
+        task::spawn(check(Weak::clone(&weak), info.clone()));
     }));
 }
 

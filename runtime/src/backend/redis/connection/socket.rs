@@ -34,6 +34,11 @@ pub(super) struct Socket {
 
 impl Sockets {
     pub(super) async fn open(&self, info: &ConnectionInfo) -> RedisResult<Socket> {
+        #[cfg(feature = "__simulator")]
+        if let Some(opening) = crate::util::simulated::world().map(|world| world.open_socket()) {
+            let peer = Some((std::net::Ipv4Addr::LOCALHOST, 0).into());
+            return Ok(Socket { stream: Box::into_pin(opening.await?), peer });
+        }
         let unsupported = || {
             let text = "this kind of address is not supported";
             RedisError::from((ErrorKind::InvalidClientConfig, text, info.addr().to_string()))
