@@ -1,0 +1,51 @@
+//! Fixed seeds of the simulator. `.ci/run simulator` tries fresh ones.
+
+use std::thread;
+
+use simulator::{Rewrite, Rule, Run, StoreKind};
+
+#[test]
+fn no_rule_is_broken_on_the_memory_store() {
+    expect_no_breach(StoreKind::Memory, 400);
+}
+
+#[test]
+fn no_rule_is_broken_on_redis() {
+    expect_no_breach(StoreKind::Redis, 200);
+}
+
+#[test]
+fn a_seed_repeats_exactly_also_on_another_thread() {
+    for store in [StoreKind::Memory, StoreKind::Redis] {
+        let traces = move || (0..10).map(|seed| Run::new(seed, store).trace()).collect::<Vec<_>>();
+
+        let (first, second) = (traces(), thread::spawn(traces).join().unwrap());
+
+        for (first, second) in first.iter().zip(&second) {
+            first.trace.iter().zip(&second.trace).for_each(|(one, other)| assert_eq!(one, other));
+            assert_eq!((first.steps, first.trace.len()), (second.steps, second.trace.len()));
+        }
+    }
+}
+
+#[test]
+fn a_script_that_renews_for_too_short_is_noticed_and_explained() {
+    let rewrite = Rewrite { from: "lease_ms, 'GT'".to_owned(), to: "1".to_owned() };
+    let mut runs =
+        (0..50).map(|seed| Run { seed, store: StoreKind::Redis, rewrite: Some(rewrite.clone()) });
+
+    let failed = runs.find(|run| run.play().breach.is_some_and(|it| it.rule == Rule::Belief));
+
+    let (text, seed) = failed.map(|run| (run.explain(), run.seed)).unwrap();
+    assert!(text.contains("believes in") && text.ends_with(&format!("--seed {seed}")), "{text}");
+}
+
+fn expect_no_breach(store: StoreKind, seeds: u64) {
+    let mut bodies = 0;
+    for run in (0..seeds).map(|seed| Run::new(seed, store)) {
+        let report = run.play();
+        assert!(report.breach.is_none(), "{}", run.explain());
+        bodies += report.bodies;
+    }
+    assert!(bodies > 5 * seeds, "only {bodies} bodies ran");
+}

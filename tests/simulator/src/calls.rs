@@ -1,0 +1,337 @@
+//! One locked call with random options, and what its caller may expect of it.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use distlock::{
+    HeldLock, LockClient, LockError, LockErrorKind, LockGuard, LockKey, LockOptions, OnLost,
+    Release, distributed_lock,
+};
+
+use crate::judge::{Rule, limit_of};
+use crate::plan::{Feature, ms};
+use crate::tasks::Thread;
+use crate::users::KEYS;
+use crate::world::{note, sim};
+
+#[derive(Debug)]
+pub(crate) struct Call {
+    process: usize,
+    entrance: Entrance,
+    pub(crate) keys: Vec<&'static str>,
+    /// How many holders it allows.
+    limit: u32,
+    wait: Duration,
+    lease: Duration,
+    min_hold: Option<Duration>,
+    max_hold: Option<Duration>,
+    on_lost: OnLost,
+    /// Whether a call around it holds its first key.
+    is_reentry: bool,
+    depth: u8,
+    begun_at: Duration,
+    body_begun_at: Cell<Option<Duration>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Entrance {
+    Attribute,
+    Guard,
+    Run,
+}
+
+impl Call {
+    /// Draws a call, inside of `outer` if that is given.
+    pub(crate) fn draw(process: usize, outer: Option<&Self>) -> Self {
+        let sim = sim();
+        let (plan, dice) = (&sim.plan, &sim.dice);
+        let uses = |feature| plan.has(feature) && dice.one_in(3);
+        let mut keys = vec![dice.pick(&KEYS[..plan.keys])];
+        if outer.is_none() && uses(Feature::SeveralKeys) {
+            keys = KEYS[..plan.keys]
+                .iter()
+                .copied()
+                .filter(|it| *it == keys[0] || dice.one_in(2))
+                .collect();
+        }
+        let around = outer.filter(|outer| outer.keys.contains(&keys[0]));
+        let limit = match around {
+            Some(outer) => outer.limit,
+            None if plan.has(Feature::Shared) && dice.one_in(2) => u32::MAX,
+            None if plan.has(Feature::Limited) && !dice.one_in(3) => dice.pick(&[2, 2, 3, 5]),
+            None => 1,
+        };
+        let entrance =
+            dice.pick(&[Entrance::Attribute, Entrance::Guard, Entrance::Guard, Entrance::Run]);
+        let entrance =
+            if entrance == Entrance::Attribute && limit != 1 { Entrance::Run } else { entrance };
+        let uses_option = |feature| entrance != Entrance::Attribute && uses(feature);
+        let lease = dice.pick(&plan.leases);
+        let longest_wait = dice.pick(&[plan.pace, plan.pace * 10, ms(20_000)]);
+        let wait = plan.time(dice, longest_wait).max(dice.up_to(longest_wait)).max(ms(1));
+        let min_hold =
+            uses_option(Feature::MinHold).then(|| plan.time(dice, plan.longest_rest()).max(ms(1)));
+        let call = Self {
+            process,
+            entrance,
+            limit,
+            wait: if uses(Feature::SingleTries) { Duration::ZERO } else { wait },
+            lease,
+            min_hold,
+            max_hold: uses_option(Feature::MaxHold).then(|| lease + plan.time(dice, plan.pace)),
+            on_lost: if uses_option(Feature::Signal) { OnLost::Signal } else { OnLost::Cancel },
+            is_reentry: around.is_some(),
+            depth: outer.map_or(0, |outer| outer.depth + 1),
+            begun_at: sim.now(),
+            body_begun_at: Cell::new(None),
+            keys,
+        };
+        call.keys.iter().for_each(|key| sim.judge.borrow_mut().key(key).wanted.push(limit));
+        call
+    }
+
+    /// Makes the call. Returns its guard, if it has one that is still to be ended.
+    pub(crate) async fn make(&self, client: &LockClient) -> Option<LockGuard> {
+        note!("{self:?}");
+        let request = || client.lock_all(self.lock_keys()).options(self.options());
+        let outcome = match self.entrance {
+            Entrance::Attribute if self.keys.len() == 1 => with_one_key(client, self).await,
+            Entrance::Attribute => with_several_keys(client, self).await,
+            Entrance::Run => request().run(async |held| self.body(client, &held).await).await,
+            Entrance::Guard => match request().acquire().await {
+                Ok(guard) => {
+                    self.begin_body(&guard);
+                    let worked = guard.scope(self.work(client, &guard)).await;
+                    expect_no_trouble(&worked);
+                    return Some(guard);
+                }
+                Err(error) => Err(error),
+            },
+        };
+        if let (Err(error), None) = (&outcome, self.body_begun_at.get()) {
+            self.check_wait(error.kind() == LockErrorKind::Timeout);
+        }
+        note!("the call of {} ends", self.begun_at.as_millis());
+        expect_no_trouble(&outcome);
+        None
+    }
+
+    fn lock_keys(&self) -> Vec<LockKey> {
+        self.keys.iter().rev().map(|key| LockKey::literal(*key)).collect()
+    }
+
+    fn options(&self) -> LockOptions {
+        let sim = sim();
+        let uses = |feature| sim.plan.has(feature) && sim.dice.one_in(3);
+        let mut options =
+            LockOptions::new().wait(self.wait).lease(self.lease).on_lost(self.on_lost);
+        options = match self.limit {
+            1 => options.set_fencing(uses(Feature::Fencing)),
+            u32::MAX => options.shared(),
+            limit => options.max_holders(limit),
+        };
+        if let Some(min_hold) = self.min_hold {
+            options = options.min_hold(min_hold);
+        }
+        if let Some(max_hold) = self.max_hold {
+            options = options.max_hold(max_hold);
+        }
+        if uses(Feature::MaxWaiters) {
+            options = options.max_waiters(sim.dice.below(3));
+        }
+        if self.wait.is_zero() && sim.dice.one_in(3) {
+            options = options.retry_errors(ms(500));
+        }
+        if uses(Feature::Background) {
+            options.release(Release::Background)
+        } else {
+            options.set_strict(sim.dice.one_in(2))
+        }
+    }
+
+    async fn body(&self, client: &LockClient, held: &HeldLock) {
+        self.begin_body(held);
+        self.work(client, held).await;
+    }
+
+    fn begin_body(&self, held: &HeldLock) {
+        let (sim, process) = (sim(), self.process);
+        note!("the body of {} begins as {}", self.begun_at.as_millis(), held.owner());
+        self.check_wait(false);
+        self.stop_wanting();
+        self.body_begun_at.set(Some(sim.now()));
+        sim.look_into(Thread::callers(process));
+        let mut judge = sim.judge.borrow_mut();
+        judge.bodies += 1;
+        // A guard is handed out even if an earlier one of its keys has been lost meanwhile.
+        let is_checked = self.entrance != Entrance::Guard || !held.is_lost();
+        for key in &self.keys {
+            let has_it = judge.owners(process, key).any(|owner| limit_of(owner) <= self.limit);
+            sim.require(has_it || !is_checked, Rule::Body, || {
+                format!("{self:?} begins without {key}")
+            });
+            let kept_until = &mut judge.key(key).kept_until;
+            *kept_until = (sim.now() + sim.plan.on_store_clock(self.min_hold.unwrap_or_default()))
+                .max(*kept_until);
+        }
+        if let Some(min_hold) = self.min_hold.filter(|_| !held.is_lost() && !judge.has_taken()) {
+            let until = (sim.now() + min_hold).saturating_sub(sim.plan.latency * 4 + ms(2));
+            judge.key(held.key()).promises.push((held.owner().into(), until));
+        }
+    }
+
+    /// Does the work of a body, which must not be polled once it should have been stopped.
+    async fn work(&self, client: &LockClient, held: &HeldLock) {
+        let mut steps = pin!(self.take_steps(client, held));
+        poll_fn(|context| {
+            let may_run = !held.is_lost() || self.on_lost == OnLost::Signal;
+            sim().require(may_run, Rule::Body, || format!("{self:?} goes on"));
+            steps.as_mut().poll(context)
+        })
+        .await;
+    }
+
+    async fn take_steps(&self, client: &LockClient, held: &HeldLock) {
+        let sim = sim();
+        let (plan, dice) = (&sim.plan, &sim.dice);
+        let uses = |feature| plan.has(feature) && dice.one_in(3);
+        if self.limit == 1 && !self.is_reentry && plan.has(Feature::Fencing) && dice.one_in(2) {
+            take_token(held).await;
+        }
+        for _ in 0..dice.below(3) {
+            use_lock(held).await;
+            if uses(Feature::Nesting) && self.depth == 0 {
+                let nested = Self::draw(self.process, Some(self));
+                maybe_drop(Box::pin(nested.make(client))).await;
+            }
+            let is_late = self.max_hold.filter(|_| !self.is_reentry).zip(self.body_begun_at.get());
+            let is_late = is_late.is_some_and(|(it, at)| sim.now() > at + plan.on_store_clock(it));
+            sim.require(!is_late || held.is_lost(), Rule::Expiry, || {
+                format!("{self:?} still holds")
+            });
+        }
+        if uses(Feature::MinHold) && dice.one_in(2) {
+            note!("gives up the min_hold of {}", held.owner());
+            held.give_up_min_hold();
+            self.keys.iter().for_each(|key| sim.judge.borrow_mut().key(key).promises.clear());
+        }
+    }
+
+    fn check_wait(&self, has_timed_out: bool) {
+        let sim = sim();
+        let waited = sim.now() - self.begun_at;
+        let has_stood_still = sim.tasks.paused_until(Thread::callers(self.process)) > self.begun_at;
+        let is_kept = waited <= sim.plan.on_store_clock(self.wait) + ms(3);
+        let text = || format!("{self:?} has waited for {waited:?}");
+        sim.require(self.wait.is_zero() || has_stood_still || is_kept, Rule::Wait, text);
+        sim.require(
+            !has_timed_out || waited + ms(1) >= sim.plan.on_client_clock(self.wait),
+            Rule::Wait,
+            text,
+        );
+    }
+
+    fn stop_wanting(&self) {
+        let sim = sim();
+        for key in self.keys.iter().filter(|_| self.body_begun_at.get().is_none()) {
+            let mut judge = sim.judge.borrow_mut();
+            let wanted = &mut judge.key(key).wanted;
+            wanted
+                .swap_remove(wanted.iter().position(|it| *it == self.limit).expect("it was added"));
+        }
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        self.stop_wanting();
+    }
+}
+
+#[distributed_lock(key = LockKey::literal(call.keys[0]), client = client, guard = held, wait = call.wait, lease = call.lease)]
+async fn with_one_key(client: &LockClient, call: &Call) -> Result<(), LockError> {
+    call.body(client, &held).await;
+    Ok(())
+}
+
+#[distributed_lock(keys = call.lock_keys(), client = client, guard = held, wait = call.wait, lease = call.lease)]
+async fn with_several_keys(client: &LockClient, call: &Call) -> Result<(), LockError> {
+    call.body(client, &held).await;
+    Ok(())
+}
+
+/// Keeps a lock for a while, perhaps under another lease.
+pub(crate) async fn use_lock(held: &HeldLock) {
+    let sim = sim();
+    if sim.plan.has(Feature::Extend) && sim.dice.one_in(2) {
+        let lease = sim.dice.pick(&sim.plan.leases);
+        note!("extends {} to {lease:?}", held.owner());
+        maybe_drop(async { expect_no_trouble(&held.extend(lease).await) }).await;
+    }
+    sim.network.pause(sim.plan.pace).await;
+}
+
+pub(crate) async fn take_token(held: &HeldLock) {
+    let token = held.fencing_token().await;
+    expect_no_trouble(&token);
+    if let Some(token) = token.ok().filter(|_| !held.is_lost()) {
+        let sim = sim();
+        sim.judge.borrow_mut().see_token(&sim, held.key(), held.owner(), token.get());
+    }
+}
+
+/// Runs `future`, or drops it half-way: after a time, after a poll, or instead of one.
+pub(crate) async fn maybe_drop<T>(future: impl Future<Output = T>) -> Option<T> {
+    let sim = sim();
+    if !sim.plan.has(Feature::Drops) || !sim.dice.one_in(3) {
+        return Some(future.await);
+    }
+    let outcome = if sim.dice.one_in(3) {
+        tokio::select! {
+            biased;
+            () = sim.network.pause(sim.plan.pace) => None,
+            output = future => Some(output),
+        }
+    } else {
+        let (mut future, mut polls) = (pin!(future), 1 + sim.dice.below(6));
+        let waits_for_wake_up = sim.dice.one_in(2);
+        poll_fn(|context| {
+            let Some(left) = polls.checked_sub(1) else { return Poll::Ready(None) };
+            polls = left;
+            match future.as_mut().poll(context) {
+                Poll::Pending if polls == 0 && !waits_for_wake_up => Poll::Ready(None),
+                polled => polled.map(Some),
+            }
+        })
+        .await
+    };
+    if outcome.is_none() {
+        note!("drops a future");
+    }
+    outcome
+}
+
+/// Checks that an error has a cause.
+pub(crate) fn expect_no_trouble<T>(outcome: &Result<T, LockError>) {
+    let (Err(error), sim) = (outcome, sim()) else { return };
+    note!("gets {:?}: {error}", error.kind());
+    let has_taken = sim.judge.borrow().has_taken();
+    // The client takes 250 ms without a reply for an outage, and a distant store needs longer to connect.
+    let start = sim.plan.latency * 12;
+    let is_slow_start = start >= ms(250) && sim.now() <= sim.network.last_opened_at() + start;
+    let (has_cause, rule) = match error.kind() {
+        LockErrorKind::Backend => {
+            (!sim.faults.is_calm() || has_taken || is_slow_start, Rule::NoBackend)
+        }
+        LockErrorKind::Lost { .. } => (!sim.faults.is_mild() || has_taken, Rule::NoLoss),
+        LockErrorKind::HoldLimit => (sim.plan.has(Feature::MaxHold), Rule::NoLoss),
+        LockErrorKind::QueueFull => (sim.plan.has(Feature::MaxWaiters), Rule::NoBackend),
+        LockErrorKind::ShutDown => (sim.plan.has(Feature::Shutdown), Rule::NoLoss),
+        LockErrorKind::Timeout => (true, Rule::Wait),
+        _ => (false, Rule::NoBackend),
+    };
+    sim.require(has_cause, rule, || format!("{:?}: {error}", error.kind()));
+}

@@ -1,0 +1,87 @@
+//! A leader and a job, for which each process stands.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use distlock::LockKey;
+use tokio::time::sleep;
+
+use crate::calls::{expect_no_trouble, take_token, use_lock};
+use crate::judge::Rule;
+use crate::plan::ms;
+use crate::store::EPOCH;
+use crate::world::{note, sim};
+
+/// What the jobs of all processes have done. Ticks are counted from the start of the run.
+#[derive(Default)]
+pub(crate) struct Ticks {
+    begun: RefCell<BTreeSet<Duration>>,
+    finished: RefCell<BTreeSet<Duration>>,
+    /// When each process began to drain.
+    pub(crate) drains: RefCell<BTreeMap<usize, Duration>>,
+    /// Whether a process was shut down without waiting for its tick.
+    pub(crate) may_be_lost: Cell<bool>,
+}
+
+/// Leads whenever `process` is elected. Some terms fail, and the others last.
+pub(crate) async fn lead(process: usize) {
+    let sim = sim();
+    let leader = sim.client(process).leader(LockKey::literal(LEADER));
+    let led = leader.lease(sim.dice.pick(&sim.plan.leases)).run(async |term| {
+        note!("leads as {}", term.owner());
+        sim.judge.borrow_mut().bodies += 1;
+        take_token(&term).await;
+        use_lock(&term).await;
+        if sim.dice.one_in(3) {
+            term.stopping().await;
+            let is_stopping = sim.stopping.borrow().contains(&format!("p{process}"));
+            sim.require(is_stopping || term.is_lost(), Rule::NoLoss, || {
+                "a term ends before the shutdown".to_owned()
+            });
+        }
+        Err::<(), _>(std::io::Error::other("the work failed"))
+    });
+    expect_no_trouble(&led.await);
+}
+
+/// Runs the job at those ticks that `process` claims.
+pub(crate) async fn serve_ticks(process: usize, ticks: Rc<Ticks>) {
+    let sim = sim();
+    let job = sim.client(process).job(LockKey::literal(JOB)).every(PERIOD);
+    let job = job.lease(sim.dice.pick(&sim.plan.leases));
+    let served = job.__clock(|| UNIX_EPOCH + EPOCH + crate::world::sim().now()).run(async |tick| {
+        let at = tick.instant().duration_since(UNIX_EPOCH + EPOCH).expect("after the start");
+        note!("runs the tick of {at:?}");
+        sim.judge.borrow_mut().bodies += 1;
+        let is_first = ticks.begun.borrow_mut().insert(at);
+        sim.require(is_first, Rule::Ticks, || format!("the tick of {at:?} runs twice"));
+        let is_wanted = ticks.drains.borrow().get(&process).is_none_or(|drain| at <= *drain);
+        sim.require(is_wanted, Rule::Ticks, || {
+            format!("the tick of {at:?} is claimed after the drain")
+        });
+        sleep(sim.plan.time(&sim.dice, LONGEST_WORK)).await;
+        ticks.finished.borrow_mut().insert(at);
+    });
+    expect_no_trouble(&served.await);
+}
+
+/// Checks that each tick up to now has run, or is about to.
+pub(crate) fn expect_all(ticks: &Ticks) {
+    let sim = sim();
+    let due = (1..)
+        .map(|count| PERIOD * count)
+        .take_while(|at| *at + LONGEST_WORK + sim.plan.grace() < sim.now());
+    for at in due {
+        sim.require(ticks.finished.borrow().contains(&at), Rule::Ticks, || {
+            format!("the tick of {at:?} is lost")
+        });
+    }
+}
+
+pub(crate) const JOB: &str = "job";
+pub(crate) const LEADER: &str = "leader";
+
+pub(crate) const PERIOD: Duration = Duration::from_secs(2);
+const LONGEST_WORK: Duration = ms(100);

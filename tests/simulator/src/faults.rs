@@ -1,0 +1,155 @@
+//! What goes wrong. Faults strike when a message is sent, since that is when they matter.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use crate::network::{ConnectionId, Direction, Outage};
+use crate::plan::ms;
+use crate::tasks::Thread;
+use crate::users::KEYS;
+use crate::world::{Simulation, note};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fault {
+    /// User code blocks the callers' thread.
+    Block,
+    /// The connection ends. Requests that are under way may arrive later.
+    Cut,
+    /// The process dies.
+    Death,
+    /// The message is late, and so are those behind it.
+    Delay,
+    /// The store loses a lock.
+    Deletion,
+    /// The whole process stands still.
+    Freeze,
+    /// Redis forgets its scripts.
+    NoScripts,
+    /// The process loses its connections, and cannot connect for a while.
+    Outage,
+    /// The connection loses all further messages in one direction.
+    Silence,
+}
+
+/// The faults of a run so far.
+#[derive(Default)]
+pub(crate) struct Faults {
+    count: Cell<u32>,
+    has_been_harsh: Cell<bool>,
+    is_over: Cell<bool>,
+    /// When the last fault ends.
+    last_end: Cell<Duration>,
+}
+
+impl Fault {
+    /// A late message is behind the most faults of a lock, and so is here twice.
+    pub(crate) const ALL: [Self; 10] = [
+        Self::Block,
+        Self::Cut,
+        Self::Death,
+        Self::Delay,
+        Self::Delay,
+        Self::Deletion,
+        Self::Freeze,
+        Self::NoScripts,
+        Self::Outage,
+        Self::Silence,
+    ];
+}
+
+impl Faults {
+    /// Whether there has been no fault.
+    pub(crate) fn is_calm(&self) -> bool {
+        self.count.get() == 0
+    }
+
+    /// Whether there has been no fault that could keep a client from renewing.
+    pub(crate) fn is_mild(&self) -> bool {
+        !self.has_been_harsh.get()
+    }
+
+    pub(crate) fn count(&self) -> u32 {
+        self.count.get()
+    }
+
+    pub(crate) fn last_end(&self) -> Duration {
+        self.last_end.get()
+    }
+
+    /// Begins no further fault.
+    pub(crate) fn stop(&self) {
+        self.is_over.set(true);
+    }
+
+    /// The store may be out of reach when a process starts.
+    pub(crate) fn may_strike_at_start(&self, sim: &Simulation, process: usize) {
+        if sim.plan.faults.contains(&Fault::Outage) && sim.dice.one_in(2) {
+            begin_outage(sim, process, self.begin(sim, Fault::Outage, process));
+        }
+    }
+
+    pub(crate) fn may_strike(&self, sim: &Simulation, id: ConnectionId, direction: Direction) {
+        let Simulation { plan, dice, network, tasks, .. } = sim;
+        let is_spent = self.is_over.get() || self.count.get() >= plan.most_faults;
+        if is_spent || plan.faults.is_empty() || !dice.one_in(plan.messages_per_fault) {
+            return;
+        }
+        let (fault, process) = (dice.pick(&plan.faults), network.process_of(id));
+        note!("a message {direction:?} on {id} meets a fault");
+        let end = self.begin(sim, fault, process);
+        let threads = [Thread::callers(process), Thread::driver(process)];
+        match fault {
+            Fault::Block => tasks.pause(threads[0], end),
+            Fault::Cut => network.cut(id),
+            Fault::Death => {
+                threads.into_iter().for_each(|thread| tasks.pause(thread, Duration::MAX));
+                // If its machine has died, the store sees no end of the connections.
+                if dice.one_in(2) {
+                    network.connections_of(process).into_iter().for_each(|id| network.cut(id));
+                }
+            }
+            Fault::Delay => network.delay(id, direction, end),
+            Fault::Deletion => {
+                let key = dice.pick(&KEYS[..plan.keys]);
+                sim.store.borrow_mut().delete(key, sim.now());
+                sim.judge.borrow_mut().see_deletion(sim, key);
+            }
+            Fault::Freeze => threads.into_iter().for_each(|thread| tasks.pause(thread, end)),
+            Fault::NoScripts => sim.store.borrow_mut().forget_scripts(),
+            Fault::Outage => begin_outage(sim, process, end),
+            Fault::Silence => network.break_lane(id, direction),
+        }
+    }
+
+    /// Counts a fault, and returns when it ends.
+    fn begin(&self, sim: &Simulation, fault: Fault, process: usize) -> Duration {
+        let end =
+            sim.now() + sim.plan.time(&sim.dice, sim.dice.pick(&[ms(200), ms(3_000), LONGEST]));
+        note!("{fault:?} of p{process} until {}", end.as_millis());
+        self.count.set(self.count.get() + 1);
+        self.last_end.set(self.last_end.get().max(end));
+        let is_mild = match fault {
+            Fault::Block | Fault::Deletion | Fault::NoScripts => true,
+            // A renewal has time for several tries.
+            Fault::Cut => sim.plan.leases[0] >= ms(3_000) && self.count.get() <= 3,
+            _ => false,
+        };
+        self.has_been_harsh.set(self.has_been_harsh.get() || !is_mild);
+        end
+    }
+}
+
+fn begin_outage(sim: &Simulation, process: usize, end: Duration) {
+    let outage = sim.dice.pick(&[Outage::Refused, Outage::Silent]);
+    sim.network.begin_outage(process, end, outage);
+    for id in sim.network.connections_of(process) {
+        if outage == Outage::Refused {
+            sim.network.cut(id);
+        } else {
+            sim.network.delay(id, Direction::ToClient, end);
+            sim.network.delay(id, Direction::ToStore, end);
+        }
+    }
+}
+
+const LONGEST: Duration = Duration::from_secs(20);

@@ -1,0 +1,340 @@
+//! The rules, checked after every step.
+//!
+//! The judge compares what the clients believe with what the store has. So it sees that a rival could
+//! walk in, though none does.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use distlock::__simulator::Inside;
+
+use crate::duties::{JOB, LEADER};
+use crate::faults::Fault;
+use crate::plan::{Feature, Plan, ms};
+use crate::store::Holder;
+use crate::users::KEYS;
+use crate::world::{Simulation, note};
+
+/// What must hold. "Without a fault" means: up to the first fault of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Rule {
+    /// No holder believes in more time than the store has for it, unless its lock was taken on purpose.
+    Belief,
+    /// No body begins without its locks, or goes on after it should have been stopped.
+    Body,
+    /// Without a fault, a detached lock can be attached in its time, and nothing else can.
+    Detached,
+    /// No hold lasts longer than its `max_hold`, and no key longer than the leases that were asked for.
+    Expiry,
+    /// Without a fault, no lock has room while somebody waits for it.
+    Idle,
+    /// No more callers hold a lock than the strictest of them allows.
+    Limit,
+    /// Without a fault, a key stays for its `min_hold`.
+    MinHold,
+    /// Without a fault, no call ends in `Backend`.
+    NoBackend,
+    /// A client that can renew loses no lock, and notices in time if it is taken.
+    NoLoss,
+    /// No task panics.
+    NoPanic,
+    /// In the end nothing is held, queued, owed or running, and each lock can be had again.
+    NothingLeft,
+    /// No release is sent or owed for an owner that never asked for anything.
+    NothingOwed,
+    /// Without a fault, no lock stays in the store for an owner that has no use for it.
+    Orphan,
+    /// The requests for a hold are bounded by its length.
+    Requests,
+    /// A run ends, and time moves on.
+    Steps,
+    /// No tick of a job runs twice. Without a fault, none is lost.
+    Ticks,
+    /// Each holder's fencing token is higher than those before it.
+    Tokens,
+    /// A call ends or begins its body within its `wait`, and does not time out before.
+    Wait,
+}
+
+pub(crate) struct Judge {
+    pub(crate) bodies: u64,
+    keys: BTreeMap<&'static str, Key>,
+    holds: Vec<Hold>,
+    /// For each process, the keys that it waits for, and whether its client is quiet.
+    clients: Vec<(Vec<Arc<str>>, bool)>,
+    /// The owners whose locks were taken on purpose.
+    taken: BTreeSet<Arc<str>>,
+    has_taken: bool,
+    /// The owners that some request has named.
+    named: BTreeSet<Arc<str>>,
+}
+
+/// What is known of a key.
+#[derive(Default)]
+pub(crate) struct Key {
+    /// How many holders each call allows that has yet to get this key.
+    pub(crate) wanted: Vec<u32>,
+    /// Until then, `force_unlock` may replace its holders.
+    pub(crate) forced_until: Duration,
+    /// Until then, `min_hold` or `detach` keeps it without a hold.
+    pub(crate) kept_until: Duration,
+    /// The owners that must stay for their `min_hold`, and until when.
+    pub(crate) promises: Vec<Holder>,
+    holders: Vec<Holder>,
+    /// For each holder, until when it had or has a use for the lock.
+    used_at: BTreeMap<Arc<str>, Duration>,
+    /// Until when it was or will be full, or nobody waited.
+    busy_until: Duration,
+    last_token: u64,
+}
+
+/// A hold that its client takes for valid.
+struct Hold {
+    process: usize,
+    key: Arc<str>,
+    owner: Arc<str>,
+    until: Duration,
+    /// When this owner began to hold, and its requests since.
+    since: Duration,
+    requests: u32,
+    /// When the client must have noticed that the lock was taken.
+    notices_by: Option<Duration>,
+}
+
+impl Judge {
+    pub(crate) fn new(plan: &Plan) -> Self {
+        let keys = KEYS[..plan.keys].iter().chain(&[JOB, LEADER]);
+        Self {
+            bodies: 0,
+            keys: keys.map(|key| (*key, Key::default())).collect(),
+            holds: Vec::new(),
+            clients: vec![(Vec::new(), true); plan.processes],
+            taken: BTreeSet::new(),
+            has_taken: false,
+            named: BTreeSet::new(),
+        }
+    }
+
+    pub(crate) fn key(&mut self, key: &str) -> &mut Key {
+        self.keys.get_mut(key).expect("a key of the plan")
+    }
+
+    /// Whether a lock has been taken from its holder on purpose.
+    pub(crate) fn has_taken(&self) -> bool {
+        self.has_taken
+    }
+
+    /// The owners under which `process` holds `key`.
+    pub(crate) fn owners(&self, process: usize, key: &str) -> impl Iterator<Item = &Arc<str>> {
+        let own = self.holds.iter().filter(move |it| it.process == process && *it.key == *key);
+        own.map(|hold| &hold.owner).collect::<Vec<_>>().into_iter()
+    }
+
+    pub(crate) fn is_quiet(&self, process: usize) -> bool {
+        self.clients[process].1
+    }
+
+    /// Takes note of the client of `process`, after one of its steps.
+    pub(crate) fn see_client(&mut self, sim: &Simulation, process: usize, inside: Inside) {
+        let now = sim.now();
+        let (before, others) = self.holds.drain(..).partition(|hold| hold.process == process);
+        let before: Vec<Hold> = before;
+        self.holds = others;
+        for (key, owner, left) in inside.holds {
+            let known = before.iter().find(|hold| hold.owner == owner);
+            let (since, requests, notices_by) =
+                known.map_or((now, 0, None), |it| (it.since, it.requests, it.notices_by));
+            let until = now + sim.plan.on_store_clock(left);
+            self.holds.push(Hold { process, key, owner, until, since, requests, notices_by });
+        }
+        self.clients[process] = (inside.awaited, inside.is_quiet);
+        self.check(sim);
+    }
+
+    /// Takes note of the store, after it has executed requests for these owners.
+    pub(crate) fn see_store<'a>(
+        &mut self,
+        sim: &Simulation,
+        owners: impl Iterator<Item = &'a str>,
+    ) {
+        for owner in owners {
+            if let Some(hold) = self.holds.iter_mut().find(|hold| *hold.owner == *owner) {
+                hold.count_request(sim);
+            }
+        }
+        self.read_store(sim, |_, key| sim.now() < key.forced_until);
+    }
+
+    /// Takes note that the store has lost `deleted`.
+    pub(crate) fn see_deletion(&mut self, sim: &Simulation, deleted: &str) {
+        self.read_store(sim, |name, _| name == deleted);
+    }
+
+    /// A client sends the request `name` to the memory store.
+    pub(crate) fn sent(&mut self, sim: &Simulation, name: &str, owners: &[Arc<str>]) {
+        for owner in owners {
+            let is_first = self.named.insert(Arc::clone(owner));
+            let text = || format!("{owner} is released, and never asked for anything");
+            sim.require(!is_first || name != "release", Rule::NothingOwed, text);
+        }
+    }
+
+    /// A valid hold of `owner` has got its token.
+    pub(crate) fn see_token(&mut self, sim: &Simulation, key: &str, owner: &str, token: u64) {
+        if !self.taken.contains(owner) {
+            let last = std::mem::replace(&mut self.key(key).last_token, token);
+            sim.require(token > last, Rule::Tokens, || {
+                format!("{owner} has an old token of {key}")
+            });
+        }
+    }
+
+    /// Checks the rules. Between steps only time passes, so nothing is missed if this is called before
+    /// and after each.
+    pub(crate) fn check(&mut self, sim: &Simulation) {
+        let now = sim.now();
+        for (name, key) in &mut self.keys {
+            let holds = self.holds.iter_mut().filter(|it| *it.key == **name && it.until > now);
+            let (taken, valid): (Vec<_>, Vec<_>) =
+                holds.partition(|it| self.taken.contains(&it.owner));
+            key.check_safety(sim, name, &valid);
+            taken.into_iter().for_each(|hold| hold.check_notice(sim));
+            if sim.faults.is_calm() {
+                let is_awaited = self.clients.iter().flat_map(|it| &it.0).any(|it| **it == **name);
+                if is_awaited {
+                    key.check_room(sim, name);
+                } else {
+                    key.busy_until = Duration::MAX;
+                }
+                key.check_use(sim, name, &valid);
+            }
+        }
+    }
+
+    fn read_store(&mut self, sim: &Simulation, is_on_purpose: impl Fn(&str, &Key) -> bool) {
+        let (now, store) = (sim.now(), sim.store.borrow());
+        for (name, key) in &mut self.keys {
+            let holders = store.holders(name, now);
+            if holders == key.holders {
+                continue;
+            }
+            note!("    {name}: {holders:?}");
+            if is_on_purpose(name, key) {
+                let is_gone = |owner: &&Arc<str>| holders.iter().all(|it| it.0 != **owner);
+                self.taken.extend(key.holders.iter().map(|it| &it.0).filter(is_gone).cloned());
+                self.has_taken |= !self.taken.is_empty();
+                key.promises.clear();
+            }
+            // A contender whose claim was taken asks again, under the same owner.
+            for (owner, _) in &holders {
+                if self.holds.iter().all(|hold| hold.owner != *owner) {
+                    self.taken.remove(owner);
+                }
+            }
+            key.holders = holders;
+        }
+        self.check(sim);
+    }
+}
+
+impl Key {
+    fn check_safety(&self, sim: &Simulation, name: &str, holds: &[&mut Hold]) {
+        let now = sim.now();
+        for Hold { owner, until, .. } in holds.iter().map(|hold| &**hold) {
+            let ends = self.holders.iter().find(|it| it.0 == *owner).map_or(now, |it| it.1);
+            sim.require(*until <= ends, Rule::Belief, || {
+                let (believed, left) = (*until - now, ends.saturating_sub(now));
+                format!("{owner} believes in {believed:?} of {name}, and the store has {left:?}")
+            });
+            let is_alone = holds.iter().filter(|hold| hold.owner == *owner).count() == 1;
+            sim.require(is_alone, Rule::Limit, || format!("{owner} has two holds of {name}"));
+        }
+        let holders = || self.holders.iter().filter(|(_, ends)| *ends > now);
+        let limit = holders().map(|(owner, _)| limit_of(owner)).min().unwrap_or(1);
+        let text = || format!("{name} is held by {:?}", self.holders);
+        sim.require(holders().count() <= limit as usize, Rule::Limit, text);
+        let longest = (now + sim.plan.longest_lease()).max(self.kept_until + sim.plan.grace());
+        let is_in_doubt = !sim.faults.is_calm() && sim.plan.has(Feature::Detach);
+        sim.require(is_in_doubt || holders().all(|it| it.1 <= longest), Rule::Expiry, text);
+    }
+
+    /// Waiters may differ, so the lock only counts as idle if it has room for the strictest of them.
+    fn check_room(&mut self, sim: &Simulation, name: &str) {
+        let now = sim.now();
+        let mut holders: Vec<_> = self.holders.iter().filter(|(_, ends)| *ends > now).collect();
+        holders.sort_by_key(|(_, ends)| Reverse(*ends));
+        let wanted = self.wanted.iter().copied().min().unwrap_or(1);
+        let limit = holders.iter().map(|(owner, _)| limit_of(owner)).fold(wanted, u32::min);
+        let full_until = holders.get(limit as usize - 1).map(|(_, ends)| *ends);
+        self.busy_until = full_until.unwrap_or_else(|| self.busy_until.min(now));
+        let idle = now.saturating_sub(self.busy_until);
+        let text = || format!("{name} has had room for {idle:?}, and somebody waits");
+        sim.require(idle <= sim.plan.grace(), Rule::Idle, text);
+    }
+
+    fn check_use(&mut self, sim: &Simulation, name: &str, holds: &[&mut Hold]) {
+        let now = sim.now();
+        self.used_at.retain(|owner, _| self.holders.iter().any(|it| it.0 == *owner));
+        for (owner, ends) in &self.holders {
+            let used_at = self.used_at.entry(Arc::clone(owner)).or_insert(now);
+            // A shutdown or `max_hold` ends the hold of a body that is only signalled, and leaves its lock.
+            let is_stopping = sim.plan.has(Feature::MaxHold)
+                || sim.stopping.borrow().iter().any(|it| owner.starts_with(it));
+            let hold = holds.iter().find(|hold| hold.owner == *owner);
+            *used_at = match hold {
+                _ if is_stopping && sim.plan.has(Feature::Signal) => *ends,
+                Some(hold) => hold.until,
+                None => self.kept_until.max(self.forced_until).max(*used_at).min(now),
+            };
+            let unused = now.min(*ends).saturating_sub(*used_at);
+            let text = || format!("{owner} has had no use for {name} for {unused:?}");
+            sim.require(unused <= sim.plan.grace(), Rule::Orphan, text);
+        }
+        self.promises.retain(|(_, until)| *until > now);
+        for (owner, until) in &self.promises {
+            // The marks in an owner change when it begins to rest.
+            let stays = self.holders.iter().any(|it| it.0[6..] == owner[6..] && it.1 > now);
+            sim.require(stays, Rule::MinHold, || {
+                format!("{owner} must keep {name} until {until:?}")
+            });
+        }
+    }
+}
+
+impl Hold {
+    fn count_request(&mut self, sim: &Simulation) {
+        self.requests += 1;
+        let leases = (sim.now() - self.since).div_duration_f64(sim.plan.leases[0]);
+        // A renewal that fails is repeated, on two connections.
+        let for_each_lease = if sim.faults.is_calm() { 4.0 } else { 40.0 };
+        // Tokens, extensions and confirmations, for each caller that the lock is passed to.
+        let besides = 10.0 + 5.0 * (sim.plan.users + 2 * sim.faults.count() as usize) as f64;
+        let is_bounded = f64::from(self.requests) <= besides + for_each_lease * leases;
+        let Self { owner, requests, since, .. } = self;
+        let text = || format!("{requests} requests for {owner} in {:?}", sim.now() - *since);
+        sim.require(is_bounded, Rule::Requests, text);
+    }
+
+    /// The next renewal is due when two thirds of the lease are left. A hold whose lease reaches the
+    /// end of its `max_hold` is not renewed any more.
+    fn check_notice(&mut self, sim: &Simulation) {
+        let (now, plan) = (sim.now(), &sim.plan);
+        let by = *self.notices_by.get_or_insert(now + (self.until - now) * 52 / 100 + plan.grace());
+        let is_excused = !sim.faults.is_mild()
+            || plan.faults.contains(&Fault::Cut)
+            || plan.has(Feature::MaxHold);
+        let text = || format!("{} has not noticed that {} was taken", self.owner, self.key);
+        sim.require(is_excused || now <= by + ms(2), Rule::NoLoss, text);
+    }
+}
+
+/// How many may hold a lock together with `owner`.
+pub(crate) fn limit_of(owner: &str) -> u32 {
+    match owner.split_once('+').map(|(_, limit)| limit.parse()) {
+        Some(Ok(0)) => u32::MAX,
+        Some(Ok(limit)) => limit,
+        None | Some(Err(_)) => 1,
+    }
+}

@@ -1,0 +1,113 @@
+//! Runs several real clients against one store, on one thread and in paused time.
+//!
+//! One seed decides everything: the [`plan`] (which parts of the API are mixed, the leases, the
+//! delays), what the [`users`] of each process do, the order of all [`tasks`], and the [`faults`] of
+//! the [`network`] and the processes. After every step, the [`judge`] looks into the clients and the
+//! [`store`].
+
+#![allow(rustdoc::private_intra_doc_links, reason = "the page is for those who read the code")]
+
+use std::fmt;
+use std::time::Duration;
+
+mod calls;
+mod duties;
+mod faults;
+mod judge;
+mod line;
+mod network;
+mod plan;
+mod socket;
+mod store;
+mod tasks;
+mod users;
+mod world;
+
+pub use self::judge::Rule;
+pub use self::store::{Rewrite, StoreKind};
+use self::world::Simulation;
+
+/// One run, which can be repeated.
+#[derive(Clone, Debug)]
+pub struct Run {
+    /// Decides all that happens.
+    pub seed: u64,
+    /// Where the locks are.
+    pub store: StoreKind,
+    /// A change to the Lua scripts, to see whether the simulator notices it.
+    pub rewrite: Option<Rewrite>,
+}
+
+/// What a run did.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Report {
+    /// The first rule that was broken.
+    pub breach: Option<Breach>,
+    /// How many tasks were polled and messages arrived.
+    pub steps: u64,
+    /// How many bodies ran under a lock.
+    pub bodies: u64,
+    /// The plan, and then what happened, if that was asked for.
+    pub trace: Vec<String>,
+    /// The texts of the Lua scripts that ran.
+    pub scripts: Vec<String>,
+}
+
+/// A rule that was broken.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Breach {
+    /// Which one.
+    pub rule: Rule,
+    /// When, since the start.
+    pub at: Duration,
+    /// By whom, and how.
+    pub text: String,
+}
+
+impl Run {
+    /// The run of `seed` with the scripts as they are.
+    #[must_use]
+    pub fn new(seed: u64, store: StoreKind) -> Self {
+        Self { seed, store, rewrite: None }
+    }
+
+    /// Plays the run without a trace, which is faster.
+    #[must_use]
+    pub fn play(&self) -> Report {
+        Simulation::play(self, None)
+    }
+
+    /// Plays the run, and keeps its trace.
+    #[must_use]
+    pub fn trace(&self) -> Report {
+        Simulation::play(self, Some(Vec::new()))
+    }
+
+    /// Plays a run that has failed once more, and tells how it came to that.
+    #[must_use]
+    pub fn explain(&self) -> String {
+        let Report { breach, trace, .. } = self.trace();
+        let Some(breach) = breach else { return format!("{self} failed, but does not repeat") };
+        let last = trace[trace.len().saturating_sub(SHORT_TRACE).max(1)..].join("\n");
+        let Self { seed, store, .. } = self;
+        format!(
+            "{self}: {breach}\n{}\n…\n{last}\nthe whole trace: cargo run -p distlock-simulator -- \
+             --store {store} --seed {seed}",
+            trace[0]
+        )
+    }
+}
+
+impl fmt::Display for Run {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "seed {} on {}", self.seed, self.store)
+    }
+}
+
+impl fmt::Display for Breach {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} is broken at {:?}: {}", self.rule, self.at, self.text)
+    }
+}
+
+const SHORT_TRACE: usize = 40;

@@ -1,0 +1,133 @@
+//! A client's connection to the memory store.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::time::Duration;
+
+use distlock::__simulator::{Action, Line};
+use futures_util::future::BoxFuture;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+
+use crate::network::{ConnectionId, Direction, Network};
+use crate::world::{note, sim};
+
+/// Connects `process`.
+pub(crate) async fn open(process: usize, closed: Action) -> io::Result<Arc<dyn Line>> {
+    let id = timeout(TIMEOUT, Network::connect(process)).await??;
+    let (inbox, mut arrived) = mpsc::unbounded_channel::<Option<Action>>();
+    let near = Arc::new(Near { id, inbox, is_open: true.into(), unanswered: 0.into() });
+    let (sim, ending, reading) = (sim(), Arc::clone(&near), Arc::clone(&near));
+    sim.network.on_end(id, Direction::ToClient, Box::new(move || ending.receive(None)));
+    // As on a socket, nothing is read while the thread stands still.
+    sim.tasks.spawn(sim.tasks.running(), async move {
+        while let Some(Some(action)) = arrived.recv().await {
+            action();
+        }
+        note!("connection {id} has ended");
+        reading.is_open.store(false, Relaxed);
+        crate::world::sim().network.close(id, Direction::ToStore);
+        drop(arrived);
+        closed();
+    });
+    Ok(Arc::new(Connection(near)))
+}
+
+struct Connection(Arc<Near>);
+
+/// The client's end.
+struct Near {
+    id: ConnectionId,
+    /// What has arrived. `None` is the end of the connection.
+    inbox: mpsc::UnboundedSender<Option<Action>>,
+    is_open: AtomicBool,
+    unanswered: AtomicUsize,
+}
+
+impl Line for Connection {
+    fn is_open(&self) -> bool {
+        self.0.is_open.load(Relaxed)
+    }
+
+    fn retire(&self) {
+        if self.0.unanswered.load(Relaxed) > 0 {
+            self.0.close();
+        }
+    }
+
+    fn send(
+        &self,
+        name: &'static str,
+        owners: Vec<Arc<str>>,
+        execute: Action,
+    ) -> BoxFuture<'static, io::Result<()>> {
+        let (sim, near, id) = (sim(), Arc::clone(&self.0), self.0.id);
+        note!("sends {name} {owners:?} on {id}");
+        sim.judge.borrow_mut().sent(&sim, name, &owners);
+        if !self.is_open() {
+            return Box::pin(async { Err(io::ErrorKind::NotConnected.into()) });
+        }
+        let (reply, replied) = oneshot::channel();
+        near.unanswered.fetch_add(1, Relaxed);
+        let far = Arc::clone(&near);
+        let arrival = move || {
+            note!("the store executes {name} {owners:?} from {id}");
+            execute();
+            let sim = crate::world::sim();
+            sim.judge.borrow_mut().see_store(&sim, owners.iter().map(|owner| &**owner));
+            Arc::clone(&far).send_back(Box::new(move || {
+                far.unanswered.fetch_sub(1, Relaxed);
+                // The request may have been dropped.
+                let _ = reply.send(());
+            }));
+        };
+        sim.network.send(id, Direction::ToStore, Box::new(arrival));
+        Box::pin(async move {
+            let replied = async {
+                tokio::select! {
+                    biased;
+                    Ok(()) = replied => Ok(()),
+                    () = near.inbox.closed() => Err(io::ErrorKind::ConnectionReset.into()),
+                }
+            };
+            timeout(TIMEOUT, replied).await.inspect_err(|_| near.close())?
+        })
+    }
+
+    fn push(&self, deliver: Action) {
+        note!("the store sends a message on {}", self.0.id);
+        Arc::clone(&self.0).send_back(deliver);
+    }
+
+    fn keep(&self, state: Arc<dyn Send + Sync>) {
+        sim().network.on_end(self.0.id, Direction::ToStore, Box::new(|| drop(state)));
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.0.receive(None);
+    }
+}
+
+impl Near {
+    fn send_back(self: Arc<Self>, action: Action) {
+        let id = self.id;
+        sim().network.send(id, Direction::ToClient, Box::new(move || self.receive(Some(action))));
+    }
+
+    fn receive(&self, message: Option<Action>) {
+        // Nobody reads a connection that has ended.
+        drop(self.inbox.send(message));
+    }
+
+    fn close(&self) {
+        self.is_open.store(false, Relaxed);
+        self.receive(None);
+    }
+}
+
+/// For connecting and for a reply, as the client's defaults on Redis.
+const TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,0 +1,95 @@
+//! The simulator's long form.
+//!
+//! ```text
+//! cargo run --release -p distlock-simulator -- --minutes 30     fresh seeds, on both stores
+//! cargo run -p distlock-simulator -- --from 0 --seeds 1000      these seeds
+//! cargo run -p distlock-simulator -- --store redis --seed 7     the whole trace of one
+//! ```
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use simulator::{Run, StoreKind};
+
+struct Arguments {
+    stores: Vec<StoreKind>,
+    from: u64,
+    seeds: u64,
+    time: Duration,
+    shows_trace: bool,
+}
+
+fn main() -> ExitCode {
+    let Some(arguments) = Arguments::parse() else {
+        eprintln!(
+            "usage: simulate [--store memory|redis] [--minutes N | --from N --seeds N | --seed N]"
+        );
+        return ExitCode::from(2);
+    };
+    let Arguments { stores, from, seeds, time, shows_trace } = arguments;
+    let runs = (from..)
+        .take(seeds as usize)
+        .flat_map(|seed| stores.iter().map(move |it| Run::new(seed, *it)));
+    let (start, mut failed) = (Instant::now(), BTreeMap::new());
+    let (mut count, mut steps, mut minutes) = (0, 0, 0);
+    println!("from seed {from}");
+    for run in runs.take_while(|_| start.elapsed() < time) {
+        let report = if shows_trace { run.trace() } else { run.play() };
+        report.trace.iter().for_each(|line| println!("{line}"));
+        (count, steps) = (count + 1, steps + report.steps);
+        if let Some(breach) = report.breach {
+            let of_rule: &mut Vec<_> = failed.entry(breach.rule).or_default();
+            if of_rule.is_empty() {
+                println!("{}\n", if shows_trace { breach.to_string() } else { run.explain() });
+            }
+            of_rule.push(format!("{run}: {}", breach.text));
+        }
+        if start.elapsed().as_secs() / 60 > minutes {
+            minutes += 1;
+            println!("{minutes} min: {count} runs");
+        }
+    }
+    for (rule, runs) in &failed {
+        println!("{rule:?} is broken in {} runs, such as", runs.len());
+        runs.iter().take(5).for_each(|run| println!("    {run}"));
+    }
+    let failed: usize = failed.values().map(Vec::len).sum();
+    println!(
+        "{steps} steps in {:.0?}\n{} passed, {failed} failed",
+        start.elapsed(),
+        count - failed
+    );
+    ExitCode::from(u8::from(failed > 0))
+}
+
+impl Arguments {
+    fn parse() -> Option<Self> {
+        let stores = vec![StoreKind::Memory, StoreKind::Redis];
+        let from = fastrand::u32(..).into();
+        let mut parsed = Self {
+            stores,
+            from,
+            seeds: u64::MAX,
+            time: Duration::from_secs(60),
+            shows_trace: false,
+        };
+        let mut words = std::env::args().skip(1);
+        while let Some(name) = words.next() {
+            let value = words.next()?;
+            match &*name {
+                "--from" => parsed.from = value.parse().ok()?,
+                "--minutes" => {
+                    parsed.time = Duration::from_secs(value.parse::<u64>().ok()?.checked_mul(60)?)
+                }
+                "--seed" => {
+                    (parsed.from, parsed.seeds, parsed.shows_trace) = (value.parse().ok()?, 1, true)
+                }
+                "--seeds" => (parsed.seeds, parsed.time) = (value.parse().ok()?, Duration::MAX),
+                "--store" => parsed.stores.retain(|store| store.to_string() == value),
+                _ => return None,
+            }
+        }
+        Some(parsed).filter(|parsed| !parsed.stores.is_empty())
+    }
+}

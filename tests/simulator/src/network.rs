@@ -1,0 +1,209 @@
+//! Connections between the processes and the store.
+//!
+//! As with TCP, the messages of a connection keep their order in each direction, and what a client
+//! has sent may arrive after it has closed the connection. Connections are independent of each other.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use crate::world::{note, sim};
+
+#[derive(Default)]
+pub(crate) struct Network {
+    connections: RefCell<Vec<Connection>>,
+    /// By the time of their arrival, and then in the order in which they were sent.
+    messages: RefCell<BTreeMap<(Duration, u64), Arrival>>,
+    sent: Cell<u64>,
+    request_sent: Notify,
+    last_opened_at: Cell<Duration>,
+    /// For each process, until when and how it cannot connect.
+    outages: RefCell<BTreeMap<usize, (Duration, Outage)>>,
+}
+
+pub(crate) type ConnectionId = usize;
+
+pub(crate) type Arrival = Box<dyn FnOnce()>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Direction {
+    ToClient,
+    ToStore,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outage {
+    Refused,
+    Silent,
+}
+
+struct Connection {
+    process: usize,
+    /// The shortest delay of a message.
+    latency: Duration,
+    /// By direction.
+    lanes: [Lane; 2],
+}
+
+#[derive(Default)]
+struct Lane {
+    /// No message arrives before this.
+    busy_until: Duration,
+    /// Whether messages get lost.
+    is_broken: bool,
+    /// Tells the receiver that the connection has ended.
+    end: Option<Arrival>,
+}
+
+impl Network {
+    /// Connects `process` to the store.
+    pub(crate) async fn connect(process: usize) -> io::Result<ConnectionId> {
+        let latency = sim().dice.up_to(sim().plan.latency);
+        sleep(latency * 2).await;
+        loop {
+            // In a statement of its own, since the simulation is not `Send`.
+            let outage = sim().network.outage(process);
+            match outage {
+                None => break,
+                Some(Outage::Refused) => return Err(io::ErrorKind::ConnectionRefused.into()),
+                // TCP tries again.
+                Some(Outage::Silent) => sleep(Duration::from_secs(1)).await,
+            }
+        }
+        let sim = sim();
+        sim.network.last_opened_at.set(sim.now());
+        let mut connections = sim.network.connections.borrow_mut();
+        note!("opens connection {}", connections.len());
+        connections.push(Connection { process, latency, lanes: Default::default() });
+        Ok(connections.len() - 1)
+    }
+
+    /// Sets what the receiver in this `direction` does when it sees the connection end.
+    pub(crate) fn on_end(&self, id: ConnectionId, direction: Direction, end: Arrival) {
+        self.with_lane(id, direction, |lane| lane.end = Some(end));
+    }
+
+    /// Sends a message, which may meet a fault.
+    pub(crate) fn send(&self, id: ConnectionId, direction: Direction, arrival: Arrival) {
+        let sim = sim();
+        if direction == Direction::ToStore {
+            self.request_sent.notify_waiters();
+        }
+        let is_before = sim.dice.one_in(2);
+        if is_before {
+            sim.faults.may_strike(&sim, id, direction);
+        }
+        self.carry(id, direction, arrival);
+        if !is_before {
+            sim.faults.may_strike(&sim, id, direction);
+        }
+    }
+
+    /// Waits for a time of at most `limit`. Some pauses end just when a request has been sent, so that
+    /// what follows races with it.
+    pub(crate) async fn pause(&self, limit: Duration) {
+        let sim = sim();
+        if !sim.dice.one_in(3) {
+            return sleep(sim.plan.time(&sim.dice, limit)).await;
+        }
+        let requests = async {
+            for _ in 0..=sim.dice.below(3) {
+                self.request_sent.notified().await;
+            }
+        };
+        // The network may stay quiet.
+        let _ = timeout(limit, requests).await;
+    }
+
+    /// Tells the receiver in this `direction` of the end, after all that is under way.
+    pub(crate) fn close(&self, id: ConnectionId, direction: Direction) {
+        if let Some(end) = self.with_lane(id, direction, |lane| lane.end.take()) {
+            self.carry(id, direction, end);
+        }
+        self.break_lane(id, direction);
+    }
+
+    /// Ends a connection for both sides.
+    pub(crate) fn cut(&self, id: ConnectionId) {
+        self.close(id, Direction::ToClient);
+        self.close(id, Direction::ToStore);
+    }
+
+    /// Loses all later messages in this `direction`, and nobody is told.
+    pub(crate) fn break_lane(&self, id: ConnectionId, direction: Direction) {
+        self.with_lane(id, direction, |lane| lane.is_broken = true);
+    }
+
+    /// Holds back later messages in this `direction`.
+    pub(crate) fn delay(&self, id: ConnectionId, direction: Direction, until: Duration) {
+        self.with_lane(id, direction, |lane| lane.busy_until = lane.busy_until.max(until));
+    }
+
+    /// Keeps `process` from connecting.
+    pub(crate) fn begin_outage(&self, process: usize, until: Duration, outage: Outage) {
+        self.outages.borrow_mut().insert(process, (until, outage));
+    }
+
+    pub(crate) fn last_opened_at(&self) -> Duration {
+        self.last_opened_at.get()
+    }
+
+    pub(crate) fn process_of(&self, id: ConnectionId) -> usize {
+        self.connections.borrow()[id].process
+    }
+
+    /// All connections that `process` has ever had.
+    pub(crate) fn connections_of(&self, process: usize) -> Vec<ConnectionId> {
+        (0..self.connections.borrow().len()).filter(|id| self.process_of(*id) == process).collect()
+    }
+
+    pub(crate) fn next_due(&self) -> Duration {
+        self.messages.borrow().keys().next().map_or(Duration::MAX, |(at, _)| *at)
+    }
+
+    pub(crate) fn deliver_next(&self) {
+        let (_, arrival) = self.messages.borrow_mut().pop_first().expect("a message is due");
+        arrival();
+    }
+
+    /// Drops all that is under way. Returns whether there was anything.
+    pub(crate) fn clear(&self) -> bool {
+        let mut connections = self.connections.borrow_mut();
+        let lanes = connections.iter_mut().flat_map(|connection| &mut connection.lanes);
+        let ends: Vec<_> = lanes.filter_map(|lane| lane.end.take()).collect();
+        drop(connections);
+        !self.messages.take().is_empty() | !ends.is_empty()
+    }
+
+    fn outage(&self, process: usize) -> Option<Outage> {
+        let (until, outage) = *self.outages.borrow().get(&process)?;
+        (sim().now() < until).then_some(outage)
+    }
+
+    fn carry(&self, id: ConnectionId, direction: Direction, arrival: Arrival) {
+        let (sim, latency) = (sim(), self.connections.borrow()[id].latency);
+        let at = sim.now() + latency + sim.dice.up_to(latency.min(sim.plan.latency - latency));
+        let at = self.with_lane(id, direction, |lane| {
+            lane.busy_until = lane.busy_until.max(at);
+            (!lane.is_broken).then_some(lane.busy_until)
+        });
+        if let Some(at) = at {
+            self.messages
+                .borrow_mut()
+                .insert((at, self.sent.replace(self.sent.get() + 1)), arrival);
+        }
+    }
+
+    fn with_lane<T>(
+        &self,
+        id: ConnectionId,
+        direction: Direction,
+        change: impl FnOnce(&mut Lane) -> T,
+    ) -> T {
+        change(&mut self.connections.borrow_mut()[id].lanes[direction as usize])
+    }
+}

@@ -1,0 +1,183 @@
+//! What a seed turns on, and the times that it draws.
+//!
+//! Each seed mixes only a few features and faults. With all of them at even odds, each would mostly
+//! keep the others from getting deep.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use crate::faults::Fault;
+
+#[derive(Debug)]
+pub(crate) struct Plan {
+    pub(crate) features: Vec<Feature>,
+    pub(crate) faults: Vec<Fault>,
+    /// One message in so many meets a fault.
+    pub(crate) messages_per_fault: u32,
+    pub(crate) most_faults: u32,
+    pub(crate) processes: usize,
+    /// How many users each process has.
+    pub(crate) users: usize,
+    pub(crate) keys: usize,
+    /// The leases in use, the shortest first.
+    pub(crate) leases: Vec<Duration>,
+    pub(crate) claim: Duration,
+    pub(crate) handoff: (u32, Duration),
+    /// The longest time that a message takes without a fault.
+    pub(crate) latency: Duration,
+    /// The usual limit of a sleep. Short ones make many hand-overs, long ones many renewals.
+    pub(crate) pace: Duration,
+    /// Whether the clients' clocks lag behind the store's, by just less than they allow for.
+    pub(crate) has_drift: bool,
+}
+
+/// A part of the API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Feature {
+    Background,
+    Detach,
+    Drops,
+    Extend,
+    Fencing,
+    ForceUnlock,
+    Jobs,
+    Leaders,
+    Limited,
+    MaxHold,
+    MaxWaiters,
+    MinHold,
+    Nesting,
+    SeveralKeys,
+    Shared,
+    Shutdown,
+    Signal,
+    SingleTries,
+}
+
+/// The one source of chance.
+pub(crate) struct Dice(RefCell<fastrand::Rng>);
+
+impl Plan {
+    pub(crate) fn draw(dice: &Dice) -> Self {
+        use Feature::*;
+        let all = [
+            Background,
+            Detach,
+            Drops,
+            Extend,
+            Fencing,
+            ForceUnlock,
+            Jobs,
+            Leaders,
+            Limited,
+            MaxHold,
+            MaxWaiters,
+            MinHold,
+            Nesting,
+            SeveralKeys,
+            Shared,
+            Shutdown,
+            Signal,
+            SingleTries,
+        ];
+        let odds = dice.pick(&[2, 3, 5]);
+        let features = all.into_iter().filter(|_| dice.one_in(odds)).collect();
+        let has_faults = dice.one_in(2);
+        let faults = Fault::ALL.into_iter().filter(|_| has_faults && dice.one_in(3)).collect();
+        let lease = || ms(dice.pick(&[100, 300, 1_000, 1_000, 3_000, 10_000, 30_000, 90_000]));
+        let mut leases: Vec<_> = (0..dice.pick(&[1, 2, 2, 3])).map(|_| lease()).collect();
+        leases.sort();
+        let claim = ms(dice.pick(&[50, 500, 500, 500, 2_000]));
+        // Any longer, and the client is right to say that the lease or the claim is too short.
+        let latency = ms(dice.pick(&[0, 1, 1, 2, 5, 25, 50])).min(leases[0] / 16).min(claim / 8);
+        Self {
+            features,
+            faults,
+            messages_per_fault: dice.pick(&[8, 30, 100]),
+            most_faults: dice.pick(&[1, 3, 6, 20]),
+            processes: dice.pick(&[1, 2, 2, 3, 3]),
+            users: dice.pick(&[1, 2, 3, 5]),
+            keys: dice.pick(&[1, 1, 2, 3]),
+            pace: ms(dice.pick(&[5, 50, 500, 3_000, 12_000])).min(leases[0] * 3),
+            leases,
+            claim,
+            handoff: dice.pick(&[(1024, ms(20)), (1024, ms(20)), (3, ms(500)), (0, ms(0))]),
+            latency: ms(latency.as_millis() as u64),
+            has_drift: dice.one_in(4),
+        }
+    }
+
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+
+    /// How long the clients may take, without a fault, to act on a change: they may have to connect
+    /// first, and wait 50 ms for a try of their own.
+    pub(crate) fn grace(&self) -> Duration {
+        self.latency * 16 + ms(100)
+    }
+
+    /// The longest `min_hold`, and the longest time for which a lock is detached.
+    pub(crate) fn longest_rest(&self) -> Duration {
+        self.pace * 2 + ms(3_000)
+    }
+
+    /// The longest time for which a request may ask.
+    pub(crate) fn longest_lease(&self) -> Duration {
+        self.leases.iter().copied().fold(self.longest_rest().max(self.claim * 2), Duration::max)
+    }
+
+    pub(crate) fn on_client_clock(&self, time: Duration) -> Duration {
+        if self.has_drift { time * 991 / 1_000 } else { time }
+    }
+
+    pub(crate) fn on_store_clock(&self, time: Duration) -> Duration {
+        if self.has_drift { time * 1_000 / 991 } else { time }
+    }
+
+    /// A time of at most `limit`, mostly within a message's delay of a threshold in the library.
+    pub(crate) fn time(&self, dice: &Dice, limit: Duration) -> Duration {
+        let lease = dice.pick(&self.leases);
+        let fixed = [0, 0, 1, 2, 10, 40, 50, 100, 1_000, 2_000, 5_000].map(ms);
+        let of_plan = [self.handoff.1, self.claim, self.latency * 2, limit];
+        let of_lease = [lease / 100, lease / 3, lease / 2, lease * 2 / 3, lease, lease * 2];
+        let mut thresholds = [&fixed[..], &of_plan, &of_lease].concat();
+        thresholds.retain(|threshold| *threshold <= limit);
+        if dice.one_in(4) {
+            return dice.up_to(limit);
+        }
+        let spread = self.latency * 2 + ms(1);
+        (dice.pick(&thresholds) + dice.up_to(spread * 2)).saturating_sub(spread).min(limit)
+    }
+}
+
+impl Dice {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self(RefCell::new(fastrand::Rng::with_seed(seed)))
+    }
+
+    pub(crate) fn number(&self) -> u64 {
+        self.0.borrow_mut().u64(..)
+    }
+
+    pub(crate) fn below(&self, limit: usize) -> usize {
+        self.0.borrow_mut().u64(..limit as u64) as usize
+    }
+
+    pub(crate) fn one_in(&self, odds: u32) -> bool {
+        self.below(odds as usize) == 0
+    }
+
+    pub(crate) fn pick<T: Copy>(&self, choices: &[T]) -> T {
+        choices[self.below(choices.len())]
+    }
+
+    /// Whole milliseconds, as tokio's timers have them.
+    pub(crate) fn up_to(&self, limit: Duration) -> Duration {
+        ms(self.0.borrow_mut().u64(..=limit.as_millis() as u64))
+    }
+}
+
+pub(crate) const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}

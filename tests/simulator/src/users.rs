@@ -1,0 +1,303 @@
+//! The course of a run: the users of each process make their calls, and then everything must end.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use distlock::{DetachedLock, LockClient, LockErrorKind, LockGuard, LockKey};
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+use tokio::sync::{Notify, watch};
+use tokio::time::sleep;
+
+use crate::calls::{Call, expect_no_trouble, maybe_drop, take_token, use_lock};
+use crate::duties::{self, JOB, LEADER, Ticks};
+use crate::judge::{Rule, limit_of};
+use crate::plan::{Feature, ms};
+use crate::tasks::Thread;
+use crate::world::{note, sim};
+
+/// The detached locks that are on their way to a worker.
+#[derive(Default)]
+struct Queue {
+    messages: RefCell<Vec<Message>>,
+    posted: Notify,
+    /// Whether a message has been delivered twice.
+    has_doubled: Cell<bool>,
+}
+
+#[derive(Clone)]
+struct Message {
+    lock: DetachedLock,
+    /// Until then `attach` must succeed. Zero if another attempt may be in its way.
+    good_until: Duration,
+}
+
+/// The first task of a run.
+pub(crate) async fn direct() {
+    let sim = sim();
+    let plan = &sim.plan;
+    let (queue, ticks) = (Rc::new(Queue::default()), Rc::new(Ticks::default()));
+    let (users_are_done, _) = watch::channel(false);
+    let working = Rc::new(RefCell::new(vec![0; plan.processes]));
+    for process in 0..plan.processes {
+        let builder = sim.store.borrow().builder().instance(format!("p{process}"));
+        let builder = builder.claim_lease(plan.claim).local_handoff(plan.handoff.0, plan.handoff.1);
+        let builder = builder.lease(sim.dice.pick(&plan.leases));
+        sim.clients.borrow_mut().push(builder.build().expect("the plan has valid settings"));
+        sim.faults.may_strike_at_start(&sim, process);
+        let spawn = |work: LocalBoxFuture<'static, ()>| {
+            working.borrow_mut()[process] += 1;
+            let working = Rc::clone(&working);
+            let work = work.map(move |()| working.borrow_mut()[process] -= 1);
+            sim.tasks.spawn(Some(Thread::callers(process)), work);
+        };
+        (0..plan.users).for_each(|_| spawn(use_locks(process, Rc::clone(&queue)).boxed_local()));
+        if plan.has(Feature::Shutdown) && sim.dice.one_in(2) {
+            spawn(shut_down(process, Rc::clone(&ticks)).boxed_local());
+        }
+        let spawn_duty = |duty: LocalBoxFuture<'static, ()>| {
+            let mut done = users_are_done.subscribe();
+            sim.tasks.spawn(Some(Thread::callers(process)), async move {
+                tokio::select! {
+                    biased;
+                    _ = done.changed() => {}
+                    () = duty => {}
+                }
+            });
+        };
+        if plan.has(Feature::Leaders) {
+            spawn_duty(duties::lead(process).boxed_local());
+        }
+        if plan.has(Feature::Jobs) {
+            spawn_duty(duties::serve_ticks(process, Rc::clone(&ticks)).boxed_local());
+        }
+    }
+    while living().any(|process| working.borrow()[process] > 0) && sim.now() < LONGEST_RUN {
+        sleep(plan.pace.max(ms(200))).await;
+    }
+    sim.require(sim.now() < LONGEST_RUN, Rule::Steps, || "a user has not finished".to_owned());
+    let has_server = ticks.drains.borrow().len() < plan.processes && !ticks.may_be_lost.get();
+    if plan.has(Feature::Jobs) && has_server && sim.faults.is_calm() {
+        duties::expect_all(&ticks);
+    }
+    users_are_done.send_replace(true);
+    sim.faults.stop();
+    expect_nothing_left().await;
+}
+
+/// The processes that have not died.
+fn living() -> impl Iterator<Item = usize> {
+    let is_alive = |it: &usize| sim().tasks.paused_until(Thread::callers(*it)) < Duration::MAX;
+    (0..sim().plan.processes).filter(is_alive)
+}
+
+async fn use_locks(process: usize, queue: Rc<Queue>) {
+    let sim = sim();
+    let (plan, dice, client) = (&sim.plan, &sim.dice, sim.client(process));
+    for _ in 0..2 + dice.below(6) {
+        // A message ends the pause of a worker.
+        tokio::select! {
+            biased;
+            () = queue.posted.notified() => {}
+            () = sim.network.pause(plan.pace) => {}
+        }
+        let message = if dice.one_in(5) { None } else { queue.messages.borrow_mut().pop() };
+        if let Some(message) = message {
+            attach(&client, message, &queue).await;
+        } else if plan.has(Feature::ForceUnlock) && dice.one_in(6) {
+            force_unlock(&client).await;
+        } else {
+            let call = Call::draw(process, None);
+            if let Some(Some(guard)) = maybe_drop(call.make(&client)).await {
+                let may_detach = call.keys.len() == 1;
+                end(guard, may_detach.then_some((&*queue, None))).await;
+            }
+        }
+    }
+}
+
+/// Releases, drops or detaches a guard. It can be detached into a queue, and put back if it came from one.
+async fn end(guard: LockGuard, to: Option<(&Queue, Option<DetachedLock>)>) {
+    let sim = sim();
+    let (plan, dice) = (&sim.plan, &sim.dice);
+    note!("ends the guard of {}", guard.owner());
+    let Some((queue, origin)) = to.filter(|_| plan.has(Feature::Detach) && dice.one_in(2)) else {
+        if !dice.one_in(3) {
+            maybe_drop(async { expect_no_trouble(&guard.release().await) }).await;
+        }
+        return;
+    };
+    let (key, within) = (guard.key().to_owned(), plan.time(dice, plan.longest_rest()).max(ms(100)));
+    let within = if dice.one_in(2) { plan.longest_rest() } else { within };
+    note!("detaches for {within:?}");
+    let good_until = sim.now() + within;
+    {
+        let mut judge = sim.judge.borrow_mut();
+        let key = judge.key(&key);
+        key.promises.clear();
+        key.kept_until = key.kept_until.max(good_until + plan.grace());
+    }
+    let detached = maybe_drop(async {
+        match origin.filter(|_| dice.one_in(2)) {
+            Some(origin) => guard.put_back(&origin, within).await.map(|()| origin),
+            None => guard.detach(within).await,
+        }
+    });
+    let Some(detached) = detached.await else { return };
+    // A caller that was held up may find that the detached lock has ended already.
+    if sim.now() < good_until {
+        expect_no_trouble(&detached);
+    }
+    if let Ok(lock) = detached {
+        queue.post(Message { lock, good_until });
+    }
+}
+
+async fn attach(client: &LockClient, mut message: Message, queue: &Queue) {
+    let sim = sim();
+    if sim.dice.one_in(8) {
+        // The queue delivers it twice.
+        queue.has_doubled.set(true);
+        queue.post(message.clone());
+    }
+    note!("attaches to {}", message.lock.key());
+    let guard = match maybe_drop(client.attach(&message.lock)).await {
+        Some(Ok(guard)) => guard,
+        Some(Err(error)) if matches!(error.kind(), LockErrorKind::Lost { .. }) => {
+            let is_disturbed = !sim.faults.is_calm() || sim.judge.borrow().has_taken();
+            let has_cause =
+                is_disturbed || queue.has_doubled.get() || sim.now() >= message.good_until;
+            return sim.require(has_cause, Rule::Detached, || error.to_string());
+        }
+        outcome => {
+            outcome.iter().for_each(expect_no_trouble);
+            // Until the lock is given back, only this client can attach.
+            if sim.dice.one_in(2) {
+                sleep(sim.plan.grace() * 2).await;
+            } else {
+                message.good_until = Duration::ZERO;
+            }
+            return queue.post(message);
+        }
+    };
+    note!("has attached as {}", guard.owner());
+    sim.judge.borrow_mut().bodies += 1;
+    if sim.plan.has(Feature::Fencing) && limit_of(guard.owner()) == 1 {
+        take_token(&guard).await;
+    }
+    use_lock(&guard).await;
+    end(guard, Some((queue, Some(message.lock)))).await;
+}
+
+async fn force_unlock(client: &LockClient) {
+    let sim = sim();
+    let key = sim.dice.pick(&KEYS[..sim.plan.keys]);
+    note!("unlocks {key} by force");
+    // After a fault its requests may arrive at any time.
+    let lasts =
+        if sim.plan.faults.is_empty() { sim.plan.claim + sim.plan.grace() } else { LONGEST_RUN };
+    sim.judge.borrow_mut().key(key).forced_until = sim.now() + lasts;
+    maybe_drop(async { expect_no_trouble(&client.force_unlock(LockKey::literal(key)).await) })
+        .await;
+}
+
+/// Shuts the client down, mostly as the manual says: after a drain, which is often aimed at a tick.
+async fn shut_down(process: usize, ticks: Rc<Ticks>) {
+    let sim = sim();
+    let (plan, dice, client) = (&sim.plan, &sim.dice, sim.client(process));
+    let at_tick = duties::PERIOD + dice.up_to(plan.latency * 4 + ms(2)) - ms(1);
+    sleep(if plan.has(Feature::Jobs) && dice.one_in(2) {
+        at_tick
+    } else {
+        dice.up_to(plan.pace * 4)
+    })
+    .await;
+    ticks.drains.borrow_mut().insert(process, sim.now());
+    if dice.one_in(3) {
+        ticks.may_be_lost.set(true);
+    } else {
+        note!("drains");
+        let leads = || sim.judge.borrow().owners(process, LEADER).count();
+        sim.look_into(Thread::callers(process));
+        let terms = leads();
+        client.drain();
+        sim.look_into(Thread::callers(process));
+        sim.require(leads() >= terms, Rule::NoLoss, || "the drain has ended a term".to_owned());
+        client.drained().await;
+        sleep(plan.time(dice, plan.pace)).await;
+    }
+    let deadline = plan.time(dice, plan.pace * 2);
+    note!("shuts down within {deadline:?}");
+    sim.stopping.borrow_mut().push(format!("p{process}"));
+    let Err(error) = client.shutdown(deadline).await else { return };
+    let is_owing = error.to_string().contains("has not confirmed");
+    let has_asked = !sim.network.connections_of(process).is_empty();
+    let has_stood_still = !sim.tasks.paused_until(Thread::callers(process)).is_zero();
+    sim.require(!is_owing || has_asked || has_stood_still, Rule::NothingOwed, || error.to_string());
+    sim.require(!is_owing || !sim.faults.is_calm(), Rule::NothingLeft, || error.to_string());
+}
+
+/// Waits until all that was begun may have ended by itself, and checks that it has.
+async fn expect_nothing_left() {
+    let sim = sim();
+    let plan = &sim.plan;
+    let keys = || KEYS[..plan.keys].iter().chain(&[JOB, LEADER]).copied();
+    let kept_until = keys().map(|key| sim.judge.borrow_mut().key(key).kept_until).max();
+    let mut end = kept_until.unwrap_or_default().max(sim.now()) + plan.grace() * 2;
+    if !sim.faults.is_calm() {
+        // A place in a queue lasts for 15 s. A tick's claim is released until it has ended.
+        let longest = if plan.has(Feature::Jobs) { ms(320_000) } else { plan.longest_lease() };
+        end = end.max(sim.faults.last_end()) + longest * 2 + ms(20_000);
+    }
+    note!("all users are done");
+    sleep(end - sim.now()).await;
+    for key in keys() {
+        let store = sim.store.borrow();
+        let (holders, has_queue) = (store.holders(key, sim.now()), store.has_queue(key, sim.now()));
+        sim.require(holders.is_empty(), Rule::NothingLeft, || format!("{key} has {holders:?}"));
+        sim.require(!has_queue, Rule::NothingLeft, || format!("{key} has a queue"));
+    }
+    for process in living() {
+        let is_quiet = sim.judge.borrow().is_quiet(process);
+        sim.require(is_quiet, Rule::NothingLeft, || {
+            format!("p{process} holds, awaits or owes a lock")
+        });
+        let (client, has_ended) = (sim.client(process), Rc::new(Notify::new()));
+        let ending = Rc::clone(&has_ended);
+        sim.tasks.spawn(Some(Thread::callers(process)), async move {
+            expect_recovery(&client).await;
+            ending.notify_one();
+        });
+        has_ended.notified().await;
+    }
+    sim.clients.take();
+    // A release that may come too early is repeated until its lease has ended.
+    sleep(ms(30_000) + plan.longest_lease() * 2).await;
+    let running =
+        sim.tasks.threads().into_iter().find(|it| living().any(|alive| alive == it.process));
+    sim.require(running.is_none(), Rule::NothingLeft, || {
+        format!("{running:?} outlives its client")
+    });
+}
+
+/// Each client gets a lock again, though it may first have to find out that its connections are dead.
+async fn expect_recovery(client: &LockClient) {
+    let sim = sim();
+    let request = client.lock(LockKey::literal(KEYS[0])).wait(ms(60_000));
+    let outcome = request.run(async |_| ()).await;
+    if let Some(error) = outcome.err().filter(|error| error.kind() != LockErrorKind::ShutDown) {
+        sim.require(false, Rule::NothingLeft, || format!("after all faults: {error}"));
+    }
+}
+
+impl Queue {
+    fn post(&self, message: Message) {
+        self.messages.borrow_mut().push(message);
+        self.posted.notify_one();
+    }
+}
+
+pub(crate) const KEYS: [&str; 3] = ["a", "b", "c"];
+
+const LONGEST_RUN: Duration = Duration::from_secs(3_600);

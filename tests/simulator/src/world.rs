@@ -1,0 +1,193 @@
+//! One simulation: its parts, its clock and its chance, and the library's way to them.
+
+use std::cell::{Cell, RefCell};
+use std::fmt;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use distlock::__simulator::{Action, Inside, Line, World, set_world};
+use distlock::LockClient;
+use futures_util::future::BoxFuture;
+use redis::aio::AsyncStream;
+use tokio::runtime::Builder;
+use tokio::time::Instant;
+
+use crate::faults::Faults;
+use crate::judge::{Judge, Rule};
+use crate::network::Network;
+use crate::plan::{Dice, Plan};
+use crate::store::Store;
+use crate::tasks::{Tasks, Thread};
+use crate::{Breach, Report, Run, line, socket, users};
+
+pub(crate) struct Simulation {
+    pub(crate) plan: Plan,
+    pub(crate) dice: Dice,
+    pub(crate) tasks: Tasks,
+    pub(crate) network: Network,
+    pub(crate) faults: Faults,
+    pub(crate) store: RefCell<Store>,
+    pub(crate) judge: RefCell<Judge>,
+    /// The client of each process, until the end.
+    pub(crate) clients: RefCell<Vec<LockClient>>,
+    /// The names of the clients whose shutdown has begun.
+    pub(crate) stopping: RefCell<Vec<String>>,
+    start: Instant,
+    /// The time of the step that is being taken.
+    now: Cell<Duration>,
+    breach: RefCell<Option<Breach>>,
+    trace: RefCell<Option<Vec<String>>>,
+}
+
+/// The simulation of this thread. What the library holds must be `Send`, and so gets here this way.
+pub(crate) fn sim() -> Rc<Simulation> {
+    SIMULATION.with_borrow(Clone::clone).expect("a simulation is running")
+}
+
+/// Adds a line to the trace.
+macro_rules! note {
+    ($($text:tt)*) => { $crate::world::sim().note(format_args!($($text)*)) };
+}
+pub(crate) use note;
+
+impl Simulation {
+    pub(crate) fn play(run: &Run, trace: Option<Vec<String>>) -> Report {
+        let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
+        let runtime = runtime.expect("a runtime without I/O needs nothing of the system");
+        let context = runtime.enter();
+        let dice = Dice::new(run.seed);
+        let plan = Plan::draw(&dice);
+        let sim = Rc::new(Self {
+            tasks: Tasks::default(),
+            network: Network::default(),
+            faults: Faults::default(),
+            store: RefCell::new(Store::new(run)),
+            judge: RefCell::new(Judge::new(&plan)),
+            clients: RefCell::default(),
+            stopping: RefCell::default(),
+            start: Instant::now(),
+            now: Cell::default(),
+            breach: RefCell::default(),
+            trace: RefCell::new(trace),
+            plan,
+            dice,
+        });
+        SIMULATION.set(Some(Rc::clone(&sim)));
+        set_world(Some(Rc::clone(&sim) as Rc<dyn World>));
+        note!("{:?}", sim.plan);
+        sim.tasks.spawn(None, users::direct());
+        let steps = runtime.block_on(sim.tasks.run(&sim));
+        let report = Report {
+            breach: sim.breach.borrow().clone(),
+            steps,
+            bodies: sim.judge.borrow().bodies,
+            trace: sim.trace.take().unwrap_or_default(),
+            scripts: sim.store.borrow().scripts(),
+        };
+        // What is dropped here may still send requests and start tasks.
+        sim.clients.take();
+        while sim.tasks.clear() | sim.network.clear() {}
+        drop(context);
+        drop(runtime);
+        set_world(None);
+        SIMULATION.set(None);
+        report
+    }
+
+    /// The time since the start, by the store's clock.
+    pub(crate) fn now(&self) -> Duration {
+        self.now.get()
+    }
+
+    /// Reads tokio's clock, which moves only between steps.
+    pub(crate) fn read_clock(&self) {
+        self.now.set(self.start.elapsed());
+    }
+
+    pub(crate) fn instant(&self, at: Duration) -> Instant {
+        self.start + at
+    }
+
+    pub(crate) fn client(&self, process: usize) -> LockClient {
+        self.clients.borrow()[process].clone()
+    }
+
+    /// Shows the judge the present state of the client of `thread`, whose task is running.
+    pub(crate) fn look_into(&self, Thread { process, .. }: Thread) {
+        let inside = self.clients.borrow().get(process).map(Inside::of).unwrap_or_default();
+        self.judge.borrow_mut().see_client(self, process, inside);
+    }
+
+    /// Ends the run, unless the rule is `kept`.
+    pub(crate) fn require(&self, kept: bool, rule: Rule, text: impl FnOnce() -> String) {
+        if !kept && !self.has_failed() {
+            self.breach.replace(Some(Breach { rule, at: self.now(), text: shortened(&text()) }));
+        }
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.breach.borrow().is_some()
+    }
+
+    pub(crate) fn note(&self, text: fmt::Arguments<'_>) {
+        if let Some(trace) = self.trace.borrow_mut().as_mut().filter(|_| !self.has_failed()) {
+            let who = self.tasks.running().map_or_else(String::new, |it| format!("{it}: "));
+            trace.push(shortened(&format!("{:>7} {who}{text}", self.now().as_millis())));
+        }
+    }
+
+    fn process(&self) -> usize {
+        self.tasks.running().map_or(0, |thread| thread.process)
+    }
+}
+
+impl World for Simulation {
+    fn now(&self) -> Duration {
+        UPTIME + self.plan.on_client_clock(self.now())
+    }
+
+    fn draw(&self) -> u64 {
+        self.dice.number()
+    }
+
+    fn adopt(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+        self.tasks.adopt(task)
+    }
+
+    fn start_thread(&self, task: BoxFuture<'static, ()>) {
+        self.tasks.spawn(Some(Thread::driver(self.process())), task);
+    }
+
+    fn open_socket(&self) -> BoxFuture<'static, io::Result<Box<dyn AsyncStream + Send + Unpin>>> {
+        Box::pin(socket::open(self.process()))
+    }
+
+    fn open_line(&self, closed: Action) -> BoxFuture<'static, io::Result<Arc<dyn Line>>> {
+        Box::pin(line::open(self.process(), closed))
+    }
+}
+
+/// The owners in `text`, such as `p1/<32 digits>+2`.
+pub(crate) fn owners_in(text: &str) -> impl Iterator<Item = &str> {
+    text.match_indices("/d1").filter_map(|(at, _)| {
+        let limit = text.get(at + 33..)?.strip_prefix('+').map_or(0, |_| 2);
+        text.get(at.checked_sub(2)?..at + 33 + limit).filter(|owner| owner.starts_with('p'))
+    })
+}
+
+/// `text` with only the marks and the last digits of each owner. Those in between name the real
+/// process, and so differ from run to run.
+fn shortened(text: &str) -> String {
+    owners_in(text).fold(text.to_owned(), |text, owner| {
+        text.replace(owner, &format!("{}{}…{}", &owner[..3], &owner[5..6], &owner[31..]))
+    })
+}
+
+/// How long each machine has been up at the start.
+const UPTIME: Duration = Duration::from_secs(1_000);
+
+thread_local! {
+    static SIMULATION: RefCell<Option<Rc<Simulation>>> = const { RefCell::new(None) };
+}
