@@ -86,7 +86,7 @@ pub(crate) struct Renewal {
     pub(crate) lock: Lock,
     pub(crate) lease: Duration,
     /// Whether a longer remaining lease is shortened to `lease`. Otherwise it is kept, so that
-    /// renewals may arrive late and in any order.
+    /// renewals may arrive late and in any order. Only for an owner whose hold has ended for good.
     pub(crate) shortens: bool,
 }
 
@@ -97,10 +97,9 @@ impl Renewal {
     }
 
     /// Applies this renewal at `now` to a lease that expires at `ends`.
-    pub(crate) fn apply(&self, ends: &mut Timestamp, now: Timestamp) -> Renewed {
+    pub(crate) fn apply(&self, ends: &mut Timestamp, now: Timestamp) {
         let asked = now + self.lease;
         *ends = if self.shortens { asked } else { asked.max(*ends) };
-        if *ends > asked + SURPLUS { Renewed::RenewedForLonger } else { Renewed::Renewed }
     }
 }
 
@@ -112,11 +111,8 @@ pub(crate) enum Renewed {
     Foreign,
     /// Nobody holds the lock: the lease had ended.
     Gone,
-    /// The owner holds the lock for the requested lease, or slightly longer.
+    /// The owner holds the lock for the requested lease, or longer.
     Renewed,
-    /// The lock outlasts the requested lease by more than [`SURPLUS`], because of another renewal
-    /// or because the store's clock was set back.
-    RenewedForLonger,
     /// Another owner holds it.
     Taken,
     /// The store replied for other keys of the batch, but not for this key.
@@ -145,13 +141,9 @@ impl Renewed {
     }
 
     pub(crate) fn is_renewed(self) -> bool {
-        matches!(self, Self::Renewed | Self::RenewedForLonger)
+        self == Self::Renewed
     }
 }
-
-/// How far a lock may outlast its lease before a renewal reports `RenewedForLonger`. Renewals that
-/// are reordered in transit cause smaller differences.
-pub(crate) const SURPLUS: Duration = Duration::from_secs(1);
 
 /// The reply to [`Channel::release`](super::Channel::release).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

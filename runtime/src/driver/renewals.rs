@@ -85,12 +85,12 @@ async fn send(client: Arc<ClientState>, own: Arc<DriverChannel>, batch: Batch) {
     // One request per shard, so that a slow shard does not delay the others.
     let (channel, borrowed) = (&channel, &borrowed);
     let parts = batch.split(|key| channel.shard(key));
-    let requests = join_all(parts.map(|mut part| async move {
+    let requests = join_all(parts.map(|part| async move {
         let sent_at = client.now();
         let outcome = if borrowed.is_empty() {
             ask_own(client, &**channel, &part).await
         } else {
-            ask_all(client, own, borrowed, &mut part).await
+            ask_all(client, own, borrowed, &part).await
         };
         renewed(client, &part, &outcome, sent_at);
     }));
@@ -103,13 +103,8 @@ async fn ask_all(
     client: &Arc<ClientState>,
     own: &Arc<DriverChannel>,
     borrowed: &[Arc<dyn Channel>],
-    batch: &mut Batch,
+    batch: &Batch,
 ) -> Outcome {
-    // The other copies may take effect at any later time, when they must not shorten a lease.
-    for renewal in &mut batch.renewals {
-        renewal.shortens = false;
-    }
-    let batch = &*batch;
     let on_own = async { ask_own(client, &*open(client, own, batch).await?, batch).await };
     let on_borrowed = borrowed.iter().map(|channel| ask(client, &**channel, batch).boxed());
     let mut requests: FuturesUnordered<_> =

@@ -16,7 +16,6 @@ pub(crate) async fn extend(
     wanted: Duration,
 ) -> StoreResult<Renewed> {
     let channel = client.channel().await?;
-    let _extension = Extension::begin(client, id);
     let sent_at = client.now();
     let wanted = match client.capabilities.holds_end {
         HoldsEnd::WithSession(lease) => lease,
@@ -31,23 +30,4 @@ pub(crate) async fn extend(
         client.update(|table| table.watchdog.extended(id, sent_at, wanted));
     }
     Ok(reply)
-}
-
-/// Marks an extension as in flight until it is dropped.
-struct Extension<'a> {
-    client: &'a ClientState,
-    id: HoldId,
-}
-
-impl<'a> Extension<'a> {
-    fn begin(client: &'a ClientState, id: HoldId) -> Self {
-        client.update(|table| table.watchdog.extension_begins(id));
-        Self { client, id }
-    }
-}
-
-impl Drop for Extension<'_> {
-    fn drop(&mut self) {
-        self.client.update(|table| table.watchdog.extension_ended(self.id));
-    }
 }

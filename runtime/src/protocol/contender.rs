@@ -232,7 +232,7 @@ impl Contender {
         chance: Chance,
     ) -> Result<Option<Granted>, StoreError> {
         match reply {
-            Ok(Renewed::Renewed | Renewed::RenewedForLonger) => return Ok(Some(self.won(granted))),
+            Ok(Renewed::Renewed) => return Ok(Some(self.won(granted))),
             // The claim has expired, or the message was about an earlier grant: contend again.
             Ok(Renewed::Gone | Renewed::Taken | Renewed::Unanswered) => self.state = State::Start,
             Ok(Renewed::Foreign) => {

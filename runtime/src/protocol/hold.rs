@@ -3,8 +3,10 @@
 //! Invariant: a hold is valid only before its local deadline, and the deadline moves only when the
 //! store confirmed a renewal, to a point counted from when that renewal was sent. So the TTL in the
 //! store ends after the local deadline, whatever is late, lost or doubled on the way.
+//!
+//! For that, no request shortens the TTL of an owner that holds a lock or may yet hold it. However
+//! carefully it were timed, it could arrive after a later promise.
 
-use std::mem;
 use std::time::Duration;
 
 use crate::util::clock::{Timestamp, nanos};
@@ -83,18 +85,6 @@ pub(crate) struct HoldState {
     renew_at: Timestamp,
     failures: u8,
     renewing: bool,
-    /// Whether the TTL in the store is much longer than the lease, as after the store's clock was
-    /// set back. If this process died, the lock would stay for that long.
-    lasts_too_long: bool,
-    /// How many `extend` calls are in flight. No renewal may shorten the TTL meanwhile.
-    extensions: u32,
-    /// Whether a renewal is under way that may shorten the TTL.
-    shortening: bool,
-    /// The latest time at which a shortening renewal can take effect.
-    shortened_until: Timestamp,
-    /// The shortest lease, in nanoseconds, that a shortening renewal asked for. Renewals sent up to
-    /// `shortened_until` count for at most this long.
-    shortened_to: u64,
     /// When `doubt` was last called, as after a lost connection. The next connection may lead to
     /// another server, which has confirmed only requests sent later.
     doubted_at: Timestamp,
@@ -138,11 +128,6 @@ impl HoldState {
             renew_at: now,
             failures: 0,
             renewing: false,
-            lasts_too_long: false,
-            extensions: 0,
-            shortening: false,
-            shortened_until: Timestamp::ZERO,
-            shortened_to: u64::MAX,
             doubted_at: Timestamp::ZERO,
         };
         hold.plan_renewal(granted);
@@ -181,8 +166,7 @@ impl HoldState {
     /// renewal is due at once.
     pub(crate) fn extend_min_hold(&mut self, end: Timestamp) {
         self.min_hold_end = self.min_hold_end.max(end);
-        // A renewal that is under way may shorten the TTL.
-        if self.granted.sent_at + self.granted.lease() < end || self.shortening {
+        if self.granted.sent_at + self.granted.lease() < end {
             self.owes_min_hold = true;
             self.renew_at = Timestamp::ZERO;
         }
@@ -199,9 +183,6 @@ impl HoldState {
     pub(crate) fn renewed(&mut self, sent_at: Timestamp, lease: Duration) {
         self.renewing = false;
         self.failures = 0;
-        let is_certain = !self.shortening && sent_at > self.shortened_until;
-        let lease =
-            if is_certain { lease } else { lease.min(Duration::from_nanos(self.shortened_to)) };
         let renewed = self.granted.renewed(sent_at, lease);
         // A renewal never shortens a TTL, so an earlier one that reaches further stays true.
         if renewed.deadline() >= self.granted.deadline() {
@@ -222,33 +203,6 @@ impl HoldState {
         };
     }
 
-    /// Records that the store answered a renewal by the watchdog at `now`.
-    pub(crate) fn answered(&mut self, now: Timestamp) {
-        if mem::take(&mut self.shortening) {
-            self.shortened_until = self.shortened_until.max(now);
-            self.lasts_too_long = false;
-        }
-    }
-
-    /// Handles a reply that the TTL is much longer than the requested `lease`: schedules an
-    /// immediate renewal to shorten it.
-    pub(crate) fn lasts_too_long(&mut self, lease: Duration, now: Timestamp) {
-        // A late answer to a renewal from before an extension says nothing about the present lease.
-        if nanos(lease) >= self.lease {
-            self.lasts_too_long = true;
-            self.renew_at = self.renew_at.min(now);
-        }
-    }
-
-    /// The owner is about to renew the hold itself.
-    pub(crate) fn extension_begins(&mut self) {
-        self.extensions += 1;
-    }
-
-    pub(crate) fn extension_ended(&mut self) {
-        self.extensions -= 1;
-    }
-
     /// Sets the lease for future renewals.
     pub(crate) fn set_lease(&mut self, lease: Duration) {
         self.lease = nanos(lease);
@@ -257,11 +211,6 @@ impl HoldState {
     /// Schedules a retry after an unanswered renewal.
     pub(crate) fn failed(&mut self, now: Timestamp) {
         self.renewing = false;
-        if mem::take(&mut self.shortening) {
-            // Like any unanswered request, the renewal may take effect for up to a lease.
-            let end = now + Duration::from_nanos(self.shortened_to);
-            self.shortened_until = self.shortened_until.max(end);
-        }
         // The pause begins at a fiftieth of the lease and doubles, so that there is time for
         // several tries before the deadline, whatever the lease. Towards the deadline the tries are
         // more frequent again, so that a store which comes back just in time is asked in time.
@@ -296,24 +245,14 @@ impl HoldState {
         }
     }
 
-    /// The lease that a renewal sent at `now` asks for, and whether it may shorten the TTL. `None`
-    /// once the hold is over.
-    pub(crate) fn next_renewal(&mut self, now: Timestamp) -> Option<(Duration, bool)> {
+    /// The lease that a renewal sent at `now` asks for. `None` once the hold is over.
+    pub(crate) fn next_renewal(&mut self, now: Timestamp) -> Option<Duration> {
         if now >= self.deadline().min(self.limit) {
             return None;
         }
         let lease = Duration::from_nanos(self.lease).min(self.max_hold_end.since(now));
-        let lease = lease.max(self.min_hold_end.since(now));
         self.owes_min_hold = false;
-        // Never shorten below the confirmed deadline, or while an extension is in flight.
-        let covers_all = self.deadline() <= local_deadline(now, nanos(lease));
-        let shortens = self.lasts_too_long && self.extensions == 0 && covers_all;
-        if shortens {
-            let earlier = if now > self.shortened_until { u64::MAX } else { self.shortened_to };
-            self.shortened_to = earlier.min(nanos(lease));
-            self.shortening = true;
-        }
-        Some((lease, shortens))
+        Some(lease.max(self.min_hold_end.since(now)))
     }
 
     /// When [`step`](Self::step) has something to do next. May be past.
@@ -385,7 +324,7 @@ mod tests {
         let Step::Wait(next) = hold.step(at(0)) else { panic!("nothing is due yet") };
         assert_eq!(next.since(at(0)), LEASE / 3);
         assert_eq!(hold.step(next), Step::Renew);
-        assert_eq!(hold.next_renewal(next), Some((LEASE, false)));
+        assert_eq!(hold.next_renewal(next), Some(LEASE));
     }
 
     #[test]
@@ -474,51 +413,15 @@ mod tests {
         assert!(hold.next_step() < at(9_200), "{:?}", hold.next_step());
     }
 
-    /// A renewal of 10 s and an extension to 60 s go by different connections, and either may be
-    /// late.
     #[test]
-    fn ttl_is_shortened_neither_beside_an_extension_nor_below_what_is_confirmed() {
+    fn shorter_lease_sets_the_pace_and_takes_nothing_from_the_deadline() {
         let mut hold = hold_from(at(0), None);
-        hold.lasts_too_long(LEASE, at(0));
-        hold.extension_begins();
-        assert_eq!(hold.next_renewal(at(1)), Some((LEASE, false)));
+        let deadline = hold.deadline();
 
-        hold.renewed(at(1), 6 * LEASE);
-        hold.extension_ended();
-        assert_eq!(hold.next_renewal(at(2)), Some((LEASE, false)));
+        hold.set_lease(millis(3_000));
+        hold.renewed(at(0), millis(3_000));
 
-        hold.set_lease(6 * LEASE);
-        assert_eq!(hold.next_renewal(at(3)), Some((6 * LEASE, true)));
-    }
-
-    #[test]
-    fn extension_beside_a_renewal_that_shortens_counts_for_no_more_than_that_one() {
-        let mut hold = hold_from(at(0), None);
-        hold.lasts_too_long(LEASE, at(0));
-        assert_eq!(hold.next_renewal(at(0)), Some((LEASE, true)));
-
-        hold.renewed(at(10), 6 * LEASE);
-        assert_eq!(hold.deadline(), at(10 + 10_000 - 100 - 2));
-
-        hold.answered(at(20));
-        hold.renewed(at(30), 6 * LEASE);
-        assert_eq!(hold.deadline(), at(30 + 60_000 - 600 - 2));
-    }
-
-    #[test]
-    fn unanswered_renewal_that_shortens_may_still_come_after_the_next_one() {
-        let mut hold = hold_from(at(0), None);
-        hold.lasts_too_long(LEASE, at(0));
-        assert_eq!(hold.next_renewal(at(0)), Some((LEASE, true)));
-        hold.failed(at(10));
-        assert_eq!(hold.next_renewal(at(20)), Some((LEASE, true)));
-        hold.answered(at(30));
-
-        hold.renewed(at(40), 6 * LEASE);
-        assert_eq!(hold.deadline(), at(40 + 10_000 - 100 - 2));
-
-        hold.renewed(at(10_011), 6 * LEASE);
-        assert_eq!(hold.deadline(), at(10_011 + 60_000 - 600 - 2));
+        assert_eq!((hold.next_step(), hold.deadline()), (at(1_000), deadline));
     }
 
     #[test]
@@ -538,25 +441,23 @@ mod tests {
         let mut hold = HoldState::new(granted, at(0), None).with_min_hold(min_hold, LEASE, at(0));
 
         assert!(hold.next_step() <= at(0) + LEASE / 3, "a loss is found as soon as of any lock");
-        assert_eq!(hold.next_renewal(at(4_000)), Some((millis(56_000), false)));
-        hold.lasts_too_long(LEASE, at(4_000));
-        assert_eq!(hold.next_renewal(at(5_000)).map(|(lease, _)| lease), Some(millis(55_000)));
-        hold.answered(at(55_000));
+        assert_eq!(hold.next_renewal(at(4_000)), Some(millis(56_000)));
+        assert_eq!(hold.next_renewal(at(5_000)), Some(millis(55_000)));
         hold.renewed(at(55_000), LEASE);
-        assert_eq!(hold.next_renewal(at(60_000)), Some((LEASE, false)));
+        assert_eq!(hold.next_renewal(at(60_000)), Some(LEASE));
     }
 
     #[test]
     fn minimum_that_is_added_during_a_renewal_is_asked_for_right_after_it_and_once() {
         let mut hold = hold_from(at(0), None);
         assert_eq!(hold.step(at(4_000)), Step::Renew);
-        assert_eq!(hold.next_renewal(at(4_000)), Some((LEASE, false)));
+        assert_eq!(hold.next_renewal(at(4_000)), Some(LEASE));
 
         hold.extend_min_hold(at(64_001));
         hold.renewed(at(4_000), LEASE);
 
         assert_eq!(hold.step(at(4_001)), Step::Renew);
-        assert_eq!(hold.next_renewal(at(4_001)), Some((millis(60_000), false)));
+        assert_eq!(hold.next_renewal(at(4_001)), Some(millis(60_000)));
         hold.renewed(at(4_001), millis(60_000));
         assert_eq!(hold.next_step(), at(4_001) + LEASE / 3);
     }
@@ -570,7 +471,7 @@ mod tests {
             match hold.step(now) {
                 Step::Wait(next) => now = next,
                 Step::Renew => {
-                    let (lease, _) = hold.next_renewal(now).expect("it is not over");
+                    let lease = hold.next_renewal(now).expect("it is not over");
                     assert!(now + lease <= limit, "renewed to {lease:?} past the limit");
                     hold.renewed(now, lease);
                 }

@@ -129,7 +129,8 @@ impl HeldLock {
     }
 
     /// Renews the lock now for `lease`, which also replaces the original lease in later renewals.
-    /// It never lasts beyond `max_hold`.
+    /// It never lasts beyond `max_hold`. A shorter lease takes nothing from the time that the lock has
+    /// already.
     ///
     /// # Cancel safety
     ///

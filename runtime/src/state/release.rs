@@ -146,7 +146,7 @@ fn expire_after(
     let resting = mark_resting(Arc::clone(channel), lock.clone(), clock.now() + left, clock);
     Box::pin(async move {
         match renewing.await?.first() {
-            Some(Renewed::Renewed | Renewed::RenewedForLonger) => {
+            Some(Renewed::Renewed) => {
                 // Waiters still expect the old TTL. If waking them fails, they retry when it ends.
                 drop(tokio::join!(resting, waking));
                 Ok(Released::Freed)

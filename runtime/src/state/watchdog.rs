@@ -157,8 +157,8 @@ impl Watchdog {
         let mut batch = Batch::new();
         for id in ids {
             let Some(watched) = self.holds.get_mut(&id) else { continue };
-            if let Some((lease, shortens)) = watched.hold.next_renewal(now) {
-                let renewal = Renewal { lock: watched.lease.lock().clone(), lease, shortens };
+            if let Some(lease) = watched.hold.next_renewal(now) {
+                let renewal = Renewal::new(watched.lease.lock().clone(), lease);
                 batch.add(id, renewal, watched.hold.deadline());
                 batch.is_retry |= watched.lease.renewal_failure().is_some();
             }
@@ -181,14 +181,10 @@ impl Watchdog {
         let Some(watched) = self.holds.get_mut(&id) else { return false };
         let counts = self.by_name.get_mut(watched.name);
         match reply {
-            Ok(Renewed::Renewed | Renewed::RenewedForLonger) => {
+            Ok(Renewed::Renewed) => {
                 counts.renewed += 1;
                 watched.lease.set_renewal_failure(None);
-                watched.hold.answered(now);
                 watched.hold.renewed(sent_at, lease);
-                if matches!(reply, Ok(Renewed::RenewedForLonger)) {
-                    watched.hold.lasts_too_long(lease, now);
-                }
                 watched.lease.extend_to(watched.hold.deadline());
             }
             Ok(Renewed::Foreign | Renewed::Gone | Renewed::Taken) => {
@@ -209,20 +205,6 @@ impl Watchdog {
         }
         watched.schedule(id, &mut self.due);
         false
-    }
-
-    /// The owner is about to renew its hold itself. Until
-    /// [`extension_ended`](Self::extension_ended) no renewal may shorten the TTL.
-    pub(crate) fn extension_begins(&mut self, id: HoldId) {
-        if let Some(watched) = self.holds.get_mut(&id) {
-            watched.hold.extension_begins();
-        }
-    }
-
-    pub(crate) fn extension_ended(&mut self, id: HoldId) {
-        if let Some(watched) = self.holds.get_mut(&id) {
-            watched.hold.extension_ended();
-        }
     }
 
     /// The owner renewed its hold itself, to `lease` from now on.

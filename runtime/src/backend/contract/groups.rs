@@ -83,7 +83,7 @@ async fn a_place_is_renewed_as_a_lock_is(store: &dyn TestStore) {
 
     let batch = [&ours, &alone, &stranger].map(|lock| Renewal::new(lock.clone(), LEASE));
     assert_eq!(renew(&batch).await, [Renewed::Renewed, Renewed::Renewed, Renewed::Taken]);
-    assert_eq!(renew(&[Renewal::new(ours.clone(), SHORT)]).await, [Renewed::RenewedForLonger]);
+    assert_eq!(renew(&[Renewal::new(ours.clone(), SHORT)]).await, [Renewed::Renewed]);
     for lock in [&ours, &other] {
         let shorter = Renewal { lock: lock.clone(), lease: LEASE / 3, shortens: true };
         assert_eq!(renew(&[shorter]).await, [Renewed::Renewed]);

@@ -58,7 +58,7 @@ async fn a_renewal_never_makes_a_lease_shorter(store: &dyn TestStore) {
     let ours = lock("k", "ours");
     hold(&*channel, &ours).await;
     let renewal = Renewal::new(ours, SHORT);
-    assert_eq!(channel.renew(&[renewal]).await.unwrap(), [Renewed::RenewedForLonger]);
+    assert_eq!(channel.renew(&[renewal]).await.unwrap(), [Renewed::Renewed]);
     let holder = channel.inspect(&"k".into()).await.unwrap().unwrap();
     assert!(holder.remaining > LEASE / 2, "{holder:?}");
 }

@@ -12,7 +12,6 @@ use super::queue::{Entry, Queue, look_at, rewrite};
 use super::requests::Requests;
 use super::rpc::messages::PutRequest;
 use crate::backend::{Renewal, Renewed, StoreResult};
-use crate::util::clock::Timestamp;
 
 /// The remaining seconds of live leases by id, and the Raft term in which etcd reported them.
 #[derive(Default)]
@@ -89,11 +88,7 @@ impl Requests {
         if seconds < wanted || ((*shortens || known.is_of_place) && seconds > wanted) {
             return self.change_lease(renewal, first).await;
         }
-        if seconds == wanted {
-            return Ok(Some(Renewed::Renewed));
-        }
-        let mut ends = Timestamp::ZERO + Duration::from_secs(seconds.unsigned_abs());
-        Ok(Some(renewal.apply(&mut ends, Timestamp::ZERO)))
+        Ok(Some(Renewed::Renewed))
     }
 
     /// Moves an entry to a new lease, because etcd cannot change the TTL of an existing lease.

@@ -89,11 +89,4 @@ impl Group {
             self.remove(&Arc::clone(owner));
         }
     }
-
-    #[cfg(test)]
-    pub(super) fn set_clock_back(&mut self, by: std::time::Duration) {
-        for (owner, ends) in self.ends.clone() {
-            self.insert(&owner, ends + by);
-        }
-    }
 }

@@ -108,7 +108,7 @@ impl State {
             Value::Text(_) => return (Renewed::Taken, 0),
             Value::OtherType => return (Renewed::Foreign, 0),
         };
-        let renewed = holder.apply(&mut ends, now);
+        holder.apply(&mut ends, now);
         let mut group = OpenGroup::new(key, members, claim, now);
         group.members.insert(owner, ends);
         self.admit(&mut group, None);
@@ -122,7 +122,7 @@ impl State {
             brought += 1;
         }
         self.keep_group(key, group.members, now);
-        (renewed, brought)
+        (Renewed::Renewed, brought)
     }
 
     /// Removes the owner from the holders, if it is among them, and admits queued contenders.

@@ -55,17 +55,6 @@ impl State {
         self.values.len()
     }
 
-    /// Extends all locks, as if the clock of the store had been set back.
-    #[cfg(test)]
-    pub(crate) fn set_clock_back(&mut self, by: Duration) {
-        for entry in self.values.values_mut() {
-            entry.expires = entry.expires.map(|expires| expires + by);
-            if let Value::Group(group) = &mut entry.value {
-                Arc::make_mut(group).set_clock_back(by);
-            }
-        }
-    }
-
     #[cfg(test)]
     pub(crate) fn is_empty(&mut self, now: Timestamp) -> bool {
         self.sweep(now);
@@ -193,9 +182,9 @@ impl State {
             None => Renewed::Gone,
             Some(entry) if entry.belongs_to(&renewal.lock) => {
                 let mut expires = entry.expires.unwrap_or(now);
-                let renewed = renewal.apply(&mut expires, now);
+                renewal.apply(&mut expires, now);
                 self.hold(&renewal.lock, expires, now);
-                renewed
+                Renewed::Renewed
             }
             Some(Entry { value: Value::OtherType, .. }) => Renewed::Foreign,
             Some(_) => Renewed::Taken,

@@ -12,7 +12,6 @@ use super::connection::Connection;
 use super::row::TextRow;
 use super::step::{PAGE, Step, Tables, random};
 use crate::backend::reporter::Reporter;
-use crate::backend::requests::SURPLUS;
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
     Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
@@ -274,7 +273,6 @@ fn renewed(renewal: &Renewal, holder: Option<&Holder>) -> Renewed {
     match holder {
         None => Renewed::Gone,
         Some(holder) if holder.owner != renewal.lock.owner => Renewed::Taken,
-        Some(holder) if holder.remaining > renewal.lease + SURPLUS => Renewed::RenewedForLonger,
         Some(_) => Renewed::Renewed,
     }
 }

@@ -84,10 +84,10 @@ fn renew_one(connection: &Arc<Connection>, call: Call) -> BoxFuture<StoreResult<
 
 pub(super) fn renewed(code: i64) -> Renewed {
     match code {
-        1 => Renewed::Renewed,
+        // 6 tells clients up to 0.1.1 that the lock outlasts the lease by far.
+        1 | 6 => Renewed::Renewed,
         2 => Renewed::Gone,
         3 => Renewed::Taken,
-        6 => Renewed::RenewedForLonger,
         _ => Renewed::Unanswered,
     }
 }

@@ -121,10 +121,9 @@ pub(super) fn renewed(nodes: usize, answers: &[Option<Renewed>]) -> Option<Renew
     let pending = nodes - answers.len();
     let count = |answer| times(answers, &Some(answer));
     let silent = times(answers, &None);
-    let longer = count(Renewed::RenewedForLonger);
-    let ours = count(Renewed::Renewed) + longer;
+    let ours = count(Renewed::Renewed);
     if ours >= majority {
-        return Some(if longer > 0 { Renewed::RenewedForLonger } else { Renewed::Renewed });
+        return Some(Renewed::Renewed);
     }
     if ours + pending + silent < majority {
         // A node that did not reply may still have the lock: only replies count against us.

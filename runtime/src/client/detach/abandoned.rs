@@ -17,14 +17,15 @@ use crate::util::task;
 #[derive(Debug, Default)]
 pub(crate) struct Abandoned(Mutex<Vec<Arc<Attempt>>>);
 
-/// One request to replace the detached owner.
+/// One try to replace the detached owner.
 #[derive(Debug)]
 pub(super) struct Attempt {
     pub(super) client: Arc<ClientState>,
     pub(super) detached: Lock,
     /// When the detached lock would have ended.
     pub(super) detached_until: Timestamp,
-    pub(super) owner: Arc<str>,
+    /// The owner that takes the lock with its TTL, and the one that then gets it for a lease.
+    pub(super) owners: [Arc<str>; 2],
 }
 
 /// An attempt that may have taken the lock. Its drop gives the lock back in the background.
@@ -37,10 +38,8 @@ pub(super) struct Unsettled<'a> {
 }
 
 impl Abandoned {
-    pub(super) fn owners_for(&self, detached: &Lock) -> Vec<Arc<str>> {
-        let attempts = self.attempts();
-        let ours = attempts.iter().filter(|attempt| attempt.detached == *detached);
-        ours.map(|attempt| Arc::clone(&attempt.owner)).collect()
+    pub(super) fn of(&self, detached: &Lock) -> Vec<Arc<Attempt>> {
+        self.attempts().iter().filter(|attempt| attempt.detached == *detached).cloned().collect()
     }
 
     fn attempts(&self) -> MutexGuard<'_, Vec<Arc<Attempt>>> {
@@ -50,13 +49,13 @@ impl Abandoned {
 }
 
 impl Attempt {
-    /// Makes the detached owner the holder again, if this attempt's owner has the lock.
+    /// Makes the detached owner the holder again, if an owner of this attempt has the lock.
     pub(super) async fn give_back(&self) -> StoreResult<()> {
         // Look first: on a lock that is detached already, `replace` could extend the TTL.
         let holders = holders(&self.client, &self.detached.key).await?;
-        if holders.iter().any(|holder| holder.owner == self.owner) {
+        if let Some(ours) = holders.iter().find(|holder| self.owners.contains(&holder.owner)) {
             let left = self.detached_until.since(self.client.now()).max(SHORTEST_TTL);
-            admin(&self.client).await?.replace(Some(&self.owner), &self.detached, left).await?;
+            admin(&self.client).await?.replace(Some(&ours.owner), &self.detached, left).await?;
         }
         Ok(())
     }

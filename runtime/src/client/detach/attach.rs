@@ -42,7 +42,8 @@ impl LockClient {
     ///
     /// The lock stays detached, so the call can be repeated. If the store has changed the owner but
     /// its reply was lost, this client changes it back as soon as it reaches the store. Until then
-    /// only this client can attach.
+    /// only this client can attach. If the outage begins during the call and outlasts a lease, the lock
+    /// can expire, as that of any holder does.
     ///
     /// - `Lost`: the detached lock has expired, another caller has attached to it, its text was cut
     ///   short, or it is from another store.
@@ -137,23 +138,26 @@ impl Attach<'_> {
         }
         let runtime = Handle::try_current().map_err(|_| Refusal::NoRuntime)?;
         // Before the look: an attempt is forgotten once it has given the lock back.
-        let mut formers = self.abandoned.owners_for(detached);
-        formers.push(Arc::clone(&detached.owner));
+        let earlier = self.abandoned.of(detached);
+        let mut formers: Vec<_> = earlier.iter().flat_map(|attempt| &attempt.owners).collect();
+        formers.push(&detached.owner);
         // Only a look tells for how long to give the lock back, should the next reply be lost.
         let holders = holders(client, &detached.key).await?;
-        let Some(former) = holders.iter().find(|holder| formers.contains(&holder.owner)) else {
+        let Some(former) = holders.iter().find(|holder| formers.contains(&&holder.owner)) else {
             let holder = holders.into_iter().next().map(|holder| holder.owner);
             return Err(Refusal::Held(holder));
         };
 
-        let (sent_at, lease) = (client.now(), settings.first_lease());
+        let (mut sent_at, lease) = (client.now(), settings.first_lease());
+        let earlier_ends = earlier.iter().map(|attempt| attempt.detached_until);
         let attempt = Arc::new(Attempt {
             client: Arc::clone(client),
             detached: detached.clone(),
-            detached_until: sent_at + former.remaining,
-            owner: client.instance.new_owner_like(&detached.owner),
+            detached_until: earlier_ends.fold(sent_at + former.remaining, Timestamp::max),
+            owners: [(); 2].map(|()| client.instance.new_owner_like(&detached.owner)),
         });
-        let lock = Lock::new(Arc::clone(&detached.key), Arc::clone(&attempt.owner));
+        let [mut lock, second] =
+            attempt.owners.clone().map(|owner| Lock { owner, ..detached.clone() });
         let admin = admin(client).await?;
         let mut unsettled = Unsettled {
             attempt: Some(Arc::clone(&attempt)),
@@ -163,7 +167,16 @@ impl Attach<'_> {
         };
         // Keep the TTL for now, so that the lock outlasts an outage as the detached one would have.
         let ttl = former.remaining.max(lease);
-        let Replaced::Done { .. } = admin.replace(Some(&former.owner), &lock, ttl).await? else {
+        let mut replaced = admin.replace(Some(&former.owner), &lock, ttl).await?;
+        if ttl > lease && matches!(replaced, Replaced::Done { .. }) {
+            // Cut it to the lease, in case this process dies. That takes another change of the owner:
+            // a request that shortens the TTL of the holder itself could arrive after its `extend`.
+            sent_at = client.now();
+            unsettled.uncertain_until = sent_at + lease;
+            replaced = admin.replace(Some(&lock.owner), &second, lease).await?;
+            lock = second;
+        }
+        let Replaced::Done { .. } = replaced else {
             unsettled.attempt = None;
             return Ok(None);
         };
@@ -194,8 +207,6 @@ impl Attach<'_> {
             table.waiters.attached(&grant.lock);
             Ok(Hold::begin(client, table, grant, settings, &Name::UNNAMED, now))
         })?;
-        // This renewal finds the longer TTL, and has it cut to the lease.
-        client.verify(&self.detached.key);
         Ok(Arc::new(hold))
     }
 }

@@ -37,8 +37,6 @@ pub(super) enum Action {
     /// The keys of the queue are deleted in the store.
     LoseQueue,
     Poll(usize, usize),
-    /// The clock of the store is set back.
-    SetClockBack,
     /// A waiting caller is not polled from now on.
     Stall(usize, usize),
     /// A body is stopped, since its lock is lost.
@@ -69,9 +67,6 @@ impl Model for Explored {
                 Life::Frozen(_) => actions.push(Action::Thaw(process.index)),
                 Life::Running => world.process_actions(process, self.0.faults, actions),
             }
-        }
-        if world.left.clock_changes > 0 && !world.store.holders.is_empty() {
-            actions.push(Action::SetClockBack);
         }
         if world.left.faults > 0 && self.0.faults == Faults::WakeUps && world.has_places() {
             actions.push(Action::LoseQueue);
@@ -244,10 +239,6 @@ impl World {
                 if let Caller::Waiting { ticket, until, .. } = process.callers[caller] {
                     process.poll(caller, ticket, until);
                 }
-            }
-            Action::SetClockBack => {
-                self.left.clock_changes -= 1;
-                self.store.set_clock_back(self.now);
             }
             Action::Stall(process, caller) => {
                 self.left.stalls -= 1;

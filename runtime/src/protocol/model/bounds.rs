@@ -63,8 +63,6 @@ pub(super) struct Budget {
     pub(super) stalls: u8,
     /// Holders that ask for a longer lease.
     pub(super) extensions: u8,
-    /// Moments at which the clock of the store is set back.
-    pub(super) clock_changes: u8,
 }
 
 impl Bounds {
@@ -89,14 +87,13 @@ impl fmt::Display for Bounds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { callers: [first, second], body, arrive_within, driver, release, .. } = self;
         let Self { lined_up, gave_up, kinds, companions, wait, faults: kind, budget, .. } = self;
-        let Budget { faults, drops, stalls, extensions, clock_changes } = budget;
+        let Budget { faults, drops, stalls, extensions } = budget;
         write!(
             f,
             "{first}+{second} callers of {kinds:?} within {arrive_within:?}, body {body:?}, \
              driver {driver:?}, release {release:?}, wait {wait:?}, {lined_up} lined up, \
              {gave_up} gave up, {companions} companions, {faults} faults of {kind:?}, \
-             {drops} drops, {stalls} stalls, {extensions} extensions, \
-             {clock_changes} changes of the clock"
+             {drops} drops, {stalls} stalls, {extensions} extensions"
         )
     }
 }
@@ -107,9 +104,6 @@ pub(super) const HAND_OFF: HandOff = HandOff { passes: 1, within: Duration::from
 
 /// The lease that an extension asks for.
 pub(super) const EXTENDED: Duration = Duration::from_secs(6);
-
-/// How far the clock of the store is set back.
-pub(super) const SET_BACK: Duration = Duration::from_secs(20);
 
 /// Without faults, a free or offered lock reaches a waiter within this time.
 pub(super) const PROMPT: Duration = Duration::from_millis(5);

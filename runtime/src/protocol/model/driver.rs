@@ -5,7 +5,6 @@ use super::environment::Event;
 use super::messages::{Reply, Request, RequestKind, Response, Route, Sender};
 use super::process::Process;
 use super::{KEY, chance, no_reply};
-use crate::backend::Renewed;
 use crate::protocol::hold::{Granted, Step};
 use crate::protocol::releases::Release;
 use crate::protocol::waiters::Command;
@@ -102,12 +101,8 @@ impl Process {
                     self.waiters.hold_ended(&lock);
                 }
                 Step::Renew => {
-                    let kind = match holding.hold.next_renewal(now) {
-                        None => continue,
-                        Some((lease, false)) => RequestKind::Renew(lease),
-                        Some((lease, true)) => RequestKind::Shorten(lease),
-                    };
-                    self.send(Route::Driver, Sender::Watchdog(at), lock, kind);
+                    let Some(lease) = holding.hold.next_renewal(now) else { continue };
+                    self.send(Route::Driver, Sender::Watchdog(at), lock, RequestKind::Renew(lease));
                 }
                 Step::Wait(_) => {}
             }
@@ -123,18 +118,14 @@ impl Process {
         reply: Option<&Reply>,
     ) {
         let now = self.now();
-        let (RequestKind::Renew(lease) | RequestKind::Shorten(lease)) = kind else { return };
+        let RequestKind::Renew(lease) = kind else { return };
         let Caller::Holding(holding) = &mut self.callers[caller] else { return };
         if !holding.watched {
             return;
         }
         match reply {
             Some(Reply::Renewed(renewed)) if renewed.is_renewed() => {
-                holding.hold.answered(now);
                 holding.hold.renewed(sent_at, lease);
-                if *renewed == Renewed::RenewedForLonger {
-                    holding.hold.lasts_too_long(lease, now);
-                }
             }
             Some(_) => {
                 holding.lose();

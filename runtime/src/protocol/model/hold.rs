@@ -137,8 +137,7 @@ impl Process {
 
     /// A holder asks for a longer lease.
     pub(super) fn extend(&mut self, at: usize) {
-        if let Caller::Holding(holding) = &mut self.callers[at] {
-            holding.hold.extension_begins();
+        if let Caller::Holding(holding) = &self.callers[at] {
             let lock = holding.lock.clone();
             self.send(Route::Callers, Sender::Extension(at), lock, RequestKind::Renew(EXTENDED));
         }
@@ -150,7 +149,6 @@ impl Process {
         if !holding.watched {
             return;
         }
-        holding.hold.extension_ended();
         match reply {
             Some(Reply::Renewed(renewed)) if renewed.is_renewed() => {
                 holding.hold.set_lease(EXTENDED);

@@ -83,8 +83,6 @@ pub(super) enum RequestKind {
     Contend(Duration),
     Release,
     Renew(Duration),
-    /// A renewal that may shorten the TTL.
-    Shorten(Duration),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

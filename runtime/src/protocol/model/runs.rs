@@ -85,11 +85,10 @@ fn releases_go_on_in_the_background() {
     );
 }
 
-/// Extensions and renewals go by different connections, and the store's clock is set back: a
-/// renewal may then shorten the TTL, however late it comes.
+/// Extensions and renewals go by different connections, and either may be late.
 #[test]
 fn ttl_is_never_cut_below_what_is_confirmed() {
-    let budget = Budget { extensions: 1, clock_changes: 1, ..bounds(1).budget };
+    let budget = Budget { extensions: 1, ..bounds(1).budget };
     let one = Bounds { callers: [1, 0], budget, ..bounds(1) };
     explore(one, &[Bounds { callers: [1, 1], ..one }, Bounds { driver: Driver::AnyOrder, ..one }]);
 }
@@ -188,7 +187,7 @@ fn bounds(faults: u8) -> Bounds {
         faults: Faults::Any,
         driver: Driver::AtOnce,
         release: Release::Await,
-        budget: Budget { faults, drops: 0, stalls: 0, extensions: 0, clock_changes: 0 },
+        budget: Budget { faults, drops: 0, stalls: 0, extensions: 0 },
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::KEY;
-use super::bounds::{CLAIM, SET_BACK};
+use super::bounds::CLAIM;
 use super::environment::{self, Event};
 use super::messages::{Reply, Request, RequestKind, Sender};
 use crate::backend::memory::entry::{Entry, Value};
@@ -72,20 +72,10 @@ impl Store {
                     Reply::Confirmed(renewed, admitted)
                 }
             }
-            RequestKind::Shorten(lease) => {
-                let renewal = Renewal { lock: lock.clone(), lease, shortens: true };
-                Reply::Renewed(state.renew(&renewal, CLAIM, now))
-            }
         };
         state.take_messages().into_iter().for_each(Message::deliver);
         self.refresh(now);
         (reply, environment::take_events())
-    }
-
-    /// The clock is set back.
-    pub(super) fn set_clock_back(&mut self, now: Timestamp) {
-        self.state.set_clock_back(SET_BACK);
-        self.refresh(now);
     }
 
     /// Somebody deletes the keys of the queue.

@@ -116,7 +116,6 @@ fn renewal_found(code: &Value) -> Option<Renewed> {
         Value::Int(2) => Some(Renewed::Gone),
         Value::Int(3) => Some(Renewed::Taken),
         Value::Int(4) => Some(Renewed::Foreign),
-        Value::Int(6) => Some(Renewed::RenewedForLonger),
         _ => None,
     }
 }

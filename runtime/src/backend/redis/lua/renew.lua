@@ -11,10 +11,8 @@
 --         2  nobody holds it
 --         3  another owner holds it
 --         4  the key holds another type
---         6  renewed, and the TTL is over a second longer than the lease
 
-local RENEWED, GONE, TAKEN, FOREIGN, RENEWED_FOR_LONGER = 1, 2, 3, 4, 6
-local SURPLUS_MS = 1000
+local RENEWED, GONE, TAKEN, FOREIGN = 1, 2, 3, 4
 
 -- Returns GONE, but only on a master, since a replica may not have received the lock yet. A replica
 -- refuses this write; on a master it changes nothing.
@@ -45,7 +43,7 @@ for i, lock in ipairs(KEYS) do
   elseif holder ~= owner then
     codes[i] = TAKEN
   else
-    local code, reply = RENEWED, nil
+    local reply
     if lease_ms < 0 then
       reply = redis.pcall('PEXPIRE', lock, -lease_ms)
     else
@@ -56,16 +54,13 @@ for i, lock in ipairs(KEYS) do
         -- The TTL is already longer, the server has no GT (before 7.0), or it refuses writes.
         local ttl_ms = redis.call('PTTL', lock)
         reply = redis.pcall('PEXPIRE', lock, math.max(ttl_ms, lease_ms))
-        if ttl_ms > lease_ms + SURPLUS_MS then
-          code = RENEWED_FOR_LONGER
-        end
       end
     end
     if type(reply) == 'table' then
       -- The cause (read-only, no replicas, ...) would fail all other writes too.
       return reply
     end
-    codes[i] = code
+    codes[i] = RENEWED
   end
 end
 return codes

@@ -14,10 +14,8 @@
 --         3  another owner holds it
 --         4  the key holds another type
 --         5  the node cannot read the key: it does not serve the slot, or not all of it
---         6  renewed, and the TTL is over a second longer than the lease
 
-local RENEWED, GONE, TAKEN, FOREIGN, ELSEWHERE, RENEWED_FOR_LONGER = 1, 2, 3, 4, 5, 6
-local SURPLUS_MS = 1000
+local RENEWED, GONE, TAKEN, FOREIGN, ELSEWHERE = 1, 2, 3, 4, 5
 
 local codes = {}
 for i = 1, #ARGV / 3 do
@@ -33,13 +31,7 @@ for i = 1, #ARGV / 3 do
     -- Write even if the TTL is unchanged: a server that refuses writes must not confirm a renewal.
     local ttl_ms = redis.call('PTTL', lock)
     local reply = redis.pcall('PEXPIRE', lock, lease_ms < 0 and -lease_ms or math.max(ttl_ms, lease_ms))
-    if type(reply) == 'table' then
-      codes[i] = ELSEWHERE
-    elseif lease_ms > 0 and ttl_ms > lease_ms + SURPLUS_MS then
-      codes[i] = RENEWED_FOR_LONGER
-    else
-      codes[i] = RENEWED
-    end
+    codes[i] = type(reply) == 'table' and ELSEWHERE or RENEWED
   end
 end
 return codes

@@ -18,7 +18,7 @@ if code ~= TAKEN then
   for at = 5, #ARGV, 2 do
     local owner, lease_ms = ARGV[at], tonumber(ARGV[at + 1])
     -- An owner is a member already if this request was sent before.
-    if renew(group, owner, lease_ms) == nil
+    if not renew(group, owner, lease_ms)
       and not (has_room(group, (limit_of(owner))) and add(group, owner, group.now + lease_ms)) then
       break
     end

@@ -10,7 +10,6 @@
 
 -- The maximum number of entries that one scan reads, as in release_one.lua.
 local PLACES = 64
-local SURPLUS_MS = 1000
 -- The id of a group whose limit may be that of a member who has left, see `review_limit`.
 local UNSURE = '00000000000000000000000000000000'
 
@@ -149,18 +148,18 @@ local function joinable_group(value)
 end
 
 -- Makes a member's hold last for at least `lease_ms`, or exactly -`lease_ms` if that is negative. Returns whether
--- it lasts much longer, or nil if the owner is no member.
+-- the owner is a member.
 local function renew(group, owner, lease_ms)
   local ends_ms = tonumber(redis.call('ZSCORE', holders, owner) or 0)
   if ends_ms <= group.now then
-    return nil
+    return false
   end
   local asked_ms = group.now + math.abs(lease_ms)
   ends_ms = lease_ms < 0 and asked_ms or math.max(ends_ms, asked_ms)
   -- Write even if nothing changes: a server that refuses writes must not confirm a renewal.
   redis.call('ZADD', holders, string.format('%.0f', ends_ms), owner)
   group.is_changed = true
-  return ends_ms > asked_ms + SURPLUS_MS
+  return true
 end
 
 -- Writes the group to the lock's key, which expires together with the last hold.

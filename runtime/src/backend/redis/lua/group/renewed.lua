@@ -1,6 +1,6 @@
 -- What the scripts that renew members have in common.
 
-local RENEWED, GONE, TAKEN, FOREIGN, RENEWED_FOR_LONGER = 1, 2, 3, 4, 6
+local RENEWED, GONE, TAKEN, FOREIGN = 1, 2, 3, 4
 
 -- Returns the group in which the owners ARGV[`offset` + position] renew their holds. If there is none, returns nil
 -- and their answer. A lone holder that renews makes a group, so that clients of the second release can join it.
@@ -28,9 +28,7 @@ end
 --         2  nobody holds the lock
 --         3  others hold it
 --         4  the key holds another type
---         6  renewed, and the hold lasts over a second longer than the lease
 local function renewed(group, owner, lease_ms)
-  local is_longer = renew(group, owner, tonumber(lease_ms))
-  return is_longer == nil and TAKEN or is_longer and RENEWED_FOR_LONGER or RENEWED
+  return renew(group, owner, tonumber(lease_ms)) and RENEWED or TAKEN
 end
 

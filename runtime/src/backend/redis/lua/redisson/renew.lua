@@ -10,9 +10,6 @@
 --         2  nobody holds it
 --         3  another owner holds it, or a read-write lock has entered it
 --         4  the key holds no lock
---         6  renewed, and the TTL is over a second longer than the lease
-
-local SURPLUS_MS = 1000
 
 local codes = {}
 for i, lock in ipairs(KEYS) do
@@ -42,7 +39,7 @@ for i, lock in ipairs(KEYS) do
     if type(reply) == 'table' then
       return reply
     end
-    codes[i] = new_ms > math.abs(lease_ms) + SURPLUS_MS and 6 or 1
+    codes[i] = 1
   end
 end
 return codes
