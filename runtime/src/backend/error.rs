@@ -11,6 +11,8 @@ pub(crate) type StoreResult<T> = Result<T, StoreError>;
 pub(crate) struct StoreError {
     pub(crate) kind: StoreErrorKind,
     pub(crate) message: Arc<str>,
+    /// Whether the request is known not to have left this process, so that nothing needs undoing.
+    pub(crate) is_unsent: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -27,7 +29,7 @@ pub(crate) enum StoreErrorKind {
 
 impl StoreError {
     pub(crate) fn new(kind: StoreErrorKind, message: impl Into<Arc<str>>) -> Self {
-        Self { kind, message: message.into() }
+        Self { kind, message: message.into(), is_unsent: false }
     }
 
     pub(crate) fn refused(message: impl Into<Arc<str>>) -> Self {
@@ -36,6 +38,12 @@ impl StoreError {
 
     pub(crate) fn unavailable(message: impl Into<Arc<str>>) -> Self {
         Self::new(StoreErrorKind::Unavailable, message)
+    }
+
+    /// This error, for a request that got no connection.
+    #[must_use]
+    pub(crate) fn unsent(self) -> Self {
+        Self { is_unsent: true, ..self }
     }
 
     /// The error of [`contend`](super::Channel::contend) on a channel that does not listen.

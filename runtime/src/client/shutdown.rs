@@ -56,13 +56,9 @@ impl LockClient {
         &self,
         future: F,
     ) -> Result<F::Output, LockError> {
-        tokio::select! {
-            biased;
-            () = self.0.state.shutdown_begun() => {
-                Err(LockError::new(LockErrorKind::ShutDown, "the lock client was shut down"))
-            }
-            output = future => Ok(output),
-        }
+        let output = self.0.state.unless_shut_down(future).await;
+        output
+            .ok_or_else(|| LockError::new(LockErrorKind::ShutDown, "the lock client was shut down"))
     }
 }
 

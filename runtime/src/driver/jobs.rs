@@ -110,20 +110,17 @@ impl Jobs {
         // attempt.
         let mut unreachable = None;
         while let Some((lock, lease)) = self.contends.next(shard, 1).pop() {
-            if client.update(|table| table.waiters.withdraw(&lock)) {
-                continue;
-            }
-            let mut sent_at = client.now();
             let channel = match unreachable.clone() {
-                Some(error) => Err(error),
-                None => self.channel.get(client).await,
+                Some(error) => Some(Err(error)),
+                None => client.unless_shut_down(self.channel.get(client)).await,
             };
+            // Connecting may have outlasted the waiters. A shutdown has refused them all.
+            let is_withdrawn = client.update(|table| table.waiters.withdraw(&lock));
+            let Some(channel) = channel.filter(|_| !is_withdrawn) else { continue };
+            let sent_at = client.now();
             let mut reply = match channel {
-                Ok(channel) => {
-                    sent_at = client.now();
-                    channel.contend(&lock, lease, Pace::KEEP_PLACE).await
-                }
-                Err(error) => Err(unreachable.insert(error).clone()),
+                Ok(channel) => channel.contend(&lock, lease, Pace::KEEP_PLACE).await,
+                Err(error) => Err(unreachable.insert(error).clone().unsent()),
             };
             if client.capabilities.has_queue {
                 reply = reply.map(poll_if_holder_is_foreign);
@@ -134,7 +131,7 @@ impl Jobs {
     }
 
     /// Confirms a claim by a renewal, and gets places for as many `companions` as there is room for.
-    async fn confirm(self: Arc<Self>, claim: Renewal, mut companions: Vec<Renewal>) {
+    async fn confirm(self: Arc<Self>, claim: Renewal, companions: Vec<Renewal>) {
         let channel = self.channel.get(&self.client).await;
         let granted = Granted::new(self.client.now(), claim.lease);
         let reply = match channel {
@@ -143,11 +140,7 @@ impl Jobs {
                 channel.renew(std::slice::from_ref(&claim)).await.map(|replies| (replies[0], 0))
             }
             Ok(channel) => channel.bring_along(&claim, &companions).await,
-            Err(error) => {
-                // Nothing was sent, so no companion has a place.
-                companions.clear();
-                Err(error)
-            }
+            Err(error) => Err(error.unsent()),
         };
         self.client
             .update(|table| table.waiters.confirmed(&claim.lock, companions, reply, granted));

@@ -258,8 +258,8 @@ impl Caller {
             Refusal::Store(error) => FailedTry::Unanswered(error),
             refusal => return Err(refusal),
         };
-        let (settings, is_unanswered) =
-            (self.wait_settings(now), matches!(failed, FailedTry::Unanswered(_)));
+        let settings = self.wait_settings(now);
+        let is_unanswered = matches!(&failed, FailedTry::Unanswered(error) if !error.is_unsent);
         let adopted = self.client.update(|table| {
             // Shutdown refuses only the waiters queued at the time. A later waiter would hang.
             if table.is_shut_down() {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::Grant;
 use super::claim::Claim;
 use super::refusal::{Refusal, within};
-use crate::backend::{Acquired, Channel, Issued, Lock, StoreErrorKind};
+use crate::backend::{Acquired, Channel, Issued, Lock, StoreError, StoreErrorKind};
 use crate::options::Settings;
 use crate::protocol::hold::Granted;
 use crate::protocol::releases::{Release, ReleaseProgress, SettledBy};
@@ -113,9 +113,10 @@ impl<'a> DirectTry<'a> {
         let channel = match client.backend.channel() {
             Some(channel) => channel,
             None => {
-                let opened = within(self.left(), pin!(client.channel())).await??;
+                let opening = Box::pin(client.unless_shut_down(client.channel()));
+                let opened = within(self.left(), opening).await?.ok_or(Refusal::ShutDown)?;
                 self.sent_at = client.now();
-                opened
+                opened.map_err(StoreError::unsent)?
             }
         };
         // No timer is needed if the channel's own timeout ends sooner.
@@ -151,7 +152,7 @@ impl<'a> DirectTry<'a> {
                 // taken before the token was refused.
                 StoreErrorKind::Foreign | StoreErrorKind::Refused => self.settings.fencing,
             };
-            if must_release {
+            if must_release && !error.is_unsent {
                 return outcome;
             }
         }

@@ -152,10 +152,13 @@ impl Contender {
         pace: Pace,
         trouble: StoreError,
     ) -> Self {
-        let trouble = Some(trouble);
         Self {
-            leftovers: Leftovers::Uncertain { until },
-            trouble,
+            leftovers: if trouble.is_unsent {
+                Leftovers::None
+            } else {
+                Leftovers::Uncertain { until }
+            },
+            trouble: Some(trouble),
             ..Self::new(lock, Timestamp::ZERO, pace)
         }
     }
@@ -385,7 +388,9 @@ impl Contender {
             self.state = State::Start;
             return Err(error);
         }
-        self.note_uncertainty(now);
+        if !error.is_unsent {
+            self.note_uncertainty(now);
+        }
         let pause = backoff::pause(self.failures, FIRST_PAUSE, LONGEST_PAUSE, chance);
         self.failures = self.failures.saturating_add(1);
         self.trouble = Some(error);

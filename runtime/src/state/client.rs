@@ -204,6 +204,15 @@ impl ClientState {
         self.wait_until(&self.closing, LockTable::is_shut_down).await;
     }
 
+    /// Awaits `future`, or returns `None` as soon as `shutdown` is called.
+    pub(crate) async fn unless_shut_down<F: Future>(&self, future: F) -> Option<F::Output> {
+        tokio::select! {
+            biased;
+            () = self.shutdown_begun() => None,
+            output = future => Some(output),
+        }
+    }
+
     pub(crate) fn now(&self) -> Timestamp {
         self.clock.now()
     }

@@ -76,7 +76,7 @@ pub(crate) enum Admission {
 pub(crate) enum FailedTry {
     /// The lock is held. Contains the owner, if known.
     Held(Option<Arc<str>>),
-    /// The store did not reply, so the request may still take effect within a lease.
+    /// The store did not reply. If the request was sent, it may still take effect within a lease.
     Unanswered(StoreError),
 }
 

@@ -86,7 +86,10 @@ impl<E: Environment> Waiters<E> {
         reply: StoreResult<(Renewed, usize)>,
         granted: Granted,
     ) {
-        if reply.as_ref().is_err_and(|error| error.kind == StoreErrorKind::Unavailable) {
+        if reply
+            .as_ref()
+            .is_err_and(|error| error.kind == StoreErrorKind::Unavailable && !error.is_unsent)
+        {
             self.context.give_up_companions(&companions);
         }
         companions.truncate(reply.as_ref().map_or(0, |(_, admitted)| *admitted));
