@@ -1,10 +1,13 @@
 //! The name of a client instance, and the owner strings that it makes.
 
 use std::fmt;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
+use super::clock::{Clock, Timestamp};
 use super::owner_id::{ClientId, LENGTH, Mark, OwnerId};
+use super::random;
 
 /// Makes owner strings, `<instance>/<id>`, which show an operator who holds a lock. For locks with
 /// several holders, the [limit](limit_of) follows: `<instance>/<id>+<limit>`.
@@ -18,10 +21,11 @@ pub(crate) struct Instance {
     ids: Arc<Ids>,
 }
 
-/// Relaxed: no other memory is read by these.
 #[derive(Default)]
 struct Ids {
-    given: AtomicU64,
+    /// The number in the last id, and when it must be drawn afresh.
+    last: Mutex<(u64, Timestamp)>,
+    /// Relaxed: no other memory is read by it.
     answers_roll_calls: AtomicBool,
 }
 
@@ -62,8 +66,7 @@ impl Instance {
 
     /// A new owner string with `room` bytes of spare capacity.
     fn write_owner(&self, room: usize) -> String {
-        // Counted up from a random number, because a new one each time would cost a system call.
-        let mut id = self.first_id.after(self.ids.given.fetch_add(1, Ordering::Relaxed));
+        let mut id = self.first_id.after(self.ids.next_number());
         if self.answers_roll_calls() {
             id = id.with(Mark::Answers);
         }
@@ -102,6 +105,22 @@ impl Instance {
 
     pub(crate) fn name(&self) -> &str {
         &self.name
+    }
+}
+
+impl Ids {
+    /// A number that does not follow from this process's memory, which a `fork` or a snapshot copies.
+    /// A system call for each one would slow a busy client by a sixth, so owners that are made within
+    /// moments count on from one draw.
+    fn next_number(&self) -> u64 {
+        let now = Clock::Boot.now();
+        // Poisoning is harmless: the change is one assignment.
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        *last = match *last {
+            (number, until) if now < until => (number.wrapping_add(1), until),
+            _ => (random::draw(), now + DRAW_LASTS),
+        };
+        last.0
     }
 }
 
@@ -170,6 +189,9 @@ fn host_name() -> String {
 fn host_name() -> String {
     std::env::var("COMPUTERNAME").unwrap_or_else(|_| "host".to_owned())
 }
+
+/// Too short for a process to be copied and the copy to make a call.
+const DRAW_LASTS: Duration = Duration::from_micros(50);
 
 #[cfg(test)]
 mod tests {

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! `m` is the sum of the [`Mark`]s, `p` the random number of the process, `c` the number of the
-//! client in its process, and `n` counts up from a random start. The fixed digits tell these ids
+//! client in its process, and `n` is random. The fixed digits tell these ids
 //! from those of earlier releases, which begin with 8 to b, or have a 4 in the place of the 8.
 
 use std::fmt;
