@@ -142,9 +142,34 @@ async fn attached_lock_has_the_lease_of_its_client(store: Store) {
 
     let guard = client.attach(&detached).await.unwrap();
 
-    let has_the_lease = async || store.remaining(&key).await.unwrap() <= LONG + ms(1_000);
-    eventually("the TTL is the lease", LONG / 4, has_the_lease).await;
+    // At once: a request that cut it later could arrive after an `extend`, or hit the next holder.
+    let left = store.remaining(&key).await.unwrap();
+    assert!(left <= LONG + ms(1_000), "{left:?}");
     guard.release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_request_of_an_attached_holder_cuts_a_later_lease_however_late_it_comes() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.address());
+    let web = patient(server.url()).instance("web").build().unwrap();
+    let detached = web.on("order").acquire().await.unwrap().detach(10 * LONG).await.unwrap();
+    let worker = patient(proxy.url()).instance("worker").lease(ms(9_000)).build().unwrap();
+    let guard = worker.attach(&detached).await.unwrap();
+    let renewals = || {
+        proxy.requests().into_iter().filter(|it| it.starts_with(&scripts::call_of(scripts::RENEW)))
+    };
+    eventually("it is renewed twice", LONG, async || renewals().count() >= 2).await;
+    guard.extend(LONG).await.unwrap();
+
+    for late in
+        proxy.requests().iter().filter(|it| it.starts_with("EVALSHA") && it.contains("worker/"))
+    {
+        server.run::<redis::Value>(&late.split(' ').collect::<Vec<_>>());
+
+        let left = ms(server.run(&["PTTL", "order"]));
+        assert!(left >= guard.remaining(), "{left:?} after {late}");
+    }
 }
 
 async fn shared_guard_is_not_put_back_into_an_exclusive_lock(store: Store) {

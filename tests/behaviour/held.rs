@@ -11,6 +11,7 @@ use crate::common::{LockText, PAST_ONE_LEASE, RENEWED, SOON, ms, poll_once, slac
 on_every_store! {
     remaining_goes_up_again_by_renewal: leases,
     extend_is_the_lease_from_now_on: leases,
+    extend_to_a_shorter_lease_is_renewed_at_its_pace: leases,
     extend_never_reaches_past_max_hold: leases,
     extend_to_what_cannot_work_is_refused,
     look_does_not_keep_the_lock,
@@ -55,6 +56,20 @@ async fn extend_is_the_lease_from_now_on(store: Store) {
     .await;
     guard.release().await.unwrap();
     assert_eq!(store.owner_of(&key).await, None);
+}
+
+async fn extend_to_a_shorter_lease_is_renewed_at_its_pace(store: Store) {
+    let (key, client) = (unique_key("extend-down"), store.client());
+    let guard = client.on(&key).lease(ms(60_000)).acquire().await.unwrap();
+    let start = Instant::now();
+
+    guard.extend(ms(3_000)).await.unwrap();
+
+    let renewals = || client.stats().locks.iter().map(|lock| lock.renewed).sum::<u64>();
+    eventually("it is renewed twice", 4 * SOON, async || renewals() >= 2).await;
+    let (renewals, took) = (renewals(), start.elapsed());
+    assert!(renewals <= took.as_secs(), "{renewals} renewals in {took:?}");
+    guard.release().await.unwrap();
 }
 
 async fn extend_never_reaches_past_max_hold(store: Store) {

@@ -88,6 +88,8 @@ mod fencing_several;
 #[cfg(target_os = "linux")]
 mod file;
 mod finishing;
+#[cfg(unix)]
+mod forks;
 mod groups;
 mod handing_over;
 mod health;

@@ -145,3 +145,34 @@ async fn waiters_of_very_many_keys_all_learn_of_an_outage() {
         assert_eq!(error.kind(), LockErrorKind::Backend, "{error}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn call_that_never_got_a_connection_owes_no_release() {
+    let scene = Scene::new();
+    scene.proxy.refuse();
+    let address = scene.proxy.address();
+    let urls = ["redis://", "redis-cluster://", "postgres://app@", "mysql://app@", "etcd://"];
+    join_all(urls.map(async |start| {
+        let path = if start.contains('@') { "/shop" } else { "" };
+        let client = LockClient::builder().url(format!("{start}{address}{path}")).build().unwrap();
+
+        let error = client.on(&scene.key).lease(LONG).wait(ms(500)).acquire().await.unwrap_err();
+
+        assert_eq!(error.kind(), LockErrorKind::Backend, "{start}: {error}");
+        client.shutdown(SOON).await.unwrap_or_else(|error| panic!("{start}: {error}"));
+    }))
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn shutdown_does_not_wait_for_a_call_that_is_still_connecting() {
+    let scene = Scene::new();
+    scene.proxy.blackhole();
+    let client = scene.patient().build().unwrap();
+    let call = tokio::spawn(client.on(&scene.key).wait(LONG).acquire());
+    testkit::eventually("it connects", SOON, async || scene.proxy.connections() > 0).await;
+
+    client.shutdown(SOON).await.unwrap();
+
+    assert_eq!(call.await.unwrap().unwrap_err().kind(), LockErrorKind::ShutDown);
+}

@@ -5,7 +5,6 @@
 //! confirms the lock's holder in the same Raft term.
 
 use std::collections::HashMap;
-use std::time::Duration;
 
 use super::grants::{Grant, Lease};
 use super::queue::{Entry, Queue, look_at, rewrite};
