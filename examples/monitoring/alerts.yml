@@ -153,3 +153,19 @@ groups:
         annotations:
           summary: 'Ticks of the job {{ $labels.lock }} have the outcome {{ $labels.outcome }}'
           description: The log names the ticks and the reason. No instance catches up on them.
+
+      # The tick that was the last an hour ago has succeeded nowhere, nor has a later one. Raise the
+      # offset above your longest run. A restart clears the last success, hence max_over_time. The
+      # last line leaves out ticks that were not announced in that window, as before a first deploy.
+      - alert: DistlockJobNotRun
+        expr: |
+          max by (lock) (distlock_job_last_due_timestamp_seconds offset 1h)
+            > max by (lock) (max_over_time(distlock_job_last_success_timestamp_seconds[8d]))
+            >= min by (lock) (min_over_time(distlock_job_next_due_timestamp_seconds[8d]))
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The job {{ $labels.lock }} has not succeeded since its tick at {{ $value | humanizeTimestamp }}'
+          description: >-
+            The run failed or hangs, or no instance was up. Or it succeeded on an instance that exited before its next
+            scrape.

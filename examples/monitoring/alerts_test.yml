@@ -232,3 +232,51 @@ tests:
         exp_samples:
           - labels: '{alertname="DistlockTicksMissed", outcome="failed"}'
             value: 1
+
+  # A tick at each even hour. Instance a is up until 2:30, and b from 4:30.
+  - name: a tick while no instance was up, and a success before a restart
+    interval: 5m
+    input_series:
+      - series: 'distlock_job_last_due_timestamp_seconds{lock="missed", instance="a"}'
+        values: '0x23 7200x6 stale'
+      - series: 'distlock_job_next_due_timestamp_seconds{lock="missed", instance="a"}'
+        values: '7200x23 14400x6 stale'
+      - series: 'distlock_job_last_success_timestamp_seconds{lock="missed", instance="a"}'
+        values: '0x24 7200x5 stale'
+      - series: 'distlock_job_last_due_timestamp_seconds{lock="missed", instance="b"}'
+        values: '_x54 14400x17 21600x23'
+      - series: 'distlock_job_next_due_timestamp_seconds{lock="missed", instance="b"}'
+        values: '_x54 21600x17 28800x23'
+      - series: 'distlock_job_last_success_timestamp_seconds{lock="missed", instance="b"}'
+        values: '_x54 0x18 21600x22'
+      # Its tick at 2:00 succeeded on a, which b replaced at 2:30.
+      - series: 'distlock_job_last_due_timestamp_seconds{lock="restarted", instance="b"}'
+        values: '_x30 7200x65'
+      - series: 'distlock_job_next_due_timestamp_seconds{lock="restarted", instance="a"}'
+        values: '7200x23 93600x6 stale'
+      - series: 'distlock_job_last_success_timestamp_seconds{lock="restarted", instance="a"}'
+        values: '0x24 7200x5 stale'
+      - series: 'distlock_job_last_success_timestamp_seconds{lock="restarted", instance="b"}'
+        values: '_x30 0x65'
+      # It was first deployed after its tick at 2:00.
+      - series: 'distlock_job_last_due_timestamp_seconds{lock="new", instance="b"}'
+        values: '_x30 7200x65'
+      - series: 'distlock_job_next_due_timestamp_seconds{lock="new", instance="b"}'
+        values: '_x30 93600x65'
+      - series: 'distlock_job_last_success_timestamp_seconds{lock="new", instance="b"}'
+        values: '_x30 0x65'
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 3h15m
+        exp_samples: []
+      - expr: ALERTS
+        eval_time: 4h
+        exp_samples: []
+      - expr: ALERTS
+        eval_time: 5h45m
+        exp_samples:
+          - labels: 'ALERTS{alertname="DistlockJobNotRun", alertstate="firing", lock="missed", severity="warning"}'
+            value: 1
+      - expr: ALERTS
+        eval_time: 6h15m
+        exp_samples: []

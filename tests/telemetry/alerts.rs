@@ -86,7 +86,13 @@ fn scrape() -> String {
     let begun_at = Instant::now();
     loop {
         let scrape = exporter.render();
-        let last_to_come = ["usual_hold_seconds{", "state=\"unreachable", "outcome=\"unreachable"];
+        let last_to_come = [
+            "usual_hold_seconds{",
+            "state=\"unreachable",
+            "outcome=\"unreachable",
+            "last_success_timestamp_seconds{",
+            "next_due_timestamp_seconds{",
+        ];
         if last_to_come.iter().all(|series| scrape.contains(series)) {
             return scrape;
         }

@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use distlock::{LockClient, LockKey, MemoryStore};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
-use testkit::{Proxy, RedisServer, eventually, patient};
+use testkit::{Proxy, RedisServer, StoreServer, eventually, patient};
 use tokio::time::{Instant, sleep};
 
 use crate::log;
@@ -123,4 +123,99 @@ async fn ticks_are_counted_by_their_outcome_and_logged_unless_they_ran() {
     let [failed, skipped] = &log::about("job")[..] else { panic!("{:?}", log::warnings()) };
     assert!(failed.contains("tick=20000 distlock.error=no database"), "{failed}");
     assert!(skipped.contains("tick=40000 distlock.ticks=2 distlock.outcome=overlap"), "{skipped}");
+}
+
+/// The gauges of the last success, the last tick and the next tick of the job `name`.
+fn times(exporter: &PrometheusHandle, name: &str) -> [Option<u64>; 3] {
+    let scrape = exporter.render();
+    ["last_success", "last_due", "next_due"].map(|gauge| {
+        let series = format!(r#"distlock_job_{gauge}_timestamp_seconds{{lock="{name}"}} "#);
+        scrape.lines().find_map(|line| line.strip_prefix(&series)?.parse().ok())
+    })
+}
+
+/// The thread that repeats the gauges each second may put back a value that it has just read.
+fn shows_times(exporter: &PrometheusHandle, name: &str, wanted: [u64; 3]) {
+    let start = std::time::Instant::now();
+    while times(exporter, name) != wanted.map(Some) {
+        assert!(start.elapsed() < LONG, "{:?}, not {wanted:?}", times(exporter, name));
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn gauges_tell_the_last_success_the_last_tick_and_the_next() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    let (exporter, locks, start) = (listen(), LockClient::in_memory(), Instant::now());
+    let job = locks.job(LockKey::literal("tidy")).every(Duration::from_secs(10));
+    let job = job.__clock(move || UNIX_EPOCH + Duration::from_secs(1_006) + start.elapsed());
+
+    tokio::spawn(job.run(|tick| async move {
+        match tick.instant().duration_since(UNIX_EPOCH).unwrap().as_secs() {
+            1_010 => Ok(()),
+            1_020 => Err("no database"),
+            _ => pending().await,
+        }
+    }));
+
+    for (after, wanted) in [
+        (1, [0, 1_000, 1_010]),
+        (4, [1_010, 1_010, 1_020]),
+        (10, [1_010, 1_020, 1_030]),
+        (100, [1_010, 1_120, 1_130]),
+    ] {
+        sleep(Duration::from_secs(after)).await;
+        shows_times(&exporter, "tidy", wanted);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn gauges_outlast_the_calls_of_another_scheduler() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    let (exporter, locks) = (listen(), LockClient::in_memory());
+    // The night of 26 October 2025 has 02:30 twice, and the tick is at the first.
+    let (tick, next) = (1_761_438_600, 1_761_528_600);
+    let job = locks.job(LockKey::literal("report")).cron("30 2 * * *", "Europe/Berlin");
+
+    for now in [tick, tick + 4_000] {
+        let job = job.clone().__clock(move || UNIX_EPOCH + Duration::from_secs(now));
+        job.run_once(|_| async {}).await.unwrap();
+
+        shows_times(&exporter, "report", [tick, tick, next]);
+    }
+}
+
+async fn job_tells_at_its_start(url: String, told: &str) {
+    drop(log::warnings());
+    let job = patient(url).build().unwrap().job(LockKey::literal("nightly"));
+    let tomorrow = std::time::SystemTime::now() + Duration::from_secs(86_400);
+    let running = tokio::spawn(job.at(tomorrow).run(|_| async {}));
+
+    let errors = || log::about("a job cannot use the store");
+    eventually("it logs an error", LONG, async || !errors().is_empty()).await;
+
+    assert!(errors()[0].contains(told), "{:?}", errors());
+    assert!(!running.is_finished());
+}
+
+#[tokio::test]
+async fn job_tells_of_a_wrong_password_at_its_start_and_goes_on() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    let server = RedisServer::with_arguments(&["--requirepass", "secret"]);
+    job_tells_at_its_start(format!("redis://:wrong@{}/", server.address()), "password").await;
+}
+
+#[tokio::test]
+async fn job_tells_of_a_missing_migration_on_postgres_at_its_start_and_goes_on() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    let server = StoreServer::start("postgres").unwrap();
+    job_tells_at_its_start(server.url_by(&server.addresses()), "migrate").await;
 }

@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 use std::mem;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 
 use super::name::Name;
-use super::recorders::{count, describe_count, describe_gauge, set};
+use super::recorders::{count, describe_count, describe_gauge, describe_time_gauge, set};
 
 /// Records the metrics of one leader or job. As long as it lives, [`report`] keeps its series alive.
 pub(crate) struct DutyMeter(Arc<Duty>);
@@ -36,6 +37,10 @@ impl DutyMeter {
 
     pub(crate) fn job(name: Name) -> Self {
         describe_count(TICKS.metric, "Ticks of jobs, by what became of them in this process");
+        describe_time_gauge(LAST_SUCCESS, "The last tick of a job that succeeded in this process");
+        describe_time_gauge(LAST_DUE, "The last tick of a job's schedule, whoever ran it");
+        describe_time_gauge(NEXT_DUE, "The next tick of a job's schedule");
+        lock(&TIMES).entry((LAST_SUCCESS, name.clone())).or_default();
         Self::register(Duty { name, counter: &TICKS, state: Mutex::new(None) })
     }
 
@@ -47,6 +52,22 @@ impl DutyMeter {
 
     pub(crate) fn set_state(&self, state: &'static str) {
         *lock(&self.0.state) = Some(state);
+    }
+
+    /// Ticks are counted from the Unix epoch. A gauge without such a tick stays as it is.
+    pub(crate) fn set_ticks(&self, last: Option<Duration>, next: Option<Duration>) {
+        self.set_time(LAST_DUE, last);
+        self.set_time(NEXT_DUE, next);
+    }
+
+    pub(crate) fn set_success(&self, tick: Duration) {
+        self.set_time(LAST_SUCCESS, Some(tick));
+    }
+
+    fn set_time(&self, metric: &'static str, time: Option<Duration>) {
+        let Some(seconds) = time.map(|time| time.as_secs_f64()) else { return };
+        lock(&TIMES).insert((metric, self.0.name.clone()), seconds);
+        set(metric, &[("lock", self.0.name.clone())], seconds);
     }
 
     fn register(duty: Duty) -> Self {
@@ -71,9 +92,13 @@ impl Duty {
     }
 }
 
-/// Records the state of all candidates. `states` holds the previous round; names that have since
-/// disappeared get their gauges set to zero.
+/// Records the times of all jobs and the state of all candidates. `states` holds the previous round;
+/// names that have since disappeared get their gauges set to zero.
 pub(super) fn report(states: &mut States) {
+    let times = lock(&TIMES).clone();
+    for ((metric, name), seconds) in times {
+        set(metric, &[("lock", name)], seconds);
+    }
     let duties: Vec<_> = lock(&DUTIES).iter().filter_map(Weak::upgrade).collect();
     let before = mem::take(states);
     for duty in duties {
@@ -98,6 +123,13 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 static DUTIES: Mutex<Vec<Weak<Duty>>> = Mutex::new(Vec::new());
+
+/// The gauges of jobs, by metric and name. They outlive a meter, since `run_once` has one for each call.
+static TIMES: LazyLock<Mutex<HashMap<(&str, Name), f64>>> = LazyLock::new(Mutex::default);
+
+const LAST_SUCCESS: &str = "distlock_job_last_success_timestamp_seconds";
+const LAST_DUE: &str = "distlock_job_last_due_timestamp_seconds";
+const NEXT_DUE: &str = "distlock_job_next_due_timestamp_seconds";
 
 const STATE: &str = "distlock_leader_state";
 const STATES: [&str; 4] = ["candidate", "following", "leading", "unreachable"];

@@ -228,6 +228,37 @@ pub(crate) fn duty_abandoned(key: &LockKey, error: &LockError) {
     );
 }
 
+/// A job's `run` has begun, and its first `tick` comes after `wait`.
+pub(crate) fn job_started(key: &LockKey, tick: Duration, wait: Duration) {
+    event!(
+        INFO,
+        "a job waits for its next tick",
+        "distlock.key" = key,
+        "distlock.tick" = tick.as_millis(),
+        "distlock.seconds" = wait.as_secs()
+    );
+}
+
+/// The store has refused the read with which a job begins.
+pub(crate) fn job_cannot_work(key: &LockKey, error: &LockError) {
+    event!(
+        ERROR,
+        "a job cannot use the store: mend this before its next tick",
+        "distlock.key" = key,
+        "distlock.error" = error
+    );
+}
+
+/// The store has not answered the read with which a job begins.
+pub(crate) fn job_unreachable(key: &LockKey, error: &LockError) {
+    event!(
+        WARN,
+        "a job has not reached the store yet, and keeps trying",
+        "distlock.key" = key,
+        "distlock.error" = error
+    );
+}
+
 /// A job has run here, or another instance has claimed its tick.
 pub(crate) fn tick_served(key: &LockKey, tick: Duration, outcome: &str) {
     event!(

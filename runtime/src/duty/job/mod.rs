@@ -21,6 +21,7 @@ use crate::util::clock;
 
 #[cfg(feature = "cron")]
 mod cron;
+mod outlook;
 mod runner;
 mod schedule;
 mod tick;
@@ -147,6 +148,9 @@ impl Job {
     /// Work that returns an error or panics is logged and counted, and so is a tick that is skipped.
     /// The job goes on with the next tick.
     ///
+    /// At its start it logs the next tick, and reads the job's key. If the store refuses that, as for
+    /// a wrong password, it logs an error and goes on.
+    ///
     /// # Cancel safety
     ///
     /// Dropping the call drops a run that is under way. No other instance repeats its tick.
@@ -169,7 +173,14 @@ impl Job {
         F: FnMut(Tick) -> W,
         W: Future<Output: WorkOutput>,
     {
-        let running = async { timer::run(&self.runner()?, work).await };
+        let running = async {
+            let runner = self.runner()?;
+            tokio::select! {
+                biased;
+                never = outlook::tell(&runner) => match never {},
+                ended = timer::run(&runner, work) => ended,
+            }
+        };
         match running.await {
             Err(error) if error.kind() != LockErrorKind::ShutDown => {
                 telemetry::duty_abandoned(&self.key, &error);

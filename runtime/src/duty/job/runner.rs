@@ -69,6 +69,14 @@ impl Runner {
         (self.clock)().duration_since(UNIX_EPOCH).unwrap_or_default()
     }
 
+    /// Sets the gauges of the last and the next tick. Returns the time until they change.
+    pub(super) fn show_ticks(&self) -> Duration {
+        let (now, schedule) = (self.now(), &self.timetable.schedule);
+        let next = schedule.after(now);
+        self.meter.set_ticks(schedule.last_until(now), next);
+        next.map_or(Duration::MAX, |next| next - now)
+    }
+
     /// Runs `work` if the tick is this instance's, and reports what became of it.
     pub(super) async fn try_tick<F, W>(
         &self,
@@ -98,7 +106,10 @@ impl Runner {
             Ending::Stopped(error) if !has_begun => self.report_skip(slot, error.into()),
             _ if !has_begun => self.report_skip(slot, Skip::Late),
             Ending::Failed(failure) => Ok(self.report(slot, TickOutcome::Failed, &failure)),
-            Ending::Returned => Ok(self.report(slot, TickOutcome::Done, "")),
+            Ending::Returned => {
+                self.meter.set_success(slot.tick);
+                Ok(self.report(slot, TickOutcome::Done, ""))
+            }
             Ending::Stopped(error) => {
                 Ok(self.report(slot, TickOutcome::Failed, &error.to_string()))
             }

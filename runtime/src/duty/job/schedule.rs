@@ -21,7 +21,7 @@ pub(super) enum Schedule {
 
 /// A schedule, and the lateness that it allows.
 pub(super) struct Timetable {
-    schedule: Schedule,
+    pub(super) schedule: Schedule,
     max_lateness: Option<Duration>,
 }
 
@@ -49,8 +49,24 @@ impl Schedule {
         Ok(Self::At(whole_milliseconds(tick)))
     }
 
+    /// The last tick that is not later than `time`. Found by bisection with `after`, so that the two
+    /// agree on the nights when clocks change.
+    pub(super) fn last_until(&self, time: Duration) -> Option<Duration> {
+        let due_after = |start| self.after(start).filter(|tick| *tick <= time);
+        // `last` is a tick, and there is none after `end`.
+        let (mut last, mut end) = (due_after(Duration::ZERO)?, time);
+        while last < end {
+            let middle = last + (end - last) / 2;
+            match due_after(middle) {
+                Some(tick) => last = tick,
+                None => end = middle,
+            }
+        }
+        Some(last)
+    }
+
     /// The first tick that is later than `time`.
-    fn after(&self, time: Duration) -> Option<Duration> {
+    pub(super) fn after(&self, time: Duration) -> Option<Duration> {
         match self {
             Self::At(tick) => Some(*tick).filter(|tick| *tick > time),
             #[cfg(feature = "cron")]

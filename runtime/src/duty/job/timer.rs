@@ -79,11 +79,13 @@ where
     let now = runner.now();
     let due = runner.timetable.left_at(now).take_while(|slot| slot.tick <= now + MAX_EARLINESS);
     let Some(slot) = due.min_by_key(|slot| slot.tick.abs_diff(now)) else {
+        runner.show_ticks();
         runner.meter.count(TickOutcome::Late.label(), 1);
         telemetry::no_tick_due(&runner.key);
         return Ok(TickOutcome::Late);
     };
     sleep(slot.tick.saturating_sub(now)).await;
+    runner.show_ticks();
     match runner.locks.admit_tick() {
         Ok(admission) => runner.try_tick(slot, admission, work).await,
         Err(error) => runner.report_skip(slot, error.into()),
