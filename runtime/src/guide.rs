@@ -112,7 +112,7 @@ pub mod kinds {}
 /// One instance works, and the others stand by: [`Leader`](crate::Leader).
 ///
 #[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/leader.md")]
+#[cfg_attr(any(not(doctest), feature = "cron"), doc = include_str!("../docs/leader.md"))]
 pub mod leader {}
 
 /// Metrics, traces, logs and a health check.

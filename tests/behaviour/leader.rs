@@ -434,3 +434,28 @@ macro_rules! outlasts_outages_of {
 }
 
 outlasts_outages_of! { redis quorum postgres mysql etcd zookeeper }
+
+mod printed {
+    include!("printed/nightly.rs");
+
+    /// On the paused clock the first wait is the time until the next real 02:30.
+    #[tokio::test(start_paused = true)]
+    async fn nightly_task_of_the_page_runs_on_the_leader_and_ends_at_shutdown() {
+        let page = include_str!("../../runtime/docs/leader.md");
+        assert!(page.contains(include_str!("printed/nightly.rs")));
+        let locks = LockClient::builder().url("memory:").lease(super::LONG * 10).build().unwrap();
+        let (ran, mut runs) = tokio::sync::mpsc::unbounded_channel::<SystemTime>();
+        let start = SystemTime::now();
+
+        let report = async |tick: SystemTime| ran.send(tick).unwrap();
+        let stop = async {
+            let tick = runs.recv().await.unwrap();
+            let wait = tick.duration_since(start).unwrap_or_default();
+            assert!(wait <= Duration::from_secs(25 * 3_600), "{wait:?}");
+            locks.shutdown(super::LONG).await
+        };
+        tokio::try_join!(nightly(&locks, report), stop).unwrap();
+
+        assert!(runs.is_empty());
+    }
+}

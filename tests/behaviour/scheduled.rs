@@ -469,6 +469,75 @@ async fn another_schedulers_call_runs_the_nearest_tick_that_is_due() {
     }
 }
 
+/// The form that the guide gives for it.
+#[tokio::test(start_paused = true)]
+async fn interval_timers_at_any_second_run_each_period_once() {
+    let fleet = Fleet::on(Store::memory(), seconds(1_200));
+    let job = fleet.job(&fleet.store.client(), &Arc::default());
+    let job = job.every(seconds(60)).max_lateness(seconds(60));
+    let mut ticks = Vec::new();
+
+    for second in [1_245, 1_250, 1_305, 1_310, 1_365, 1_370] {
+        fleet.until(second).await;
+        let running = job.run_once(|tick| {
+            ticks.push(since_epoch(&tick).as_secs());
+            async {}
+        });
+        running.await.unwrap();
+    }
+
+    assert_eq!(ticks, [1_200, 1_260, 1_320]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lateness_of_many_periods_catches_up_and_that_of_one_runs_the_newest() {
+    for (max_lateness, ticks) in [(30, &[980, 990, 1_000][..]), (10, &[1_000])] {
+        let fleet = Fleet::new();
+        fleet.start("a", 0, Duration::ZERO, |job| job.max_lateness(seconds(max_lateness)));
+
+        fleet.until(1_007).await;
+
+        assert_eq!(fleet.ticks(), ticks);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn clients_max_hold_cuts_off_a_run_unless_the_job_lifts_it() {
+    let locks = LockClient::builder().url("memory:").max_hold(seconds(20)).build().unwrap();
+    let job = |key| locks.job(LockKey::literal(key)).every(seconds(10)).max_lateness(seconds(10));
+
+    let limited = job("limited").run_once(|_| sleep(seconds(30))).await;
+    let lifted = job("lifted").without_max_hold().run_once(|_| sleep(seconds(30))).await;
+
+    assert_eq!([limited.unwrap(), lifted.unwrap()], [TickOutcome::Failed, TickOutcome::Done]);
+}
+
+/// The rows of the guide's table, as days of January 2025, which begins on a Wednesday.
+#[test]
+fn ticks_show_what_an_expression_means() {
+    let new_year = UNIX_EPOCH + seconds(1_735_689_600);
+    let job = LockClient::in_memory().job(LockKey::literal("job"));
+    for (expression, days) in [
+        ("0 30 2 * * ?", &[1, 2, 3][..]),
+        ("@weekly", &[5, 12]),
+        ("0 9 L * *", &[31]),
+        ("0 9 4W * *", &[3]),
+        ("0 9 * * FRI#2", &[10]),
+        ("0 9 * * FRIL", &[31]),
+        ("0 15 10 ? * 2-6 *", &[1, 2, 3, 4, 7]),
+        ("0 9 1 * MON", &[1, 6, 13]),
+        ("0 9 1-7 * +MON", &[6, 34]),
+        ("0 9 */1 * MON", &[1, 2, 3]),
+        ("0 9 * * MON/2", &[1, 3, 5, 6]),
+    ] {
+        let ticks = job.clone().cron(expression, "UTC").ticks_after(new_year).unwrap();
+        let day = |tick: SystemTime| tick.duration_since(new_year).unwrap().as_secs() / 86_400 + 1;
+        assert_eq!(ticks.map(day).take(days.len()).collect::<Vec<_>>(), days, "{expression}");
+    }
+    assert_eq!(job.ticks_after(new_year).err().unwrap().kind(), LockErrorKind::Config);
+    assert_eq!(job.at(new_year).ticks_after(new_year).unwrap().count(), 0);
+}
+
 /// Users test their jobs like this, without a clock of their own.
 #[tokio::test(start_paused = true)]
 async fn schedule_follows_paused_time() {
@@ -499,6 +568,30 @@ async fn job_with_one_tick_ends_after_it() {
     instance.running.await.unwrap().unwrap();
 
     assert_eq!(fleet.ticks(), [1_234]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn job_whose_only_tick_is_over_ends_without_an_error() {
+    let fleet = Fleet::new();
+    let instance = fleet.start("a", 0, seconds(1), |job| job.at(UNIX_EPOCH + seconds(1)));
+
+    instance.running.await.unwrap().unwrap();
+
+    assert!(fleet.runs().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn steps_may_begin_at_a_number() {
+    for (expression, ticks) in
+        [("0 0/15 * * * ?", [1_800, 2_700]), ("5/20 * * * *", [1_500, 2_700])]
+    {
+        let fleet = Fleet::new();
+        fleet.start("a", 0, Duration::ZERO, |job| job.cron(expression, "UTC"));
+
+        fleet.until(2_701).await;
+
+        assert_eq!(fleet.ticks(), ticks, "{expression}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -542,7 +635,6 @@ async fn mistakes_are_told_before_the_first_tick() {
         (job("job").every(Duration::ZERO), "100ms to 365 days"),
         (job("job").every(Duration::MAX), "100ms to 365 days"),
         (job("job").every(Duration::from_micros(100_500)), "whole milliseconds"),
-        (job("job").at(UNIX_EPOCH + seconds(1)), "in the past"),
         (job("job").at(UNIX_EPOCH - seconds(1)), "before 1970"),
         (job("job").cron("at two", "UTC"), "not a cron expression"),
         (job("job").cron("61 * * * *", "UTC"), "not a cron expression"),

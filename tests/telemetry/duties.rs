@@ -219,3 +219,55 @@ async fn job_tells_of_a_missing_migration_on_postgres_at_its_start_and_goes_on()
     let server = StoreServer::start("postgres").unwrap();
     job_tells_at_its_start(server.url_by(&server.addresses()), "migrate").await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn expression_that_schedulers_read_differently_gets_one_warning_with_its_days() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    drop(log::warnings());
+    // Wednesday, 1 January 2025.
+    let job = LockClient::in_memory().job(LockKey::literal("job"));
+    let job = job.__clock(|| UNIX_EPOCH + Duration::from_secs(1_735_689_700));
+    for (expression, told) in [
+        ("0 15 10 ? * 2-6 *", Some("Fri 2025-01-03, Sat 2025-01-04, Tue 2025-01-07")),
+        ("0 0 9 ? * 6L", Some("days=Sat 2025-01-25, Sat 2025-02-22")),
+        ("0 9 */1 * MON", Some("days=Wed 2025-01-01, Thu 2025-01-02")),
+        ("0 0 9 1 * MON", Some("put + before the weekday")),
+        ("0 9 * * MON/2", Some("Sun 2025-01-05")),
+        ("0 15 10 ? * MON-FRI *", None),
+        ("0 0 9 ? * FRI#2", None),
+        ("0 0 9 * * 0,6", None),
+        ("0 0/15 * * * ?", None),
+        ("15 10 * * 2-6", None),
+        ("0 9 1 * MON", None),
+        ("0 9 */2 * +MON", None),
+        ("@daily", None),
+    ] {
+        for _ in 0..2 {
+            job.clone().cron(expression, "UTC").run_once(|_| async {}).await.unwrap();
+        }
+
+        let warnings = log::about(&format!("expression={expression} "));
+        assert_eq!(warnings.len(), usize::from(told.is_some()), "{expression}: {warnings:?}");
+        assert!(told.is_none_or(|told| warnings[0].contains(told)), "{warnings:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn job_warns_of_the_clients_max_hold_and_of_a_tick_that_is_over() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    drop(log::warnings());
+    let locks = LockClient::builder().url("memory:").max_hold(LONG).build().unwrap();
+    let job = |key| locks.job(LockKey::literal(key)).at(UNIX_EPOCH);
+
+    for job in [job("plain"), job("own").max_hold(LONG), job("lifted").without_max_hold()] {
+        job.run(|_| async {}).await.unwrap();
+    }
+
+    let [warning] = &log::about("max_hold")[..] else { panic!("{:?}", log::warnings()) };
+    assert!(warning.contains("key=plain distlock.seconds=60"), "{warning}");
+    assert_eq!(log::about("in the past").len(), 3);
+}

@@ -323,7 +323,6 @@ impl LockRequest {
     }
 
     /// The settings of this request, those of its keys and of the client included.
-    #[cfg(feature = "tower")]
     pub(crate) fn settings(&self) -> Result<Settings, LockError> {
         let mut settings = self.settings;
         self.keys.resolve(&mut settings)?;

@@ -3,7 +3,9 @@
 //! Nothing here is called under a mutex: a subscriber is user code. Field names begin with
 //! `distlock.`, so that they do not hide the user's own. Contention is never logged as a warning.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use super::burst::Burst;
@@ -305,12 +307,56 @@ pub(crate) fn ticks_missed(key: &LockKey, first: Duration, count: usize, outcome
     );
 }
 
+/// A job was started after its last tick.
+pub(crate) fn no_tick_left(key: &LockKey) {
+    event!(WARN, "a job does not run: all its ticks are in the past", "distlock.key" = key);
+}
+
+/// A job's runs are limited by a setting that is likely meant for requests.
+pub(crate) fn job_has_clients_max_hold(key: &LockKey, name: &Name, max_hold: Duration) {
+    if is_first(format!("max_hold {name}")) {
+        event!(
+            WARN,
+            "the client's max_hold cuts off the runs of a job: give the job its own max_hold(..), or \
+             without_max_hold()",
+            "distlock.key" = key,
+            "distlock.seconds" = max_hold.as_secs_f64()
+        );
+    }
+}
+
+/// Other schedulers would run a job with this `expression` on other `days`.
+#[cfg(feature = "cron")]
+pub(crate) fn cron_in_doubt(
+    key: &LockKey,
+    expression: &str,
+    reason: &str,
+    days: impl Fn() -> String,
+) {
+    if is_first(format!("cron {expression}")) {
+        event!(
+            WARN,
+            "schedulers differ on what a job's cron expression means: check the days on which it runs",
+            "distlock.key" = key,
+            "distlock.expression" = expression.escape_debug(),
+            "distlock.days" = days(),
+            "distlock.reason" = reason
+        );
+    }
+}
+
+/// Whether this process has not warned of `subject` yet. `run_once` meets it at each call.
+fn is_first(subject: String) -> bool {
+    static TOLD: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    TOLD.lock().unwrap_or_else(PoisonError::into_inner).insert(subject)
+}
+
 /// Another scheduler has started a job between its ticks.
 pub(crate) fn no_tick_due(key: &LockKey) {
     event!(
         WARN,
-        "a job was started while no tick was due: give it the schedule of its caller, or a longer \
-         max_lateness",
+        "a job was started while no tick was due: give it the schedule of its caller, or behind an \
+         interval timer a max_lateness of one period",
         "distlock.key" = key
     );
 }

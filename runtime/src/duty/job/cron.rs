@@ -1,5 +1,6 @@
 //! Cron expressions in a time zone. Only this file uses `croner` and `jiff`.
 
+use std::iter;
 use std::time::Duration;
 
 use croner::parser::{CronParser, FixedTimeRule};
@@ -11,14 +12,16 @@ use jiff::tz::TimeZone;
 pub(super) struct Cron {
     pattern: croner::Cron,
     zone: TimeZone,
+    pub(super) expression: String,
 }
 
 impl Cron {
     pub(super) fn parse(expression: &str, zone: &str) -> Result<Self, String> {
         // As in Vixie cron, `30 2,14 * * *` names times of day, and so runs twice on the days on which
         // clocks change. By croner's default it would run once or three times.
-        let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).build();
-        let pattern = parser.parse(expression).map_err(|error| {
+        let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard);
+        // Sloppy is a step that begins at a number, as in `0/15`: the usual form in Quartz and Spring.
+        let pattern = parser.sloppy_ranges(true).build().parse(expression).map_err(|error| {
             format!(
                 "{expression:?} is not a cron expression: write minute, hour, day, month and weekday, as in \
                  \"30 2 * * *\" ({error})"
@@ -29,7 +32,7 @@ impl Cron {
                 "{zone:?} is not a time zone: write a name such as \"Europe/Berlin\" or \"UTC\""
             )
         })?;
-        let cron = Self { pattern, zone };
+        let cron = Self { pattern, zone, expression: expression.to_owned() };
         if cron.after(Duration::ZERO).is_none() {
             return Err(format!("no date matches the cron expression {expression:?}"));
         }
@@ -44,12 +47,57 @@ impl Cron {
             self.pattern.find_next_occurrence(&second.to_zoned_datetime(self.zone.clone()), false);
         u64::try_from(next.ok()?.timestamp().as_second()).ok().map(Duration::from_secs)
     }
+
+    /// What other schedulers read differently in this expression, if anything.
+    pub(super) fn doubt(&self) -> Option<&'static str> {
+        let fields: Vec<_> = self.expression.split_whitespace().collect();
+        let (day, weekday, has_seconds) = match fields[..] {
+            [_, _, day, _, weekday] => (day, weekday, false),
+            [_, _, _, day, _, weekday, ..] => (day, weekday, true),
+            _ => return None,
+        };
+        // After `#` and `/` comes a count, not a weekday. Quartz has no weekday 0.
+        let named = weekday.split([',', '-']).filter_map(|item| item.split(['#', '/']).next());
+        let numbers =
+            named.filter_map(|name| name.trim_matches(['+', 'L', 'l']).parse::<u8>().ok());
+        let is_open_step = |item: &str| item.contains('/') && !item.contains(['*', '-']);
+        let pattern = &self.pattern.pattern;
+        let is_either = !(pattern.is_dom_wildcard()
+            || pattern.is_dow_wildcard()
+            || pattern.matches_dom_and_dow());
+        if has_seconds && numbers.min().is_some_and(|least| least > 0) {
+            Some("weekday 1 is Monday here, but Sunday in Quartz: write names, such as MON-FRI")
+        } else if is_either && (has_seconds || day.starts_with('*') || weekday.starts_with('*')) {
+            Some(
+                "either the day or the weekday must match here, but both elsewhere: for \
+                 both, put + before the weekday",
+            )
+        } else if weekday.split(',').any(is_open_step) {
+            Some(
+                "a step of weekdays runs on to Sunday here, but to Saturday elsewhere: list the \
+                 days",
+            )
+        } else {
+            None
+        }
+    }
+
+    /// The first seven days with a match after `time`, for people.
+    pub(super) fn days_after(&self, time: Duration) -> String {
+        let first_after = |time| {
+            let tick = Timestamp::UNIX_EPOCH.checked_add(self.after(time)?).ok()?;
+            Some(tick.to_zoned_datetime(self.zone.clone()))
+        };
+        let days = iter::successors(first_after(time), |tick| {
+            first_after(tick.end_of_day().ok()?.timestamp().as_duration().unsigned_abs())
+        });
+        let days: Vec<_> = days.take(7).map(|tick| tick.strftime("%a %F").to_string()).collect();
+        days.join(", ")
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::iter;
-
     use super::*;
 
     /// The first three matches after `start`, in UTC.

@@ -1,10 +1,10 @@
 //! A job that runs once at each tick, on one of the instances.
 
 use std::borrow::Cow;
-use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{fmt, iter};
 
 use self::runner::Runner;
 use self::schedule::{Schedule, Timetable};
@@ -39,6 +39,7 @@ pub struct Job {
     /// The text of an error, since `LockError` is not `Clone`.
     schedule: Result<Schedule, String>,
     max_lateness: Option<Duration>,
+    has_own_max_hold: bool,
     clock: Arc<dyn Fn() -> SystemTime + Send + Sync>,
 }
 
@@ -69,6 +70,7 @@ impl LockClient {
             key,
             schedule: Err("the job has no schedule: call every(..), cron(..) or at(..)".to_owned()),
             max_lateness: None,
+            has_own_max_hold: false,
             clock: Arc::new(clock::wall),
         }
     }
@@ -82,7 +84,8 @@ impl Job {
     }
 
     /// Puts a tick at each time that matches a cron `expression` in a time `zone`, such as
-    /// `Europe/Berlin` or `UTC`. The expression has five fields, or six with seconds first.
+    /// `Europe/Berlin` or `UTC`. The expression has five fields, or six with seconds first. See
+    /// [the dialect](crate::guide::jobs#cron-expressions).
     ///
     /// ```
     /// # let locks = distlock::LockClient::in_memory();
@@ -96,13 +99,41 @@ impl Job {
     }
 
     /// Gives the job a single tick, at `instant` rounded down to a millisecond. All instances must
-    /// name the same instant.
+    /// name the same instant. If its `max_lateness` is over, [`run`](Self::run) logs that and returns
+    /// `Ok`.
     pub fn at(self, instant: SystemTime) -> Self {
         Self { schedule: Schedule::at(instant), ..self }
     }
 
+    /// The ticks that are later than `instant`, in order. For a test of what a schedule means.
+    ///
+    /// ```
+    /// use std::time::{Duration, UNIX_EPOCH};
+    ///
+    /// let hour = Duration::from_secs(3600);
+    /// let job = distlock::LockClient::in_memory().job(distlock::LockKey::literal("tidy")).every(hour);
+    /// let ticks: Vec<_> = job.ticks_after(UNIX_EPOCH + hour)?.take(2).collect();
+    /// assert_eq!(ticks, [UNIX_EPOCH + 2 * hour, UNIX_EPOCH + 3 * hour]);
+    /// # Ok::<(), distlock::LockError>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// `Config`: the schedule is missing or invalid.
+    pub fn ticks_after(
+        &self,
+        instant: SystemTime,
+    ) -> Result<impl Iterator<Item = SystemTime> + Send + use<>, LockError> {
+        let schedule = self.schedule.clone().map_err(LockError::config)?;
+        let first = schedule.after(instant.duration_since(UNIX_EPOCH).unwrap_or_default());
+        let ticks = iter::successors(first, move |tick| schedule.after(*tick));
+        Ok(ticks.map_while(|tick| UNIX_EPOCH.checked_add(tick)))
+    }
+
     /// Sets how long after its tick a run may still begin. Within this time an instance retries a
     /// store that is away, and waits for the run before. From 10 ms to 30 days.
+    ///
+    /// If it spans several ticks, an instance that starts runs all of them that have no claim.
     ///
     /// Raise it by less than five minutes in one deploy, or while no tick lies within the new bound:
     /// a tick whose claim has expired would run again.
@@ -123,9 +154,15 @@ impl Job {
     /// Sets after how long a run is dropped, so that one that hangs does not stop all later ones. See
     /// [`LockOptions::max_hold`](crate::LockOptions::max_hold).
     ///
-    /// Defaults to that of the key or the client.
+    /// Defaults to that of the key or the client. The client's is usually meant for requests, so a job
+    /// that has it logs a warning.
     pub fn max_hold(self, max_hold: Duration) -> Self {
-        Self { request: self.request.max_hold(max_hold), ..self }
+        Self { request: self.request.max_hold(max_hold), has_own_max_hold: true, ..self }
+    }
+
+    /// Lets a run take any time, whatever `max_hold` the key or the client has.
+    pub fn without_max_hold(self) -> Self {
+        Self { request: self.request.without_max_hold(), ..self }
     }
 
     /// See [`LockOptions::name`](crate::LockOptions::name). Defaults to the key's template.
@@ -241,6 +278,19 @@ impl Job {
             refusals: Refusals::default(),
         };
         runner.validate()?;
+        if let Some(max_hold) = self.request.settings()?.max_hold()
+            && !self.has_own_max_hold
+            && self.locks.defaults().max_hold() == Some(max_hold)
+        {
+            telemetry::job_has_clients_max_hold(&self.key, &self.name, max_hold);
+        }
+        #[cfg(feature = "cron")]
+        if let Schedule::Cron(cron) = &runner.timetable.schedule
+            && let Some(doubt) = cron.doubt()
+        {
+            let days = || cron.days_after(runner.now());
+            telemetry::cron_in_doubt(&self.key, &cron.expression, doubt, days);
+        }
         Ok(runner)
     }
 }

@@ -22,7 +22,7 @@ where
     let mut looked_at = runner.now();
     let mut next = timetable.left_at(looked_at).next();
     if next.is_none() {
-        return Err(LockError::config("all ticks of the job are in the past: check its schedule"));
+        telemetry::no_tick_left(&runner.key);
     }
     let mut last_tried = Duration::ZERO;
     // Why this instance was not looking at the clock, if it turns out to have missed ticks.
