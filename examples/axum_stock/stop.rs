@@ -16,8 +16,8 @@ pub(crate) type Stop = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Serves until the process is told to stop, then ends in this order:
 ///
-/// 1. The server stops accepting connections, and has [`ANSWERED_WITHIN`] to finish the requests in
-///    flight. Without that limit, one stuck handler would block step 2 for ever.
+/// 1. Jobs and leaders begin nothing new, and the server stops accepting connections. What is in flight
+///    has [`ANSWERED_WITHIN`] to finish. Without that limit, one stuck handler would block step 2 for ever.
 /// 2. Handlers that still run under a lock are dropped, and their locks released. So other instances
 ///    need not wait until the leases end: they have the locks within a second.
 pub(crate) async fn serve_until_stopped<S, E>(
@@ -37,8 +37,10 @@ where
         ended = &mut server => ended,
         told = told_to_stop() => {
             told?;
+            locks.drain();
             drop(stop);
-            timeout(ANSWERED_WITHIN, server).await.unwrap_or(Ok(()))
+            let in_flight = async { tokio::join!(server, locks.drained()).0 };
+            timeout(ANSWERED_WITHIN, in_flight).await.unwrap_or(Ok(()))
         }
     };
     locks.shutdown(Duration::ZERO).await?;

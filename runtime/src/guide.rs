@@ -169,8 +169,9 @@ pub mod redis {}
 
 /// Ending a program without leaving locks behind.
 ///
+// No doctests: `tests/behaviour` runs this program, and sends it the signal.
 #[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/shutdown.md")]
+#[cfg_attr(not(doctest), doc = include_str!("../docs/shutdown.md"))]
 pub mod shutdown {}
 
 /// Choosing a store and connecting to it: URLs, features, failovers, TLS, and locks in files.

@@ -126,6 +126,8 @@ mod scheduled;
 mod secrets;
 mod sentinel;
 mod server;
+#[cfg(unix)]
+mod service_ends;
 mod several_keys;
 mod shutdown;
 mod surveying;
