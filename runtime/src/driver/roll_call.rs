@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::backend::roll_call::report::{ToldHold, ToldWait, presence};
+use crate::backend::roll_call::report::{ReportedHold, ReportedWait, presence};
 use crate::backend::roll_call::{Line, Question, ROLL_LENGTH, Scope};
 use crate::observe::by_name::Counts;
 use crate::observe::name::Name;
@@ -34,8 +34,8 @@ pub(super) fn answer(client: &ClientState, question: &Question) -> Vec<Line> {
     match question {
         Question::Keys { prefix } => {
             let scope = Scope::Under(Arc::clone(prefix));
-            let holds = told_holds(client, &scope, ROLL_LENGTH).into_iter();
-            let waits = told_waits(client, &scope, ROLL_LENGTH).into_iter();
+            let holds = reported_holds(client, &scope, ROLL_LENGTH).into_iter();
+            let waits = reported_waits(client, &scope, ROLL_LENGTH).into_iter();
             let holds = holds.map(|(hold, _)| (hold.age, hold.key));
             let mut lines = holds.chain(waits.map(|wait| (wait.waited, wait.key))).collect();
             keep_oldest(&mut lines, ROLL_LENGTH, |(age, _): &Line| *age);
@@ -44,19 +44,19 @@ pub(super) fn answer(client: &ClientState, question: &Question) -> Vec<Line> {
         Question::Report { most: 0, .. } => vec![presence(&client.instance.signature())],
         Question::Report { scope, most } => {
             let mut lines = vec![presence(&client.instance.signature())];
-            lines.extend(told_holds(client, scope, *most).iter().map(|(hold, _)| hold.line()));
-            lines.extend(told_waits(client, scope, *most).iter().map(ToldWait::line));
+            lines.extend(reported_holds(client, scope, *most).iter().map(|(hold, _)| hold.line()));
+            lines.extend(reported_waits(client, scope, *most).iter().map(ReportedWait::line));
             if lines.len() == 1 { Vec::new() } else { lines }
         }
     }
 }
 
 /// The `most` oldest holds in `scope`, each with the time that it has left.
-pub(crate) fn told_holds(
+pub(crate) fn reported_holds(
     client: &ClientState,
     scope: &Scope,
     most: usize,
-) -> Vec<(ToldHold, Duration)> {
+) -> Vec<(ReportedHold, Duration)> {
     let table = client.table();
     let leases = table.watchdog.named_leases().filter(|(_, lease)| scope.has(lease.key()));
     let mut leases: Vec<_> = leases.map(|(name, lease)| (name, Arc::clone(lease))).collect();
@@ -65,11 +65,11 @@ pub(crate) fn told_holds(
     let now = client.now();
     leases.retain(|(_, lease)| lease.over_at(now).is_none());
     keep_oldest(&mut leases, most, |(_, lease)| now.since(lease.begun_at()));
-    let told = leases.into_iter().map(|(name, lease)| {
+    let reported = leases.into_iter().map(|(name, lease)| {
         // Locks without a name have nothing in common, so nothing is usual for them.
         let counts = Some(&names[name.index()]).filter(|counts| counts.name != Name::UNNAMED);
         let age = now.since(lease.begun_at());
-        let hold = ToldHold {
+        let hold = ReportedHold {
             key: Arc::clone(lease.key()),
             owner: Arc::clone(&lease.lock().owner),
             name: counts.map(|counts| (*counts.name).into()),
@@ -80,25 +80,29 @@ pub(crate) fn told_holds(
         };
         (hold, lease.remaining())
     });
-    told.collect()
+    reported.collect()
 }
 
 /// The `most` longest waits in `scope`.
-pub(crate) fn told_waits(client: &ClientState, scope: &Scope, most: usize) -> Vec<ToldWait> {
+pub(crate) fn reported_waits(
+    client: &ClientState,
+    scope: &Scope,
+    most: usize,
+) -> Vec<ReportedWait> {
     let (signature, now) = (client.instance.signature(), client.now());
     let mut awaited = client.table().waiters.awaited();
     awaited.retain(|(key, ..)| scope.has(key));
     awaited.sort_unstable();
     let standby = client.table().roll_calls.standby.clone();
-    let told = awaited.into_iter().map(|(key, callers, since)| ToldWait {
+    let reported = awaited.into_iter().map(|(key, callers, since)| ReportedWait {
         stands_by: standby.contains(&key),
         key,
         client: Arc::clone(&signature),
         callers,
         waited: now.since(since),
     });
-    let mut waits = told.collect();
-    keep_oldest(&mut waits, most, |wait: &ToldWait| wait.waited);
+    let mut waits = reported.collect();
+    keep_oldest(&mut waits, most, |wait: &ReportedWait| wait.waited);
     waits
 }
 

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::known::{Known, KnownLock};
+use super::known_holder::KnownHolder;
 use super::overview::{Order, Overview};
 use super::report::{Count, HolderReport, LockReport, LockState, WaiterReport};
-use super::sighting::Sighting;
 use super::source::Source;
-use crate::backend::roll_call::report::ToldWait;
+use crate::backend::roll_call::report::ReportedWait;
 use crate::util::clock::Timestamp;
 use crate::util::instance::instance_of;
 use crate::util::owner_id::{ClientId, OwnerId};
@@ -18,31 +18,31 @@ use crate::util::owner_id::{ClientId, OwnerId};
 /// the client, which knows it better than the store.
 pub(super) fn overview(known: &Known, source: &Source, now: Timestamp) -> Overview {
     let own = source.own_client();
-    let mut own_holds: HashMap<Arc<str>, Vec<Sighting>> = HashMap::new();
+    let mut own_holds: HashMap<Arc<str>, Vec<KnownHolder>> = HashMap::new();
     for (hold, remaining) in source.own_holds() {
         let stored = known.locks.get(&hold.key).map_or(&[][..], |lock| &lock.holders);
         let stored = stored.iter().find(|seen| seen.owner == hold.owner).cloned();
         let mut seen =
-            stored.unwrap_or_else(|| Sighting::new(Arc::clone(&hold.owner), remaining, now));
-        seen.see(remaining, now);
+            stored.unwrap_or_else(|| KnownHolder::new(Arc::clone(&hold.owner), remaining, now));
+        seen.note_remaining(remaining, now);
         let holders = own_holds.entry(Arc::clone(&hold.key)).or_default();
-        seen.hear(hold, now);
+        seen.note_report(hold, now);
         holders.push(seen);
     }
     let own_waits: HashMap<_, _> =
         source.own_waits().into_iter().map(|wait| (Arc::clone(&wait.key), wait)).collect();
 
-    let unseen = KnownLock::default();
+    let unlisted = KnownLock::default();
     let only_own = own_holds.keys().filter(|key| !known.locks.contains_key(*key));
-    let locks = known.locks.iter().chain(only_own.map(|key| (key, &unseen)));
+    let locks = known.locks.iter().chain(only_own.map(|key| (key, &unlisted)));
     let reports = locks.filter_map(|(key, lock)| {
         let ours = own_holds.get(key).map_or(&[][..], Vec::as_slice);
         let holders = holders(key, lock, ours, own, now);
-        let told = known.waits.get(key).into_iter().flatten();
-        let told = told.filter(|wait| client_of(&wait.client) != Some(own));
-        let told = told.map(|wait| (wait, now.since(known.told_at)));
-        let waits = told.chain(own_waits.get(key).map(|wait| (wait, Duration::ZERO)));
-        let name = ours.iter().chain(&lock.holders).find_map(Sighting::name);
+        let reported = known.waits.get(key).into_iter().flatten();
+        let reported = reported.filter(|wait| client_of(&wait.client) != Some(own));
+        let reported = reported.map(|wait| (wait, now.since(known.reported_at)));
+        let waits = reported.chain(own_waits.get(key).map(|wait| (wait, Duration::ZERO)));
+        let name = ours.iter().chain(&lock.holders).find_map(KnownHolder::name);
         (!holders.is_empty()).then(|| report(key, name, lock, holders, waiters(lock, waits, own)))
     });
     let mut overview = Overview { locks: reports.collect(), ..Overview::default() };
@@ -53,7 +53,7 @@ pub(super) fn overview(known: &Known, source: &Source, now: Timestamp) -> Overvi
 fn holders(
     key: &Arc<str>,
     lock: &KnownLock,
-    ours: &[Sighting],
+    ours: &[KnownHolder],
     own: ClientId,
     now: Timestamp,
 ) -> Vec<HolderReport> {
@@ -61,8 +61,8 @@ fn holders(
     // Whoever was seen before our exclusive hold began is gone.
     let alone = holders.iter().find(|report| report.holder.owner().kind().is_exclusive());
     let alone_for = alone.and_then(|report| report.holder.age());
-    let is_current = |seen: &&Sighting| {
-        let is_ours = seen.client() == Some(own) && !seen.is_left_behind();
+    let is_current = |seen: &&KnownHolder| {
+        let is_ours = seen.client() == Some(own) && !seen.is_resting_or_detached();
         !is_ours && alone_for.is_none_or(|age| now.since(seen.seen_at) < age)
     };
     holders.extend(lock.holders.iter().filter(is_current).map(|seen| seen.report(key, own, now)));
@@ -76,11 +76,12 @@ fn holders(
 /// One entry for each client. `waits` are what clients told, each with how long ago that was.
 fn waiters<'a>(
     lock: &KnownLock,
-    waits: impl Iterator<Item = (&'a ToldWait, Duration)>,
+    waits: impl Iterator<Item = (&'a ReportedWait, Duration)>,
     own: ClientId,
 ) -> Vec<WaiterReport> {
-    let mut told: Vec<_> = waits.map(|(wait, ago)| (client_of(&wait.client), wait, ago)).collect();
-    let of_wait = |wait: &ToldWait, ago: Duration| WaiterReport {
+    let mut reported: Vec<_> =
+        waits.map(|(wait, ago)| (client_of(&wait.client), wait, ago)).collect();
+    let of_wait = |wait: &ReportedWait, ago: Duration| WaiterReport {
         instance: who(&wait.client).to_owned(),
         kind: None,
         callers: Count::Exactly(wait.callers),
@@ -100,8 +101,9 @@ fn waiters<'a>(
             }
             continue;
         }
-        let its_own = told.iter().position(|(teller, ..)| client.is_some() && *teller == client);
-        let waiter = match its_own.map(|at| told.remove(at)) {
+        let its_own =
+            reported.iter().position(|(sender, ..)| client.is_some() && *sender == client);
+        let waiter = match its_own.map(|at| reported.remove(at)) {
             Some((_, wait, ago)) => of_wait(wait, ago),
             // Our callers have left since the look.
             None if client == Some(own) => continue,
@@ -116,7 +118,7 @@ fn waiters<'a>(
         places.insert(identity, waiters.len());
         waiters.push(WaiterReport { kind: Some(owner.kind()), ..waiter });
     }
-    waiters.extend(told.into_iter().map(|(_, wait, ago)| of_wait(wait, ago)));
+    waiters.extend(reported.into_iter().map(|(_, wait, ago)| of_wait(wait, ago)));
     waiters
 }
 

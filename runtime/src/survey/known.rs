@@ -3,8 +3,8 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use super::sighting::Sighting;
-use crate::backend::roll_call::report::{Reports, ToldHold, ToldWait};
+use super::known_holder::KnownHolder;
+use crate::backend::roll_call::report::{ReportedHold, ReportedWait, Reports};
 use crate::client::{LockHolder, LockOwner, LockStatus};
 use crate::util::clock::Timestamp;
 use crate::util::owner_id::{ClientId, Mark, OwnerId};
@@ -16,14 +16,14 @@ pub(super) struct Known {
     search: u64,
     /// The latest answers: who gave them, the holds by owner, the waits by key, and their time.
     answered: HashSet<ClientId>,
-    holds: HashMap<Arc<str>, ToldHold>,
-    pub(super) waits: HashMap<Arc<str>, Vec<ToldWait>>,
-    pub(super) told_at: Timestamp,
+    holds: HashMap<Arc<str>, ReportedHold>,
+    pub(super) waits: HashMap<Arc<str>, Vec<ReportedWait>>,
+    pub(super) reported_at: Timestamp,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct KnownLock {
-    pub(super) holders: Vec<Sighting>,
+    pub(super) holders: Vec<KnownHolder>,
     /// The store's queue, and when each entry was first seen.
     pub(super) queue: Vec<(LockOwner, Timestamp)>,
     /// `None` before the first look, and in a store without a queue.
@@ -77,13 +77,13 @@ impl Known {
         for holder in holders {
             let (owner, remaining) = (holder.shared_owner(), holder.remaining());
             let mut seen = before.remove(owner).unwrap_or_else(|| {
-                let mut seen = Sighting::new(Arc::clone(owner), remaining, now);
+                let mut seen = KnownHolder::new(Arc::clone(owner), remaining, now);
                 if let Some(hold) = self.holds.get(owner) {
-                    seen.hear(hold.clone(), self.told_at);
+                    seen.note_report(hold.clone(), self.reported_at);
                 }
                 seen
             });
-            seen.see(remaining, now);
+            seen.note_remaining(remaining, now);
             lock.holders.push(seen);
         }
         lock.search = self.search;
@@ -99,7 +99,7 @@ impl Known {
 
     /// Records the answers so far to the roll call made at `called_at`.
     pub(super) fn note_reports(&mut self, reports: Reports, called_at: Timestamp) {
-        (self.answered, self.told_at) = (reports.clients, called_at);
+        (self.answered, self.reported_at) = (reports.clients, called_at);
         self.holds =
             reports.holds.into_iter().map(|hold| (Arc::clone(&hold.owner), hold)).collect();
         self.waits.clear();
@@ -108,7 +108,7 @@ impl Known {
         }
         for seen in self.locks.values_mut().flat_map(|lock| &mut lock.holders) {
             if let Some(hold) = self.holds.get(&seen.owner) {
-                seen.hear(hold.clone(), called_at);
+                seen.note_report(hold.clone(), called_at);
             }
             if seen.client().is_some_and(|client| self.answered.contains(&client)) {
                 seen.forget_missed();
@@ -117,30 +117,31 @@ impl Known {
     }
 
     /// Ends the latest roll call: who has not answered by now has missed it.
-    pub(super) fn note_end_of_call(&mut self, own: ClientId) {
+    pub(super) fn note_end_of_roll_call(&mut self, own: ClientId) {
         for seen in self.locks.values_mut().flat_map(|lock| &mut lock.holders) {
-            let due = seen.due_to_answer(self.told_at);
+            let due = seen.expected_to_answer(self.reported_at);
             if due.is_some_and(|client| client != own && !self.answered.contains(&client)) {
-                seen.note_missed(self.told_at);
+                seen.note_missed(self.reported_at);
             }
         }
     }
 
     /// A roll call has failed, so nobody is to blame for a missing answer.
     pub(super) fn forget_answers(&mut self) {
-        self.note_reports(Reports::default(), self.told_at);
+        self.note_reports(Reports::default(), self.reported_at);
         self.locks
             .values_mut()
             .flat_map(|lock| &mut lock.holders)
-            .for_each(Sighting::forget_missed);
+            .for_each(KnownHolder::forget_missed);
     }
 
     /// The keys with a holder or a waiter that has yet to answer the latest roll call.
-    pub(super) fn unanswered(&self, own: ClientId) -> Vec<Arc<str>> {
+    pub(super) fn keys_without_answer(&self, own: ClientId) -> Vec<Arc<str>> {
         let is_missing = |client: ClientId| client != own && !self.answered.contains(&client);
         self.keys(|_, lock| {
-            let holders = lock.holders.iter().filter_map(|seen| seen.due_to_answer(self.told_at));
-            let waiters = lock.queue.iter().filter(|(_, since)| *since <= self.told_at);
+            let holders =
+                lock.holders.iter().filter_map(|seen| seen.expected_to_answer(self.reported_at));
+            let waiters = lock.queue.iter().filter(|(_, since)| *since <= self.reported_at);
             let waiters = waiters.filter_map(|(owner, _)| OwnerId::of(owner.as_str()));
             let waiters = waiters.filter(|id| id.has(Mark::Answers)).map(OwnerId::client);
             holders.chain(waiters).any(is_missing)
@@ -148,13 +149,13 @@ impl Known {
     }
 
     /// The keys with a holder that has missed a roll call.
-    pub(super) fn suspects(&self) -> Vec<Arc<str>> {
-        self.keys(|_, lock| lock.holders.iter().any(Sighting::is_suspect))
+    pub(super) fn keys_with_missed_roll_call(&self) -> Vec<Arc<str>> {
+        self.keys(|_, lock| lock.holders.iter().any(KnownHolder::has_missed_roll_call))
     }
 
     /// The keys that clients named, and that the search has not found yet. Leaves out young holds,
     /// most of which have ended by now.
-    pub(super) fn unseen(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub(super) fn unlisted(&self) -> impl Iterator<Item = &Arc<str>> {
         let lasting = self.holds.values().filter(|hold| hold.age.as_secs() >= 1);
         lasting.map(|hold| &hold.key).filter(|key| !self.locks.contains_key(*key))
     }
@@ -165,7 +166,11 @@ impl Known {
     }
 
     /// The `most` of `keys` that were looked at least recently.
-    pub(super) fn stalest(&self, keys: Vec<Arc<str>>, most: usize) -> Vec<Arc<str>> {
+    pub(super) fn least_recently_inspected(
+        &self,
+        keys: Vec<Arc<str>>,
+        most: usize,
+    ) -> Vec<Arc<str>> {
         let looked_at = |key: &str| self.locks.get(key).map(|lock| lock.looked_at);
         let mut keys: Vec<_> = keys.into_iter().map(|key| (looked_at(&key), key)).collect();
         if keys.len() > most {

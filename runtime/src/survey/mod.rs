@@ -8,11 +8,11 @@
 mod begin;
 mod judge;
 mod known;
+mod known_holder;
 mod monitor;
 mod once;
 mod overview;
 mod report;
-mod sighting;
 mod source;
 
 pub use self::begin::Survey;

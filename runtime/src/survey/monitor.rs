@@ -162,7 +162,7 @@ impl Shared {
         };
         let clients = reports.clients.len();
         progress.known.note_reports(reports, call.at);
-        progress.known.note_end_of_call(self.source.own_client());
+        progress.known.note_end_of_roll_call(self.source.own_client());
         Ok(clients)
     }
 
@@ -204,13 +204,18 @@ impl Progress {
     fn next_keys(&mut self, mut urgent: Vec<Arc<str>>, now: Timestamp) -> Vec<Arc<str>> {
         self.in_focus.retain(|_, shown_at| now.since(*shown_at) < IN_FOCUS_FOR);
         let known = &self.known;
-        urgent.extend(known.suspects());
-        urgent.extend(known.waits.keys().chain(known.unseen()).cloned());
+        urgent.extend(known.keys_with_missed_roll_call());
+        urgent.extend(known.waits.keys().chain(known.unlisted()).cloned());
         let shown = self.in_focus.keys().cloned().collect();
         let mut keys = BTreeSet::new();
         for (mut candidates, tenths) in [(urgent, 5), (shown, 8), (known.keys(|_, _| true), 10)] {
             candidates.retain(|key| !keys.contains(key));
-            keys.extend(known.stalest(candidates, LOOKS_PER_ROUND * tenths / 10 - keys.len()));
+            keys.extend(
+                known.least_recently_inspected(
+                    candidates,
+                    LOOKS_PER_ROUND * tenths / 10 - keys.len(),
+                ),
+            );
         }
         keys.into_iter().collect()
     }

@@ -27,7 +27,7 @@ pub(super) async fn once(source: &Source, observed: Duration) -> Result<Overview
         sleep(observed).await;
         look(source, &mut known, &keys).await?;
     }
-    match call_the_roll(source, &mut known).await {
+    match ask_clients(source, &mut known).await {
         Err(error) if !error.is_retryable() => notes.push(without_roll_call(&error)),
         called => called?,
     }
@@ -65,7 +65,7 @@ async fn look(source: &Source, known: &mut Known, keys: &[Arc<str>]) -> Result<(
 }
 
 /// Asks the clients, and once more if a holder does not answer.
-async fn call_the_roll(source: &Source, known: &mut Known) -> Result<(), LockError> {
+async fn ask_clients(source: &Source, known: &mut Known) -> Result<(), LockError> {
     if known.locks.is_empty() {
         return Ok(());
     }
@@ -86,19 +86,20 @@ async fn call_the_roll(source: &Source, known: &mut Known) -> Result<(), LockErr
             };
             known.note_reports(reports, call.at);
             // A client has nothing to say if it has released its lock in the meantime.
-            let keys = known.stalest(known.unanswered(own), LOOKS_AT_ONCE * 10);
+            let keys =
+                known.least_recently_inspected(known.keys_without_answer(own), LOOKS_AT_ONCE * 10);
             look(source, known, &keys).await?;
-            if known.unanswered(own).is_empty() {
+            if known.keys_without_answer(own).is_empty() {
                 return Ok(());
             }
         }
-        known.note_end_of_call(own);
-        if known.suspects().is_empty() {
+        known.note_end_of_roll_call(own);
+        if known.keys_with_missed_roll_call().is_empty() {
             break;
         }
     }
-    let suspects = known.stalest(known.suspects(), MAX_LOOKS);
-    look(source, known, &suspects).await
+    let keys = known.least_recently_inspected(known.keys_with_missed_roll_call(), MAX_LOOKS);
+    look(source, known, &keys).await
 }
 
 const MAX_LOOKS: usize = 5000;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use crate::backend::roll_call::report::{Reports, ToldHold, ToldWait};
+use crate::backend::roll_call::report::{ReportedHold, ReportedWait, Reports};
 use crate::backend::roll_call::{ANSWERS_LAST, Question, RollCall, Scope};
 use crate::backend::{AdminChannel, HoldsEnd};
 use crate::client::{LockClient, LockStatus};
-use crate::driver::roll_call::{told_holds, told_waits};
+use crate::driver::roll_call::{reported_holds, reported_waits};
 use crate::error::LockError;
 use crate::hold::refusal;
 use crate::util::clock::Timestamp;
@@ -75,17 +75,17 @@ impl Source {
     }
 
     /// The holds of the survey's own client, each with the time that it has left.
-    pub(super) fn own_holds(&self) -> Vec<(ToldHold, Duration)> {
+    pub(super) fn own_holds(&self) -> Vec<(ReportedHold, Duration)> {
         let state = self.client.state();
-        let mut holds = told_holds(state, &self.scope, usize::MAX);
+        let mut holds = reported_holds(state, &self.scope, usize::MAX);
         if state.capabilities.holds_end == HoldsEnd::WithProcess {
             holds.iter_mut().for_each(|(_, remaining)| *remaining = Duration::MAX);
         }
         holds
     }
 
-    pub(super) fn own_waits(&self) -> Vec<ToldWait> {
-        told_waits(self.client.state(), &self.scope, usize::MAX)
+    pub(super) fn own_waits(&self) -> Vec<ReportedWait> {
+        reported_waits(self.client.state(), &self.scope, usize::MAX)
     }
 
     pub(super) fn own_client(&self) -> ClientId {

@@ -17,7 +17,7 @@ use crate::util::owner_id::{ClientId, OwnerId};
 
 /// A hold, as its client knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ToldHold {
+pub(crate) struct ReportedHold {
     pub(crate) key: Arc<str>,
     pub(crate) owner: Arc<str>,
     pub(crate) name: Option<Arc<str>>,
@@ -32,7 +32,7 @@ pub(crate) struct ToldHold {
 
 /// The callers of one client that wait for one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ToldWait {
+pub(crate) struct ReportedWait {
     pub(crate) key: Arc<str>,
     pub(crate) client: Arc<str>,
     pub(crate) callers: usize,
@@ -46,8 +46,8 @@ pub(crate) struct ToldWait {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Reports {
     pub(crate) clients: HashSet<ClientId>,
-    pub(crate) holds: Vec<ToldHold>,
-    pub(crate) waits: Vec<ToldWait>,
+    pub(crate) holds: Vec<ReportedHold>,
+    pub(crate) waits: Vec<ReportedWait>,
 }
 
 /// The line that says that `client` is there. It counts as the oldest, so it is read first.
@@ -55,7 +55,7 @@ pub(crate) fn presence(client: &str) -> Line {
     (Duration::MAX, format!("client\n{client}").into())
 }
 
-impl ToldHold {
+impl ReportedHold {
     pub(crate) fn line(&self) -> Line {
         let Self { key, owner, age, .. } = self;
         let usual = self.usual.map(|usual| usual.as_millis().to_string()).unwrap_or_default();
@@ -80,7 +80,7 @@ impl ToldHold {
     }
 }
 
-impl ToldWait {
+impl ReportedWait {
     pub(crate) fn line(&self) -> Line {
         let Self { key, client, callers, waited, stands_by } = self;
         let flags = if *stands_by { STANDBY } else { "" };
@@ -107,8 +107,8 @@ impl Reports {
         for (what, rest) in lines.iter().filter_map(|line| line.split_once('\n')) {
             match what {
                 "client" => reports.clients.extend(OwnerId::of(rest).map(OwnerId::client)),
-                "hold" => reports.holds.extend(ToldHold::read(rest)),
-                "wait" => reports.waits.extend(ToldWait::read(rest)),
+                "hold" => reports.holds.extend(ReportedHold::read(rest)),
+                "wait" => reports.waits.extend(ReportedWait::read(rest)),
                 _ => {}
             }
         }
@@ -140,7 +140,7 @@ mod tests {
     fn reports_come_back_whatever_is_in_their_keys() {
         let id = OwnerId::first();
         let client: Arc<str> = format!("web:1/{id}").into();
-        let hold = ToldHold {
+        let hold = ReportedHold {
             key: "a\nwait\n".into(),
             owner: format!("{client}+3").into(),
             name: Some("a:<id>".into()),
@@ -149,10 +149,15 @@ mod tests {
             is_long: true,
             is_failing: false,
         };
-        let bare =
-            ToldHold { name: None, usual: None, is_long: false, is_failing: true, ..hold.clone() };
+        let bare = ReportedHold {
+            name: None,
+            usual: None,
+            is_long: false,
+            is_failing: true,
+            ..hold.clone()
+        };
         let waited = Duration::from_secs(9);
-        let wait = ToldWait {
+        let wait = ReportedWait {
             key: "\n".into(),
             client: Arc::clone(&client),
             callers: 12,

@@ -1,10 +1,10 @@
-//! What was seen and heard of one holder, and the state that follows from it.
+//! What the store showed of one holder, what its client reported, and the state that follows from it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::report::{HolderReport, LockState};
-use crate::backend::roll_call::report::ToldHold;
+use crate::backend::roll_call::report::ReportedHold;
 use crate::backend::{Holder, contender_of};
 use crate::client::LockHolder;
 use crate::util::clock::Timestamp;
@@ -12,7 +12,7 @@ use crate::util::instance::is_owner;
 use crate::util::owner_id::{ClientId, Mark, OwnerId};
 
 #[derive(Clone, Debug)]
-pub(super) struct Sighting {
+pub(super) struct KnownHolder {
     pub(super) owner: Arc<str>,
     id: Option<OwnerId>,
     first_seen_at: Timestamp,
@@ -20,17 +20,17 @@ pub(super) struct Sighting {
     /// What was left at `seen_at`.
     remaining: Duration,
     /// The most that was seen to be left.
-    peak: Duration,
+    most_remaining: Duration,
     /// Whether its end was seen to move ahead.
     was_renewed: bool,
     /// What its client last said of it, and when.
-    told: Option<(ToldHold, Timestamp)>,
+    reported: Option<(ReportedHold, Timestamp)>,
     /// When the first of the roll calls was made that its client has missed in a row, and how many
     /// they are.
     missed: Option<(Timestamp, u32)>,
 }
 
-impl Sighting {
+impl KnownHolder {
     pub(super) fn new(owner: Arc<str>, remaining: Duration, now: Timestamp) -> Self {
         Self {
             id: OwnerId::of(&owner),
@@ -38,31 +38,31 @@ impl Sighting {
             first_seen_at: now,
             seen_at: now,
             remaining,
-            peak: remaining,
+            most_remaining: remaining,
             was_renewed: false,
-            told: None,
+            reported: None,
             missed: None,
         }
     }
 
     /// The store has shown this holder again.
-    pub(super) fn see(&mut self, remaining: Duration, now: Timestamp) {
+    pub(super) fn note_remaining(&mut self, remaining: Duration, now: Timestamp) {
         let expected = self.remaining_at(now);
         self.was_renewed |= remaining > expected.saturating_add(JITTER);
         // A lease was cut short, as after `attach`: the time before says nothing about it.
         let was_cut = remaining.saturating_add(JITTER) < expected;
-        self.peak = if was_cut { remaining } else { self.peak.max(remaining) };
+        self.most_remaining = if was_cut { remaining } else { self.most_remaining.max(remaining) };
         (self.remaining, self.seen_at) = (remaining, now);
     }
 
-    pub(super) fn hear(&mut self, hold: ToldHold, at: Timestamp) {
-        self.told = Some((hold, at));
+    pub(super) fn note_report(&mut self, hold: ReportedHold, at: Timestamp) {
+        self.reported = Some((hold, at));
     }
 
     /// Its client, if that must answer a roll call made at `called_at`.
-    pub(super) fn due_to_answer(&self, called_at: Timestamp) -> Option<ClientId> {
-        let answers = self.has(Mark::Answers) || self.told.is_some();
-        let is_due = answers && !self.is_left_behind() && self.first_seen_at <= called_at;
+    pub(super) fn expected_to_answer(&self, called_at: Timestamp) -> Option<ClientId> {
+        let answers = self.has(Mark::Answers) || self.reported.is_some();
+        let is_due = answers && !self.is_resting_or_detached() && self.first_seen_at <= called_at;
         self.client().filter(|_| is_due)
     }
 
@@ -74,8 +74,8 @@ impl Sighting {
         self.missed = None;
     }
 
-    /// Whether another look at the store may soon change its state.
-    pub(super) fn is_suspect(&self) -> bool {
+    /// If so, another look at the store may soon change its state.
+    pub(super) fn has_missed_roll_call(&self) -> bool {
         self.missed.is_some()
     }
 
@@ -84,18 +84,19 @@ impl Sighting {
     }
 
     /// Whether no process works under this owner, by design.
-    pub(super) fn is_left_behind(&self) -> bool {
+    pub(super) fn is_resting_or_detached(&self) -> bool {
         self.has(Mark::Resting) || self.has(Mark::Detached)
     }
 
     pub(super) fn name(&self) -> Option<&str> {
-        self.told.as_ref()?.0.name.as_deref()
+        self.reported.as_ref()?.0.name.as_deref()
     }
 
     /// Judges only by what was observed: that time has passed since the last look proves nothing.
     fn state(&self) -> LockState {
-        let told = self.told.as_ref().filter(|(_, at)| self.seen_at.since(*at) < TOLD_LASTS);
-        let told = told.map(|(hold, _)| hold);
+        let reported =
+            self.reported.as_ref().filter(|(_, at)| self.seen_at.since(*at) < REPORT_LASTS);
+        let reported = reported.map(|(hold, _)| hold);
         if self.has(Mark::Detached) {
             LockState::Detached
         } else if self.has(Mark::Resting) {
@@ -104,10 +105,11 @@ impl Sighting {
             LockState::Foreign
         } else if self.is_silent() {
             LockState::Silent
-        } else if told.map_or_else(|| self.is_overdue(), |hold| hold.is_failing && self.is_urgent())
+        } else if reported
+            .map_or_else(|| self.is_overdue(), |hold| hold.is_failing && self.is_urgent())
         {
             LockState::NotRenewed
-        } else if told.is_some_and(|hold| hold.is_long) {
+        } else if reported.is_some_and(|hold| hold.is_long) {
             LockState::LongHold
         } else {
             LockState::Held
@@ -122,7 +124,9 @@ impl Sighting {
     /// A holder renews when a third of its lease is over.
     fn is_overdue(&self) -> bool {
         let renewals_show = self.was_renewed || !self.has(Mark::MinHold);
-        renewals_show && self.peak.saturating_sub(self.remaining) > (self.peak / 2).max(LEAST_DELAY)
+        renewals_show
+            && self.most_remaining.saturating_sub(self.remaining)
+                > (self.most_remaining / 2).max(LEAST_DELAY)
     }
 
     /// Whether a failed renewal matters. With a long lease the next try may be minutes away.
@@ -132,12 +136,12 @@ impl Sighting {
 
     pub(super) fn report(&self, key: &Arc<str>, own: ClientId, now: Timestamp) -> HolderReport {
         let holder = Holder { owner: Arc::clone(&self.owner), remaining: self.remaining_at(now) };
-        let age = self.told.as_ref().map(|(hold, at)| hold.age.saturating_add(now.since(*at)));
+        let age = self.reported.as_ref().map(|(hold, at)| hold.age.saturating_add(now.since(*at)));
         HolderReport {
             holder: LockHolder::new(key, holder, age),
             state: self.state(),
-            lease: self.peak,
-            usual_hold: self.told.as_ref().and_then(|(hold, _)| hold.usual),
+            lease: self.most_remaining,
+            usual_hold: self.reported.as_ref().and_then(|(hold, _)| hold.usual),
             is_own: self.client() == Some(own),
         }
     }
@@ -167,7 +171,7 @@ fn is_foreign(owner: &str) -> bool {
 const SILENT_AFTER: Duration = Duration::from_secs(2);
 
 /// How long a holder's own word counts for more than its time in the store.
-const TOLD_LASTS: Duration = Duration::from_secs(15);
+const REPORT_LASTS: Duration = Duration::from_secs(15);
 
 /// Smaller differences may come from slow replies, or from etcd, which counts whole seconds.
 const JITTER: Duration = Duration::from_millis(1500);
@@ -188,12 +192,12 @@ mod tests {
     }
 
     /// A holder that was seen with these seconds left, at these seconds.
-    fn seen(marks: &[Mark], looks: &[(u64, u64)]) -> Sighting {
-        let mut sighting = Sighting::new(owner(marks), Duration::from_secs(looks[0].1), at(0));
+    fn seen(marks: &[Mark], looks: &[(u64, u64)]) -> KnownHolder {
+        let mut holder = KnownHolder::new(owner(marks), Duration::from_secs(looks[0].1), at(0));
         for (time, left) in looks {
-            sighting.see(Duration::from_secs(*left), at(*time));
+            holder.note_remaining(Duration::from_secs(*left), at(*time));
         }
-        sighting
+        holder
     }
 
     #[test]
@@ -218,26 +222,26 @@ mod tests {
 
     #[test]
     fn only_a_client_that_is_known_to_answer_has_to() {
-        let is_due = |marks| seen(marks, &[(0, 1800)]).due_to_answer(at(0)).is_some();
+        let is_due = |marks| seen(marks, &[(0, 1800)]).expected_to_answer(at(0)).is_some();
         assert!(is_due(&[Mark::Answers]));
         assert!(!is_due(&[]) && !is_due(&[Mark::Answers, Mark::Resting]));
-        let newcomer = Sighting::new(owner(&[Mark::Answers]), Duration::from_secs(9), at(1));
-        assert_eq!(newcomer.due_to_answer(at(0)), None);
+        let newcomer = KnownHolder::new(owner(&[Mark::Answers]), Duration::from_secs(9), at(1));
+        assert_eq!(newcomer.expected_to_answer(at(0)), None);
     }
 
     #[test]
     fn holder_is_silent_once_it_is_seen_after_two_missed_calls() {
-        let mut sighting = seen(&[Mark::Answers], &[(0, 1800)]);
-        sighting.note_missed(at(0));
-        sighting.see(Duration::from_secs(1797), at(3));
-        assert_eq!(sighting.state(), LockState::Held, "one message may be lost");
+        let mut holder = seen(&[Mark::Answers], &[(0, 1800)]);
+        holder.note_missed(at(0));
+        holder.note_remaining(Duration::from_secs(1797), at(3));
+        assert_eq!(holder.state(), LockState::Held, "one message may be lost");
 
-        let mut sighting = seen(&[Mark::Answers], &[(0, 1800)]);
-        sighting.note_missed(at(0));
-        sighting.note_missed(at(1));
-        assert_eq!(sighting.state(), LockState::Held, "it may have released the lock");
-        sighting.see(Duration::from_secs(1798), at(2));
-        assert_eq!(sighting.state(), LockState::Silent);
+        let mut holder = seen(&[Mark::Answers], &[(0, 1800)]);
+        holder.note_missed(at(0));
+        holder.note_missed(at(1));
+        assert_eq!(holder.state(), LockState::Held, "it may have released the lock");
+        holder.note_remaining(Duration::from_secs(1798), at(2));
+        assert_eq!(holder.state(), LockState::Silent);
     }
 
     #[test]
