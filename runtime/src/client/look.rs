@@ -9,7 +9,7 @@ use tokio::task::coop::consume_budget;
 
 use super::LockClient;
 use super::occupancy::{LocalLocks, LocalWait, LockHolder, LockStatus};
-use super::pace::Pace;
+use super::pace::{Lister, Pace};
 use crate::backend::{AdminChannel, Holder, StoreResult};
 use crate::error::LockError;
 use crate::hold::refusal;
@@ -194,7 +194,11 @@ impl LockPages {
     /// # }
     /// ```
     pub fn paced(self) -> Self {
-        Self { pace: Some(Pace::default()), ..self }
+        self.paced_for(Lister::Pages)
+    }
+
+    pub(crate) fn paced_for(self, lister: Lister) -> Self {
+        Self { pace: Some(Pace::new(lister)), ..self }
     }
 
     /// Returns the next page of holders, at most 100 per lock. `None` after the last page.

@@ -32,7 +32,7 @@ mod health;
 pub(crate) mod inside;
 mod look;
 mod occupancy;
-mod pace;
+pub(crate) mod pace;
 mod quorum;
 mod request;
 mod run;

@@ -4,19 +4,32 @@
 //! million. The scan therefore slows down on a busy server. Meanwhile a "roll call" asks the
 //! clients which locks they know of.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
-use crate::backend::roll_call::{Question, ROLL_LENGTH, RollCall, RollCallChannel, Traffic};
+use crate::backend::roll_call::report::Reports;
+use crate::backend::roll_call::{RollCall, RollCallChannel, Scope, Traffic};
 use crate::backend::{AdminChannel, Holder, StoreResult};
 use crate::state::ClientState;
 use crate::util::clock::Timestamp;
 
+/// Who lists the locks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Lister {
+    /// A program that pages through them. The others make roll calls of their own.
+    #[default]
+    Pages,
+    Monitor,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Pace {
+    lister: Lister,
     /// When the next page is due.
     page_at: Timestamp,
     /// When to next sample the traffic and advance the roll call. `None` before the first page.
@@ -31,6 +44,10 @@ pub(super) struct Pace {
 type Locks = Vec<(Arc<str>, Vec<Holder>)>;
 
 impl Pace {
+    pub(super) fn new(lister: Lister) -> Self {
+        Self { lister, ..Self::default() }
+    }
+
     /// Waits until the next page is due. Returns any locks from the roll call, to be listed before
     /// that page, which begins at `position`.
     pub(super) async fn wait(
@@ -45,7 +62,10 @@ impl Pace {
         let Some(roll_call) = admin.roll_call().filter(|_| is_due) else { return Vec::new() };
         self.note_traffic(roll_call.traffic(position).await.ok(), state.now());
         // Errors are ignored: the scan finds the same locks later, and reports store failures.
-        let named = self.go_on_with_roll(admin, roll_call, prefix).await.unwrap_or_default();
+        let named = match self.lister {
+            Lister::Pages => self.ask_clients(admin, roll_call, prefix).await.unwrap_or_default(),
+            _ => Vec::new(),
+        };
         self.tick_at = Some(state.now() + TICK);
         named
     }
@@ -72,8 +92,8 @@ impl Pace {
         }
     }
 
-    /// Starts a roll call, or reads the replies to the last one and inspects each key in them.
-    async fn go_on_with_roll(
+    /// Starts a roll call, or reads the replies to the last one and inspects the oldest keys in them.
+    async fn ask_clients(
         &mut self,
         admin: &dyn AdminChannel,
         roll_call: &dyn RollCallChannel,
@@ -81,13 +101,19 @@ impl Pace {
     ) -> StoreResult<Locks> {
         let mut locks = Vec::new();
         let Some(id) = self.roll.take() else {
-            let call = RollCall::new(Question::Keys { prefix: Arc::clone(prefix) });
+            let call = RollCall::new(Scope::Under(Arc::clone(prefix)), OLDEST);
             roll_call.call(&call).await?;
             self.roll = Some(call.id);
             return Ok(locks);
         };
-        let keys = roll_call.answers(&id, ROLL_LENGTH).await?;
-        let looks = join_all(keys.iter().map(|key| admin.look(key, ROLL_LENGTH)));
+        // Each client adds a line that names no key.
+        let Reports { holds, waits, .. } =
+            Reports::read(&roll_call.answers(&id, 10 * OLDEST).await?);
+        let holds = holds.into_iter().map(|hold| (Reverse(hold.age), hold.key));
+        let waits = waits.into_iter().map(|wait| (Reverse(wait.waited), wait.key));
+        let by_age: BTreeSet<_> = holds.chain(waits).collect();
+        let keys: BTreeSet<_> = by_age.into_iter().take(OLDEST).map(|(_, key)| key).collect();
+        let looks = join_all(keys.iter().map(|key| admin.look(key, HOLDERS_IN_PAGE)));
         for (key, seen) in keys.iter().zip(looks.await) {
             // Like the scan, skip keys that this user may not read.
             if let Ok(seen) = seen
@@ -100,6 +126,10 @@ impl Pace {
     }
 }
 
+/// How many holders of one lock a page has at most.
+pub(crate) const HOLDERS_IN_PAGE: usize = 100;
+/// How many keys of a roll call are listed.
+const OLDEST: usize = 100;
 /// The shortest interval between pages. A million keys are 670 pages, which take half a minute.
 /// Four viewers ask a hundred times a second at most.
 const PAGE_EVERY: Duration = Duration::from_millis(40);

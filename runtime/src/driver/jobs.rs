@@ -72,7 +72,7 @@ impl Jobs {
             }
         }
         for call in &work.roll_calls {
-            let lines = roll_call::answer(&self.client, &call.question);
+            let lines = roll_call::answer(&self.client, call);
             let admin = channel.clone().and_then(Channel::into_admin).filter(|_| !lines.is_empty());
             if let Some(roll_call) = admin.as_deref().and_then(AdminChannel::roll_call) {
                 let answering = roll_call.answer(&call.id, &lines);

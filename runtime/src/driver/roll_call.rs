@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend::roll_call::report::{ReportedHold, ReportedWait, presence};
-use crate::backend::roll_call::{Line, Question, ROLL_LENGTH, Scope};
+use crate::backend::roll_call::{Line, RollCall, Scope};
 use crate::observe::by_name::Counts;
 use crate::observe::name::Name;
 use crate::state::ClientState;
@@ -30,25 +30,14 @@ impl Drop for Standby<'_> {
 }
 
 /// The answer to a roll call. Empty if this client has nothing to do with those keys.
-pub(super) fn answer(client: &ClientState, question: &Question) -> Vec<Line> {
-    match question {
-        Question::Keys { prefix } => {
-            let scope = Scope::Under(Arc::clone(prefix));
-            let holds = reported_holds(client, &scope, ROLL_LENGTH).into_iter();
-            let waits = reported_waits(client, &scope, ROLL_LENGTH).into_iter();
-            let holds = holds.map(|(hold, _)| (hold.age, hold.key));
-            let mut lines = holds.chain(waits.map(|wait| (wait.waited, wait.key))).collect();
-            keep_oldest(&mut lines, ROLL_LENGTH, |(age, _): &Line| *age);
-            lines
-        }
-        Question::Report { most: 0, .. } => vec![presence(&client.instance.signature())],
-        Question::Report { scope, most } => {
-            let mut lines = vec![presence(&client.instance.signature())];
-            lines.extend(reported_holds(client, scope, *most).iter().map(|(hold, _)| hold.line()));
-            lines.extend(reported_waits(client, scope, *most).iter().map(ReportedWait::line));
-            if lines.len() == 1 { Vec::new() } else { lines }
-        }
+pub(super) fn answer(client: &ClientState, RollCall { scope, most, .. }: &RollCall) -> Vec<Line> {
+    let mut lines = vec![presence(&client.instance.signature())];
+    if *most == 0 {
+        return lines;
     }
+    lines.extend(reported_holds(client, scope, *most).iter().map(|(hold, _)| hold.line()));
+    lines.extend(reported_waits(client, scope, *most).iter().map(ReportedWait::line));
+    if lines.len() == 1 { Vec::new() } else { lines }
 }
 
 /// The `most` oldest holds in `scope`, each with the time that it has left.

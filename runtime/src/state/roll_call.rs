@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::backend::roll_call::{Question, RollCall};
+use crate::backend::roll_call::RollCall;
 use crate::util::clock::Timestamp;
 
 /// The calls that a client has heard.
@@ -33,11 +33,9 @@ impl RollCalls {
         if self.paid_at < now + BURST {
             let price = PRICE_OF_HOLD.saturating_mul(holds.try_into().unwrap_or(u32::MAX));
             self.paid_at = self.paid_at.max(now) + price.clamp(BURST / 100, BURST / 10);
-        } else if let Question::Report { most, .. } = &mut call.question
-            && holds > 0
-        {
+        } else if holds > 0 {
             // A holder that said nothing at all would be taken for dead.
-            *most = 0;
+            call.most = 0;
         } else {
             return;
         }
@@ -63,7 +61,7 @@ mod tests {
     use crate::backend::roll_call::Scope;
 
     fn report() -> RollCall {
-        RollCall::new(Question::Report { scope: Scope::Under("".into()), most: 9 })
+        RollCall::new(Scope::Under("".into()), 9)
     }
 
     #[test]
@@ -75,7 +73,7 @@ mod tests {
 
         let calls = calls.take();
 
-        let is_full = |call: &&RollCall| matches!(call.question, Question::Report { most: 9, .. });
+        let is_full = |call: &&RollCall| call.most == 9;
         assert_eq!((calls.len(), calls.iter().filter(is_full).count()), (50, 10));
     }
 

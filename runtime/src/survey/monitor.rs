@@ -12,6 +12,7 @@ use super::known::Known;
 use super::overview::{Overview, Trouble};
 use super::source::{LOOKS_AT_ONCE, OpenRollCall, ROLL_CALL_TIMEOUT, Source, without_roll_call};
 use crate::backend::roll_call::Scope;
+use crate::client::pace::Lister;
 use crate::client::{LockClient, LockHolder};
 use crate::error::{LockError, LockErrorKind};
 use crate::util::clock::Timestamp;
@@ -240,7 +241,7 @@ impl Running {
         let (mut pages, mut is_truncated) = (None, false);
         while let Some(shared) = self.viewed() {
             let (Scope::Under(prefix) | Scope::Only(prefix)) = &shared.source.scope;
-            let begin = || shared.source.client.locks_under(prefix).paced();
+            let begin = || shared.source.client.locks_under(prefix).paced_for(Lister::Monitor);
             let page = pages.get_or_insert_with(begin).next().await;
             {
                 let (mut progress, now) = (shared.progress(), shared.source.now());

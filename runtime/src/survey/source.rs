@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use crate::backend::roll_call::report::{ReportedHold, ReportedWait, Reports};
-use crate::backend::roll_call::{ANSWERS_LAST, Question, RollCall, Scope};
+use crate::backend::roll_call::{ANSWERS_LAST, RollCall, Scope};
 use crate::backend::{AdminChannel, HoldsEnd};
 use crate::client::{LockClient, LockStatus};
 use crate::driver::roll_call::{reported_holds, reported_waits};
@@ -52,7 +52,7 @@ impl Source {
         }
         let admin = self.client.admin().await?;
         let Some(channel) = admin.roll_call() else { return Ok(None) };
-        let call = RollCall::new(Question::Report { scope: self.scope.clone(), most });
+        let call = RollCall::new(self.scope.clone(), most);
         channel.call(&call).await.map_err(refusal::store)?;
         // After the reply, so that a slow store takes nothing from the clients' time to answer.
         Ok(Some(OpenRollCall { admin, id: call.id, at: self.now() }))

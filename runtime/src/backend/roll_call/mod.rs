@@ -38,19 +38,13 @@ pub(crate) trait Roster {
     fn called(&self, call: RollCall);
 }
 
+/// Asks each client for a [`report`] of its `most` oldest holds in `scope`, and of as many waits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RollCall {
     /// 32 hexadecimal digits.
     pub(crate) id: String,
-    pub(crate) question: Question,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Question {
-    /// The [`ROLL_LENGTH`] oldest keys with this prefix, one in each line.
-    Keys { prefix: Arc<str> },
-    /// A [`report`] of the `most` oldest holds, and of as many waits.
-    Report { scope: Scope, most: usize },
+    pub(crate) scope: Scope,
+    pub(crate) most: usize,
 }
 
 /// The keys that a viewer asks about, with their namespace.
@@ -71,8 +65,8 @@ pub(crate) struct Traffic {
 }
 
 impl RollCall {
-    pub(crate) fn new(question: Question) -> Self {
-        Self { id: Uuid::new_v4().simple().to_string(), question }
+    pub(crate) fn new(scope: Scope, most: usize) -> Self {
+        Self { id: Uuid::new_v4().simple().to_string(), scope, most }
     }
 }
 
@@ -84,9 +78,6 @@ impl Scope {
         }
     }
 }
-
-/// The most keys in an answer to [`Question::Keys`].
-pub(crate) const ROLL_LENGTH: usize = 100;
 
 /// How long the store keeps the answers after the last one.
 pub(crate) const ANSWERS_LAST: Duration = Duration::from_secs(5);

@@ -6,7 +6,7 @@ use redis::Value;
 
 use super::reply::is_hex_id;
 use crate::backend::Events;
-use crate::backend::roll_call::{Question, RollCall, Scope};
+use crate::backend::roll_call::{RollCall, Scope};
 
 /// The pub/sub channel to which every listening client subscribes.
 pub(crate) const ALL_CLIENTS: &str = "distlock:all";
@@ -17,15 +17,10 @@ pub(crate) fn replaced(key: &str) -> String {
 }
 
 /// The message that asks all clients. A release that does not know its first word ignores it.
-pub(crate) fn roll_call(RollCall { id, question }: &RollCall) -> String {
-    match question {
-        Question::Keys { prefix } => format!("roll\n{id}\n{prefix}"),
-        Question::Report { scope: Scope::Under(prefix), most } => {
-            format!("report\n{id}\n{most}\nunder\n{prefix}")
-        }
-        Question::Report { scope: Scope::Only(key), most } => {
-            format!("report\n{id}\n{most}\nonly\n{key}")
-        }
+pub(crate) fn roll_call(RollCall { id, scope, most }: &RollCall) -> String {
+    match scope {
+        Scope::Under(prefix) => format!("report\n{id}\n{most}\nunder\n{prefix}"),
+        Scope::Only(key) => format!("report\n{id}\n{most}\nonly\n{key}"),
     }
 }
 
@@ -63,9 +58,9 @@ enum Message<'a> {
     RollCall(RollCall),
 }
 
-/// Reads `grant\n<owner>\n<key>`, `next\n<claim_ms>\n<owner>\n<key>`, `replaced\n<key>`,
-/// `roll\n<id>\n<prefix>` or `report\n<id>\n<most>\n<under or only>\n<prefix or key>`. The key comes
-/// last because it may contain anything.
+/// Reads `grant\n<owner>\n<key>`, `next\n<claim_ms>\n<owner>\n<key>`, `replaced\n<key>` or
+/// `report\n<id>\n<most>\n<under or only>\n<prefix or key>`. The key comes last because it may
+/// contain anything.
 fn parse(payload: &[u8]) -> Option<Message<'_>> {
     let (what, rest) = std::str::from_utf8(payload).ok()?.split_once('\n')?;
     match what {
@@ -80,25 +75,22 @@ fn parse(payload: &[u8]) -> Option<Message<'_>> {
             Some(Message::NextInLine { key, owner, claim })
         }
         "replaced" => Some(Message::Replaced { key: rest }),
-        "roll" | "report" => {
-            let (id, rest) = rest.split_once('\n')?;
-            let question =
-                if what == "roll" { Question::Keys { prefix: rest.into() } } else { report(rest)? };
-            // Validate the id, since it becomes part of a key.
-            is_hex_id(id).then(|| Message::RollCall(RollCall { id: id.to_owned(), question }))
-        }
+        "report" => report(rest).map(Message::RollCall),
         _ => None,
     }
 }
 
-fn report(text: &str) -> Option<Question> {
-    let (most, rest) = text.split_once('\n')?;
+fn report(text: &str) -> Option<RollCall> {
+    let (id, rest) = text.split_once('\n')?;
+    let (most, rest) = rest.split_once('\n')?;
     let scope = match rest.split_once('\n')? {
         ("under", prefix) => Scope::Under(prefix.into()),
         ("only", key) => Scope::Only(key.into()),
         _ => return None,
     };
-    Some(Question::Report { scope, most: most.parse::<usize>().ok()?.min(MOST_REPORTED) })
+    let most = most.parse::<usize>().ok()?.min(MOST_REPORTED);
+    // Validate the id, since it becomes part of a key.
+    is_hex_id(id).then(|| RollCall { id: id.to_owned(), scope, most })
 }
 
 /// Whatever a viewer asks for: a script can pass on only 8000 arguments.
@@ -132,12 +124,8 @@ mod tests {
 
     #[test]
     fn a_roll_call_is_about_any_key() {
-        for question in [
-            Question::Keys { prefix: "a\n".into() },
-            Question::Report { scope: Scope::Under("".into()), most: 7 },
-            Question::Report { scope: Scope::Only("only\n".into()), most: 0 },
-        ] {
-            let call = RollCall::new(question);
+        for (scope, most) in [(Scope::Under("".into()), 7), (Scope::Only("only\n".into()), 0)] {
+            let call = RollCall::new(scope, most);
             assert_eq!(parse(roll_call(&call).as_bytes()), Some(Message::RollCall(call)));
         }
     }
@@ -147,7 +135,7 @@ mod tests {
         for payload in [
             &b""[..],
             b"grant",
-            b"roll\n{other}\n",
+            b"report\n{other}\n1\nunder\n",
             b"grant\nowner",
             b"next\nsoon\no\nk",
             b"next\n-1\no\nk",
