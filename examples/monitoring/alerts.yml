@@ -15,7 +15,7 @@ groups:
           severity: critical
         annotations:
           summary: 'Code under the lock {{ $labels.lock }} ran without it on {{ $labels.instance }}'
-          description: The store was away, and the call site allows that. Two callers may have worked at once.
+          description: The store was unavailable, and the call site allows that. Two callers may have worked at once.
 
       - alert: DistlockTaken
         expr: |
@@ -51,7 +51,8 @@ groups:
         annotations:
           summary: 'The lock {{ $labels.lock }} ran out under its holder on {{ $labels.instance }}'
           description: >-
-            No renewal was confirmed in time: the store was away, or the process was frozen for longer than its lease.
+            No renewal was confirmed in time: the store was unavailable, or the process was frozen for longer than its
+            lease.
 
       - alert: DistlockBackend
         expr: |
@@ -100,7 +101,8 @@ groups:
             That is more than ten times as long as usual. `distlock ls` shows the keys, and `distlock unlock` frees one.
 
       # A dead or frozen holder reports nothing, so its waiters have to. Either no instance holds or
-      # gets a lock of this name, or a caller waits far longer than the queue explains.
+      # gets a lock of this name, or a caller waits far longer than the queue explains, or callers keep
+      # timing out behind one holder for longer than its work explains. Standbys are no waiters.
       - alert: DistlockStuck
         expr: |
           (
@@ -111,6 +113,9 @@ groups:
             max by (lock) (distlock_oldest_wait_seconds) > 30
             and max by (lock) (distlock_oldest_wait_seconds)
               > 10 * max by (lock) (distlock_usual_hold_seconds) * sum by (lock) (distlock_waiting)
+          ) or (
+            max by (lock) (distlock_timing_out_seconds) > 60
+            unless max by (lock) (distlock_timing_out_seconds) < 2 * max by (lock) (distlock_usual_hold_seconds)
           )
         for: 1m
         labels:

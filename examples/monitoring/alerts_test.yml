@@ -106,13 +106,16 @@ tests:
         values: '5x30'
       - series: 'distlock_usual_hold_seconds{lock="stock", instance="a"}'
         values: '0.05x30'
-      # An instance that stands by for a leader.
-      - series: 'distlock_waiting{lock="leader", instance="a"}'
-        values: '1x30'
-      - series: 'distlock_oldest_wait_seconds{lock="leader", instance="a"}'
+      # One key of many, whose callers give up after 3 seconds.
+      - series: 'distlock_timing_out_seconds{lock="cart", instance="a"}'
+        values: '0x10 0+60x20'
+      - series: 'distlock_held{lock="cart", instance="a"}'
+        values: '5x30'
+      # Callers time out behind work that takes no longer than usual.
+      - series: 'distlock_timing_out_seconds{lock="backup", instance="a"}'
         values: '0+60x30'
-      - series: 'distlock_held{lock="leader", instance="b"}'
-        values: '1x30'
+      - series: 'distlock_usual_hold_seconds{lock="backup", instance="b"}'
+        values: '1800x30'
     promql_expr_test:
       - expr: ALERTS
         eval_time: 10m
@@ -120,6 +123,8 @@ tests:
       - expr: count by (alertname, lock) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples:
+          - labels: '{alertname="DistlockStuck", lock="cart"}'
+            value: 1
           - labels: '{alertname="DistlockStuck", lock="report"}'
             value: 1
           - labels: '{alertname="DistlockStuck", lock="stock"}'

@@ -11,5 +11,6 @@ mod gauges;
 mod log;
 mod metrics;
 mod stats;
+mod timeouts;
 mod traces;
 mod warnings;

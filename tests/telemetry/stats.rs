@@ -26,6 +26,7 @@ async fn stats_say_what_is_so_now_and_what_was() {
     assert_eq!((stock.acquired, stock.failed, stock.lost), (12, 1, 0));
     assert_eq!(stock.oldest_hold, Some(Duration::from_secs(61)));
     assert_eq!(stock.usual_hold, Some(Duration::from_secs(2)));
+    assert_eq!((stock.total_wait, stock.total_hold), (Duration::ZERO, Duration::from_secs(20)));
     assert!(stock.renewed >= 18, "{stock:?}");
 
     // The waiter gives up, `first` is lost, and `second` is released.
@@ -39,4 +40,23 @@ async fn stats_say_what_is_so_now_and_what_was() {
     let [stock, unnamed] = &stats.locks[..] else { panic!("{stats:?}") };
     assert_eq!((stock.held, stock.waiting, stock.lost, stock.oldest_hold), (0, 0, 1, None));
     assert_eq!((&*unnamed.name, unnamed.acquired), ("unnamed", 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn stats_sum_up_waits_and_holds_and_count_failed_releases() {
+    let (store, seconds) = (MemoryStore::new(), Duration::from_secs);
+    let locks = LockClient::builder().memory_store(store.clone()).build().unwrap();
+    let request = || locks.lock(lock_key!("stock"));
+    let work = || request().run(|_| sleep(seconds(2)));
+    tokio::try_join!(work(), work()).unwrap();
+    request().max_hold(seconds(10)).run(|_| sleep(seconds(60))).await.unwrap_err();
+    sleep(seconds(60)).await;
+    assert_eq!(locks.stats().failed_releases, 0);
+
+    request().run(|_| async { store.remove("stock") }).await.unwrap();
+
+    let stats = locks.stats();
+    let stock = &stats.locks[0];
+    assert_eq!((stock.total_wait, stats.failed_releases), (seconds(2), 1));
+    assert!((seconds(13)..seconds(15)).contains(&stock.total_hold), "{stock:?}");
 }

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use distlock::{LockClient, LockError, LockKey, distributed_lock, lock_key};
-use opentelemetry::trace::SpanId;
+use opentelemetry::trace::{SpanId, Status};
 use opentelemetry_sdk::trace::SpanData;
 use tokio::time::sleep;
 use tracing::{Instrument, info_span};
@@ -80,7 +80,58 @@ async fn call_without_a_lock_says_why() {
     let refused = found("distlock.acquire", "distlock.lock", "refused");
     let outcomes = refused.iter().map(|span| field(span, "distlock.outcome").unwrap());
     assert_eq!(outcomes.collect::<Vec<_>>(), ["timeout", "busy"]);
+    assert_eq!(field(&refused[0], "error.type").as_deref(), Some("timeout"));
+    assert!(matches!(refused[0].status, Status::Error { .. }), "{refused:?}");
+    // A single try asks a question, and "no" is an answer.
+    assert_eq!((field(&refused[1], "error.type"), &refused[1].status), (None, &Status::Unset));
     drop(guard);
+    assert_eq!(only("distlock.hold", "distlock.lock", "holder").status, Status::Unset);
+}
+
+#[tokio::test(start_paused = true)]
+async fn span_of_a_lost_lock_is_an_error() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    let request = client().lock(lock_key!("lost")).max_hold(Duration::from_secs(10));
+
+    request.run(|_| sleep(Duration::from_secs(60))).await.unwrap_err();
+
+    let hold = only("distlock.hold", "distlock.key", "lost");
+    assert_eq!(field(&hold, "error.type").as_deref(), Some("hold_limit"));
+    assert!(matches!(hold.status, Status::Error { .. }), "{hold:?}");
+}
+
+#[tokio::test]
+async fn acquire_and_release_are_logged_with_key_and_owner() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    let locks = client();
+    let calls = async {
+        let request = || locks.lock(lock_key!("logged"));
+        let by_hand = request().acquire().await.unwrap();
+        let first = by_hand.owner().to_owned();
+        by_hand.release().await.unwrap();
+        let dropped = request().acquire().await.unwrap();
+        [first, dropped.owner().to_owned()]
+    };
+    let owners = calls.instrument(info_span!("logs")).await;
+
+    let events = SPANS.all().into_iter().find(|span| span.name == "logs").unwrap().events.events;
+    let names: Vec<_> = events.iter().map(|event| &*event.name).collect();
+    assert_eq!(names, ["lock acquired", "lock released"].repeat(2));
+    for (event, owner) in events.iter().zip(owners.iter().flat_map(|owner| [owner; 2])) {
+        for (name, value) in
+            [("level", "DEBUG"), ("distlock.key", "logged"), ("distlock.owner", owner)]
+        {
+            let mut fields = event.attributes.iter();
+            assert!(
+                fields.any(|it| it.key.as_str() == name && it.value.as_str() == value),
+                "{event:?}"
+            );
+        }
+    }
 }
 
 /// A span is exported only when it has ended.

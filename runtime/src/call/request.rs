@@ -14,6 +14,7 @@ use crate::hold::caller::Caller;
 use crate::lease::Ended;
 use crate::observe::attempt::Attempt;
 use crate::observe::name::Name;
+use crate::observe::telemetry;
 use crate::options::{Capacity, Settings};
 use crate::scope::{Frame, NestedPermit};
 use crate::state::ClientState;
@@ -119,6 +120,7 @@ fn begin_one(
         match outcome {
             Ok(hold) => {
                 client.health.served(client.clock);
+                telemetry::acquired(hold.lease().lock());
                 let timer = attempt.acquired(hold.lease());
                 Ok(Entries::first(caller.settings(), hold, scope, timer))
             }

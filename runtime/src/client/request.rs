@@ -302,6 +302,12 @@ impl LockRequest {
         Self { settings: self.settings.without_max_hold(), ..self }
     }
 
+    /// Tells statistics and views that the wait is a standby's, and the hold a leader's term.
+    pub(crate) fn for_election(mut self) -> Self {
+        self.settings.is_election = true;
+        self
+    }
+
     /// Fails as a call for one key would before it asks the store.
     pub(crate) fn validate(&self) -> Result<(), LockError> {
         if let Keys::Unusable(unusable, _) = &self.keys {

@@ -11,6 +11,8 @@ use crate::observe::by_name::Snapshot;
 pub struct ClientStats {
     /// The locks that callers have requested, sorted by name.
     pub locks: Vec<LockStats>,
+    /// How many releases got no reply and were repeated, or found their lock gone.
+    pub failed_releases: u64,
 }
 
 /// Statistics for all locks with one name: their current state, and totals since the client was
@@ -25,7 +27,7 @@ pub struct LockStats {
     pub name: String,
     /// How many are held now.
     pub held: usize,
-    /// How many callers are waiting now.
+    /// How many callers are waiting now. Standbys for a leader do not count.
     pub waiting: usize,
     /// How long the oldest hold has lasted. `None` if nothing is held.
     pub oldest_hold: Option<Duration>,
@@ -43,6 +45,13 @@ pub struct LockStats {
     pub renewed: u64,
     /// How many renewals got no reply. They are retried as long as the lease lasts.
     pub failed_renewals: u64,
+    /// How long the calls that got their lock waited for it, in all.
+    pub total_wait: Duration,
+    /// How long the holds that have ended lasted, in all.
+    pub total_hold: Duration,
+    /// For how long timeouts on one key have named the same holder, less than a minute apart: the
+    /// longest such time among the keys. If it keeps growing, that key is stuck.
+    pub timing_out_for: Option<Duration>,
 }
 
 impl LockClient {
@@ -69,12 +78,15 @@ impl LockClient {
         let used = self.0.state.by_name().into_iter().filter(Snapshot::is_used);
         let mut locks: Vec<_> = used.map(LockStats::new).collect();
         locks.sort_unstable_by(|one, other| one.name.cmp(&other.name));
-        ClientStats { locks }
+        ClientStats {
+            locks,
+            failed_releases: self.0.state.table().watchdog.by_name.failed_releases,
+        }
     }
 }
 
 impl LockStats {
-    fn new(Snapshot { counts, held, oldest_hold, .. }: Snapshot) -> Self {
+    fn new(Snapshot { counts, held, oldest_hold, timing_out_for, .. }: Snapshot) -> Self {
         Self {
             name: counts.name.to_string(),
             held,
@@ -87,6 +99,13 @@ impl LockStats {
             dropped_bodies: counts.dropped_bodies,
             renewed: counts.renewed,
             failed_renewals: counts.failed_renewals,
+            total_wait: duration(counts.waited),
+            total_hold: duration(counts.held),
+            timing_out_for,
         }
     }
+}
+
+fn duration(nanos: u128) -> Duration {
+    Duration::new((nanos / 1_000_000_000) as u64, (nanos % 1_000_000_000) as u32)
 }

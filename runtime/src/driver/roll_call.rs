@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::backend::roll_call::report::{ReportedHold, ReportedWait, presence};
+use crate::backend::roll_call::report::{ReportedHold, ReportedTimeouts, ReportedWait, presence};
 use crate::backend::roll_call::{Line, RollCall, Scope};
 use crate::observe::by_name::Counts;
 use crate::observe::name::Name;
@@ -37,6 +37,7 @@ pub(super) fn answer(client: &ClientState, RollCall { scope, most, .. }: &RollCa
     }
     lines.extend(reported_holds(client, scope, *most).iter().map(|(hold, _)| hold.line()));
     lines.extend(reported_waits(client, scope, *most).iter().map(ReportedWait::line));
+    lines.extend(reported_timeouts(client, scope, *most).iter().map(ReportedTimeouts::line));
     if lines.len() == 1 { Vec::new() } else { lines }
 }
 
@@ -47,25 +48,27 @@ pub(crate) fn reported_holds(
     most: usize,
 ) -> Vec<(ReportedHold, Duration)> {
     let table = client.table();
-    let leases = table.watchdog.named_leases().filter(|(_, lease)| scope.has(lease.key()));
-    let mut leases: Vec<_> = leases.map(|(name, lease)| (name, Arc::clone(lease))).collect();
+    let leases = table.watchdog.named_leases().filter(|(.., lease)| scope.has(lease.key()));
+    let mut leases: Vec<_> =
+        leases.map(|(name, is_term, lease)| (name, is_term, Arc::clone(lease))).collect();
     let names = table.watchdog.by_name.all().to_vec();
     drop(table);
     let now = client.now();
-    leases.retain(|(_, lease)| lease.over_at(now).is_none());
-    keep_oldest(&mut leases, most, |(_, lease)| now.since(lease.begun_at()));
-    let reported = leases.into_iter().map(|(name, lease)| {
+    leases.retain(|(.., lease)| lease.over_at(now).is_none());
+    keep_oldest(&mut leases, most, |(.., lease)| now.since(lease.begun_at()));
+    let reported = leases.into_iter().map(|(name, is_term, lease)| {
         // Locks without a name have nothing in common, so nothing is usual for them.
         let counts = Some(&names[name.index()]).filter(|counts| counts.name != Name::UNNAMED);
-        let age = now.since(lease.begun_at());
+        let (comparable, age) = (counts.filter(|_| !is_term), now.since(lease.begun_at()));
         let hold = ReportedHold {
             key: Arc::clone(lease.key()),
             owner: Arc::clone(&lease.lock().owner),
             name: counts.map(|counts| (*counts.name).into()),
             age,
-            usual: counts.and_then(Counts::usual_hold),
-            is_long: counts.and_then(Counts::overlong_after).is_some_and(|long| age >= long),
+            usual: comparable.and_then(Counts::usual_hold),
+            is_long: comparable.and_then(Counts::overlong_after).is_some_and(|long| age >= long),
             is_failing: lease.renewal_failure().is_some(),
+            is_term,
         };
         (hold, lease.remaining())
     });
@@ -93,6 +96,25 @@ pub(crate) fn reported_waits(
     let mut waits = reported.collect();
     keep_oldest(&mut waits, most, |wait: &ReportedWait| wait.waited);
     waits
+}
+
+/// The `most` longest series of timeouts in `scope`. A single timeout is no series.
+pub(crate) fn reported_timeouts(
+    client: &ClientState,
+    scope: &Scope,
+    most: usize,
+) -> Vec<ReportedTimeouts> {
+    let table = client.table();
+    let current = table.watchdog.by_name.timeouts.current(client.now());
+    let current = current.filter(|(key, series)| scope.has(key) && !series.length().is_zero());
+    let reported = current.map(|(key, series)| ReportedTimeouts {
+        key: Arc::clone(key),
+        holder: Arc::clone(&series.holder),
+        length: series.length(),
+    });
+    let mut timeouts = reported.collect();
+    keep_oldest(&mut timeouts, most, |timeouts: &ReportedTimeouts| timeouts.length);
+    timeouts
 }
 
 /// Keeps the `most` oldest of `items`, in no order.

@@ -20,6 +20,7 @@ use super::refusal::{Refusal, within};
 use super::{Grant, Hold};
 use crate::backend::{Channel, HoldsEnd, Lock, StoreErrorKind};
 use crate::error::LockError;
+use crate::observe::by_name::Call;
 use crate::observe::name::Name;
 use crate::options::Settings;
 use crate::protocol::releases::{Release, SettledBy};
@@ -138,7 +139,7 @@ impl Caller {
     async fn attempt(&mut self, mut now: Timestamp) -> Result<Arc<Hold>, Refusal> {
         poll_fn(|cx| Poll::Ready(self.enter(now, cx.waker()))).await?;
         if let QueuePlace::Trying(ticket) = self.place {
-            let Self { client, key, name, settings, until, .. } = self;
+            let Self { client, key, settings, until, .. } = self;
             let mut direct = DirectTry::new(client, key, settings, *until, now);
             let outcome = Box::pin(direct.run()).await;
             now = client.now();
@@ -147,7 +148,7 @@ impl Caller {
                     // From here on, the claim cleans up in the store and in the queue.
                     self.place = QueuePlace::None;
                     if claim.is_ready(settings, now) {
-                        return claim.begin(settings, name, now);
+                        return claim.begin(&self.settings, self.call(), now);
                     }
                     return Box::pin(self.confirm(claim)).await;
                 }
@@ -195,7 +196,7 @@ impl Caller {
             }
             let admission = table.waiters.enter(&self.key, settings, waker);
             if matches!(admission, Admission::Wait(..)) {
-                table.watchdog.by_name.begins_to_wait(&self.name, self.begun_at);
+                table.watchdog.by_name.begins_to_wait(self.call());
             }
             Ok((admission, table.releases.take_postponed(&self.key)))
         })?;
@@ -215,6 +216,10 @@ impl Caller {
         Ok(())
     }
 
+    fn call(&self) -> Call<'_> {
+        Call { name: &self.name, begun_at: self.begun_at, is_election: self.settings.is_election }
+    }
+
     fn wait_settings(&self, now: Timestamp) -> WaitSettings {
         let Self { settings, until, .. } = self;
         let (kind, lease) = (settings.capacity.kind(), settings.first_lease());
@@ -230,7 +235,14 @@ impl Caller {
         let (client, key) = (&self.client, &self.key);
         let mut report = client.update(|table| {
             table.watchdog.by_name.failed(&self.name);
-            table.waiters.report(&self.key, self.begun_at)
+            let report = table.waiters.report(&self.key, self.begun_at);
+            if let (Refusal::TimedOut, Some(holder), None) =
+                (&refusal, &report.owner, &report.trouble)
+                && !self.settings.expects_a_holder()
+            {
+                table.watchdog.by_name.timeouts.add(&self.name, key, holder, client.now());
+            }
+            report
         });
         if client.capabilities.holds_end != HoldsEnd::WithLease {
             // Without leases, the end of the other hold cannot be predicted.
@@ -242,7 +254,7 @@ impl Caller {
     /// Confirms a grant that is stale or lacks its fencing token, and begins the hold.
     async fn confirm(&self, mut claim: Claim) -> Result<Arc<Hold>, Refusal> {
         within(self.left(), pin!(claim.confirm(&self.settings))).await??;
-        claim.begin(&self.settings, &self.name, self.client.now())
+        claim.begin(&self.settings, self.call(), self.client.now())
     }
 
     /// Becomes a waiter at `now`, after the direct try for `lock` has ended with `refusal`.
@@ -268,7 +280,7 @@ impl Caller {
             if table.waiters.is_full(&self.key, settings) {
                 return Err(Refusal::QueueFull);
             }
-            table.watchdog.by_name.begins_to_wait(&self.name, self.begun_at);
+            table.watchdog.by_name.begins_to_wait(self.call());
             Ok(table.waiters.queue_up(&lock, ticket, settings, failed))
         });
         if adopted.is_ok() {
@@ -291,7 +303,7 @@ impl Caller {
             }
             QueuePlace::Joined(ticket) | QueuePlace::Waiting(ticket) => {
                 self.client.update(|table| {
-                    table.watchdog.by_name.waits_no_more(&self.name, self.begun_at);
+                    table.watchdog.by_name.waits_no_more(self.call());
                     table.waiters.leave(&self.key, ticket);
                 });
             }
@@ -316,12 +328,12 @@ impl Caller {
         let offered = client.update(|table| {
             let now = client.now();
             let taken = ready!(table.waiters.poll(&self.key, ticket, now, waker));
-            table.watchdog.by_name.waits_no_more(&self.name, self.begun_at);
+            table.watchdog.by_name.waits_no_more(self.call());
             // No need to check for shutdown, which refuses every waiter.
             let (lock, granted) = taken?;
             let grant = Grant { lock, granted, token: None };
             Poll::Ready(Ok(if grant.is_ready(settings, now) {
-                Offered::Hold(Hold::begin(client, table, grant, settings, &self.name, now))
+                Offered::Hold(Hold::begin(client, table, grant, settings, self.call(), now))
             } else {
                 Offered::Claim(Claim::of_queue(client, grant))
             }))

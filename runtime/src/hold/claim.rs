@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::refusal::Refusal;
 use super::{Grant, Hold};
 use crate::backend::Renewal;
-use crate::observe::name::Name;
+use crate::observe::by_name::Call;
 use crate::options::Settings;
 use crate::protocol::releases::Release;
 use crate::state::{ClientState, LockTable, release};
@@ -82,11 +82,11 @@ impl Claim {
         self.grant.is_ready(settings, now)
     }
 
-    /// Begins the hold of a lock that is called `name`, at `now`.
+    /// Begins the hold for `call`, at `now`.
     pub(super) fn begin(
         mut self,
         settings: &Settings,
-        name: &Name,
+        call: Call<'_>,
         now: Timestamp,
     ) -> Result<Arc<Hold>, Refusal> {
         // One update for both the queue and the watchdog makes the common path cheaper.
@@ -96,7 +96,7 @@ impl Claim {
             }
             self.stage.note_grant(&self.grant, table, now);
             self.stage = Stage::Taken;
-            Ok(Hold::begin(&self.client, table, self.grant.clone(), settings, name, now))
+            Ok(Hold::begin(&self.client, table, self.grant.clone(), settings, call, now))
         })?;
         Ok(Arc::new(hold))
     }

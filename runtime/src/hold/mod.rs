@@ -9,7 +9,8 @@ use std::sync::Arc;
 use crate::backend::{DriverHome, HoldsEnd, Lock, Released, StoreResult};
 use crate::error::LockError;
 use crate::lease::{Ended, Lease};
-use crate::observe::name::Name;
+use crate::observe::by_name::Call;
+use crate::observe::telemetry;
 use crate::options::Settings;
 use crate::protocol::hold::{End, Granted, HoldState};
 use crate::protocol::releases::Release;
@@ -86,14 +87,14 @@ enum ReleaseBy {
 }
 
 impl Hold {
-    /// Begins a hold at `now` of a granted lock called `name`. The hold must not be dropped while
+    /// Begins the hold of a granted lock for `call` at `now`. The hold must not be dropped while
     /// the table is locked, because its drop locks the table too.
     pub(crate) fn begin(
         client: &Arc<ClientState>,
         table: &mut LockTable,
         Grant { lock, granted, token }: Grant,
         settings: &Settings,
-        name: &Name,
+        call: Call<'_>,
         now: Timestamp,
     ) -> Self {
         let mut hold = HoldState::new(granted, now, settings.max_hold());
@@ -107,7 +108,7 @@ impl Hold {
             hold = hold.without_drift_margin();
         }
         let lease = Arc::new(Lease::new(lock, client.clock, now, &hold, token));
-        let id = table.hold_begins(hold, Arc::clone(&lease), name, now);
+        let id = table.hold_begins(hold, Arc::clone(&lease), call, now);
         let (client, pending) = (Arc::clone(client), PendingRelease::Release);
         Self { client, lease, id, granted, end_state: EndState::NotBegun, pending }
     }
@@ -235,6 +236,9 @@ impl Hold {
             (EndState::Begun(ended), confirmed)
         });
         self.note_end(end_state, confirmed.map(|confirmed| confirmed.granted));
+        if matches!(end_state, EndState::Done | EndState::Begun(None)) {
+            telemetry::released(self.lease.lock());
+        }
         end_state
     }
 

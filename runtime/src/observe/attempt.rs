@@ -17,7 +17,7 @@ pub(crate) struct Attempt {
     /// `None` once the outcome is recorded, or if there is nothing to record.
     name: Option<Name>,
     begun_at: Timestamp,
-    is_single_try: bool,
+    expects_a_holder: bool,
     span: AcquireSpan,
 }
 
@@ -40,15 +40,15 @@ impl Attempt {
     #[inline]
     pub(crate) fn new(name: &Name, key: &str, clock: Clock, settings: &Settings) -> Self {
         let begun_at = if metrics::ENABLED { clock.now() } else { Timestamp::ZERO };
-        let (span, is_single_try) = (AcquireSpan::new(name, key), settings.wait().is_zero());
+        let (span, expects_a_holder) = (AcquireSpan::new(name, key), settings.expects_a_holder());
         let name = (metrics::ENABLED || span.is_enabled()).then(|| name.clone());
-        Self { name, begun_at, is_single_try, span }
+        Self { name, begun_at, expects_a_holder, span }
     }
 
     /// An attempt that is refused before it begins; without a name it is not counted.
     pub(crate) fn not_begun(name: Option<Name>) -> Self {
         let span = AcquireSpan::none();
-        Self { name, begun_at: Timestamp::ZERO, is_single_try: false, span }
+        Self { name, begun_at: Timestamp::ZERO, expects_a_holder: false, span }
     }
 
     #[inline]
@@ -68,7 +68,7 @@ impl Attempt {
     }
 
     pub(crate) fn refused(mut self, error: &LockError) {
-        self.end(match error.kind() {
+        let outcome = match error.kind() {
             LockErrorKind::Backend => "backend",
             LockErrorKind::Config => "config",
             LockErrorKind::ForeignValue => "foreign_value",
@@ -79,12 +79,17 @@ impl Attempt {
             LockErrorKind::QueueFull => "queue_full",
             LockErrorKind::Reentrant => "reentrant",
             LockErrorKind::ShutDown => "shut_down",
-            LockErrorKind::Timeout if self.is_single_try => "busy",
+            LockErrorKind::Timeout if self.expects_a_holder => "busy",
             LockErrorKind::Timeout => "timeout",
-        });
+        };
+        if outcome != "busy" {
+            self.span.fail(outcome);
+        }
+        self.end(outcome);
     }
 
     pub(crate) fn runs_unlocked(mut self) {
+        self.span.fail("backend");
         self.end("unlocked");
     }
 
@@ -127,20 +132,22 @@ impl Held {
         // A guard may be kept for longer than its lock.
         let until = lease.now().min(lease.deadline()).min(lease.limit());
         metrics::held(&name, until.since(at));
-        span.end(match lease.over() {
+        let end = match lease.over() {
             Some(Ended::Lost(end)) => {
-                let cause = match end {
-                    End::Expired => "expired",
-                    End::Limit => "max_hold",
-                    End::ShutDown => "shut_down",
-                    End::Taken => "taken",
+                let (cause, error) = match end {
+                    End::Expired => ("expired", "lost"),
+                    End::Limit => ("max_hold", "hold_limit"),
+                    End::ShutDown => ("shut_down", "shut_down"),
+                    End::Taken => ("taken", "lost"),
                 };
+                span.fail(error);
                 metrics::lost(&name, cause);
                 cause
             }
             Some(Ended::Released) => "released",
             // A task that the call has spawned still holds the lock.
             None => "left",
-        });
+        };
+        span.end(end);
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use foldhash::HashMap;
 
 use super::name::Name;
+use super::timeouts::Timeouts;
 use crate::util::clock::{Timestamp, nanos};
 
 /// The locks of a client, by name.
@@ -21,6 +22,18 @@ pub(crate) struct LocksByName {
     ids: HashMap<Name, NameId>,
     /// Caches the last lookup, because the next one is usually for the same name.
     last: NameId,
+    pub(crate) timeouts: Timeouts,
+    /// Releases without an answer, or of a lock that was gone. A release does not know its name.
+    pub(crate) failed_releases: u64,
+}
+
+/// The call that begins a hold.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Call<'a> {
+    pub(crate) name: &'a Name,
+    pub(crate) begun_at: Timestamp,
+    /// Whether the hold is a leader's term, which is meant to last.
+    pub(crate) is_election: bool,
 }
 
 /// The index of a name. Valid for one client, for its whole lifetime.
@@ -33,6 +46,7 @@ pub(crate) struct Counts {
     pub(crate) name: Name,
     /// How many callers are waiting now.
     pub(crate) waiting: usize,
+    has_stood_by: bool,
     /// Calls that got their lock.
     pub(crate) acquired: u64,
     /// Calls that asked for the lock and got an error.
@@ -45,7 +59,19 @@ pub(crate) struct Counts {
     pub(crate) renewed: u64,
     /// Renewals without an answer.
     pub(crate) failed_renewals: u64,
+    /// The sums of the waits that led to a hold, and of the holds that have ended, in nanoseconds.
+    /// 64 bits would last 100 000 concurrent holds for two days.
+    pub(crate) waited: u128,
+    pub(crate) held: u128,
     usual: UsualHold,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum HoldEnd {
+    Released,
+    /// A leader has released its lock. Terms have no usual length.
+    SteppedDown,
+    Lost,
 }
 
 /// The counters and current state of one lock name.
@@ -58,6 +84,8 @@ pub(crate) struct Snapshot {
     /// How long the longest wait has lasted, if a caller waits.
     #[cfg_attr(not(feature = "metrics"), expect(dead_code))]
     pub(crate) oldest_wait: Option<Duration>,
+    /// The longest current series of [`Timeouts`].
+    pub(crate) timing_out_for: Option<Duration>,
 }
 
 /// The typical hold time of one lock name.
@@ -74,8 +102,14 @@ struct UsualHold {
 
 impl LocksByName {
     pub(crate) fn new() -> Self {
-        let ids = HashMap::default();
-        let mut this = Self { counts: Vec::new(), waits: Vec::new(), ids, last: NameId::UNNAMED };
+        let mut this = Self {
+            counts: Vec::new(),
+            waits: Vec::new(),
+            ids: HashMap::default(),
+            last: NameId::UNNAMED,
+            timeouts: Timeouts::default(),
+            failed_releases: 0,
+        };
         this.add(Name::UNNAMED);
         this
     }
@@ -99,9 +133,13 @@ impl LocksByName {
         }
     }
 
-    /// A caller, whose call began at `since`, joins a queue.
-    pub(crate) fn begins_to_wait(&mut self, name: &Name, since: Timestamp) {
+    /// A caller joins a queue. A standby for a leader is no waiter: nothing is held up.
+    pub(crate) fn begins_to_wait(&mut self, Call { name, begun_at: since, is_election }: Call<'_>) {
         let id = self.id(name);
+        if is_election {
+            self.get_mut(id).has_stood_by = true;
+            return;
+        }
         if cfg!(feature = "metrics") {
             *self.waits[id.index()].entry(since).or_default() += 1;
         }
@@ -109,7 +147,10 @@ impl LocksByName {
     }
 
     /// A caller has left its queue, with or without its lock.
-    pub(crate) fn waits_no_more(&mut self, name: &Name, since: Timestamp) {
+    pub(crate) fn waits_no_more(&mut self, Call { name, begun_at: since, is_election }: Call<'_>) {
+        if is_election {
+            return;
+        }
         let id = self.id(name);
         if cfg!(feature = "metrics")
             && let Entry::Occupied(mut callers) = self.waits[id.index()].entry(since)
@@ -145,8 +186,15 @@ impl LocksByName {
             held: 0,
             oldest_hold: None,
             oldest_wait: waits.keys().min().map(|since| now.since(*since)),
+            timing_out_for: None,
         });
-        snapshots.collect()
+        let mut snapshots: Vec<_> = snapshots.collect();
+        for (_, series) in self.timeouts.current(now) {
+            let id = self.ids.get(&series.name).unwrap_or(&NameId::UNNAMED);
+            let longest = &mut snapshots[id.index()].timing_out_for;
+            *longest = (*longest).max(Some(series.length()));
+        }
+        snapshots
     }
 
     #[cold]
@@ -172,20 +220,36 @@ impl Counts {
         Self {
             name,
             waiting: 0,
+            has_stood_by: false,
             acquired: 0,
             failed: 0,
             lost: 0,
             dropped_bodies: 0,
             renewed: 0,
             failed_renewals: 0,
+            waited: 0,
+            held: 0,
             usual: UsualHold::default(),
         }
     }
 
-    /// Records the release of a lock held since `begun_at`.
+    /// Records a hold that begins at `now`.
     #[inline]
-    pub(crate) fn released(&mut self, begun_at: Timestamp, now: Timestamp) {
-        self.usual.add(now.as_nanos().saturating_sub(begun_at.as_nanos()));
+    pub(crate) fn hold_begins(&mut self, call: Call<'_>, now: Timestamp) {
+        self.acquired += 1;
+        self.waited += u128::from(now.as_nanos().saturating_sub(call.begun_at.as_nanos()));
+    }
+
+    /// Records the end of a hold that began at `begun_at`.
+    #[inline]
+    pub(crate) fn hold_ends(&mut self, end: HoldEnd, begun_at: Timestamp, now: Timestamp) {
+        let held = now.as_nanos().saturating_sub(begun_at.as_nanos());
+        self.held += u128::from(held);
+        match end {
+            HoldEnd::Released => self.usual.add(held),
+            HoldEnd::SteppedDown => {}
+            HoldEnd::Lost => self.lost += 1,
+        }
     }
 
     /// The typical hold time. `None` until there are enough samples.
@@ -208,8 +272,8 @@ impl Counts {
 impl Snapshot {
     /// Whether any call has used the name.
     pub(crate) fn is_used(&self) -> bool {
-        let Counts { waiting, acquired, failed, .. } = self.counts;
-        waiting > 0 || acquired > 0 || failed > 0
+        let Counts { waiting, has_stood_by, acquired, failed, .. } = self.counts;
+        waiting > 0 || has_stood_by || acquired > 0 || failed > 0
     }
 }
 
@@ -247,7 +311,9 @@ mod tests {
 
     fn after(holds: impl IntoIterator<Item = Duration>) -> Counts {
         let mut counts = Counts::new(Name::UNNAMED);
-        holds.into_iter().for_each(|held| counts.released(Timestamp::ZERO, Timestamp::ZERO + held));
+        holds.into_iter().for_each(|held| {
+            counts.hold_ends(HoldEnd::Released, Timestamp::ZERO, Timestamp::ZERO + held)
+        });
         counts
     }
 
@@ -265,7 +331,7 @@ mod tests {
         let (short, hour) = (Duration::from_millis(100), Duration::from_secs(3600));
         let mut counts = after([short; 100]);
 
-        counts.released(Timestamp::ZERO, Timestamp::ZERO + hour);
+        counts.hold_ends(HoldEnd::Released, Timestamp::ZERO, Timestamp::ZERO + hour);
 
         assert!(counts.usual_hold().unwrap() < 2 * short, "{counts:?}");
     }

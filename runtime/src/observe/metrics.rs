@@ -18,6 +18,7 @@ pub(super) struct Gauges {
     pub(super) waiting: usize,
     pub(super) oldest_hold: Duration,
     pub(super) oldest_wait: Duration,
+    pub(super) timing_out_for: Duration,
     pub(super) usual_hold: Option<Duration>,
 }
 
@@ -68,6 +69,7 @@ pub(super) fn gauges(name: &Name, gauges: &Gauges) {
     set(WAITING, &labels, gauges.waiting as f64);
     set(OLDEST_HOLD, &labels, gauges.oldest_hold.as_secs_f64());
     set(OLDEST_WAIT, &labels, gauges.oldest_wait.as_secs_f64());
+    set(TIMING_OUT, &labels, gauges.timing_out_for.as_secs_f64());
     if let Some(usual) = gauges.usual_hold {
         set(USUAL_HOLD, &labels, usual.as_secs_f64());
     }
@@ -104,6 +106,7 @@ pub(crate) fn describe() {
     describe_gauge(WAITING, "Calls that are waiting in a queue");
     describe_time_gauge(OLDEST_HOLD, "How long the oldest current hold has lasted");
     describe_time_gauge(OLDEST_WAIT, "How long the oldest call in a queue has waited");
+    describe_time_gauge(TIMING_OUT, "For how long timeouts on one key have named the same holder");
     describe_time_gauge(USUAL_HOLD, "How long a hold usually lasts");
 }
 
@@ -120,6 +123,7 @@ const LOST: &str = "distlock_lost_total";
 const OLDEST_HOLD: &str = "distlock_oldest_hold_seconds";
 const OLDEST_WAIT: &str = "distlock_oldest_wait_seconds";
 const RENEWALS: &str = "distlock_renewals_total";
+const TIMING_OUT: &str = "distlock_timing_out_seconds";
 const USUAL_HOLD: &str = "distlock_usual_hold_seconds";
 const WAIT: &str = "distlock_wait_seconds";
 const WAITING: &str = "distlock_waiting";

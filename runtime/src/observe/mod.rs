@@ -39,3 +39,4 @@ mod spans;
 #[path = "no_spans.rs"]
 mod spans;
 pub(crate) mod telemetry;
+mod timeouts;

@@ -22,6 +22,8 @@ impl AcquireSpan {
         false
     }
 
+    pub(super) fn fail(&self, _: &'static str) {}
+
     pub(super) fn end(&self, _: &'static str) {}
 
     pub(super) fn acquired(&self, _: &Name, _: &Lease) -> HoldSpan {
@@ -33,6 +35,8 @@ impl HoldSpan {
     pub(super) fn is_enabled(&self) -> bool {
         false
     }
+
+    pub(super) fn fail(&self, _: &'static str) {}
 
     pub(super) fn end(self, _: &'static str) {}
 }

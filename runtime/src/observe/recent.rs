@@ -54,10 +54,10 @@ impl Recent {
         note(&mut self.failures().lost, failure);
     }
 
-    /// Records a timeout. A single try that finds the lock held is not a failure.
+    /// Records a timeout. A single try or a standby that finds the lock held is not a failure.
     pub(crate) fn refused(&self, error: &LockError, settings: &Settings) {
         let Some(key) = error.key() else { return };
-        if error.kind() != LockErrorKind::Timeout || settings.wait().is_zero() {
+        if error.kind() != LockErrorKind::Timeout || settings.expects_a_holder() {
             return;
         }
         let waited = error.waited().unwrap_or_else(|| settings.wait());

@@ -113,6 +113,7 @@ impl Gauges {
         self.waiting += snapshot.counts.waiting;
         self.oldest_hold = self.oldest_hold.max(snapshot.oldest_hold.unwrap_or_default());
         self.oldest_wait = self.oldest_wait.max(snapshot.oldest_wait.unwrap_or_default());
+        self.timing_out_for = self.timing_out_for.max(snapshot.timing_out_for.unwrap_or_default());
         self.usual_hold = self.usual_hold.max(snapshot.counts.usual_hold());
     }
 }

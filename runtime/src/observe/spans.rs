@@ -48,6 +48,8 @@ impl AcquireSpan {
             "distlock.key" = key,
             "distlock.outcome" = Empty,
             "distlock.owner" = Empty,
+            "error.type" = Empty,
+            "otel.status_code" = Empty,
         );
         Self((!span.is_disabled()).then(|| Box::new(Wait { span, caller: Span::current() })))
     }
@@ -68,6 +70,10 @@ impl AcquireSpan {
         }
     }
 
+    pub(super) fn fail(&self, kind: &'static str) {
+        self.0.iter().for_each(|wait| fail(&wait.span, kind));
+    }
+
     /// Records the owner and starts the span for the hold of `lease`.
     pub(super) fn acquired(&self, name: &Name, lease: &Lease) -> HoldSpan {
         let Some(wait) = &self.0 else { return HoldSpan(None) };
@@ -81,6 +87,8 @@ impl AcquireSpan {
             "distlock.key" = &**key,
             "distlock.owner" = &**owner,
             "distlock.end" = Empty,
+            "error.type" = Empty,
+            "otel.status_code" = Empty,
         );
         span.follows_from(&wait.span);
         HoldSpan(Some(Box::new(span)))
@@ -93,12 +101,22 @@ impl HoldSpan {
         self.0.is_some()
     }
 
+    pub(super) fn fail(&self, kind: &'static str) {
+        self.0.iter().for_each(|span| fail(span, kind));
+    }
+
     /// Records how the hold ended, and closes the span.
     pub(super) fn end(self, how: &'static str) {
         if let Some(span) = self.0 {
             span.record("distlock.end", how);
         }
     }
+}
+
+/// Marks a span as failed, in the fields that OpenTelemetry's conventions and its `tracing` layer
+/// have for that.
+fn fail(span: &Span, kind: &'static str) {
+    span.record("error.type", kind).record("otel.status_code", "error");
 }
 
 /// Emits a span that ends immediately, to report a hold that may never end.

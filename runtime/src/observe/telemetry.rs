@@ -34,6 +34,18 @@ macro_rules! event {
     };
 }
 
+/// A hold has begun.
+#[inline]
+pub(crate) fn acquired(lock: &Lock) {
+    event!(DEBUG, "lock acquired", "distlock.key" = lock.key, "distlock.owner" = lock.owner);
+}
+
+/// A hold has ended in time. If its release then fails, a warning follows.
+#[inline]
+pub(crate) fn released(lock: &Lock) {
+    event!(DEBUG, "lock released", "distlock.key" = lock.key, "distlock.owner" = lock.owner);
+}
+
 /// A hold ended before its release.
 pub(crate) fn ended(lock: &Lock, end: End) {
     static LOST: Burst = Burst::new();

@@ -91,6 +91,8 @@ pub(crate) struct Settings {
     pub(crate) reentrant: bool,
     pub(crate) strict: bool,
     pub(crate) fencing: bool,
+    /// Whether the caller stands by to become the leader. Only statistics and views care.
+    pub(crate) is_election: bool,
     /// Whether `wait` (below: `fencing`) was set for this lock, rather than as a client default.
     sets_wait: bool,
     sets_fencing: bool,
@@ -113,6 +115,7 @@ impl Settings {
         reentrant: true,
         strict: false,
         fencing: false,
+        is_election: false,
         sets_wait: false,
         sets_fencing: false,
         is_checked: true,
@@ -157,6 +160,11 @@ impl Settings {
 
     pub(crate) fn without_max_hold(self) -> Self {
         Self { max_hold: NO_CAP, ..self }
+    }
+
+    /// Whether it is no failure to find the lock held: for a single try, and for a standby.
+    pub(crate) fn expects_a_holder(&self) -> bool {
+        self.wait == 0 || self.is_election
     }
 
     pub(crate) fn set_wait(&mut self, wait: Duration) {

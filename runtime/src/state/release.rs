@@ -110,10 +110,14 @@ pub(crate) fn note_reply(
             if client.now() < deadline =>
         {
             client.recent.lost(lock, End::Taken);
+            client.table().watchdog.by_name.failed_releases += 1;
             telemetry::release_found_gone(lock);
             return true;
         }
-        (Err(error), Some(_)) => telemetry::release_unanswered(lock, error),
+        (Err(error), Some(_)) => {
+            client.table().watchdog.by_name.failed_releases += 1;
+            telemetry::release_unanswered(lock, error);
+        }
         _ => {}
     }
     false

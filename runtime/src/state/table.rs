@@ -7,7 +7,7 @@ use super::roll_call::RollCalls;
 use super::watchdog::{HoldId, Watchdog};
 use crate::backend::roll_call::RollCall;
 use crate::lease::Lease;
-use crate::observe::name::Name;
+use crate::observe::by_name::Call;
 use crate::protocol::hold::HoldState;
 use crate::protocol::releases::{Release, Releases};
 use crate::protocol::waiters::Waiters;
@@ -114,12 +114,12 @@ impl LockTable {
         self.drivers.retain(|driver| *driver != location);
     }
 
-    /// Registers a hold that begins at `now`, of a lock called `name`.
+    /// Registers the hold that `call` begins at `now`.
     pub(crate) fn hold_begins(
         &mut self,
         hold: HoldState,
         lease: Arc<Lease>,
-        name: &Name,
+        call: Call<'_>,
         now: Timestamp,
     ) -> HoldId {
         self.holds += 1;
@@ -128,7 +128,7 @@ impl LockTable {
         {
             self.want_connection(now);
         }
-        self.watchdog.insert(hold, lease, name)
+        self.watchdog.insert(hold, lease, call)
     }
 
     /// The last entry into a hold is gone, and its release is answered or in the background.

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use crate::backend::{Lock, Renewal, Renewed, StoreError};
 use crate::lease::{Ended, Lease};
-use crate::observe::by_name::{Counts, LocksByName, NameId, Snapshot};
-use crate::observe::name::Name;
+use crate::observe::by_name::{Call, Counts, HoldEnd, LocksByName, NameId, Snapshot};
 use crate::protocol::hold::{End, Granted, HoldState, Step};
 use crate::protocol::schedule::Schedule;
 use crate::util::clock::Timestamp;
@@ -35,6 +34,7 @@ struct Watched {
     hold: HoldState,
     lease: Arc<Lease>,
     name: NameId,
+    is_term: bool,
     /// When to report the hold as an `OverlongHold`. `NEVER` once it is reported.
     overlong_at: Timestamp,
     due: Timestamp,
@@ -88,16 +88,19 @@ impl Watchdog {
         Self { holds, next_id: 0, due, by_name: LocksByName::new() }
     }
 
-    /// Watches a hold of a lock that is called `name`.
-    pub(crate) fn insert(&mut self, hold: HoldState, lease: Arc<Lease>, name: &Name) -> HoldId {
+    /// Watches the hold that `call` has begun.
+    pub(crate) fn insert(&mut self, hold: HoldState, lease: Arc<Lease>, call: Call<'_>) -> HoldId {
         let id = self.next_id;
         self.next_id += 1;
-        let name = self.by_name.id(name);
+        self.by_name.timeouts.acquired(lease.lock(), lease.begun_at());
+        let (name, is_term) = (self.by_name.id(call.name), call.is_election);
         let counts = self.by_name.get_mut(name);
-        counts.acquired += 1;
-        let overlong_after = if LOGS_OVERLONG_HOLDS { counts.overlong_after() } else { None };
+        counts.hold_begins(call, lease.begun_at());
+        let overlong_after =
+            if LOGS_OVERLONG_HOLDS && !is_term { counts.overlong_after() } else { None };
         let overlong_at = overlong_after.map_or(Timestamp::NEVER, |after| lease.begun_at() + after);
-        let mut watched = Watched { hold, lease, name, overlong_at, due: Timestamp::NEVER };
+        let mut watched =
+            Watched { hold, lease, name, is_term, overlong_at, due: Timestamp::NEVER };
         watched.schedule(id, &mut self.due);
         self.holds.insert(id, watched);
         id
@@ -108,11 +111,12 @@ impl Watchdog {
     pub(crate) fn remove(&mut self, id: HoldId, now: Timestamp) -> Option<Confirmed> {
         let mut watched = self.holds.remove(&id)?;
         self.due.set(&mut watched.due, id, Timestamp::NEVER);
-        let counts = self.by_name.get_mut(watched.name);
-        match watched.lease.over_at(now) {
-            Some(Ended::Lost(_)) => counts.lost += 1,
-            Some(Ended::Released) | None => counts.released(watched.lease.begun_at(), now),
-        }
+        let end = match watched.lease.over_at(now) {
+            Some(Ended::Lost(_)) => HoldEnd::Lost,
+            _ if watched.is_term => HoldEnd::SteppedDown,
+            _ => HoldEnd::Released,
+        };
+        self.by_name.get_mut(watched.name).hold_ends(end, watched.lease.begun_at(), now);
         Some(Confirmed { granted: watched.hold.granted(), is_sure: watched.hold.is_sure() })
     }
 
@@ -140,7 +144,7 @@ impl Watchdog {
                     watched.lease.end(end);
                     let (lock, granted) = (watched.lease.lock().clone(), watched.hold.granted());
                     ended.push(EndedHold { lock, end, granted });
-                    counts.lost += 1;
+                    counts.hold_ends(HoldEnd::Lost, watched.lease.begun_at(), now);
                     self.holds.remove(&id);
                 }
                 Step::Wait(_) => watched.schedule(id, &mut self.due),
@@ -252,15 +256,15 @@ impl Watchdog {
         self.holds.values().map(|watched| Arc::clone(&watched.lease)).collect()
     }
 
-    /// The leases of all holds, each with the name of its lock.
-    pub(crate) fn named_leases(&self) -> impl Iterator<Item = (NameId, &Arc<Lease>)> {
-        self.holds.values().map(|watched| (watched.name, &watched.lease))
+    /// The leases of all holds, each with the name of its lock and whether it is a leader's term.
+    pub(crate) fn named_leases(&self) -> impl Iterator<Item = (NameId, bool, &Arc<Lease>)> {
+        self.holds.values().map(|watched| (watched.name, watched.is_term, &watched.lease))
     }
 
     /// The statistics per lock name, in a stable order.
     pub(crate) fn snapshots(&self, now: Timestamp) -> Vec<Snapshot> {
         let mut snapshots = self.by_name.snapshots(now);
-        for (name, lease) in self.named_leases() {
+        for (name, _, lease) in self.named_leases() {
             let snapshot = &mut snapshots[name.index()];
             snapshot.held += 1;
             snapshot.oldest_hold = snapshot.oldest_hold.max(Some(now.since(lease.begun_at())));
@@ -282,7 +286,8 @@ impl Watchdog {
         let mut ended = Vec::new();
         for (_, watched) in self.holds.drain() {
             watched.lease.end(End::ShutDown);
-            self.by_name.get_mut(watched.name).lost += 1;
+            let (begun_at, now) = (watched.lease.begun_at(), watched.lease.now());
+            self.by_name.get_mut(watched.name).hold_ends(HoldEnd::Lost, begun_at, now);
             ended.push(watched.lease.lock().clone());
         }
         ended
@@ -334,6 +339,7 @@ const LOGS_OVERLONG_HOLDS: bool = cfg!(feature = "tracing");
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::observe::name::Name;
     use crate::util::clock::Clock;
 
     const LEASE: Duration = Duration::from_secs(10);
@@ -343,7 +349,8 @@ mod tests {
         let hold = HoldState::new(Granted::new(now, LEASE), now, None);
         let lock = Lock::new(key.into(), format!("test/{key}").into());
         let lease = Arc::new(Lease::new(lock, Clock::Boot, now, &hold, None));
-        (watchdog.insert(hold, Arc::clone(&lease), &Name::UNNAMED), lease)
+        let call = Call { name: &Name::UNNAMED, begun_at: now, is_election: false };
+        (watchdog.insert(hold, Arc::clone(&lease), call), lease)
     }
 
     /// Checks each kind of reply against holds that began after the renewal was sent.

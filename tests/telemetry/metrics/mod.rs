@@ -94,6 +94,7 @@ fn client_says_what_its_metrics_mean() {
         ("distlock_oldest_hold_seconds".to_owned(), Some(Unit::Seconds)),
         ("distlock_oldest_wait_seconds".to_owned(), Some(Unit::Seconds)),
         ("distlock_renewals_total".to_owned(), None),
+        ("distlock_timing_out_seconds".to_owned(), Some(Unit::Seconds)),
         ("distlock_usual_hold_seconds".to_owned(), Some(Unit::Seconds)),
         ("distlock_wait_seconds".to_owned(), Some(Unit::Seconds)),
         ("distlock_waiting".to_owned(), None),

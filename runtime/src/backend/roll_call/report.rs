@@ -1,9 +1,10 @@
 //! What clients report in a roll call, and its text. Line breaks separate the parts of a line:
 //!
 //! ```text
-//! client  <client>
-//! hold    <age_ms> <usual_ms> <flags> <name> <owner> <key>
-//! wait    <waited_ms> <callers> <flags> <client> <key>
+//! client   <client>
+//! hold     <age_ms> <usual_ms> <flags> <name> <owner> <key>
+//! wait     <waited_ms> <callers> <flags> <client> <key>
+//! timeouts <for_ms> <holder> <key>
 //! ```
 //!
 //! The key comes last because it may contain anything. `<client>` has the form of an owner.
@@ -28,6 +29,8 @@ pub(crate) struct ReportedHold {
     pub(crate) is_long: bool,
     /// Whether its last renewal failed.
     pub(crate) is_failing: bool,
+    /// Whether it is a leader's term.
+    pub(crate) is_term: bool,
 }
 
 /// The callers of one client that wait for one key.
@@ -42,12 +45,21 @@ pub(crate) struct ReportedWait {
     pub(crate) stands_by: bool,
 }
 
+/// For how long the timeouts of one client on one key have named the same holder.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ReportedTimeouts {
+    pub(crate) key: Arc<str>,
+    pub(crate) holder: Arc<str>,
+    pub(crate) length: Duration,
+}
+
 /// The reports of all clients.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Reports {
     pub(crate) clients: HashSet<ClientId>,
     pub(crate) holds: Vec<ReportedHold>,
     pub(crate) waits: Vec<ReportedWait>,
+    pub(crate) timeouts: Vec<ReportedTimeouts>,
 }
 
 /// The line that says that `client` is there. It counts as the oldest, so it is read first.
@@ -59,7 +71,11 @@ impl ReportedHold {
     pub(crate) fn line(&self) -> Line {
         let Self { key, owner, age, .. } = self;
         let usual = self.usual.map(|usual| usual.as_millis().to_string()).unwrap_or_default();
-        let flags = [self.is_long.then_some(LONG), self.is_failing.then_some(FAILING)];
+        let flags = [
+            self.is_long.then_some(LONG),
+            self.is_failing.then_some(FAILING),
+            self.is_term.then_some(LEADER),
+        ];
         let flags = flags.into_iter().flatten().collect::<Vec<_>>().join(" ");
         let name = self.name.as_deref().unwrap_or_default().replace('\n', " ");
         let line = format!("hold\n{}\n{usual}\n{flags}\n{name}\n{owner}\n{key}", age.as_millis());
@@ -76,6 +92,7 @@ impl ReportedHold {
             usual: duration(usual),
             is_long: has(flags, LONG),
             is_failing: has(flags, FAILING),
+            is_term: has(flags, LEADER),
         })
     }
 }
@@ -100,6 +117,20 @@ impl ReportedWait {
     }
 }
 
+impl ReportedTimeouts {
+    pub(crate) fn line(&self) -> Line {
+        let Self { key, holder, length } = self;
+        // Another program's value may contain anything.
+        let holder = holder.replace('\n', " ");
+        (*length, format!("timeouts\n{}\n{holder}\n{key}", length.as_millis()).into())
+    }
+
+    fn read(text: &str) -> Option<Self> {
+        let [length, holder, key] = parts(text)?;
+        Some(Self { key: key.into(), holder: holder.into(), length: duration(length)? })
+    }
+}
+
 impl Reports {
     /// Skips lines of unknown forms, which a later release may add.
     pub(crate) fn read(lines: &[Arc<str>]) -> Self {
@@ -109,6 +140,7 @@ impl Reports {
                 "client" => reports.clients.extend(OwnerId::of(rest).map(OwnerId::client)),
                 "hold" => reports.holds.extend(ReportedHold::read(rest)),
                 "wait" => reports.waits.extend(ReportedWait::read(rest)),
+                "timeouts" => reports.timeouts.extend(ReportedTimeouts::read(rest)),
                 _ => {}
             }
         }
@@ -130,6 +162,7 @@ fn duration(milliseconds: &str) -> Option<Duration> {
 
 const LONG: &str = "long";
 const FAILING: &str = "failing";
+const LEADER: &str = "leader";
 const STANDBY: &str = "standby";
 
 #[cfg(test)]
@@ -148,6 +181,7 @@ mod tests {
             usual: Some(Duration::from_millis(20)),
             is_long: true,
             is_failing: false,
+            is_term: true,
         };
         let bare = ReportedHold {
             name: None,
@@ -165,10 +199,18 @@ mod tests {
             stands_by: true,
         };
 
-        let lines = [presence(&client), hold.line(), bare.line(), wait.line()].map(|line| line.1);
+        let timeouts =
+            ReportedTimeouts { key: "\n".into(), holder: Arc::clone(&client), length: waited };
 
-        let clients = [id.client()].into();
-        let sent = Reports { clients, holds: vec![hold, bare], waits: vec![wait] };
+        let lines = [presence(&client), hold.line(), bare.line(), wait.line(), timeouts.line()];
+
+        let (lines, clients) = (lines.map(|line| line.1), [id.client()].into());
+        let sent = Reports {
+            clients,
+            holds: vec![hold, bare],
+            waits: vec![wait],
+            timeouts: vec![timeouts],
+        };
         assert_eq!(Reports::read(&lines), sent);
     }
 

@@ -19,7 +19,9 @@ use crate::error::{LockError, LockErrorKind};
 use crate::hold::refusal::Refusal;
 use crate::hold::{Grant, Hold};
 use crate::observe::attempt::HoldTimer;
+use crate::observe::by_name::Call;
 use crate::observe::name::Name;
+use crate::observe::telemetry;
 use crate::options::{Capacity, Settings};
 use crate::protocol::hold::Granted;
 use crate::protocol::waiters::ContentionReport;
@@ -205,8 +207,10 @@ impl Attach<'_> {
                 return Err(Refusal::ShutDown);
             }
             table.waiters.attached(&grant.lock);
-            Ok(Hold::begin(client, table, grant, settings, &Name::UNNAMED, now))
+            let call = Call { name: &Name::UNNAMED, begun_at: now, is_election: false };
+            Ok(Hold::begin(client, table, grant, settings, call, now))
         })?;
+        telemetry::acquired(hold.lease().lock());
         Ok(Arc::new(hold))
     }
 }

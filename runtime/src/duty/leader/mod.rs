@@ -48,7 +48,7 @@ impl LockClient {
     /// ```
     pub fn leader(&self, key: impl IntoLockKey) -> Leader {
         let key = key.into_lock_key();
-        let request = exclusive(self.lock(&key)).fencing().without_max_hold();
+        let request = exclusive(self.lock(&key)).fencing().without_max_hold().for_election();
         let name = Name::of(&key);
         Leader { locks: self.clone(), key, name, request, announcer: Announcer::new() }
     }

@@ -93,7 +93,7 @@ fn report(text: &str) -> Option<RollCall> {
     is_hex_id(id).then(|| RollCall { id: id.to_owned(), scope, most })
 }
 
-/// Whatever a viewer asks for: a script can pass on only 8000 arguments.
+/// Whatever a viewer asks for: a script can pass on only 8000 arguments, two for each line.
 const MOST_REPORTED: usize = 1000;
 
 #[cfg(test)]
