@@ -45,6 +45,19 @@ fn hand_over_lets_no_request_in_between() {
 }
 
 #[test]
+fn prometheus_crate_gets_the_figures_of_stats() {
+    let said = told(&mut example("prometheus_crate"));
+
+    let value = |series: &str| -> f64 {
+        let line = said.lines().find(|line| line.starts_with(&format!("distlock_{series}")));
+        line.expect(&said).rsplit_once(' ').unwrap().1.parse().unwrap()
+    };
+    let counts = ["acquired_total", "failed_total", "failed_releases_total"].map(value);
+    assert_eq!(counts, [3.0, 1.0, 0.0], "{said}");
+    assert!(value("wait_seconds_total") > 0.0 && value("hold_seconds_total") >= 0.1, "{said}");
+}
+
+#[test]
 fn example_without_its_server_says_what_to_set() {
     for name in ["fenced_store", "hand_over"] {
         let output = example(name).env_remove("REDIS_URL").output().unwrap();
