@@ -92,9 +92,22 @@ pub(super) async fn acquire_or_join(
     let guard =
         acquire(locks, options, patience).await.map_err(|error| refusal(&error, options))?;
     let is_ours_alone = !options.shared && options.max_holders.is_none_or(|most| most == 1);
+    let mut unused = Unused(Some(&guard));
     let token = if is_ours_alone { token(&guard, patience).await? } else { None };
+    unused.0 = None;
+    drop(unused);
     let outer = Outer::new(guard.owner(), token);
     Ok(Lock { own: Some(guard), outer })
+}
+
+/// Gives up `--min-hold` if an error or a signal ends the wait for the token. The command has not
+/// run, so another machine may.
+struct Unused<'a>(Option<&'a LockGuard>);
+
+impl Drop for Unused<'_> {
+    fn drop(&mut self) {
+        self.0.inspect(|guard| guard.give_up_min_hold());
+    }
 }
 
 /// Gets the fencing token, trying at least once. The command still runs if the store has no tokens
@@ -108,8 +121,6 @@ async fn token(guard: &LockGuard, mut patience: Patience) -> Result<Option<Strin
         Ok(token) => Ok(Some(token.get().to_string())),
         Err(error) if error.is_retryable() => {
             say(error);
-            // The command has not run, so another machine may.
-            guard.give_up_min_hold();
             Err(Outcome::Failed)
         }
         Err(error) => {

@@ -121,9 +121,8 @@ fn command_finds_key_owner_and_token() {
     assert_eq!(token, "none\n");
 }
 
-#[test]
-fn wait_also_limits_getting_the_token() {
-    let place = Place::shared();
+/// A proxy that lets no request for a token through.
+fn without_tokens(place: &Place) -> Proxy {
     let proxy = Proxy::start(place.server.address());
     // A first run shows which script issues tokens.
     assert_eq!(code(place.run("", "true").env("DISTLOCK_URL", proxy.url())), 0);
@@ -132,6 +131,29 @@ fn wait_also_limits_getting_the_token() {
     let request = proxy.requests().into_iter().find(is_for_token).unwrap();
     let script: Vec<_> = request.split(' ').take(2).collect();
     proxy.answer_all(&script.join(" "), "-LOADING Redis is loading the dataset in memory");
+    proxy
+}
+
+#[test]
+fn signal_between_the_grant_and_the_command_gives_up_min_hold() {
+    let place = Place::shared();
+    let proxy = without_tokens(&place);
+    let asked = || proxy.requests().iter().filter(|request| request.contains(":fence")).count();
+    let before = asked();
+    let mut run = place.run("--min-hold 1h", "echo > wrong");
+    let mut run = Running::start(run.env("DISTLOCK_URL", proxy.url()));
+    until("it has the lock, and asks for its token", || asked() > before + 2);
+
+    run.signal(Signal::TERM);
+
+    assert_eq!((run.code(), &*place.read("wrong")), (143, ""));
+    assert!(place.is_free());
+}
+
+#[test]
+fn wait_also_limits_getting_the_token() {
+    let place = Place::shared();
+    let proxy = without_tokens(&place);
     let mut run = place.run("-w 5 --min-hold 1h --status status", "echo > wrong");
 
     let start = Instant::now();
