@@ -25,6 +25,9 @@ pub(crate) async fn inspect(
         written(print(&lock, &mut stdout().lock()))?;
         hint_at_pattern(&lock);
     }
+    if !lock.is_judged() {
+        say(OBSERVE);
+    }
     Ok(0)
 }
 
@@ -40,15 +43,16 @@ pub(crate) fn print(lock: &LockReport, out: &mut (impl Write + IsTerminal)) -> i
     let key = visible(&format!("{}{name}", lock.key));
     writeln!(out, "{key} is {}", if is_free { "free" } else { "held by" })?;
     lock.holders.iter().try_for_each(|report| writeln!(out, "  {}", holder(report)))?;
+    if let Count::AtLeast(count) = lock.holder_count {
+        writeln!(out, "  and perhaps more: the list ends after {count} holders")?;
+    }
     match lock.callers {
         _ if is_free => Ok(()),
         Count::AtLeast(0) => writeln!(out, "this store does not say who waits"),
         Count::Exactly(0) => writeln!(out, "nobody waits"),
-        callers => {
-            writeln!(out, "waiting, the next one first: {callers}")?;
-            lock.waiters.iter().try_for_each(|report| writeln!(out, "  {}", waiter(report)))
-        }
-    }
+        callers => writeln!(out, "waiting, the next one first: {callers}"),
+    }?;
+    lock.waiters.iter().try_for_each(|report| writeln!(out, "  {}", waiter(report)))
 }
 
 /// Whoever gives a pattern for a key would otherwise believe that all those locks are free.
@@ -68,6 +72,7 @@ fn holder(report: &HolderReport) -> String {
     facts.extend(report.usual_hold.map(|usual| format!("usually {}", time(usual))));
     facts.push(remaining(holder.remaining()));
     facts.extend((state != LockState::Held).then(|| word(state)));
+    facts.extend((!report.is_judged).then(|| "not judged yet".to_owned()));
     facts.join(", ")
 }
 
@@ -80,3 +85,6 @@ fn waiter(report: &WaiterReport) -> String {
     facts.extend(report.stands_by.then(|| "stands by".to_owned()));
     facts.join(", ")
 }
+
+/// The remedy for holders that are not judged.
+pub(crate) const OBSERVE: &str = "to see whether holders are alive, pass --observe with a little more than half of their lease, as in --observe 6s";

@@ -32,6 +32,9 @@ pub(crate) fn status(lock: &LockReport) -> Value {
 fn with_facts_of(lock: &LockReport, mut value: Value) -> Value {
     value["name"] = lock.name.clone().into();
     value["problem"] = lock.state.is_problem().into();
+    value["holder_count"] = lock.holder_count.known().into();
+    value["holder_count_exact"] = matches!(lock.holder_count, Count::Exactly(_)).into();
+    value["timing_out_ms"] = milliseconds(lock.timing_out_for);
     with_callers(lock.callers, lock.longest_wait(), value)
 }
 
@@ -47,6 +50,8 @@ fn holder(report: &HolderReport) -> Value {
     let mut value = owner(holder.owner());
     value["key"] = holder.key().into();
     value["state"] = report.state.to_string().into();
+    value["judged"] = report.is_judged.into();
+    value["leader"] = report.is_leader.into();
     value["age_ms"] = milliseconds(holder.age());
     value["remaining_ms"] = milliseconds(Some(holder.remaining()));
     value

@@ -49,8 +49,9 @@ impl Row<'_> {
     fn cells(&self) -> [String; COLUMNS] {
         let lock = self.lock;
         let (age, left, by) = match self.holder {
-            Some(HolderReport { holder, .. }) => {
-                (holder.age(), holder.remaining(), who(holder.owner()))
+            Some(HolderReport { holder, is_leader, .. }) => {
+                let role = if *is_leader { " (leader)" } else { "" };
+                (holder.age(), holder.remaining(), who(holder.owner()) + role)
             }
             None => (lock.age(), lock.remaining(), several(lock)),
         };
@@ -69,7 +70,7 @@ impl Row<'_> {
 }
 
 fn several(lock: &LockReport) -> String {
-    let count = lock.holders.len();
+    let count = lock.holder_count;
     match lock.holders.first().map(|first| first.holder.owner().kind()) {
         Some(LockKind::Limited(limit)) => format!("{count} of {limit}:"),
         _ => format!("{count} shared:"),

@@ -253,4 +253,4 @@ impl fmt::Debug for LockPages {
 }
 
 /// The maximum number of holders, and of waiters, that `inspect` returns.
-const MAX_LISTED: usize = 1000;
+pub(crate) const MAX_LISTED: usize = 1000;

@@ -30,7 +30,7 @@ mod force_unlock;
 mod health;
 #[cfg(feature = "__simulator")]
 pub(crate) mod inside;
-mod look;
+pub(crate) mod look;
 mod occupancy;
 pub(crate) mod pace;
 mod quorum;

@@ -25,6 +25,8 @@ pub(crate) enum Lister {
     #[default]
     Pages,
     Monitor,
+    /// Somebody waits for the end of this one listing.
+    Person,
 }
 
 #[derive(Debug, Default)]
@@ -72,8 +74,8 @@ impl Pace {
 
     /// Schedules the next page, after a page arrived at `now`.
     pub(super) fn note_page(&mut self, took: Duration, now: Timestamp) {
-        let pause =
-            if self.is_busy { (took * BUSY_SHARE).min(LONGEST_PAUSE) } else { Duration::ZERO };
+        let share = if self.lister == Lister::Person { BUSY_SHARE_OF_PERSON } else { BUSY_SHARE };
+        let pause = if self.is_busy { (took * share).min(LONGEST_PAUSE) } else { Duration::ZERO };
         self.page_at = now + pause.max(took).max(PAGE_EVERY.saturating_sub(took));
         self.tick_at.get_or_insert(now + TICK / 4);
     }
@@ -138,6 +140,7 @@ const PAGE_EVERY: Duration = Duration::from_millis(40);
 const BUSY_FROM: f64 = 1500.0;
 /// On a busy server, the pause is this multiple of the time that the last page took.
 const BUSY_SHARE: u32 = 100;
+const BUSY_SHARE_OF_PERSON: u32 = 9;
 /// Caps the pause: a slower page is mostly network latency, which costs the server nothing.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_secs(1);

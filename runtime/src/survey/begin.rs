@@ -74,7 +74,7 @@ impl LockClient {
     ) -> Result<LockReport, LockError> {
         let key = self.stored_text(key.into_lock_key())?;
         let source = Source::new(self.clone(), Scope::Only(key.clone()));
-        let report = once(&source, observed).await?.locks.pop();
+        let report = once(&source, observed, None).await?.locks.pop();
         Ok(report.unwrap_or_else(|| LockReport::free(&key, source.has_queue())))
     }
 }
@@ -116,7 +116,35 @@ impl Survey {
     /// # }
     /// ```
     pub async fn once(self) -> Result<Overview, LockError> {
-        once(&self.source, self.observed).await
+        once(&self.source, self.observed, None).await
+    }
+
+    /// Like [`once`](Self::once), but leaves a busy Redis nine tenths of its time. Beside a million
+    /// other keys that takes half a minute or more, so after each page of the search `on_page` is
+    /// told how many locks were found so far.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it changes no lock.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`once`](Self::once).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
+    /// # let locks = distlock::LockClient::in_memory();
+    /// let overview = locks.survey("").once_paced(|found| eprintln!("{found} so far")).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn once_paced(
+        self,
+        mut on_page: impl FnMut(usize) + Send,
+    ) -> Result<Overview, LockError> {
+        once(&self.source, self.observed, Some(&mut on_page)).await
     }
 
     /// Follows the locks for a view that refreshes, at a pace that does not slow down the store.

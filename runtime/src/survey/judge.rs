@@ -4,11 +4,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::claim::claimed_tick;
 use super::known::{Known, KnownLock};
 use super::known_holder::KnownHolder;
 use super::overview::{Order, Overview};
 use super::report::{Count, HolderReport, LockReport, LockState, WaiterReport};
 use super::source::Source;
+use crate::backend::contender_of;
 use crate::backend::roll_call::report::ReportedWait;
 use crate::util::clock::Timestamp;
 use crate::util::instance::instance_of;
@@ -32,6 +34,13 @@ pub(super) fn overview(known: &Known, source: &Source, now: Timestamp) -> Overvi
     let own_waits: HashMap<_, _> =
         source.own_waits().into_iter().map(|wait| (Arc::clone(&wait.key), wait)).collect();
 
+    let own_timeouts = source.own_timeouts();
+    let mut timeouts: HashMap<_, Duration> = HashMap::new();
+    for reported in known.timeouts.iter().chain(&own_timeouts) {
+        let longest = timeouts.entry((&*reported.key, contender_of(&reported.holder))).or_default();
+        *longest = reported.length.max(*longest);
+    }
+
     let unlisted = KnownLock::default();
     let only_own = own_holds.keys().filter(|key| !known.locks.contains_key(*key));
     let locks = known.locks.iter().chain(only_own.map(|key| (key, &unlisted)));
@@ -43,7 +52,10 @@ pub(super) fn overview(known: &Known, source: &Source, now: Timestamp) -> Overvi
         let reported = reported.map(|wait| (wait, now.since(known.reported_at)));
         let waits = reported.chain(own_waits.get(key).map(|wait| (wait, Duration::ZERO)));
         let name = ours.iter().chain(&lock.holders).find_map(KnownHolder::name);
-        (!holders.is_empty()).then(|| report(key, name, lock, holders, waiters(lock, waits, own)))
+        let owners = holders.iter().map(|report| contender_of(report.holder.owner().as_str()));
+        let timing_out_for = owners.filter_map(|owner| timeouts.get(&(key, owner)).copied()).max();
+        let waiters = waiters(lock, waits, own);
+        (!holders.is_empty()).then(|| report(key, name, lock, holders, waiters, timing_out_for))
     });
     let mut overview = Overview { locks: reports.collect(), ..Overview::default() };
     overview.sort(Order::Key);
@@ -126,32 +138,49 @@ fn report(
     key: &str,
     name: Option<&str>,
     lock: &KnownLock,
-    holders: Vec<HolderReport>,
+    mut holders: Vec<HolderReport>,
     waiters: Vec<WaiterReport>,
+    timing_out_for: Option<Duration>,
 ) -> LockReport {
+    let standbys = waiters.iter().filter(|waiter| waiter.stands_by).count();
+    // A leader that cannot say so itself, or is of a release that finds terms too long.
+    if let [holder] = &mut holders[..]
+        && standbys > 0
+        && holder.state <= LockState::Held
+    {
+        holder.is_leader = true;
+        if holder.state == LockState::LongHold {
+            holder.state = LockState::Held;
+        }
+    }
     // A queue that was not read, or not to its end, may have more.
     let is_all = lock.queue_length.is_some_and(|length| length <= lock.queue.len());
-    let callers: Count = waiters.iter().map(|waiter| waiter.callers).sum();
-    let least = callers.known().max(lock.queue_length.unwrap_or_default());
+    let callers: Count = waiters.iter().filter(|it| !it.stands_by).map(|it| it.callers).sum();
+    let least = callers.known().max(lock.queue_length.unwrap_or_default().saturating_sub(standbys));
     let mut report = LockReport {
         key: key.to_owned(),
         name: name.map(str::to_owned),
         state: holders[0].state,
         explanation: explain(&holders[0]),
+        holder_count: if lock.is_cut { Count::AtLeast } else { Count::Exactly }(holders.len()),
         holders,
         waiters,
         callers: if is_all { callers } else { Count::AtLeast(least) },
+        timing_out_for,
         queue: lock.queue.iter().map(|(owner, _)| owner.clone()).collect(),
         queue_length: lock.queue_length,
     };
-    let waited = report.longest_wait();
+    let long = |length: Option<Duration>| length.filter(|it| *it >= LONG_WAIT).map(time);
+    let timed_out = long(timing_out_for)
+        .map(|time| format!("Callers have timed out for {time} behind the same holder."));
+    let waited = long(report.longest_wait()).map(|time| format!("A caller has waited for {time}."));
     // That callers wait for a resting lock is what `min_hold` is for.
-    if let Some(waited) = waited.filter(|waited| *waited >= LONG_WAIT)
+    if let Some(sentence) = timed_out.or(waited)
         && !report.state.is_problem()
         && report.state != LockState::Resting
     {
         let reason = report.explanation.map(|reason| format!(" {reason}")).unwrap_or_default();
-        report.explanation = Some(format!("A caller has waited for {}.{reason}", time(waited)));
+        report.explanation = Some(sentence + &reason);
         report.state = LockState::LongWait;
     }
     report
@@ -161,6 +190,7 @@ fn explain(report: &HolderReport) -> Option<String> {
     let holder = &report.holder;
     let who = who(holder.owner().as_str());
     Some(match report.state {
+        LockState::Held if report.is_leader => format!("{who} is the leader."),
         LockState::Silent => format!("{who} does not answer: it is dead, frozen or cut off."),
         LockState::NotRenewed => {
             format!("{who} does not renew: it may be dead, frozen or cut off.")
@@ -170,7 +200,10 @@ fn explain(report: &HolderReport) -> Option<String> {
             format!("{who} has held it for {age}, and {usual} is usual.")
         }
         LockState::Detached => format!("{who} has left it for another process to attach."),
-        LockState::Resting => format!("{who} is done, and the key stays for its min_hold."),
+        LockState::Resting => match claimed_tick(holder.key()) {
+            Some((job, tick)) => format!("{who} claimed the tick {tick} of the job {job}."),
+            None => format!("{who} has released it, and the key stays for its min_hold."),
+        },
         LockState::Foreign => {
             "This is not a distlock lock: it is another program's data, or its lock.".to_owned()
         }

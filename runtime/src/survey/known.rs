@@ -4,7 +4,9 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use super::known_holder::KnownHolder;
-use crate::backend::roll_call::report::{ReportedHold, ReportedWait, Reports};
+use crate::backend::roll_call::report::{ReportedHold, ReportedTimeouts, ReportedWait, Reports};
+use crate::client::look::MAX_LISTED;
+use crate::client::pace::HOLDERS_IN_PAGE;
 use crate::client::{LockHolder, LockOwner, LockStatus};
 use crate::util::clock::Timestamp;
 use crate::util::owner_id::{ClientId, Mark, OwnerId};
@@ -18,12 +20,15 @@ pub(super) struct Known {
     answered: HashSet<ClientId>,
     holds: HashMap<Arc<str>, ReportedHold>,
     pub(super) waits: HashMap<Arc<str>, Vec<ReportedWait>>,
+    pub(super) timeouts: Vec<ReportedTimeouts>,
     pub(super) reported_at: Timestamp,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct KnownLock {
     pub(super) holders: Vec<KnownHolder>,
+    /// Whether the store may have more holders than it has named.
+    pub(super) is_cut: bool,
     /// The store's queue, and when each entry was first seen.
     pub(super) queue: Vec<(LockOwner, Timestamp)>,
     /// `None` before the first look, and in a store without a queue.
@@ -40,10 +45,12 @@ impl Known {
         let mut has_all = true;
         // The holders of one key follow each other.
         for holders in page.chunk_by(|one, other| one.key() == other.key()) {
-            if self.locks.len() < most || self.locks.contains_key(holders[0].key()) {
-                self.note_holders(holders, now);
-            } else {
-                has_all = false;
+            let (is_cut, has_room) = (holders.len() >= HOLDERS_IN_PAGE, self.locks.len() < most);
+            match self.locks.get_mut(holders[0].key()) {
+                // A look names more of them.
+                Some(lock) if is_cut => lock.search = self.search,
+                None if !has_room => has_all = false,
+                _ => self.note_holders(holders, now).is_cut = is_cut,
             }
         }
         has_all
@@ -66,6 +73,7 @@ impl Known {
         let since = |owner: &LockOwner| (owner.clone(), before.get(owner).copied().unwrap_or(now));
         lock.queue = status.waiting().iter().map(since).collect();
         lock.queue_length = status.waiting_total();
+        lock.is_cut = status.holders().len() >= MAX_LISTED;
         lock.looked_at = now;
     }
 
@@ -102,6 +110,7 @@ impl Known {
         (self.answered, self.reported_at) = (reports.clients, called_at);
         self.holds =
             reports.holds.into_iter().map(|hold| (Arc::clone(&hold.owner), hold)).collect();
+        self.timeouts = reports.timeouts;
         self.waits.clear();
         for wait in reports.waits {
             self.waits.entry(Arc::clone(&wait.key)).or_default().push(wait);

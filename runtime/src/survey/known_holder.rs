@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::claim::claimed_tick;
 use super::report::{HolderReport, LockState};
 use crate::backend::roll_call::report::ReportedHold;
 use crate::backend::{Holder, contender_of};
@@ -129,6 +130,19 @@ impl KnownHolder {
                 > (self.most_remaining / 2).max(LEAST_DELAY)
     }
 
+    /// Whether it would show by now if this holder were dead. A hold without an end in time ends
+    /// with its process.
+    fn is_judged(&self) -> bool {
+        let watched = self.seen_at.since(self.first_seen_at);
+        let can_be_asked = self.has(Mark::Answers) || self.reported.is_some();
+        let is_watched =
+            self.was_renewed || (watched > self.most_remaining / 2 && !self.has(Mark::MinHold));
+        can_be_asked
+            || is_watched
+            || self.remaining == Duration::MAX
+            || self.state() != LockState::Held
+    }
+
     /// Whether a failed renewal matters. With a long lease the next try may be minutes away.
     fn is_urgent(&self) -> bool {
         self.remaining < Duration::from_secs(60) || self.is_overdue()
@@ -137,12 +151,17 @@ impl KnownHolder {
     pub(super) fn report(&self, key: &Arc<str>, own: ClientId, now: Timestamp) -> HolderReport {
         let holder = Holder { owner: Arc::clone(&self.owner), remaining: self.remaining_at(now) };
         let age = self.reported.as_ref().map(|(hold, at)| hold.age.saturating_add(now.since(*at)));
+        // Nobody works under a claim, even if the request that marks it as resting has failed.
+        let is_claim =
+            self.has(Mark::MinHold) && self.reported.is_none() && claimed_tick(key).is_some();
         HolderReport {
             holder: LockHolder::new(key, holder, age),
-            state: self.state(),
+            state: if is_claim { LockState::Resting } else { self.state() },
             lease: self.most_remaining,
             usual_hold: self.reported.as_ref().and_then(|(hold, _)| hold.usual),
             is_own: self.client() == Some(own),
+            is_leader: self.reported.as_ref().is_some_and(|(hold, _)| hold.is_term),
+            is_judged: is_claim || self.is_judged(),
         }
     }
 

@@ -6,6 +6,7 @@
 //! [operating](crate::guide::operating) for the states, and for what each store can tell.
 
 mod begin;
+mod claim;
 mod judge;
 mod known;
 mod known_holder;

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::judge;
 use super::known::Known;
-use super::overview::{Overview, Trouble};
+use super::overview::{NOT_JUDGED, Overview, Trouble};
 use super::source::{LOOKS_AT_ONCE, OpenRollCall, ROLL_CALL_TIMEOUT, Source, without_roll_call};
 use crate::backend::roll_call::Scope;
 use crate::client::pace::Lister;
@@ -47,6 +47,8 @@ struct Progress {
     /// When the store last answered while nothing was wrong.
     fresh_at: Timestamp,
     viewed_at: Timestamp,
+    /// Until when to say that holders are not judged. Short holds would make that note flicker.
+    not_judged_until: Timestamp,
     /// The keys on viewers' screens, and when each was last shown.
     in_focus: HashMap<Arc<str>, Timestamp>,
 }
@@ -72,7 +74,7 @@ impl Monitor {
     #[must_use]
     pub fn overview(&self) -> Overview {
         self.keep_running();
-        let (source, progress) = (&self.0.source, self.0.progress());
+        let (source, mut progress) = (&self.0.source, self.0.progress());
         let now = source.now();
         let stale_for = now.since(progress.fresh_at);
         let reason = progress.search_error.clone().or_else(|| progress.look_error.clone());
@@ -80,14 +82,19 @@ impl Monitor {
         let trouble = reason.or_else(hangs).map(|reason| Trouble { reason, stale_for });
         let cut =
             progress.is_truncated.then(|| format!("The store has more than {MAX_LOCKS} locks."));
-        let notes = [progress.cannot_list.clone(), progress.cannot_call.clone(), cut];
         // Stale times stand still.
         let shown_at = if trouble.is_some() { progress.fresh_at } else { now };
+        let overview = judge::overview(&progress.known, source, shown_at);
+        if overview.locks.iter().any(|lock| !lock.is_judged()) {
+            progress.not_judged_until = now + RUNS_FOR;
+        }
+        let not_judged = (now < progress.not_judged_until).then(|| NOT_JUDGED.to_owned());
+        let notes = [progress.cannot_list.clone(), progress.cannot_call.clone(), cut, not_judged];
         Overview {
             is_complete: progress.is_complete || progress.cannot_list.is_some(),
             trouble,
             notes: notes.into_iter().flatten().collect(),
-            ..judge::overview(&progress.known, source, shown_at)
+            ..overview
         }
     }
 
@@ -207,6 +214,7 @@ impl Progress {
         let known = &self.known;
         urgent.extend(known.keys_with_missed_roll_call());
         urgent.extend(known.waits.keys().chain(known.unlisted()).cloned());
+        urgent.extend(known.timeouts.iter().map(|timeouts| Arc::clone(&timeouts.key)));
         let shown = self.in_focus.keys().cloned().collect();
         let mut keys = BTreeSet::new();
         for (mut candidates, tenths) in [(urgent, 5), (shown, 8), (known.keys(|_, _| true), 10)] {

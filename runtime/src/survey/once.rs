@@ -7,14 +7,22 @@ use tokio::time::sleep;
 
 use super::judge;
 use super::known::Known;
-use super::overview::Overview;
+use super::overview::{NOT_JUDGED, Overview};
 use super::source::{LOOKS_AT_ONCE, ROLL_CALL_TIMEOUT, Source, without_roll_call};
 use crate::backend::roll_call::Scope;
+use crate::client::pace::Lister;
 use crate::error::{LockError, LockErrorKind};
 
-pub(super) async fn once(source: &Source, observed: Duration) -> Result<Overview, LockError> {
+/// Is told how many locks are known, after each page of a paced search.
+pub(super) type OnPage<'a> = &'a mut (dyn FnMut(usize) + Send);
+
+pub(super) async fn once(
+    source: &Source,
+    observed: Duration,
+    on_page: Option<OnPage<'_>>,
+) -> Result<Overview, LockError> {
     let mut known = Known::default();
-    let mut keys = search(source, &mut known).await?;
+    let mut keys = search(source, &mut known, on_page).await?;
     let mut notes = Vec::new();
     if keys.len() > MAX_LOOKS {
         keys.truncate(MAX_LOOKS);
@@ -31,17 +39,28 @@ pub(super) async fn once(source: &Source, observed: Duration) -> Result<Overview
         Err(error) if !error.is_retryable() => notes.push(without_roll_call(&error)),
         called => called?,
     }
-    Ok(Overview { is_complete: true, notes, ..judge::overview(&known, source, source.now()) })
+    let overview = judge::overview(&known, source, source.now());
+    notes
+        .extend(overview.locks.iter().any(|lock| !lock.is_judged()).then(|| NOT_JUDGED.to_owned()));
+    Ok(Overview { is_complete: true, notes, ..overview })
 }
 
 /// Finds the locks, and returns the keys to look at.
-async fn search(source: &Source, known: &mut Known) -> Result<Vec<Arc<str>>, LockError> {
+async fn search(
+    source: &Source,
+    known: &mut Known,
+    mut on_page: Option<OnPage<'_>>,
+) -> Result<Vec<Arc<str>>, LockError> {
     let mut pages = match &source.scope {
         Scope::Only(key) => return Ok(vec![Arc::clone(key)]),
+        Scope::Under(prefix) if on_page.is_some() => {
+            source.client.locks_under(prefix).paced_for(Lister::Person)
+        }
         Scope::Under(prefix) => source.client.locks_under(prefix),
     };
     while let Some(page) = pages.next().await? {
         known.note_page(&page, usize::MAX, source.now());
+        on_page.iter_mut().for_each(|on_page| on_page(known.locks.len()));
     }
     let mut keys = known.keys(|_, _| true);
     keys.sort_unstable();

@@ -9,7 +9,7 @@ use super::report::{Count, LockReport};
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Overview {
-    /// The locks that are held: problems first, then by key.
+    /// The locks that are held: problems first, then those with waiters, then by key.
     pub locks: Vec<LockReport>,
     /// Whether the whole store has been searched.
     pub is_complete: bool,
@@ -29,7 +29,8 @@ pub struct Trouble {
     pub stale_for: Duration,
 }
 
-/// The order of locks. Problems come first in each, the worst at the top.
+/// The order of locks. Problems come first in each, the worst at the top, and then the locks that
+/// callers wait for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Order {
@@ -56,7 +57,7 @@ impl Overview {
         let urgency = |lock: &LockReport| {
             let problem =
                 lock.state.is_problem().then(|| (lock.state, Reverse(lock.callers.known())));
-            (problem.is_none(), problem)
+            (problem.is_none(), problem, lock.callers.known() == 0)
         };
         self.locks.sort_by(|one, other| {
             let chosen = || match order {
@@ -91,6 +92,7 @@ impl Overview {
                 || lock.name.as_deref().is_some_and(has_it)
                 || has_it(&lock.state.to_string())
                 || who.any(has_it)
+                || (lock.holders.iter().any(|report| report.is_leader) && has_it("leader"))
                 || lock
                     .holders
                     .iter()
@@ -111,3 +113,7 @@ impl Overview {
         self.locks.iter().filter(|lock| lock.state.is_problem()).count()
     }
 }
+
+/// The note for holders that are not [judged](super::HolderReport::is_judged).
+pub(super) const NOT_JUDGED: &str = "Not all holders can be judged yet: a dead or frozen one looks \
+                                     held until it was watched for half of its lease.";

@@ -19,13 +19,14 @@ pub enum LockState {
     NotRenewed,
     /// `long hold`: held ten times as long as is usual for its name, and five seconds at least.
     LongHold,
-    /// `long wait`: a caller has waited for ten seconds, and nothing else is known to be wrong.
+    /// `long wait`: a caller has waited for ten seconds, or callers have timed out behind one holder
+    /// for that long, and nothing else is known to be wrong.
     LongWait,
     /// `held`: nothing is known to be wrong.
     Held,
     /// `detached`: it waits for a process to [attach](crate::LockClient::attach).
     Detached,
-    /// `resting`: the work has ended, and the key stays for its
+    /// `resting`: it was released, and the key stays for its
     /// [`min_hold`](crate::LockOptions::min_hold).
     Resting,
     /// `foreign`: another program wrote the value. It may be data, or the lock of another library.
@@ -34,12 +35,12 @@ pub enum LockState {
     Free,
 }
 
-/// A number of callers.
+/// A number of callers or holders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Count {
     /// All of them are known.
     Exactly(usize),
-    /// There may be more: some processes did not say how many of their callers wait.
+    /// There may be more: some processes did not say how many of their callers wait, or a list was cut.
     AtLeast(usize),
 }
 
@@ -53,14 +54,18 @@ pub struct LockReport {
     pub name: Option<String>,
     /// The worst of the holders' states, unless callers have waited long.
     pub state: LockState,
-    /// A sentence that explains any state but `Held` and `Free`.
+    /// A sentence that explains any state but `Held` and `Free`, and names a leader.
     pub explanation: Option<String>,
     /// The holders, the worst state first. At most 1000.
     pub holders: Vec<HolderReport>,
-    /// The processes whose callers wait, in the order of the store's queue.
+    /// How many holders there are.
+    pub holder_count: Count,
+    /// The processes whose callers wait or stand by, in the order of the store's queue.
     pub waiters: Vec<WaiterReport>,
-    /// How many callers wait.
+    /// How many callers wait, apart from those who are known to [stand by](WaiterReport::stands_by).
     pub callers: Count,
+    /// For how long timeouts have named one of its present holders, less than a minute apart.
+    pub timing_out_for: Option<Duration>,
     /// The entries of the store's queue: see [`LockStatus::waiting`](crate::LockStatus::waiting).
     pub queue: Vec<LockOwner>,
     /// The length of that queue, if it is known.
@@ -81,6 +86,11 @@ pub struct HolderReport {
     pub usual_hold: Option<Duration>,
     /// Whether it belongs to the client that makes the survey.
     pub is_own: bool,
+    /// Whether the hold is known to be the term of a [leader](crate::Leader).
+    pub is_leader: bool,
+    /// False if its state would be `Held` even if it were dead: it cannot be asked, and was not
+    /// [watched](super::Survey::observe) for long enough.
+    pub is_judged: bool,
 }
 
 /// The callers of one client that wait for one lock.
@@ -146,6 +156,8 @@ impl LockReport {
             state: LockState::Free,
             explanation: None,
             holders: Vec::new(),
+            holder_count: Count::Exactly(0),
+            timing_out_for: None,
             waiters: Vec::new(),
             callers: if has_queue { Count::Exactly(0) } else { Count::AtLeast(0) },
             queue: Vec::new(),
@@ -163,6 +175,12 @@ impl LockReport {
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.holders.iter().map(|report| report.holder.remaining()).max().unwrap_or_default()
+    }
+
+    /// Whether all of its holders [are judged](HolderReport::is_judged).
+    #[must_use]
+    pub fn is_judged(&self) -> bool {
+        self.holders.iter().all(|report| report.is_judged)
     }
 
     /// The longest wait that is known, apart from those who [stand by](WaiterReport::stands_by).

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use crate::backend::roll_call::report::{ReportedHold, ReportedWait, Reports};
+use crate::backend::roll_call::report::{ReportedHold, ReportedTimeouts, ReportedWait, Reports};
 use crate::backend::roll_call::{ANSWERS_LAST, RollCall, Scope};
 use crate::backend::{AdminChannel, HoldsEnd};
 use crate::client::{LockClient, LockStatus};
-use crate::driver::roll_call::{reported_holds, reported_waits};
+use crate::driver::roll_call::{reported_holds, reported_timeouts, reported_waits};
 use crate::error::LockError;
 use crate::hold::refusal;
 use crate::util::clock::Timestamp;
@@ -70,6 +70,7 @@ impl Source {
         let mut reports = Reports::read(&lines);
         reports.holds.retain(|hold| self.scope.has(&hold.key));
         reports.waits.retain(|wait| self.scope.has(&wait.key));
+        reports.timeouts.retain(|timeouts| self.scope.has(&timeouts.key));
         let is_in_time = self.now().since(call.at) < ANSWERS_LAST - Duration::from_secs(1);
         Ok((is_in_time && reports.clients.len() < most).then_some(reports))
     }
@@ -86,6 +87,10 @@ impl Source {
 
     pub(super) fn own_waits(&self) -> Vec<ReportedWait> {
         reported_waits(self.client.state(), &self.scope, usize::MAX)
+    }
+
+    pub(super) fn own_timeouts(&self) -> Vec<ReportedTimeouts> {
+        reported_timeouts(self.client.state(), &self.scope, usize::MAX)
     }
 
     pub(super) fn own_client(&self) -> ClientId {

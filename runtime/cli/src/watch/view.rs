@@ -236,10 +236,14 @@ fn waiters(lock: &LockReport) -> String {
         if !matches!(waiter.callers, Count::Exactly(1) | Count::AtLeast(1)) {
             text += &format!(" ({})", waiter.callers);
         }
+        if waiter.stands_by {
+            text += " stands by";
+        }
         text + &waiter.waited.map(|waited| format!(" for {}", time(waited))).unwrap_or_default()
     };
     let waiters: Vec<_> = lock.waiters.iter().map(describe).collect();
-    if waiters.is_empty() { String::new() } else { format!("waiting: {}", waiters.join(", ")) }
+    let heading = if lock.waiters.iter().all(|waiter| waiter.stands_by) { "" } else { "waiting: " };
+    format!("{heading}{}", waiters.join(", "))
 }
 
 const ORDERS: [(Order, &str); 4] = [

@@ -1,11 +1,14 @@
 //! `ls`, `inspect` and `watch` show the same judgement, to a user who may only read, in any format.
 
 use std::fs;
-use std::time::Duration;
+use std::future::pending;
+use std::process::Command;
+use std::time::{Duration, SystemTime};
 
 use distlock::{LockClient, LockGuard, LockKey, LockOptions};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use testkit::PostgresServer;
 use tokio::runtime::Runtime;
 
 use crate::kit::{Place, Running, code, output, text, until};
@@ -267,4 +270,136 @@ fn ls_takes_a_pattern_and_inspect_says_that_it_does_not() {
     assert_eq!(keys("*:eu"), ["stock:1:eu"]);
     let inspected = output(&mut place.distlock("inspect stock:*"));
     assert!(text(&inspected.stderr).contains("not a pattern"), "{inspected:?}");
+}
+
+fn json(place: &Place, words: &str) -> Value {
+    serde_json::from_str(said(place, words).lines().next().unwrap_or("null")).unwrap()
+}
+
+#[test]
+fn callers_that_keep_timing_out_are_a_problem_though_none_waits_for_long() {
+    let place = Place::alone();
+    let mut holder = Service::start(&place.server.url(), "web-1");
+    holder.hold("cart:7", LockOptions::new());
+    let web = Service::start(&place.server.url(), "web-2");
+    let request = web.locks.lock(LockKey::literal("cart:7")).wait(Duration::from_millis(500));
+    web.runtime.spawn(async move { while request.clone().acquire().await.is_err() {} });
+
+    until("it is a problem", || json(&place, "ls --json")["lock_state"] == "long wait");
+
+    assert!(json(&place, "inspect --json cart:7")["timing_out_ms"].as_u64().unwrap() >= 10_000);
+}
+
+#[test]
+fn leader_is_called_so_and_its_standby_is_no_waiter() {
+    let place = Place::alone();
+    let services = ["web-1", "web-2"].map(|name| Service::start(&place.server.url(), name));
+    let elect = |Service { locks, runtime, .. }: &Service| {
+        runtime.spawn(locks.leader(LockKey::literal("relay")).run(|_| pending::<()>()));
+    };
+    elect(&services[0]);
+    until("it leads", || json(&place, "ls --json")["age_ms"].is_u64());
+    assert_eq!(json(&place, "ls --json")["leader"], true);
+
+    elect(&services[1]);
+
+    until("it stands by", || said(&place, "inspect relay").contains("stands by"));
+    let listed = said(&place, "ls");
+    let row = words(listed.lines().nth(1).unwrap());
+    assert_eq!((&row[..3], &row[5..]), (&["relay", "held", "0"][..], &["web-1", "(leader)"][..]));
+}
+
+#[test]
+fn claim_names_its_tick_and_says_nothing_of_the_run() {
+    let place = Place::alone();
+    let web = Service::start(&place.server.url(), "web-1");
+    let tick = SystemTime::now() + Duration::from_secs(1);
+    let job = web.locks.job(LockKey::literal("tidy")).at(tick).max_lateness(HALF_AN_HOUR);
+    web.runtime.spawn(job.run(|_| pending::<()>()));
+    until("it is claimed", || json(&place, "ls --json tidy:")["state"] == "resting");
+    let key = json(&place, "ls --json tidy:")["key"].as_str().unwrap().to_owned();
+
+    let shown = said(&place, &format!("inspect {key}"));
+
+    let seconds = format!("@{}", &key["tidy:".len()..key.len() - 3]);
+    let date = output(Command::new("date").args(["-u", "-d", &seconds, "+%FT%T"]));
+    let claim = format!("web-1 claimed the tick {}", text(&date.stdout).trim());
+    assert!(shown.contains(&claim) && !shown.contains("done"), "{shown}");
+
+    // The claim of an instance that died before it could mark the key as resting.
+    let unmarked = "web-9/d13acf4aa62f84f50000539765015a96";
+    place.server.run::<()>(&["SET", &key, unmarked, "EX", "600"]);
+    let shown = said(&place, &format!("inspect {key}"));
+    assert!(shown.starts_with("resting: web-9 claimed the tick"), "{shown}");
+}
+
+#[test]
+fn on_postgres_locks_with_waiters_come_first_and_unjudged_holders_are_admitted() {
+    let (place, server) = (Place::shared(), PostgresServer::start());
+    let url = server.url("postgres");
+    let distlock = |words: &str| output(place.distlock(words).env("DISTLOCK_URL", &url));
+    for words in ["ls", "run a -- true"] {
+        let advice = text(&distlock(words).stderr);
+        assert!(advice.contains("distlock migrate") && !advice.contains("()"), "{advice}");
+    }
+    assert!(distlock("migrate").status.success());
+    let mut holder = Service::start(&url, "web-1");
+    for key in ["a", "b", "c"] {
+        holder.hold(key, LockOptions::new());
+    }
+    let web = Service::start(&url, "web-2");
+    web.wait_for("c", 12);
+    until("they wait", || text(&distlock("inspect --json c").stdout).contains("web-2"));
+
+    let listed = distlock("ls");
+
+    assert!(text(&listed.stdout).lines().nth(1).unwrap().starts_with("c "), "{listed:?}");
+    for said in [listed.stderr, distlock("ls --json").stderr, distlock("inspect c").stderr] {
+        assert!(text(&said).contains("--observe"), "{}", text(&said));
+    }
+    assert!(text(&distlock("ls --json").stdout).contains("\"judged\":false"));
+}
+
+#[test]
+fn count_of_holders_that_was_cut_says_so() {
+    let place = Place::alone();
+    let mut web = Service::start(&place.server.url(), "web-1");
+    for (key, holders) in [("few", 101), ("many", 1001)] {
+        (0..holders).for_each(|_| web.hold(key, LockOptions::new().max_holders(2000)));
+    }
+
+    let listed = said(&place, "ls");
+
+    assert!(listed.contains(" 101 of 2000:"), "{}", &listed[..300]);
+    assert!(listed.contains(" 1000+ of 2000:"), "{}", &listed[..300]);
+    for (words, count, is_exact) in
+        [("ls --json few", 101, true), ("inspect --json many", 1000, false)]
+    {
+        let lock = json(&place, words);
+        assert!(lock["holder_count"] == count && lock["holder_count_exact"] == is_exact, "{words}");
+    }
+}
+
+#[test]
+fn long_search_shows_its_progress() {
+    let place = Place::alone();
+    let fill = "for i = 1, 150000 do redis.call('SET', 'cache:' .. i, '') end";
+    place.server.run::<()>(&["EVAL", fill, "0"]);
+    let mut web = Service::start(&place.server.url(), "web-1");
+    web.hold("stock:7", LockOptions::new());
+
+    // At its pace, this takes four seconds at least.
+    let listed = output(&mut place.distlock("ls stock:"));
+
+    assert!(text(&listed.stderr).contains("still searching"), "{listed:?}");
+    assert_eq!(text(&listed.stdout).lines().count(), 2, "{listed:?}");
+}
+
+#[test]
+fn advice_on_a_key_that_is_too_long_is_for_users_of_the_command() {
+    let refused = output(Place::shared().distlock("inspect").arg("k".repeat(70_000)));
+
+    let said = text(&refused.stderr);
+    let advice = &said[said.len().saturating_sub(200)..];
+    assert!(advice.contains("at most 65536") && !advice.contains("max_key_bytes"), "{advice}");
 }

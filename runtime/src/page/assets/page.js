@@ -105,8 +105,9 @@ function showLock(lock) {
   showState(main, lock);
   showText(group.key, lock.key);
   showText(group.name, lock.name && lock.name !== lock.key ? lock.name : "");
-  showText(group.kind, lock.limit ? `at most ${lock.limit}` : "shared");
-  group.kind.hidden = lock.limit === null;
+  const isLed = lock.holders.some((holder) => holder.leader);
+  showText(group.kind, isLed ? "leader" : lock.limit ? `at most ${lock.limit}` : "shared");
+  group.kind.hidden = lock.limit === null && !isLed;
   showText(group.callers, lock.callers);
   showText(group.waited, lock.waited_ms === null ? "" : `for ${duration(lock.waited_ms)}`);
   main.row.classList.toggle("contended", lock.waiting > 0);
@@ -114,7 +115,8 @@ function showLock(lock) {
 
   const isAlone = lock.limit === null && lock.holder_count === 1;
   const cut = lock.holder_count > lock.holders.length ? `, ${lock.holders.length} shown` : "";
-  showHolder(main, lock.key, isAlone ? lock.holders[0] : null, count(lock.holder_count, "holder", "holders") + cut);
+  const holders = lock.holder_count === 1 ? "1 holder" : `${lock.holder_count_text} holders`;
+  showHolder(main, lock.key, isAlone ? lock.holders[0] : null, holders + cut);
   const memberRows = (isAlone ? [] : lock.holders).map((holder) => {
     if (!members.has(holder.owner)) members.set(holder.owner, makeHolderRow(body, "member"));
     const parts = members.get(holder.owner);
@@ -128,7 +130,8 @@ function showLock(lock) {
   const more = lock.waiter_count - lock.waiters.length;
   const waiters = lock.waiters.map(describeWaiter).join(", ") + (more > 0 ? `, and ${more} more` : "");
   showText(group.explanation, lock.explanation ?? "");
-  showText(group.queue, waiters && `Waiting: ${waiters}`);
+  const allStandBy = lock.waiters.every((waiter) => waiter.standby);
+  showText(group.queue, waiters && (allStandBy ? waiters : `Waiting: ${waiters}`));
   group.details.hidden = lock.explanation === null && waiters === "";
   return body;
 }
