@@ -16,7 +16,8 @@ use crate::hold::refusal;
 use crate::key::IntoLockKey;
 
 impl LockClient {
-    /// Asks the store for the holders and waiters of a lock.
+    /// Asks the store for the holders and waiters of a lock. [A table](crate::guide::operating)
+    /// compares the ways to ask.
     ///
     /// # Cancel safety
     ///
@@ -25,6 +26,8 @@ impl LockClient {
     /// # Errors
     ///
     /// `InvalidKey`, `Backend`, or `ForeignValue` for a value that is not a lock.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {

@@ -8,7 +8,8 @@ use crate::backend::{Holder, Occupancy};
 use crate::options::LockKind;
 use crate::util::instance::instance_of;
 
-/// The owner of a lock, or of a place in its queue: one call of one process.
+/// The owner of a lock, or of a client's entry in its queue. Callers that pass a lock on within a
+/// process share one.
 ///
 /// Its text is `<instance>/<id>`, where the instance is `<host>:<process id>` unless the client
 /// [has another name](crate::LockClientBuilder::instance). For another program's lock, it is the
@@ -157,8 +158,9 @@ impl LockStatus {
         &self.holders
     }
 
-    /// The waiters (at most 1000), in queue order. A process has one entry for all its callers that
-    /// want the lock exclusively, and one for each other caller.
+    /// The waiters (at most 1000), in queue order. A client has one entry for all its callers,
+    /// which queue in its memory. The entry asks for one kind of lock, as a rule the kind that the
+    /// first of them wants. A [survey](crate::LockClient::survey) counts the callers.
     #[must_use]
     pub fn waiting(&self) -> &[LockOwner] {
         &self.waiting

@@ -54,6 +54,8 @@ impl LockClient {
     ///
     /// `InvalidKey`, `Backend`, or `ForeignValue` for a value that is not a lock.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
     /// use std::time::Duration;
@@ -105,6 +107,8 @@ impl Survey {
     ///
     /// - `Config`: the store cannot list its locks (a quorum, or locks in files).
     /// - `Backend`: the store did not answer, or refused.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {

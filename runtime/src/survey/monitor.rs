@@ -64,6 +64,8 @@ impl Monitor {
     ///
     /// Outside a tokio runtime.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() {
     /// let monitor = distlock::LockClient::in_memory().survey("").follow();
