@@ -18,6 +18,7 @@ use crate::processes::{Play, assert_no_overlap, freeze_and_kill_processes};
 use crate::tls::Authority;
 
 mod pooler;
+mod rights;
 mod roles;
 mod settings;
 mod sharing;

@@ -124,12 +124,21 @@ async fn rights(server: &Server) -> Vec<Finding> {
         let finding = Finding::wrong("rights", "the tables of distlock are missing");
         return vec![finding.remedy("distlock migrate, as a user who may create schemas")];
     }
-    if !holds(server, "has_schema_privilege('distlock', 'USAGE')").await {
+    let is_current =
+        holds(server, &format!("distlock.version() >= {}", Server::SCHEMA_VERSION)).await;
+    // A role that may read all data has the privilege, but the functions refuse it. No lock has an
+    // empty key, so this call wakes nobody.
+    let may_use = if is_current {
+        "distlock.wake('', 0) IS NOT NULL"
+    } else {
+        "has_schema_privilege('distlock', 'USAGE')"
+    };
+    if !holds(server, may_use).await {
         let finding = Finding::wrong("rights", format!("{user} may not use the schema distlock"));
         return vec![finding.remedy(format!("psql -c 'GRANT USAGE ON SCHEMA distlock TO {user}'"))];
     }
     let mut findings = vec![Finding::right("rights", "all that are needed")];
-    if !holds(server, &format!("distlock.version() >= {}", Server::SCHEMA_VERSION)).await {
+    if !is_current {
         let finding = Finding::note("tables", "they are from an earlier release of distlock");
         findings.push(finding.remedy("distlock migrate, as their owner"));
     }

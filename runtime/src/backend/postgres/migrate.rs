@@ -86,7 +86,7 @@ const FILES: [&str; 7] = [
 ];
 
 /// The result of `distlock.version()` once all `FILES` have run.
-pub(super) const VERSION: u32 = 2;
+pub(super) const VERSION: u32 = 3;
 
 /// The SQLSTATE with which the migration stops at a schema of a later version.
 const IS_NEWER: &str = "LK001";

@@ -14,6 +14,29 @@ LANGUAGE sql AS $$
   SELECT CASE WHEN lease_ms < 0 THEN distlock.after(-lease_ms) ELSE greatest(expires, distlock.after(lease_ms)) END;
 $$;
 
+-- Each function that clients call to change something begins with this one, or with a function that does.
+--
+-- All that keeps others from calling them is USAGE on the schema, and pg_read_all_data has that on every schema. So its
+-- members need a grant in the schema's own list, unless they may write to the tables anyway.
+CREATE OR REPLACE FUNCTION distlock.check_right() RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  -- current_user is the owner of the functions here.
+  caller name := CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role')::name END;
+BEGIN
+  IF pg_has_role(caller, to_regrole('pg_read_all_data')::oid, 'USAGE') IS NOT TRUE
+    OR pg_has_role(caller, to_regrole('pg_write_all_data')::oid, 'USAGE') OR pg_has_role(caller, current_user, 'USAGE')
+  THEN
+    RETURN;
+  END IF;
+  PERFORM FROM pg_namespace, aclexplode(coalesce(nspacl, acldefault('n', nspowner)))
+  WHERE nspname = 'distlock' AND privilege_type = 'USAGE'
+  AND CASE grantee WHEN 0 THEN true ELSE pg_has_role(caller, grantee, 'USAGE') END;
+  IF NOT FOUND THEN
+    RAISE insufficient_privilege USING MESSAGE = format('the role %I may only look at locks', caller);
+  END IF;
+END
+$$;
+
 -- Requests that read more than one row of a key take turns, until the end of their transactions.
 CREATE OR REPLACE FUNCTION distlock.take_turn(k bytea) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN

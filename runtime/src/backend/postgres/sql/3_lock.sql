@@ -17,6 +17,7 @@ $$;
 CREATE OR REPLACE FUNCTION distlock.acquire(k bytea, o text, lease_ms bigint, OUT holder text)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
+  PERFORM distlock.check_right();
   LOOP
     -- Read first: a refusal then writes nothing, and does not wait for the disk.
     SELECT found.owner INTO holder FROM distlock.inspect(k) found;
@@ -41,6 +42,7 @@ CREATE OR REPLACE FUNCTION distlock.contend(
   OUT code integer, OUT holder text, OUT remaining_ms bigint, OUT ahead bigint
 ) LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
+  PERFORM distlock.check_right();
   PERFORM distlock.take_turn(k);
   LOOP
     IF distlock.take(k, o, lease_ms) THEN
@@ -72,6 +74,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   held distlock.locks;
 BEGIN
+  PERFORM distlock.check_right();
   -- Does not wait for the disk. If the server crashes at this moment, the lock is the former owner's again until its
   -- lease ends. A new owner is not harmed: it renews the lock before it relies on it, which waits for both.
   PERFORM set_config('synchronous_commit', 'off', true);
@@ -101,6 +104,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   place distlock.places;
 BEGIN
+  PERFORM distlock.check_right();
   was_told := false;
   FOR place IN
     SELECT * FROM distlock.places WHERE key = k AND expires > clock_timestamp() AND channel <> '' ORDER BY ticket LIMIT 64
@@ -124,6 +128,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   ends timestamptz;
 BEGIN
+  PERFORM distlock.check_right();
   IF distlock.limit_of(o) IS NULL THEN
     UPDATE distlock.locks SET expires = distlock.moved(expires, lease_ms)
     WHERE key = k AND owner = o AND expires > clock_timestamp() RETURNING expires INTO ends;
@@ -177,6 +182,7 @@ $$;
 CREATE OR REPLACE FUNCTION distlock.draw(k bytea, o text, lease_ms bigint, OUT token bigint, OUT holder text)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
+  PERFORM distlock.check_right();
   IF lease_ms <> 0 THEN
     holder := distlock.acquire(k, o, lease_ms);
   END IF;

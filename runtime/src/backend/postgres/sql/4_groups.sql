@@ -10,6 +10,7 @@ DECLARE
   size integer;
   is_clear boolean;
 BEGIN
+  PERFORM distlock.check_right();
   PERFORM distlock.take_turn(k);
   code := 0;
   LOOP

@@ -63,6 +63,7 @@ DECLARE
   held distlock.locks;
   ends timestamptz;
 BEGIN
+  PERFORM distlock.check_right();
   PERFORM distlock.take_turn(k);
   SELECT * INTO held FROM distlock.locks WHERE key = k AND expires > clock_timestamp() FOR UPDATE;
   SELECT one.owner INTO holder FROM distlock.held_by(k, 1) one;
@@ -109,6 +110,7 @@ $$;
 CREATE OR REPLACE FUNCTION distlock.announce(k bytea, OUT done boolean)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
+  PERFORM distlock.check_right();
   PERFORM pg_notify('distlock', concat_ws(chr(10), 'replaced', encode(k, 'hex'), ''));
   done := true;
 END

@@ -1,7 +1,7 @@
--- A user of the schema may call these functions, and nothing else.
+-- A user of the schema may call these functions, and nothing else. See also distlock.check_right.
 
 -- The version that `LockClient::migrate` checks. Raise it when a statement in these files changes.
-CREATE OR REPLACE FUNCTION distlock.version() RETURNS integer LANGUAGE sql AS $$ SELECT 2; $$;
+CREATE OR REPLACE FUNCTION distlock.version() RETURNS integer LANGUAGE sql AS $$ SELECT 3; $$;
 
 REVOKE ALL ON ALL FUNCTIONS IN SCHEMA distlock FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION

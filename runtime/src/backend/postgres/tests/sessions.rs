@@ -89,8 +89,8 @@ async fn migrate_leaves_the_functions_of_a_later_version_alone() {
 async fn migrate_that_waits_behind_a_later_version_leaves_it_alone() {
     let database = Database::empty(PostgresServer::shared(), "");
     let newer = session(&database.url).await;
-    let uncommitted =
-        migrate::statements().replace("SELECT 2;", "SELECT 1000;").replace("\nCOMMIT;", "");
+    let ours = format!("SELECT {};", migrate::VERSION);
+    let uncommitted = migrate::statements().replace(&ours, "SELECT 1000;").replace("\nCOMMIT;", "");
     newer.batch_execute(&uncommitted).await.unwrap();
 
     let older = tokio::spawn(database.backend().migrate());
