@@ -99,6 +99,7 @@ mod key;
 mod kinds;
 mod late_start;
 mod leader;
+mod logged;
 mod looking;
 mod loss;
 mod lost_wake_ups;

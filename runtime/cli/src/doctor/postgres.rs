@@ -95,6 +95,11 @@ fn roles(hosts: &[Host]) -> Option<Finding> {
 async fn check_server(Host { server, role, .. }: &Host) -> Vec<Finding> {
     let mut findings = Vec::from_iter(version(server).await);
     findings.extend(rights(server).await);
+    if server.forgoes_tls().await {
+        let text = "the server offers TLS, but the URL has no sslmode: nothing is encrypted";
+        let remedy = "add sslmode=require to the URL, or sslmode=disable if that is intended";
+        findings.push(Finding::note("encryption", text).remedy(remedy));
+    }
     if *role != Role::Standby {
         findings.push(replicas(server).await);
         findings.extend(settings(server).await);

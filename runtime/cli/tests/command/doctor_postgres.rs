@@ -61,6 +61,34 @@ fn settings_of_postgres_that_a_client_cannot_pin_are_reported() {
 }
 
 #[test]
+fn role_that_only_reads_postgres_and_tls_that_is_forgone_are_reported() {
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let (certificate, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+    let port = testkit::free_port();
+    let settings = [
+        "listen_addresses=127.0.0.1",
+        &format!("port={port}"),
+        "ssl=on",
+        "ssl_cert_file=../server.crt",
+        "ssl_key_file=../server.key",
+    ];
+    let files = [("server.crt", &*certificate), ("server.key", &*key)];
+    let server = PostgresServer::start_with(&settings, &files);
+    let admin = server.url_at(port, "postgres");
+    assert!(
+        output(Place::shared().distlock("migrate").env("DISTLOCK_URL", &admin)).status.success()
+    );
+    query(&admin, "CREATE ROLE analyst LOGIN IN ROLE pg_read_all_data");
+
+    // This address leads to the test's server too, but is no loopback address.
+    let said = examine(&format!("postgres://analyst@0.0.0.0:{port}/postgres"));
+    assert_says(&said, &["WRONG rights", "distlock TO analyst", "note encryption"]);
+
+    let said = examine(&format!("postgres://postgres@127.0.0.1:{port}/postgres"));
+    assert!(said.contains("ok rights") && !said.contains("encryption"), "{said}");
+}
+
+#[test]
 fn an_old_transaction_of_another_user_of_postgres_is_reported() {
     let server = PostgresServer::start();
     let url = migrated(&server, "shop");

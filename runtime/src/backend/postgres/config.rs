@@ -18,7 +18,6 @@ pub(crate) struct PostgresConfig {
     pub(super) direct: Vec<Server>,
     /// The names of the servers, for error messages.
     pub(super) name: String,
-    #[cfg_attr(not(feature = "tls"), expect(dead_code))]
     pub(super) encryption: Encryption,
     /// The TLS settings, if a connection may be encrypted.
     #[cfg(feature = "tls")]

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use tokio_postgres::config::Host;
 
 use super::config::{PostgresConfig, Server};
+use super::encryption::FORGOES_TLS;
 use super::greeting::{Link, Scope, greet};
 use super::shared::Shared;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
@@ -30,6 +31,9 @@ pub(super) async fn connect(shared: &Shared, channel: Option<&str>) -> StoreResu
     let servers = if is_direct { &config.direct } else { &config.servers };
     let link = choose(shared, try_all(config, servers, channel).await)?;
     shared.note_version(link.version);
+    if link.forgoes_tls {
+        shared.warn(FORGOES_TLS.to_owned());
+    }
     match link.read_only {
         None => shared.note_writable(),
         Some(Scope::Role) => {}

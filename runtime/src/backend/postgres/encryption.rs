@@ -1,6 +1,8 @@
 //! The parameters of a URL that concern TLS. Unlike libpq, a client always checks the server's
 //! certificate.
 
+use std::net::IpAddr;
+
 use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, SslMode, SslNegotiation};
 
@@ -10,6 +12,8 @@ use crate::backend::url::StoreUrl;
 #[cfg_attr(not(feature = "tls"), expect(dead_code))]
 pub(super) struct Encryption {
     pub(super) mode: SslMode,
+    /// Whether the URL neither asks for TLS nor rules it out.
+    is_unset: bool,
     pub(super) negotiation: SslNegotiation,
     binding: ChannelBinding,
     /// Whether any certificate from `root` will do, whichever host it names.
@@ -31,6 +35,7 @@ pub(super) struct PemFile {
 impl Encryption {
     pub(super) const NONE: Self = Self {
         mode: SslMode::Disable,
+        is_unset: false,
         negotiation: SslNegotiation::Postgres,
         binding: ChannelBinding::Disable,
         trusts_any_host: false,
@@ -40,6 +45,7 @@ impl Encryption {
 
     pub(super) fn from_url(url: &mut StoreUrl) -> Result<Self, String> {
         check_limits(url)?;
+        let has_switch = url.untaken().any(|(name, _)| SWITCHES.contains(&name));
         let written = take_any(url, &["sslmode", "ssl-mode"])?;
         let mode = written.as_deref().map(mode).transpose()?;
         let binding = match url.take("channel_binding")?.as_deref() {
@@ -79,7 +85,14 @@ impl Encryption {
         let root = root.filter(|root| root.path != "system");
         // Never with the machine's authorities, which issue certificates to anybody.
         let trusts_any_host = root.is_some() && written.as_deref() == Some("verify-ca");
-        Ok(Self { mode, negotiation, binding, trusts_any_host, root, client })
+        let is_unset = mode == SslMode::Disable && !has_switch;
+        Ok(Self { mode, is_unset, negotiation, binding, trusts_any_host, root, client })
+    }
+
+    /// Whether traffic to `address` crosses a network in the clear, though nobody chose that. With
+    /// such a URL, psql and sqlx encrypt if the server offers it.
+    pub(super) fn is_forgotten_for(&self, address: IpAddr) -> bool {
+        self.is_unset && !address.to_canonical().is_loopback()
     }
 
     /// Whether a parameter for TLS that is left over weakens nothing. Most are left over only
@@ -127,7 +140,7 @@ fn demands_tls(url: &mut StoreUrl) -> Result<bool, String> {
         Some("strict") => true,
         Some(_) => return Err(must_be("sslaccept", "strict; for a private CA, set sslrootcert")),
     };
-    match take_any(url, &["ssl", "requiressl"])?.as_deref() {
+    match take_any(url, &SWITCHES)?.as_deref() {
         None | Some("0" | "false" | "disable") => Ok(is_strict),
         Some("" | "1" | "true" | "require" | "verify-ca" | "verify-full") => Ok(true),
         Some(_) => Err(must_be("ssl", "true or false")),
@@ -181,3 +194,8 @@ fn take_any(url: &mut StoreUrl, names: &[&str]) -> Result<Option<String>, String
 fn must_be(name: &str, values: &str) -> String {
     format!("{name} in a postgres: URL must be {values}")
 }
+
+const SWITCHES: [&str; 2] = ["ssl", "requiressl"];
+
+pub(super) const FORGOES_TLS: &str = "postgres offers TLS, but the URL has no sslmode, so nothing is \
+    encrypted: add sslmode=require, or sslmode=disable if that is intended";

@@ -28,6 +28,8 @@ pub(super) struct Link {
     pub(super) listens: bool,
     /// Whether its session has the pinned settings and the prepared calls.
     pub(super) is_prepared: bool,
+    /// Whether the server offers TLS, and the connection is in the clear by an oversight.
+    pub(super) forgoes_tls: bool,
     /// The version of the schema, or 0 without one.
     pub(super) version: u32,
     /// What makes the server read-only by default, if it is.
@@ -72,7 +74,8 @@ pub(super) async fn greet(
     let role = format!(
         "{FORGET_SESSIONS_READ_ONLY}SELECT pg_catalog.pg_is_in_recovery(), \
          pg_catalog.current_setting('{SESSION}', true), \
-         pg_catalog.current_setting('default_transaction_read_only')"
+         pg_catalog.current_setting('default_transaction_read_only'), \
+         pg_catalog.current_setting('ssl', true)"
     );
     let role = last_rows(drive(&mut reader, client.simple_query(&role)).await.map_err(explained)?);
     if text(&role, 0) == Some("t") {
@@ -113,6 +116,8 @@ pub(super) async fn greet(
         name: server.name.clone(),
         listens: channel.is_some(),
         is_prepared: is_own && version > 0,
+        forgoes_tls: text(&role, 3) == Some("on")
+            && address.is_some_and(|it| config.encryption.is_forgotten_for(it)),
         version,
         read_only,
         stall,

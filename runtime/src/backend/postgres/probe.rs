@@ -3,7 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
+use tokio::net::lookup_host;
 use tokio_postgres::Client;
+use tokio_postgres::config::Host;
 
 use super::call::{last_rows, text};
 use super::config::{PostgresConfig, Server};
@@ -56,6 +58,15 @@ impl PostgresProbe {
         tokio::spawn(reader);
         self.session = Some(client);
         Ok(())
+    }
+
+    /// Whether this is another host that offers TLS, and the URL has no `sslmode`.
+    pub async fn forgoes_tls(&self) -> bool {
+        let [Host::Tcp(host)] = self.server.config.get_hosts() else { return false };
+        let host = self.server.addresses.first().map_or_else(|| host.clone(), ToString::to_string);
+        let mut addresses = lookup_host((host, 0)).await.into_iter().flatten();
+        addresses.any(|it| self.config.encryption.is_forgotten_for(it.ip()))
+            && self.ask("SHOW ssl").await.as_deref() == Some("on")
     }
 
     /// The first value of a query. `None` if it has none, or fails.
