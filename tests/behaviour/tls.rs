@@ -7,7 +7,7 @@ use std::time::Duration;
 use distlock::{LockClient, LockClientBuilder, LockErrorKind};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
-    KeyPair,
+    KeyPair, SigningKey,
 };
 use tempfile::TempDir;
 use testkit::{RedisServer, eventually, free_port, patient, server_folder, unique_key};
@@ -50,6 +50,43 @@ impl Authority {
         let certificate = params.signed_by(&key, &self.0).unwrap().pem();
         Identity { certificate, key: key.serialize_pem() }
     }
+
+    /// A certificate of X.509 version 1, as `openssl x509 -req` made them before OpenSSL 3.2.
+    pub(crate) fn issue_version_1(&self) -> Identity {
+        let key = KeyPair::generate().unwrap();
+        let modern = CertificateParams::default().signed_by(&key, &self.0).unwrap();
+        let parts = der_parts(modern.der());
+        // Without the version, which comes first, and whatever follows the public key.
+        let signed = der(0x30, &der_parts(parts[0])[1..7].concat());
+        let signature = der(0x03, &[&[0], &*self.0.key().sign(&signed).unwrap()].concat());
+        let certificate = der(0x30, &[&signed, parts[1], &signature].concat());
+        let certificate = pem::encode(&pem::Pem::new("CERTIFICATE", certificate));
+        Identity { certificate, key: key.serialize_pem() }
+    }
+}
+
+fn der(tag: u8, content: &[u8]) -> Vec<u8> {
+    let length = match u16::try_from(content.len()).unwrap().to_be_bytes() {
+        [0, low @ ..0x80] => vec![low],
+        [0, low] => vec![0x81, low],
+        [high, low] => vec![0x82, high, low],
+    };
+    [&[tag], &*length, content].concat()
+}
+
+/// The elements of a sequence in DER, each with its header.
+fn der_parts(sequence: &[u8]) -> Vec<&[u8]> {
+    let sizes = |bytes: &[u8]| match *bytes {
+        [_, 0x81, low, ..] => (3, usize::from(low)),
+        [_, 0x82, high, low, ..] => (4, usize::from(u16::from_be_bytes([high, low]))),
+        _ => (2, usize::from(bytes[1])),
+    };
+    let (mut rest, mut parts) = (&sequence[sizes(sequence).0..], Vec::new());
+    while !rest.is_empty() {
+        let (header, content) = sizes(rest);
+        parts.push(rest.split_off(..header + content).unwrap());
+    }
+    parts
 }
 
 /// A server with TLS on `port`, and a plaintext port for the test itself.
@@ -195,6 +232,23 @@ async fn client_proves_who_it_is_where_it_has_to() {
     let theirs = other.issue(&["us"]);
     let text = refused(builder().tls_client_cert(&theirs.certificate, &theirs.key)).await;
     assert!(text.contains("rejected the client certificate"), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn certificate_of_version_1_serves_a_client_and_is_explained_for_a_server() {
+    let authority = Authority::new("ours");
+    let (old, other) = (authority.issue_version_1(), authority.issue_version_1());
+    let server = TlsServer::start(&authority, &authority.issue(&["127.0.0.1"]), "yes");
+    let with_key = |key| trusting(&server.url(), &authority).tls_client_cert(&old.certificate, key);
+
+    let locks = with_key(&old.key).connect().await.unwrap();
+    locks.on(&unique_key("tls")).acquire().await.unwrap().release().await.unwrap();
+
+    let error = with_key(&other.key).build().unwrap_err();
+    assert!(error.to_string().contains("do not match"), "{error}");
+
+    let text = refused(trusting(&TlsServer::start(&authority, &old, "no").url(), &authority)).await;
+    assert!(text.contains("version 1") && text.contains("subjectAltName"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

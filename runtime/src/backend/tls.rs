@@ -16,6 +16,7 @@ use tokio_rustls::rustls::client::danger::ServerCertVerifier;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{
     self, AlertDescription, CertificateError, ClientConfig, InvalidMessage, RootCertStore,
 };
@@ -163,9 +164,17 @@ fn config(
     let chain = certificates(chain, "tls_client_cert")?;
     let key = PrivateKeyDer::from_pem_slice(key)
         .map_err(|error| unusable("tls_client_cert has no PEM-encoded private key", &error))?;
-    config.with_client_auth_cert(chain, key).map_err(|error| {
-        unusable("the certificate and the key in tls_client_cert do not match", &error)
-    })
+    let key = provider.key_provider.load_private_key(key);
+    let key = key.map_err(|error| unusable("the key in tls_client_cert cannot be used", &error))?;
+    // rustls would parse the certificate to compare the keys, and cannot parse X.509 version 1. The
+    // manuals of databases make such certificates, and their servers accept them.
+    let is_in_certificate = |key: &[u8]| chain[0].windows(key.len()).any(|part| part == key);
+    if key.public_key().is_some_and(|key| !is_in_certificate(&key)) {
+        let text = "the certificate and the key in tls_client_cert do not match";
+        return Err(StoreError::refused(text));
+    }
+    let certified = SingleCertAndKey::from(CertifiedKey::new(chain, key));
+    Ok(config.with_client_cert_resolver(Arc::new(certified)))
 }
 
 fn private_roots(pem: &[u8]) -> StoreResult<RootCertStore> {
@@ -212,6 +221,11 @@ fn unusable(what: &str, error: &dyn fmt::Display) -> StoreError {
     StoreError::refused(format!("{what}: {error}"))
 }
 
+/// Whether `error` is about a certificate of X.509 version 1. rustls has no variant for that.
+pub(crate) fn is_version_1(error: &dyn fmt::Debug) -> bool {
+    format!("{error:?}").contains("UnsupportedCertVersion")
+}
+
 /// Turns a TLS error into a message with advice. `server` is a description such as `redis at
 /// 10.0.0.1:6379`. Returns `None` if `error` is not a TLS error.
 pub(crate) fn explain(error: &io::Error, server: &str) -> Option<StoreError> {
@@ -245,6 +259,11 @@ pub(crate) fn explain(error: &io::Error, server: &str) -> Option<StoreError> {
                  CA issue one"
             )
         }
+        InvalidCertificate(reason) if is_version_1(reason) => format!(
+            "the certificate of {server} is of X.509 version 1, which cannot list host names: issue \
+             it again with openssl x509 -req -extfile <file>, where the file has the line \
+             subjectAltName=DNS:<host>"
+        ),
         InvalidCertificate(_) => {
             format!("the certificate of {server} cannot be accepted: {error}")
         }

@@ -105,6 +105,9 @@ async fn each_way_to_ask_for_tls_gets_it() {
     let ours = server.authority.issue(&["app"]);
     let given = server.trusting("ssl=true").tls_client_cert(&ours.certificate, &ours.key);
     lock_once(given).await.unwrap();
+    let old = server.authority.issue_version_1();
+    let old = server.trusting("ssl=true").tls_client_cert(old.certificate, old.key);
+    assert_says(lock_once(old).await, "the client certificate is of X.509 version 1");
     let asked = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&asked);
     let ask = move || {

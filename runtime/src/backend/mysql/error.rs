@@ -19,6 +19,15 @@ pub(super) fn explain(error: &Error, config: &MysqlConfig) -> StoreError {
             }
             StoreError::unavailable(format!("no connection to the database at {name}: {error}"))
         }
+        // The driver parses the client's certificate. The server's fails in the handshake, above.
+        #[cfg(feature = "tls")]
+        Error::Io(IoError::Tls(error)) if crate::backend::tls::is_version_1(error) => {
+            StoreError::refused(
+                "the client certificate is of X.509 version 1, which the MySQL driver cannot send: \
+                 issue it again with openssl x509 -req -extfile <file>, where the file has the \
+                 line extendedKeyUsage=clientAuth",
+            )
+        }
         #[cfg(feature = "tls")]
         Error::Io(IoError::Tls(error)) => StoreError::refused(format!(
             "the TLS connection to the database at {name} failed: {error}"
