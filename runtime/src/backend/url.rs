@@ -79,7 +79,7 @@ impl StoreUrl {
         let has_settings = hosts.contains('=') || login.is_some_and(|it| it.contains(",password="));
         let is_doubtful = !hosts.is_empty()
             && (after_login.contains('@') || has_settings || !rest.starts_with("//"));
-        Some(Self {
+        let mut url = Self {
             rest: rest.to_owned(),
             login: login.map(str::to_owned),
             hosts: hosts.to_owned(),
@@ -88,7 +88,16 @@ impl StoreUrl {
             fragment: fragment.map(str::to_owned),
             is_doubtful,
             scheme,
-        })
+        };
+        url.is_doubtful |= url.has_stray_secret();
+        Some(url)
+    }
+
+    /// Whether a secret has become part of a name that messages show, ours or a server's.
+    pub(crate) fn has_stray_secret(&self) -> bool {
+        let user = self.login.as_deref().and_then(|login| login.split(':').next());
+        let names = self.parameters.iter().filter(|it| NAMES.contains(&&*it.name));
+        names.map(|it| &*it.value).chain(user).chain([&*self.path]).any(includes_secret)
     }
 
     pub(crate) fn scheme(&self) -> &str {
@@ -296,7 +305,7 @@ fn parameters(query: &str) -> Vec<Parameter> {
     let read = |pair: &str| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let name = percent_decode_str(name).decode_utf8_lossy().into_owned();
-        let is_secret = SECRETS.iter().any(|word| name.to_ascii_lowercase().contains(word));
+        let is_secret = is_secret(&name);
         let parameter =
             Parameter { name, value: value.to_owned(), is_taken: false, follows_secret };
         follows_secret |= is_secret;
@@ -305,12 +314,27 @@ fn parameters(query: &str) -> Vec<Parameter> {
     query.split('&').filter(|pair| !pair.is_empty()).map(read).collect()
 }
 
+/// Whether a secret parameter is attached to `name` by something other than a `?`, as in
+/// `shop&password=x`.
+pub(crate) fn includes_secret(name: &str) -> bool {
+    let name = name.replace("%20", " ");
+    let mut attached = name.split(['&', ';', ',', '?', ' ']).skip(1);
+    attached.any(|pair| pair.split_once('=').is_some_and(|(name, _)| is_secret(name)))
+}
+
+fn is_secret(name: &str) -> bool {
+    SECRETS.iter().any(|word| name.to_ascii_lowercase().contains(word))
+}
+
 fn decode(text: &str, what: &str) -> Result<String, String> {
     let decoded = percent_decode_str(text).decode_utf8();
     decoded.map(Into::into).map_err(|_| format!("{what} is not valid UTF-8"))
 }
 
 const HIDDEN: &str = "***";
+
+/// The parameters whose values are names that messages show.
+const NAMES: [&str; 6] = ["dbname", "direct", "host", "socket", "user", "username"];
 
 /// Words in the names of parameters whose values are secret.
 const SECRETS: [&str; 6] = ["auth", "key", "pass", "pwd", "secret", "token"];

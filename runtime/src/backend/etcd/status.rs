@@ -6,6 +6,7 @@ use tonic::{Code, Status};
 
 use crate::backend::StoreError;
 use crate::backend::StoreErrorKind::{Refused, Unavailable};
+use crate::backend::url::includes_secret;
 
 /// Whether signing in again would help. etcd forgets tokens after a few minutes and on restart, and
 /// authentication may have been enabled since the client connected.
@@ -54,7 +55,8 @@ pub(super) fn explain(status: &Status, address: &str, prefix: &str) -> StoreErro
             Refused,
             format!(
                 "does not let this user read and write the locks: run etcdctl role \
-                 grant-permission <role> readwrite --prefix=true {prefix}"
+                 grant-permission <role> readwrite --prefix=true {}",
+                if includes_secret(prefix) { "***" } else { prefix }
             ),
         ),
         Code::InvalidArgument if says("user name is empty") => {

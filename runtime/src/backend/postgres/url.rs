@@ -20,6 +20,11 @@ impl PostgresConfig {
     pub(crate) fn from_url(url: &mut StoreUrl) -> Result<Self, String> {
         let unusable = |url: &StoreUrl, reason: String| url.unusable(&reason, FORM);
         url.refuse_stray_at().map_err(|reason| unusable(url, reason))?;
+        // The server would quote it, as the name of a database or user that does not exist.
+        if url.has_stray_secret() {
+            let reason = "a name has a parameter in it, which belongs after a ? and between &s";
+            return Err(unusable(url, reason.to_owned()));
+        }
         let hosts = hosts(url).map_err(|reason| unusable(url, reason))?;
         let direct = direct(url).map_err(|reason| unusable(url, reason))?;
         let session = session(url).map_err(|reason| unusable(url, reason))?;

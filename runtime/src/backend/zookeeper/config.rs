@@ -7,7 +7,7 @@ use percent_encoding::percent_decode_str;
 use zookeeper_client::Acls;
 
 use crate::backend::servers::{Servers, refuse_parameters};
-use crate::backend::url::StoreUrl;
+use crate::backend::url::{StoreUrl, includes_secret};
 
 /// How to reach the servers, and where the locks are.
 #[derive(Clone)]
@@ -113,7 +113,8 @@ fn session(text: &str) -> Result<Duration, String> {
 impl fmt::Debug for ZookeeperConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let secure = if self.servers.is_encrypted() { "s" } else { "" };
-        write!(f, "zookeeper{secure}://{}{}", self.servers, self.root)
+        let root = if includes_secret(&self.root) { "/***" } else { &self.root };
+        write!(f, "zookeeper{secure}://{}{root}", self.servers)
     }
 }
 
