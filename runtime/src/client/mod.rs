@@ -218,6 +218,7 @@ impl LockClient {
 impl fmt::Debug for LockClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LockClient")
+            .field("address", &self.0.address)
             .field("state", &self.0.state)
             .field("namespace", &self.0.state.namespace)
             .field("defaults", &self.0.defaults)

@@ -352,9 +352,7 @@ impl crate::observe::reporter::Reported for ClientState {
 
 impl fmt::Debug for ClientState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClientState")
-            .field("backend", &self.backend)
-            .field("instance", &self.instance)
-            .finish_non_exhaustive()
+        // Not the backend, so that no store can show a password or a token by mistake.
+        f.debug_struct("ClientState").field("instance", &self.instance).finish_non_exhaustive()
     }
 }

@@ -125,10 +125,11 @@ impl<'a> RequestHead<'a> {
 
 impl fmt::Debug for RequestHead<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Not the query and the headers' values, which carry tokens and cookies.
         f.debug_struct("RequestHead")
             .field("method", self.method())
-            .field("uri", self.uri())
-            .field("headers", self.headers())
+            .field("path", &self.uri().path())
+            .field("headers", &Vec::from_iter(self.headers().keys()))
             .finish_non_exhaustive()
     }
 }
