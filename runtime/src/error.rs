@@ -6,6 +6,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::util::shown::{OneLine, Quoted};
+
 /// Why a lock was not obtained, or was lost.
 ///
 /// The [`kind`](Self::kind) says what to do; the message names the key, the owner and the time
@@ -232,16 +234,16 @@ impl LockError {
 impl fmt::Display for LockError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let inner = &*self.0;
-        f.write_str(&inner.message)?;
-        let key = inner.key.iter().map(|key| format!("key {key:?}"));
-        let owner = inner.owner.iter().map(|owner| format!("held by {owner:?}"));
+        write!(f, "{}", OneLine(&inner.message))?;
+        let key = inner.key.iter().map(|key| format!("key {:?}", Quoted(key)));
+        let owner = inner.owner.iter().map(|owner| format!("held by {:?}", Quoted(owner)));
         let waited = inner.waited.map(|waited| format!("after {waited:.1?}"));
         let context: Vec<_> = key.chain(owner).chain(waited).collect();
         if !context.is_empty() {
             write!(f, " ({})", context.join(", "))?;
         }
         match &inner.source {
-            Some(source) => write!(f, ": {source}"),
+            Some(source) => write!(f, ": {}", OneLine(source)),
             None => Ok(()),
         }
     }
@@ -253,8 +255,8 @@ impl fmt::Debug for LockError {
         f.debug_struct("LockError")
             .field("kind", &inner.kind)
             .field("message", &inner.message)
-            .field("key", &inner.key)
-            .field("owner", &inner.owner)
+            .field("key", &inner.key.as_deref().map(Quoted))
+            .field("owner", &inner.owner.as_deref().map(Quoted))
             .field("waited", &inner.waited)
             .field("retry_after", &inner.retry_after)
             .field("source", &inner.source)

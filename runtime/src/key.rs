@@ -7,13 +7,14 @@ use distlock_template::Escaped;
 
 use crate::error::{LockError, LockErrorKind};
 use crate::options::LockOptions;
+use crate::util::shown::Quoted;
 
 /// The key of a lock, and the template that it was made by.
 ///
 /// Made by [`lock_key!`](crate::lock_key), by a [`lock_template!`](crate::lock_template) or,
 /// without placeholders, by [`LockKey::literal`]. An invalid key, such as one with an empty value,
 /// fails with `InvalidKey` when it is used. Call [`check`](Self::check) to find out earlier.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 #[must_use]
 pub struct LockKey {
     text: Cow<'static, str>,
@@ -107,7 +108,7 @@ impl LockKey {
                 format!(
                     "the key of template {:?} is {bytes} bytes long, but may have at most {max_bytes}: \
                      use a shorter value, or raise max_key_bytes of the client",
-                    self.template(),
+                    Quoted(self.template()),
                 ),
             ));
         }
@@ -188,6 +189,16 @@ impl Display for LockKey {
     }
 }
 
+impl fmt::Debug for LockKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LockKey")
+            .field("text", &Quoted(&self.text))
+            .field("template", &self.template.as_deref().map(Quoted))
+            .field("extras", &self.extras)
+            .finish()
+    }
+}
+
 impl Extras {
     fn invalid(fault: Fault) -> Box<Self> {
         Box::new(Self { fault: Some(fault), ..Self::default() })
@@ -197,6 +208,7 @@ impl Extras {
 impl Fault {
     #[cold]
     fn error(&self, template: &str) -> LockError {
+        let template = Quoted(template);
         let message = match self {
             Self::EmptyText => "the lock key is empty".into(),
             Self::EmptyValue { placeholder } => format!(

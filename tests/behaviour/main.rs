@@ -130,6 +130,7 @@ mod server;
 #[cfg(unix)]
 mod service_ends;
 mod several_keys;
+mod shown;
 mod shutdown;
 mod surveying;
 mod tls;

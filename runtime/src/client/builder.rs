@@ -26,6 +26,7 @@ use crate::protocol::contender::Pace;
 use crate::protocol::offer::HandOff;
 use crate::state::{ClientState, Tuning};
 use crate::util::instance::{Instance, is_name};
+use crate::util::shown::is_invisible;
 
 /// Builds a [`LockClient`]. Setters never fail; [`build`](Self::build) and
 /// [`connect`](Self::connect) validate the settings.
@@ -477,6 +478,12 @@ impl LockClientBuilder {
         let address = store.address();
         if !ignored.is_empty() {
             telemetry::ignored_parameters(&address, &ignored.join(", "));
+        }
+        // Neither trimmed nor refused: both would move the locks of instances that run with it.
+        if let Some(namespace) = &self.namespace
+            && (namespace.trim() != namespace || namespace.contains(is_invisible))
+        {
+            telemetry::odd_namespace(namespace);
         }
         let instance = self.instance.as_deref().map_or_else(Instance::of_process, Instance::named);
         Ok(LockClient(Arc::new(Handle {

@@ -30,7 +30,7 @@ macro_rules! event {
 #[cfg(feature = "tracing")]
 macro_rules! event {
     ($level:ident, $message:literal $(, $field:literal = $value:expr)*) => {
-        tracing::event!(tracing::Level::$level, $($field = %$value,)* $message)
+        tracing::event!(tracing::Level::$level, $($field = %crate::util::shown::OneLine(&$value),)* $message)
     };
 }
 
@@ -426,6 +426,16 @@ pub(crate) fn ignored_parameters(address: &str, names: &str) {
          belong in the program",
         "distlock.address" = address,
         "distlock.parameters" = names
+    );
+}
+
+/// A namespace looks like another one, as after a file with CRLF line ends.
+pub(crate) fn odd_namespace(namespace: &str) {
+    event!(
+        ERROR,
+        "the namespace has invisible characters or outer white space, so its locks do not exclude \
+         those of instances that have it without them; to rename it, stop all instances first",
+        "distlock.namespace" = format!("{namespace:?}")
     );
 }
 

@@ -9,6 +9,7 @@ pub(crate) mod owner_id;
 pub(crate) mod percent;
 pub(crate) mod pool;
 pub(crate) mod random;
+pub(crate) mod shown;
 #[cfg(feature = "__simulator")]
 pub(crate) mod simulated;
 pub(crate) mod task;

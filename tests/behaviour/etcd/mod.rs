@@ -215,7 +215,7 @@ async fn hold_and_wait_outlast_a_leader_that_falls_silent_and_one_that_dies() {
 }
 
 /// A server with the user `app`, who may use locks, and `guest`, who may not.
-async fn with_users(arguments: &[&str]) -> Etcd {
+pub(crate) async fn with_users(arguments: &[&str]) -> Etcd {
     // Make password hashing fast.
     let etcd = Etcd::start(&[&["--bcrypt-cost", "4"], arguments].concat()).await;
     let range = format!(r#""key":"{}","range_end":"{}""#, coded("distlock/"), coded("distlock0"));

@@ -15,14 +15,14 @@ mod settings;
 mod tls;
 
 /// Creates the database `name` with distlock's tables, and returns its URL.
-async fn shop(server: &MariadbServer, name: &str) -> String {
+pub(crate) async fn shop(server: &MariadbServer, name: &str) -> String {
     mysql_query(&server.url("mysql"), &format!("CREATE DATABASE {name}"));
     patient(server.url(name)).build().unwrap().migrate().await.unwrap();
     server.url(name)
 }
 
 /// Creates a user with the password `sesame` and no rights but on data. Returns `url` for that user.
-fn as_app(url: &str, user: &str) -> String {
+pub(crate) fn as_app(url: &str, user: &str) -> String {
     let create = format!("CREATE USER {user}@localhost IDENTIFIED BY 'sesame'");
     mysql_query(
         url,

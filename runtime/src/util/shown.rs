@@ -1,0 +1,48 @@
+//! Text from outside, such as a key, as errors and logs show it: on one line, and not too long.
+
+use std::fmt::{self, Debug, Display, Write};
+
+/// A value whose `Display` neither ends the line nor steers a terminal.
+pub(crate) struct OneLine<T>(pub(crate) T);
+
+/// A text whose `Debug` is that of its beginning.
+pub(crate) struct Quoted<'a>(pub(crate) &'a str);
+
+/// Whether a character moves the cursor, reorders the text around it, or cannot be seen.
+pub(crate) fn is_invisible(sign: char) -> bool {
+    sign.is_control()
+        || matches!(sign, '\u{200b}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
+}
+
+impl<T: Display> Display for OneLine<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = self.0.to_string();
+        let (shown, rest) = cut(&text, LONGEST_LINE);
+        for sign in shown.chars() {
+            if is_invisible(sign) {
+                write!(f, "{}", sign.escape_default())?;
+            } else {
+                f.write_char(sign)?;
+            }
+        }
+        f.write_str(rest)
+    }
+}
+
+impl Debug for Quoted<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (shown, rest) = cut(self.0, LONGEST_QUOTE);
+        write!(f, "{shown:?}{rest}")
+    }
+}
+
+/// The first `most` characters, and what stands for the others.
+fn cut(text: &str, most: usize) -> (&str, &'static str) {
+    text.char_indices().nth(most).map_or((text, ""), |(at, _)| (&text[..at], "..."))
+}
+
+/// Room for an error that lists what each of several servers has said.
+const LONGEST_LINE: usize = 4096;
+
+/// A key within the default `max_key_bytes` is shown whole.
+const LONGEST_QUOTE: usize = 512;
