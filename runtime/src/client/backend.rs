@@ -352,7 +352,7 @@ fn needs_feature(scheme: &str, feature: &str) -> LockError {
 }
 
 fn not_a_url() -> LockError {
-    LockError::config(format!("the address of the store is not a URL: {SCHEMES}"))
+    LockError::config(format!("url, the address of the store, is not a URL: {SCHEMES}"))
 }
 
 /// Wraps `backend` so that its locks stay free for `moment` after each release.

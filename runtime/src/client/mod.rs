@@ -37,6 +37,8 @@ mod quorum;
 mod request;
 mod run;
 mod settings;
+#[cfg(feature = "serde")]
+mod settings_reader;
 mod shutdown;
 mod stats;
 mod store;

@@ -4,6 +4,8 @@ use std::fmt;
 use std::time::Duration;
 
 use super::builder::HAND_OFF;
+#[cfg(feature = "serde")]
+use super::settings_reader as read;
 use super::{LockClient, LockClientBuilder};
 use crate::backend::url::StoreUrl;
 use crate::options::{OnLost, Release};
@@ -26,38 +28,51 @@ use crate::options::{OnLost, Release};
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the builder's methods explain the fields")]
 pub struct ClientSettings {
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "read::url"))]
     pub url: String,
+    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::namespace"))]
     pub namespace: Option<String>,
+    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::instance"))]
     pub instance: Option<String>,
-    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "duration"))]
+    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::wait"))]
     pub wait: Option<Duration>,
-    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "duration"))]
+    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::lease"))]
     pub lease: Option<Duration>,
-    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "duration"))]
+    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::max_hold"))]
     pub max_hold: Option<Duration>,
-    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "duration"))]
+    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::claim_lease"))]
     pub claim_lease: Option<Duration>,
-    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "duration"))]
+    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::connect_timeout"))]
     pub connect_timeout: Option<Duration>,
-    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "duration"))]
+    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::response_timeout"))]
     pub response_timeout: Option<Duration>,
     #[cfg(feature = "redis")]
-    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "duration"))]
+    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::leave_free"))]
     pub leave_free: Option<Duration>,
-    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "duration"))]
+    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::local_handoff_within"))]
     pub local_handoff_within: Option<Duration>,
+    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::local_handoff_passes"))]
     pub local_handoff_passes: Option<u32>,
+    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::on_lost"))]
     pub on_lost: Option<OnLost>,
+    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::release"))]
     pub release: Option<Release>,
     /// `false` is the builder's `not_reentrant`.
+    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::reentrant"))]
     pub reentrant: Option<bool>,
+    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::strict"))]
     pub strict: Option<bool>,
+    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::fencing"))]
     pub fencing: Option<bool>,
     /// `false` is the builder's `without_sharded_channels`.
     #[cfg(feature = "cluster")]
+    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::sharded_channels"))]
     pub sharded_channels: Option<bool>,
+    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::max_waiters"))]
     pub max_waiters: Option<usize>,
+    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::min_replicas"))]
     pub min_replicas: Option<u32>,
+    #[cfg_attr(feature = "serde", serde(default, deserialize_with = "read::max_key_bytes"))]
     pub max_key_bytes: Option<usize>,
 }
 
@@ -123,37 +138,6 @@ impl fmt::Debug for ClientSettings {
     }
 }
 
-/// Reads a duration as the attribute does: `"500ms"`, `"1m30s"`.
-#[cfg(feature = "serde")]
-fn duration<'de, D: serde::Deserializer<'de>>(source: D) -> Result<Option<Duration>, D::Error> {
-    struct Text;
-
-    impl<'de> serde::de::Visitor<'de> for Text {
-        type Value = Option<Duration>;
-
-        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("a duration as text with its unit, such as \"3s\"")
-        }
-
-        fn visit_none<E>(self) -> Result<Self::Value, E> {
-            Ok(None)
-        }
-
-        fn visit_some<D: serde::Deserializer<'de>>(
-            self,
-            source: D,
-        ) -> Result<Self::Value, D::Error> {
-            source.deserialize_str(self)
-        }
-
-        fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<Self::Value, E> {
-            distlock_template::duration(text).map(Some).map_err(E::custom)
-        }
-    }
-
-    source.deserialize_option(Text)
-}
-
 #[cfg(all(test, feature = "serde"))]
 mod tests {
     use super::*;
@@ -217,13 +201,61 @@ mod tests {
         for (file, reason) in [
             ("wait = '3s'", "missing field `url`"),
             (&format!("{URL}leese = '3s'"), "unknown field `leese`"),
-            (&format!("{URL}lease = 3"), "such as \"3s\""),
+            (&format!("{URL}lease = 3"), "lease: `3` has no unit"),
+            (&format!("{URL}wait = '1 5s'"), "wait: `1 5s`"),
+            (&format!("{URL}wait = ['5s']"), "for wait"),
+            (&format!("{URL}strict = 2"), "strict: \"2\" is neither"),
+            (&format!("{URL}max_waiters = -1"), "max_waiters: \"-1\" is not a whole number"),
+            (&format!("{URL}min_replicas = 1.5"), "min_replicas: "),
+            (&format!("{URL}namespace = 7"), "namespace: "),
+            ("url = 7", "url: "),
             (&format!("{URL}lease = '3'"), "has no unit"),
             (&format!("{URL}on_lost = 'stop'"), "`cancel` or `signal`"),
         ] {
             let error = toml::from_str::<ClientSettings>(file).unwrap_err().to_string();
             assert!(error.contains(reason), "{file}: {error}");
         }
+    }
+
+    fn from_variables(pairs: &[(&str, &str)]) -> Result<ClientSettings, envy::Error> {
+        let url = pairs.iter().all(|(name, _)| *name != "URL").then_some(&("URL", "memory:"));
+        envy::from_iter(pairs.iter().chain(url).map(|it| (it.0.to_owned(), it.1.to_owned())))
+    }
+
+    #[test]
+    fn values_are_read_as_people_write_them() {
+        for (name, written, meant) in [
+            ("strict", "TRUE", "true"),
+            ("fencing", "1", "true"),
+            ("reentrant", "Off\r", "false"),
+            ("on_lost", "SIGNAL", "'signal'"),
+            ("release", " Background", "'background'"),
+            ("wait", "5 s", "'5s'"),
+            ("lease", "1 m 30 s\r", "'90s'"),
+            ("max_waiters", " 7\r", "7"),
+            ("instance", "web-1\r", "'web-1'"),
+        ] {
+            let read = |value| toml::from_str::<ClientSettings>(&format!("{URL}{name} = {value}"));
+            let meant = read(meant.to_owned()).unwrap();
+            assert_ne!(meant, ClientSettings::new("memory:"));
+            assert_eq!(read(format!("{written:?}")).unwrap(), meant);
+            assert_eq!(from_variables(&[(name, written)]).unwrap(), meant);
+        }
+    }
+
+    #[test]
+    fn empty_variable_is_unset_unless_it_says_where_the_locks_are() {
+        for name in ["INSTANCE", "WAIT", "ON_LOST", "STRICT", "MAX_WAITERS"] {
+            for empty in ["", "\r"] {
+                assert_eq!(from_variables(&[(name, empty)]), Ok(ClientSettings::new("memory:")));
+            }
+        }
+        for name in ["URL", "NAMESPACE"] {
+            let error = from_variables(&[(name, "")]).unwrap().builder().build().unwrap_err();
+            assert!(error.to_string().starts_with(&name.to_lowercase()), "{error}");
+        }
+        let settings = from_variables(&[("NAMESPACE", "shop\r")]).unwrap();
+        assert_eq!(settings.namespace.unwrap(), "shop\r");
     }
 
     #[test]
