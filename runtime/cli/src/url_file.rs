@@ -23,8 +23,7 @@ pub(crate) fn read(file: &Path) -> Result<String, String> {
             "{name} has over {LONGEST} bytes: name a file that has the store's URL"
         ));
     }
-    let text = decode(&bytes).ok_or_else(|| format!("{name} is not text: save it as UTF-8"))?;
-    find_url(&text).map_err(|reason| format!("{name}: {reason}"))
+    find_url(&decode(&bytes)).map_err(|reason| format!("{name}: {reason}"))
 }
 
 /// Whether a word of the command line looks like a URL or a connection string.
@@ -32,30 +31,36 @@ pub(crate) fn may_have_secret(word: &str) -> bool {
     word.contains("://") || word.contains(':') && word.contains(['@', '='])
 }
 
-/// Reads UTF-8, or the UTF-16 that Windows PowerShell writes.
-fn decode(bytes: &[u8]) -> Option<String> {
+/// Reads UTF-8, or the UTF-16 that Windows PowerShell writes. Other bytes matter only in the URL.
+fn decode(bytes: &[u8]) -> String {
     let utf_16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let units: Vec<_> = bytes.as_chunks().0.iter().copied().map(unit).collect();
-        String::from_utf16(&units).ok()
+        String::from_utf16_lossy(&units)
     };
     match bytes {
         [0xff, 0xfe, rest @ ..] => utf_16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => utf_16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok(),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8_lossy(rest).into_owned(),
     }
 }
 
 fn find_url(text: &str) -> Result<String, String> {
     let text = text.replace("\r\n", "\n");
+    let mut lines: Vec<_> = (1..).zip(text.split(['\n', '\r']).map(str::trim)).collect();
+    // A file that sets the variable is shared with other programs, whose lines may hold anything.
+    let sets_url = |line| matches!(assignment(line), Some((VARIABLE, _))) && url_in(line).is_ok();
+    if lines.iter().any(|(_, line)| sets_url(line)) {
+        lines.retain(|(_, line)| sets_url(line));
+    }
     let mut found: Option<(usize, String)> = None;
-    for (number, line) in (1..).zip(text.split(['\n', '\r'])) {
-        let url = url_in(line.trim()).map_err(|reason| format!("line {number} {reason}"))?;
+    for (number, line) in lines {
+        let url = url_in(line).map_err(|reason| format!("line {number} {reason}"))?;
         match (&found, url) {
-            (Some((first, _)), Some(_)) => {
+            (Some((first, earlier)), Some(url)) if *earlier != url => {
                 return Err(format!("lines {first} and {number} both have a URL: keep one"));
             }
             (None, Some(url)) => found = Some((number, url)),
-            (_, None) => {}
+            _ => {}
         }
     }
     found.map(|(_, url)| url).ok_or_else(|| format!("there is no URL: {FORMS}"))
@@ -72,6 +77,9 @@ fn url_in(line: &str) -> Result<Option<String>, String> {
         None if line.starts_with(['"', '\'']) => unquote(line)?,
         None => line.split(" #").next().unwrap_or(line).trim_end().to_owned(),
     };
+    if url.contains([char::REPLACEMENT_CHARACTER, '\0']) {
+        return Err("is not text: save the file as UTF-8".to_owned());
+    }
     let has_scheme = url.split_once(':').is_some_and(|(scheme, rest)| {
         scheme.chars().all(|sign| sign.is_ascii_alphanumeric() || matches!(sign, '+' | '-'))
             && (rest.starts_with('/') || scheme.eq_ignore_ascii_case("memory"))
@@ -132,8 +140,24 @@ mod tests {
             let little = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
             let big = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
             for bytes in [text.into_bytes(), little, big] {
-                assert_eq!(find_url(&decode(&bytes).unwrap()).as_deref(), Ok(URL), "{form:?}");
+                assert_eq!(find_url(&decode(&bytes)).as_deref(), Ok(URL), "{form:?}");
             }
+        }
+    }
+
+    #[test]
+    fn variable_is_read_whatever_the_other_lines_hold() {
+        let ours = format!("DISTLOCK_URL={URL}\n");
+        for other in [
+            b"set -a\n[ -f more ] && . more\n".as_slice(),
+            b"KEY=\"-----BEGIN KEY-----\nab/c+\n-----END KEY-----\"\n",
+            b"MIRRORS='\nhttps://mirror.example/\n'\n",
+            b"[Service]\nspring.profile=live\n; caf\xe9\n",
+            b"DISTLOCK_URL=\n",
+            ours.as_bytes(),
+        ] {
+            let bytes = [other, ours.as_bytes(), other].concat();
+            assert_eq!(find_url(&decode(&bytes)).as_deref(), Ok(URL), "{}", other.escape_ascii());
         }
     }
 
@@ -147,7 +171,9 @@ mod tests {
             ("DISTLOCK_URL=", "line 1 has an empty value"),
             ("DISTLOCK_URL=\"redis://:secret@h", "line 1 has an open quote"),
             ("DISTLOCK_URL=redis://:${secret}@h", "line 1 refers to a variable"),
-            ("redis://:secret@a\n\nDISTLOCK_URL=redis://:secret@b", "lines 1 and 3"),
+            ("redis://:secret@a\n\nredis://:secret@b", "lines 1 and 3"),
+            ("DISTLOCK_URL=redis://a\nDISTLOCK_URL=redis://:secret@b", "lines 1 and 2"),
+            ("DISTLOCK_URL=redis://:secret\u{fffd}@h", "line 1 is not text"),
         ] {
             let error = find_url(text).unwrap_err();
             assert!(error.contains(reason) && !error.contains("secret"), "{text:?}: {error}");
