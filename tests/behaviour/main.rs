@@ -113,6 +113,7 @@ mod passed_on;
 mod postgres;
 mod processes;
 mod program_end;
+mod providers;
 mod quorum;
 mod redis_as_run;
 mod reentrancy;

@@ -56,14 +56,14 @@ use self::roll_call::{RollCallChannel, Roster};
 use crate::util::clock::Clock;
 use crate::util::pool::Pooled;
 
-#[cfg(all(feature = "postgres", feature = "tls"))]
+#[cfg(all(feature = "postgres", feature = "rustls"))]
 mod any_host;
 #[cfg(any(feature = "postgres", feature = "redis"))]
 mod batch;
 #[cfg(any(feature = "etcd", feature = "mysql", feature = "postgres"))]
 mod bytes;
 mod capabilities;
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 pub(crate) mod certificates;
 #[cfg(test)]
 pub(crate) mod contract;
@@ -87,7 +87,7 @@ mod requests;
 pub(crate) mod roll_call;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 pub(crate) mod servers;
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 pub(crate) mod tls;
 pub(crate) mod url;
 #[cfg(feature = "zookeeper")]

@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::sleep;
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use super::tls::{self, Pem, Tls};
 use super::url::{Host, StoreUrl};
 use super::{StoreError, StoreErrorKind, StoreResult};
@@ -24,7 +24,7 @@ pub(crate) struct Servers {
     store: &'static str,
     /// At least one.
     pub(super) hosts: Vec<Host>,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     tls: Option<Tls>,
 }
 
@@ -55,27 +55,27 @@ impl Servers {
         Ok(Self {
             store,
             hosts: url.hosts(port)?,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             tls: None,
         })
     }
 
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     pub(crate) fn encrypt(&mut self, pem: &Pem) -> StoreResult<()> {
         self.tls = Some(Tls::new(pem)?);
         Ok(())
     }
 
     /// Names HTTP/2 in the handshake of encrypted connections.
-    #[cfg(all(feature = "etcd", feature = "tls"))]
+    #[cfg(all(feature = "etcd", feature = "rustls"))]
     pub(crate) fn offer_http2(&mut self) {
         self.tls = self.tls.take().map(|tls| tls.offering(b"h2"));
     }
 
     pub(super) fn is_encrypted(&self) -> bool {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         return self.tls.is_some();
-        #[cfg(not(feature = "tls"))]
+        #[cfg(not(feature = "rustls"))]
         false
     }
 
@@ -100,7 +100,7 @@ impl Servers {
     pub(super) async fn connect(&self, server: &Server) -> StoreResult<Stream> {
         let stream = dial(server.address).await;
         let stream = stream.map_err(|error| unreachable(self.store, &server.host, &error))?;
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         if let Some(tls) = &self.tls {
             return match tls.connect(&server.host.name, stream).await {
                 Ok(stream) => Ok(Box::new(stream)),
@@ -112,15 +112,15 @@ impl Servers {
 
     /// Explains `error` if it is a TLS error. From TLS 1.3 on, a server rejects a client's
     /// certificate only after the handshake.
-    #[cfg_attr(not(feature = "tls"), allow(dead_code, unused_variables))]
+    #[cfg_attr(not(feature = "rustls"), allow(dead_code, unused_variables))]
     pub(super) fn tls_refusal(&self, server: &Server, error: &io::Error) -> Option<StoreError> {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         return tls::explain(error, &format!("{} at {}", self.store, server.host));
-        #[cfg(not(feature = "tls"))]
+        #[cfg(not(feature = "rustls"))]
         None
     }
 
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     fn handshake_error(&self, server: &Server, error: &io::Error) -> StoreError {
         self.tls_refusal(server, error).unwrap_or_else(|| {
             let (kind, advice) = match error.kind() {

@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::client::danger::ServerCertVerifier;
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -78,9 +78,7 @@ impl Tls {
             Some(pem) => private_roots(pem)?,
             None => machine_roots()?,
         };
-        // Use the process's default provider if there is one, but never install a default.
-        let provider = CryptoProvider::get_default().cloned();
-        let provider = provider.unwrap_or_else(|| Arc::new(own_provider()));
+        let provider = provider()?;
         let roots = Arc::new(roots);
         let config = Arc::new(config(&provider, &roots, pem.client.as_ref())?);
         let ask_client = pem.ask_client.clone();
@@ -142,13 +140,23 @@ impl fmt::Debug for Tls {
     }
 }
 
-/// The fallback provider is `ring`, which needs only a C compiler to build.
-#[allow(
-    deprecated,
-    reason = "deprecated from rustls 0.23.48 on, without another way to this provider"
-)]
-pub(crate) fn own_provider() -> CryptoProvider {
-    ring::default_provider()
+/// The provider that the program has installed, or else that of a feature. It installs none: the
+/// program may want to do that later.
+#[allow(deprecated, reason = "from rustls 0.23.48 on, without another way to these providers")]
+pub(crate) fn provider() -> StoreResult<Arc<CryptoProvider>> {
+    let built_in: &[fn() -> CryptoProvider] = &[
+        #[cfg(feature = "tls-ring")]
+        rustls::crypto::ring::default_provider,
+        #[cfg(feature = "tls-aws-lc-rs")]
+        rustls::crypto::aws_lc_rs::default_provider,
+    ];
+    let installed = CryptoProvider::get_default().cloned();
+    installed.or_else(|| built_in.first().map(|make| Arc::new(make()))).ok_or_else(|| {
+        StoreError::refused(
+            "TLS has no cryptography provider: enable the feature \"tls-ring\" or \
+             \"tls-aws-lc-rs\" of distlock, or call CryptoProvider::install_default first",
+        )
+    })
 }
 
 fn config(

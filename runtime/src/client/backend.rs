@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::quorum;
 use super::store::{LONGEST_TIMEOUT, Store, StoreSettings, is_redis};
 use crate::backend::Backend;
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use crate::backend::certificates;
 #[cfg(feature = "etcd")]
 use crate::backend::etcd::{EtcdBackend, EtcdConfig};
@@ -69,7 +69,7 @@ impl StoreSettings {
             settings.connect_timeout = timeout.min(LONGEST_TIMEOUT);
             url.take_encoded("connect_timeout");
         }
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         let settings = Self {
             pem: certificates::of_url(url, settings.pem).map_err(LockError::config)?,
             ..settings
@@ -156,7 +156,7 @@ impl StoreSettings {
         self.refuse_credentials("etcd")?;
         let mut config = EtcdConfig::read(url).map_err(LockError::config)?;
         self.secure(&mut config.servers, url, "etcds")?;
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         config.servers.offer_http2();
         config.is_read_only = self.is_read_only;
         let config = config.with_timeouts(self.connect_timeout, self.response_timeout);
@@ -174,7 +174,7 @@ impl StoreSettings {
         #[cfg(feature = "redis")]
         self.refuse_credentials("postgres")?;
         let config = PostgresConfig::from_url(url).map_err(LockError::config)?;
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         let config = config.secured(&self.pem).map_err(LockError::config)?;
         let mut config = config;
         config.connect_timeout = self.connect_timeout;
@@ -195,7 +195,7 @@ impl StoreSettings {
         self.refuse_credentials("mysql")?;
         let config = MysqlConfig::from_url(
             url,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             &self.pem,
         );
         let config = config.map_err(LockError::config)?;
@@ -222,15 +222,15 @@ impl StoreSettings {
 
     /// Encrypts the connections to `servers` if `url` has the scheme `secure`.
     #[cfg(any(feature = "etcd", feature = "zookeeper"))]
-    #[cfg_attr(not(feature = "tls"), expect(unused_variables, clippy::needless_pass_by_ref_mut))]
+    #[cfg_attr(not(feature = "rustls"), expect(unused_variables, clippy::needless_pass_by_ref_mut))]
     fn secure(&self, servers: &mut Servers, url: &StoreUrl, secure: &str) -> Result<(), LockError> {
         if url.scheme() == secure {
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             return servers.encrypt(&self.pem).map_err(|it| LockError::config(it.to_string()));
-            #[cfg(not(feature = "tls"))]
+            #[cfg(not(feature = "rustls"))]
             return Err(needs_feature(secure, "tls"));
         }
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         if !self.pem.is_empty() {
             return Err(LockError::config(format!(
                 "certificates are set, but the URL does not ask for TLS: write {secure}://"
@@ -324,7 +324,7 @@ impl StoreSettings {
 
     #[cfg(feature = "redis")]
     pub(super) fn applied_to(&self, config: RedisConfig) -> Result<RedisConfig, LockError> {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         let config =
             config.secured(&self.pem).map_err(|error| LockError::config(error.to_string()))?;
         let (credentials, claim) = (self.credentials.clone(), self.claim);

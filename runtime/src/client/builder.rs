@@ -1,6 +1,6 @@
 //! Making a client.
 
-#[cfg(feature = "redis")]
+#[cfg(any(feature = "redis", feature = "rustls"))]
 use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::backend::Backend;
 use crate::backend::memory::{MemoryBackend, MemoryStore};
 #[cfg(feature = "redis")]
 use crate::backend::redis::{AskCredentials, Credentials, LockFormat};
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use crate::backend::tls::ClientPem;
 use crate::driver;
 use crate::error::LockError;
@@ -201,7 +201,7 @@ impl LockClientBuilder {
     /// # Ok(())
     /// # }
     /// ```
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     pub fn tls_root_cert(mut self, pem: impl AsRef<[u8]>) -> Self {
         self.store_settings.pem.root = Some(pem.as_ref().into());
         self
@@ -211,7 +211,7 @@ impl LockClientBuilder {
     /// PEM. Applies to all stores that are reached over TLS, sentinels included.
     ///
     /// Defaults to none. See [`tls_root_cert`](Self::tls_root_cert) for an example.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     pub fn tls_client_cert(mut self, chain: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Self {
         let (chain, key) = (chain.as_ref().into(), key.as_ref().into());
         self.store_settings.pem.client = Some(ClientPem { chain, key });
@@ -235,7 +235,7 @@ impl LockClientBuilder {
     /// # Ok(())
     /// # }
     /// ```
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     pub fn tls_client_cert_from<F>(mut self, ask: F) -> Self
     where
         F: Fn() -> Result<(Vec<u8>, Vec<u8>), Box<dyn Error + Send + Sync>> + Send + Sync + 'static,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::backend::memory::MemoryStore;
 #[cfg(feature = "redis")]
 use crate::backend::redis::{AskCredentials, LockFormat};
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use crate::backend::tls::Pem;
 use crate::backend::url::StoreUrl;
 
@@ -66,7 +66,7 @@ pub(super) struct StoreSettings {
     pub(super) claim: Duration,
     pub(super) min_replicas: u32,
     pub(super) is_read_only: bool,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     pub(super) pem: Pem,
     #[cfg(feature = "redis")]
     pub(super) credentials: Option<AskCredentials>,
@@ -85,7 +85,7 @@ impl Default for StoreSettings {
             claim: Duration::from_millis(500),
             min_replicas: 0,
             is_read_only: false,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             pem: Pem::default(),
             #[cfg(feature = "redis")]
             credentials: None,

@@ -12,7 +12,7 @@ mod roles;
 mod rows;
 mod sessions;
 mod settings;
-mod tls;
+pub(crate) mod tls;
 
 /// Creates the database `name` with distlock's tables, and returns its URL.
 pub(crate) async fn shop(server: &MariadbServer, name: &str) -> String {

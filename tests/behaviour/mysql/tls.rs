@@ -13,7 +13,7 @@ use crate::common::{LONG, LockText};
 use crate::tls::Authority;
 
 /// A server for `localhost` that refuses connections without TLS, but on its socket.
-struct TlsServer {
+pub(crate) struct TlsServer {
     server: MariadbServer,
     port: u16,
     authority: Authority,
@@ -21,7 +21,7 @@ struct TlsServer {
 }
 
 impl TlsServer {
-    async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         let (authority, files, port) = (Authority::new("ours"), server_folder(), free_port());
         let identity = authority.issue(&["localhost"]);
         let pems = [("ca", authority.pem()), ("cert", identity.certificate), ("key", identity.key)];
@@ -39,10 +39,14 @@ impl TlsServer {
         Self { server, port, authority, files }
     }
 
-    /// A client with these parameters, in which `FILES` stands for the folder of the certificates.
-    fn client(&self, host: &str, parameters: &str) -> LockClientBuilder {
+    /// A URL with these parameters, in which `FILES` stands for the folder of the certificates.
+    pub(crate) fn url(&self, host: &str, parameters: &str) -> String {
         let parameters = parameters.replace("FILES", self.files.path().to_str().unwrap());
-        patient(format!("mysql://app:sesame@{host}:{}/shop?{parameters}", self.port))
+        format!("mysql://app:sesame@{host}:{}/shop?{parameters}", self.port)
+    }
+
+    fn client(&self, host: &str, parameters: &str) -> LockClientBuilder {
+        patient(self.url(host, parameters))
     }
 
     fn trusting(&self, parameters: &str) -> LockClientBuilder {

@@ -26,7 +26,10 @@ mod urls;
 
 /// Starts a server whose certificate for `localhost` is from `authority`, and returns its port too.
 /// `files` must include `hba.conf`.
-fn start_with_tls(authority: &Authority, files: &[(&str, &str)]) -> (PostgresServer, u16) {
+pub(crate) fn start_with_tls(
+    authority: &Authority,
+    files: &[(&str, &str)],
+) -> (PostgresServer, u16) {
     let (port, ours, trusted) = (free_port(), authority.issue(&["localhost"]), authority.pem());
     let settings = [
         "listen_addresses=127.0.0.1",

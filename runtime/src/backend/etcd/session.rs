@@ -261,9 +261,9 @@ fn signed<T>(message: T, token: Option<Token>) -> Request<T> {
 }
 
 /// The error for a connection that broke before its first reply.
-#[cfg_attr(not(feature = "tls"), expect(clippy::unused_async))]
+#[cfg_attr(not(feature = "rustls"), expect(clippy::unused_async))]
 async fn hung_up(config: &EtcdConfig, server: &Server) -> StoreError {
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     if config.servers.is_encrypted()
         && let Ok(Some(refusal)) =
             tokio::time::timeout(config.response_timeout / 2, tls_refusal(config, server)).await
@@ -280,7 +280,7 @@ async fn hung_up(config: &EtcdConfig, server: &Server) -> StoreError {
 }
 
 /// Connects once more and only reads, since HTTP/2 does not pass on why TLS has failed.
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 async fn tls_refusal(config: &EtcdConfig, server: &Server) -> Option<StoreError> {
     use tokio::io::AsyncReadExt;
 

@@ -6,17 +6,17 @@ use std::time::Duration;
 use mysql_async::{Opts, OptsBuilder};
 
 use super::abandoned::Abandoned;
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use super::tls::Encryption;
 use super::url::{Address, Place};
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use crate::backend::tls::Pem;
 use crate::backend::url::StoreUrl;
 
 /// How to reach a database.
 pub(crate) struct MysqlConfig {
     pub(super) server: Opts,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     pub(super) encryption: Option<Encryption>,
     pub(super) database: String,
     /// For messages: the server and the database, without user and password.
@@ -35,12 +35,12 @@ impl MysqlConfig {
     /// Returns a message that says how to fix the URL, without any part that may be a password.
     pub(crate) fn from_url(
         url: &mut StoreUrl,
-        #[cfg(feature = "tls")] pem: &Pem,
+        #[cfg(feature = "rustls")] pem: &Pem,
     ) -> Result<Self, String> {
         let Address { place, database, login, tls } = Address::read(url)?;
-        #[cfg(not(feature = "tls"))]
+        #[cfg(not(feature = "rustls"))]
         if tls.is_some() {
-            return Err("TLS in a mysql: URL needs the feature \"tls\" of distlock".to_owned());
+            return Err("TLS in a mysql: URL needs the feature \"tls\", \"tls-ring\" or \"tls-aws-lc-rs\" of distlock".to_owned());
         }
         // The last three save the driver from asking the server for values that do not matter here.
         let server = OptsBuilder::default()
@@ -59,7 +59,7 @@ impl MysqlConfig {
         let timeout = Duration::from_secs(1);
         Ok(Self {
             server: server.into(),
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             encryption: Encryption::new(tls, pem)?,
             database,
             name,
@@ -73,11 +73,11 @@ impl MysqlConfig {
     /// Like `from_url`, with no certificates but those that the URL names.
     pub(crate) fn from_text(url: &str) -> Result<Self, String> {
         let mut url = StoreUrl::parse(url).ok_or("this is not a URL")?;
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         let pem = crate::backend::certificates::of_url(&mut url, Pem::default())?;
         Self::from_url(
             &mut url,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             &pem,
         )
     }

@@ -11,7 +11,7 @@ pub(super) fn explain(error: &Error, config: &MysqlConfig) -> StoreError {
     match error {
         Error::Server(error) => explain_reply(error, config),
         Error::Io(IoError::Io(error)) => {
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             if let Some(error) =
                 crate::backend::tls::explain(error, &format!("the database at {name}"))
             {
@@ -20,7 +20,7 @@ pub(super) fn explain(error: &Error, config: &MysqlConfig) -> StoreError {
             StoreError::unavailable(format!("no connection to the database at {name}: {error}"))
         }
         // The driver parses the client's certificate. The server's fails in the handshake, above.
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         Error::Io(IoError::Tls(error)) if crate::backend::tls::is_version_1(error) => {
             StoreError::refused(
                 "the client certificate is of X.509 version 1, which the MySQL driver cannot send: \
@@ -28,7 +28,7 @@ pub(super) fn explain(error: &Error, config: &MysqlConfig) -> StoreError {
                  line extendedKeyUsage=clientAuth",
             )
         }
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         Error::Io(IoError::Tls(error)) => StoreError::refused(format!(
             "the TLS connection to the database at {name} failed: {error}"
         )),
@@ -140,4 +140,4 @@ pub(super) fn is_demoted(error: &ServerError) -> bool {
 /// "Subquery returns more than 1 row", which only the role check of a step can cause.
 const ROLE_CHECK_FAILED: u16 = 1242;
 
-const ADD_TLS: &str = "add ?ssl-mode=REQUIRED to the URL, which needs the feature \"tls\"";
+const ADD_TLS: &str = "add ?ssl-mode=REQUIRED to the URL, which needs the feature \"tls\", \"tls-ring\" or \"tls-aws-lc-rs\"";

@@ -86,7 +86,7 @@ impl NewSession {
 }
 
 async fn sign_in(config: &MysqlConfig) -> StoreResult<Conn> {
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     if let Some(encryption) = &config.encryption {
         match connect(encryption.applied_to(&config.server)?).await {
             Err(Error::Driver(DriverError::NoClientSslFlagFromServer))

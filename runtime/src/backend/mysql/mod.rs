@@ -32,7 +32,7 @@ mod row;
 mod step;
 #[cfg(test)]
 pub(crate) mod tests;
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 mod tls;
 mod url;
 

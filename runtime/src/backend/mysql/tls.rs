@@ -6,7 +6,7 @@ use tokio_rustls::rustls::crypto::CryptoProvider;
 
 use super::url::TlsRequest;
 use crate::backend::certificates::{read_client, read_pem};
-use crate::backend::tls::{AskClientCert, ClientPem, Pem, Tls, own_provider};
+use crate::backend::tls::{AskClientCert, ClientPem, Pem, Tls, provider};
 use crate::backend::{StoreError, StoreResult};
 
 /// The settings of all encrypted connections of a client.
@@ -54,7 +54,7 @@ impl Encryption {
         // The driver takes the process's provider, and panics if rustls cannot choose one.
         if CryptoProvider::get_default().is_none() {
             // This fails only if another thread has installed one meanwhile.
-            let _ = own_provider().install_default();
+            let _ = CryptoProvider::clone(&*provider()?).install_default();
         }
         let mut settings = self.settings.clone();
         if let Some(ask) = &self.ask_client {

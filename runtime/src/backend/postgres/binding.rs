@@ -1,7 +1,7 @@
 //! Channel binding: the sign-in proves which certificate the client has seen
 //! (`tls-server-end-point` in RFC 5929).
 
-use ring::digest::{SHA256, SHA384, SHA512, digest};
+use sha2::{Digest, Sha256, Sha384, Sha512};
 use tokio_rustls::rustls::pki_types::alg_id;
 
 /// The hash of a certificate in DER, by the hash function of its signature. `None` if the signature
@@ -10,13 +10,19 @@ pub(super) fn end_point(certificate: &[u8]) -> Option<Vec<u8>> {
     let (content, _) = sequence(certificate)?;
     let (_signed, rest) = sequence(content)?;
     let (algorithm, _) = sequence(rest)?;
-    let hashes = [
-        (&SHA256, [alg_id::ECDSA_SHA256, alg_id::RSA_PKCS1_SHA256, alg_id::RSA_PSS_SHA256]),
-        (&SHA384, [alg_id::ECDSA_SHA384, alg_id::RSA_PKCS1_SHA384, alg_id::RSA_PSS_SHA384]),
-        (&SHA512, [alg_id::ECDSA_SHA512, alg_id::RSA_PKCS1_SHA512, alg_id::RSA_PSS_SHA512]),
+    let hashes: [(Hash, _); 3] = [
+        (hash::<Sha256>, [alg_id::ECDSA_SHA256, alg_id::RSA_PKCS1_SHA256, alg_id::RSA_PSS_SHA256]),
+        (hash::<Sha384>, [alg_id::ECDSA_SHA384, alg_id::RSA_PKCS1_SHA384, alg_id::RSA_PSS_SHA384]),
+        (hash::<Sha512>, [alg_id::ECDSA_SHA512, alg_id::RSA_PKCS1_SHA512, alg_id::RSA_PSS_SHA512]),
     ];
     let (hash, _) = hashes.iter().find(|(_, ids)| ids.iter().any(|id| id.as_ref() == algorithm))?;
-    Some(digest(hash, certificate).as_ref().to_vec())
+    Some(hash(certificate))
+}
+
+type Hash = fn(&[u8]) -> Vec<u8>;
+
+fn hash<D: Digest>(bytes: &[u8]) -> Vec<u8> {
+    D::digest(bytes).to_vec()
 }
 
 /// Splits off the content of the DER sequence at the start of `bytes`.

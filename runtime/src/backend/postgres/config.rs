@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio_postgres::Config;
 
 use super::encryption::Encryption;
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use crate::backend::tls::Tls;
 
 /// How to reach a database.
@@ -20,7 +20,7 @@ pub(crate) struct PostgresConfig {
     pub(super) name: String,
     pub(super) encryption: Encryption,
     /// The TLS settings, if a connection may be encrypted.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     pub(super) tls: Option<Tls>,
     /// Whether the URL rules out a server that is read-only by default.
     pub(super) demands_writable: bool,

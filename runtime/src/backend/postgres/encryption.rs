@@ -9,7 +9,7 @@ use tokio_postgres::config::{ChannelBinding, SslMode, SslNegotiation};
 use crate::backend::url::StoreUrl;
 
 #[derive(Clone)]
-#[cfg_attr(not(feature = "tls"), expect(dead_code))]
+#[cfg_attr(not(feature = "rustls"), expect(dead_code))]
 pub(super) struct Encryption {
     pub(super) mode: SslMode,
     /// Whether the URL neither asks for TLS nor rules it out.
@@ -25,7 +25,7 @@ pub(super) struct Encryption {
 
 /// A file that the URL names.
 #[derive(Clone)]
-#[cfg_attr(not(feature = "tls"), expect(dead_code))]
+#[cfg_attr(not(feature = "rustls"), expect(dead_code))]
 pub(super) struct PemFile {
     pub(super) parameter: &'static str,
     /// No message shows it: somebody may have pasted the key itself.
@@ -76,9 +76,9 @@ impl Encryption {
             None if root.is_some() || client.is_some() => SslMode::Require,
             None => SslMode::Disable,
         };
-        if mode != SslMode::Disable && !cfg!(feature = "tls") {
+        if mode != SslMode::Disable && !cfg!(feature = "rustls") {
             return Err(
-                "this postgres: URL asks for TLS, which needs the feature \"tls\" of distlock"
+                "this postgres: URL asks for TLS, which needs the feature \"tls\", \"tls-ring\" or \"tls-aws-lc-rs\" of distlock"
                     .to_owned(),
             );
         }

@@ -7,7 +7,7 @@ use crate::backend::StoreError;
 
 /// Converts an error of signing in to the database `name`, and adds a remedy if one is known.
 pub(super) fn explain_sign_in(error: &Error, name: &str) -> StoreError {
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     if let Some(explained) = super::tls::explain(error, name) {
         return explained;
     }
@@ -46,7 +46,7 @@ pub(super) fn explain_sign_in(error: &Error, name: &str) -> StoreError {
 
 /// Converts an error of a call to the database `name`, and adds a remedy if one is known.
 pub(super) fn explain(error: &Error, name: &str) -> StoreError {
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     if let Some(explained) = super::tls::explain(error, name) {
         return explained;
     }

@@ -3,10 +3,10 @@
 use std::future::poll_fn;
 use std::net::IpAddr;
 
-#[cfg(not(feature = "tls"))]
+#[cfg(not(feature = "rustls"))]
 use tokio_postgres::NoTls;
 use tokio_postgres::config::SslNegotiation;
-#[cfg(not(feature = "tls"))]
+#[cfg(not(feature = "rustls"))]
 use tokio_postgres::tls::NoTlsStream as Encrypted;
 use tokio_postgres::{Client, Error, SimpleQueryRow, Socket};
 
@@ -14,7 +14,7 @@ use super::call::{MARK, last_rows, number, prepare, text};
 use super::config::{PostgresConfig, Server};
 use super::error::{explain, explain_sign_in, is_handshake, may_be_refused_option};
 use super::settings::{self, FORGET_SESSIONS_READ_ONLY, ReadOnlyDefault, timeout_millis};
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use super::tls::{Connector, Encrypted};
 use crate::backend::{StoreError, StoreResult};
 
@@ -125,7 +125,7 @@ pub(super) async fn greet(
 }
 
 /// Opens a session that is called `name` unless the URL says otherwise, and has the `mark`.
-#[cfg_attr(not(feature = "tls"), allow(unused_variables))]
+#[cfg_attr(not(feature = "rustls"), allow(unused_variables))]
 pub(super) async fn sign_in(
     client: &PostgresConfig,
     server: &Server,
@@ -144,9 +144,9 @@ pub(super) async fn sign_in(
         let options = config.get_options().unwrap_or_default();
         config.options(format!("{options} -c {SESSION}={mark}"));
     }
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     let encrypt = || Connector(client.tls.clone());
-    #[cfg(not(feature = "tls"))]
+    #[cfg(not(feature = "rustls"))]
     let encrypt = || NoTls;
     let opened = config.connect(encrypt()).await;
     // Poolers, and servers before version 17, hang up on a handshake that was not announced.

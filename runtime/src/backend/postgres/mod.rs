@@ -20,7 +20,7 @@ use super::reporter::Reporter;
 use super::{Backend, BoxFuture, Capabilities, Channel, Events, StoreResult, StoreWarning};
 
 mod admin;
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 mod binding;
 mod call;
 mod channel;
@@ -40,7 +40,7 @@ mod settings;
 mod shared;
 #[cfg(test)]
 pub(crate) mod tests;
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 mod tls;
 mod url;
 

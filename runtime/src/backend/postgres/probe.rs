@@ -12,7 +12,7 @@ use super::config::{PostgresConfig, Server};
 use super::error::explain_sign_in;
 use super::greeting::sign_in;
 use super::migrate::VERSION;
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use crate::backend::tls::Pem;
 use crate::backend::url::StoreUrl;
 
@@ -30,10 +30,10 @@ impl PostgresProbe {
     /// The hosts of `url`, and then those of its `direct`.
     pub fn all(url: &str) -> Result<Vec<Self>, String> {
         let mut url = StoreUrl::parse(url).ok_or("this is not a URL")?;
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         let pem = crate::backend::certificates::of_url(&mut url, Pem::default())?;
         let config = PostgresConfig::from_url(&mut url)?;
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         let config = config.secured(&pem)?;
         let config = Arc::new(config);
         let probe = |server: &Server| Self {

@@ -51,7 +51,7 @@ impl PostgresConfig {
             servers,
             direct,
             encryption,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             tls: None,
             demands_writable,
             sets_commit_mode: options.contains("synchronous_commit"),

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use redis::{ConnectionAddr, ConnectionInfo};
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use super::connection::tls::Encryption;
 use super::credentials::AskCredentials;
 use super::endpoint::Endpoint;
 use super::format::LockFormat;
 use super::url::{DOUBTFUL, PORT, Reader, address, info};
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use crate::backend::tls::{Pem, Tls};
 use crate::backend::url::StoreUrl;
-#[cfg(any(feature = "tls", test))]
+#[cfg(any(feature = "rustls", test))]
 use crate::backend::{StoreError, StoreResult};
 
 /// How to reach a server.
@@ -26,10 +26,10 @@ pub(crate) struct RedisConfig {
     /// Called for each new connection; overrides the credentials in the URL.
     pub(crate) credentials: Option<AskCredentials>,
     /// Encrypts connections to endpoints that ask for it.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     pub(crate) encryption: Option<Encryption>,
     /// The hosts in the URL of a cluster or of sentinels, for which a certificate may be.
-    #[cfg_attr(not(feature = "tls"), allow(dead_code))]
+    #[cfg_attr(not(feature = "rustls"), allow(dead_code))]
     pub(crate) names: Arc<[String]>,
     /// Bounds finding the server, connecting, signing in and subscribing together. 1 second unless
     /// set: a second try still fits into the default `wait`.
@@ -75,7 +75,7 @@ impl RedisConfig {
             endpoint,
             is_doubtful: false,
             credentials: None,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             encryption: None,
             names: Arc::default(),
             connect_timeout: DEFAULT_CONNECT_TIMEOUT,
@@ -118,7 +118,7 @@ impl RedisConfig {
     }
 
     /// Builds the TLS configuration, once for all connections.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     pub(crate) fn secured(self, pem: &Pem) -> StoreResult<Self> {
         let is_ours = |info: &ConnectionInfo| {
             matches!(info.addr(), ConnectionAddr::TcpTls { insecure: false, tls_params: None, .. })
@@ -219,7 +219,7 @@ mod tests {
         assert_eq!(info.redis_settings().password(), Some("se cret+"));
     }
 
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     #[test]
     fn a_url_can_ask_for_tls_but_not_for_tls_without_a_check() {
         let config = config_from_url("rediss://app:p%40ss@db.example/2").unwrap();
@@ -232,11 +232,14 @@ mod tests {
         assert!(!error.message.contains("secret@"), "{error}");
     }
 
-    #[cfg(not(feature = "tls"))]
+    #[cfg(not(feature = "rustls"))]
     #[test]
     fn a_url_with_tls_names_the_missing_feature() {
         let error = config_from_url("rediss://:secret@db.example/").unwrap_err();
-        assert_eq!(&*error.message, "rediss: URLs need the feature \"tls\" of distlock");
+        assert_eq!(
+            &*error.message,
+            "rediss: URLs need the feature \"tls\", \"tls-ring\" or \"tls-aws-lc-rs\" of distlock"
+        );
     }
 
     fn only(config: &RedisConfig) -> &ConnectionInfo {

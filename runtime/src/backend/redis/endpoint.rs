@@ -33,7 +33,7 @@ impl Endpoint {
     }
 
     /// Every configured server, once each.
-    #[cfg_attr(not(any(test, feature = "tls")), expect(dead_code))]
+    #[cfg_attr(not(any(test, feature = "rustls")), expect(dead_code))]
     pub(crate) fn infos(&self) -> impl Iterator<Item = &ConnectionInfo> {
         match self {
             Self::Fixed(info) => std::slice::from_ref(info).iter().chain(&[]),

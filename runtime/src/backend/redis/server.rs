@@ -65,7 +65,7 @@ pub(crate) struct Server {
 impl Server {
     pub(crate) fn new(config: RedisConfig) -> Self {
         let dialer = Dialer::new(Sockets {
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             encryption: config.encryption.clone(),
             avoided: Vec::new(),
         });

@@ -114,9 +114,11 @@ impl Reader<'_> {
                           with ?tls_root_cert=/file)";
             return Err(self.unusable(reason));
         }
-        if has_tls && !cfg!(feature = "tls") {
+        if has_tls && !cfg!(feature = "rustls") {
             let (scheme, how) = (self.url.scheme(), if by_scheme { "" } else { " with ssl=true" });
-            return Err(format!("{scheme}: URLs{how} need the feature \"tls\" of distlock"));
+            return Err(format!(
+                "{scheme}: URLs{how} need the feature \"tls\", \"tls-ring\" or \"tls-aws-lc-rs\" of distlock"
+            ));
         }
         Ok(has_tls)
     }

@@ -53,7 +53,7 @@ fn a_url_says_clearly_whether_connections_are_encrypted() {
     {
         assert_eq!(mode(&format!("postgres://db/shop?{parameters}")), Ok(SslMode::Disable));
     }
-    if cfg!(all(feature = "tls", unix)) {
+    if cfg!(all(feature = "rustls", unix)) {
         assert_eq!(mode("postgres://%2Frun/shop?sslmode=require"), Ok(SslMode::Disable));
     }
     for (parameters, expected) in [
@@ -69,7 +69,7 @@ fn a_url_says_clearly_whether_connections_are_encrypted() {
         ("channel_binding=require", SslMode::Require),
     ] {
         let mode = mode(&format!("postgres://db/shop?{parameters}"));
-        if cfg!(feature = "tls") {
+        if cfg!(feature = "rustls") {
             assert_eq!(mode, Ok(expected), "{parameters}");
         } else {
             assert!(mode.unwrap_err().contains("feature"));
@@ -77,7 +77,7 @@ fn a_url_says_clearly_whether_connections_are_encrypted() {
     }
 }
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 #[test]
 fn the_host_is_checked_unless_verify_ca_has_an_authority_of_its_own() {
     for (parameters, trusts_any_host) in [

@@ -9,7 +9,7 @@ use crate::backend::{StoreError, StoreErrorKind};
 pub(crate) fn explain(error: &RedisError, address: &str) -> StoreError {
     use StoreErrorKind::{Foreign, Refused, Unavailable};
 
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     if let Some(explained) = crate::backend::redis::connection::tls::explain(error, address) {
         return explained;
     }

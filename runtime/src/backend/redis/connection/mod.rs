@@ -43,7 +43,7 @@ mod sharding;
 pub(crate) mod silence;
 pub(crate) mod socket;
 pub(crate) mod state;
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 pub(crate) mod tls;
 pub(crate) mod write_merging;
 

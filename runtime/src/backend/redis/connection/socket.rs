@@ -13,13 +13,13 @@ use redis::{ConnectionAddr, ConnectionInfo, ErrorKind, RedisError, RedisResult};
 use tokio::net::UnixStream;
 use tokio::net::{TcpStream, lookup_host};
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use super::tls::Encryption;
 
 /// Opens sockets, in clear or encrypted.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sockets {
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     pub(crate) encryption: Option<Encryption>,
     /// Addresses to use only if the host has no others.
     pub(crate) avoided: Vec<SocketAddr>,
@@ -49,7 +49,7 @@ impl Sockets {
                 let peer = stream.peer_addr().ok();
                 Ok(Socket { stream: Box::pin(stream), peer })
             }
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             ConnectionAddr::TcpTls { host, port, .. } => {
                 let encryption = self.encryption.as_ref().ok_or_else(unsupported)?;
                 let connect = || self.connect(host, *port, info.tcp_settings());

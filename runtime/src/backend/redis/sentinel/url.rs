@@ -34,9 +34,9 @@ pub(crate) fn read(url: &mut StoreUrl) -> Result<Sentinels, String> {
     let sentinels_have_tls = match reader.take_all(&["sentinel_tls"])?.pop().as_deref() {
         None => has_tls,
         Some("no" | "false") => false,
-        Some("yes" | "true") if cfg!(feature = "tls") => true,
+        Some("yes" | "true") if cfg!(feature = "rustls") => true,
         Some("yes" | "true") => {
-            return Err("sentinel_tls needs the feature \"tls\" of distlock".to_owned());
+            return Err("sentinel_tls needs the feature \"tls\", \"tls-ring\" or \"tls-aws-lc-rs\" of distlock".to_owned());
         }
         Some(_) => return Err(reader.unusable("sentinel_tls must be yes or no")),
     };
@@ -90,7 +90,7 @@ mod tests {
         assert_eq!(&*sentinels("redis-sentinel://h:1/orders@eu/2").unwrap().service, "orders@eu");
     }
 
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     #[test]
     fn tls_is_for_both_kinds_unless_the_query_says_otherwise() {
         use redis::{ConnectionAddr, ConnectionInfo};
