@@ -18,6 +18,7 @@ use crate::state::{Connection, ConnectionId, State, Transaction, millis};
 pub struct Server {
     state: State,
     opened: u64,
+    reads: u64,
     commands: Vec<(ConnectionId, Vec<String>)>,
     /// The loaded scripts, by hash.
     scripts: BTreeMap<String, (Rc<Script>, Code)>,
@@ -51,6 +52,7 @@ impl Server {
     /// Takes bytes from an open connection, and executes the commands that they complete.
     pub fn receive(&mut self, id: ConnectionId, bytes: &[u8], now: Duration) {
         self.state.now = now;
+        self.reads += 1;
         let mut input = mem::take(&mut self.state.connection(id).input);
         input.extend_from_slice(bytes);
         let mut read = 0;
@@ -248,7 +250,9 @@ impl Server {
             },
             ("EVALSHA", [hash, _, ..]) => self.call(hash, words),
             ("INFO", ["memory"]) => Reply::text("# Memory\r\nmaxmemory_policy:noeviction\r\n"),
-            ("INFO", ["stats"]) => Reply::text("# Stats\r\ntotal_reads_processed:0\r\n"),
+            ("INFO", ["stats"]) => {
+                Reply::Text(format!("# Stats\r\ntotal_reads_processed:{}\r\n", self.reads))
+            }
             ("SCRIPT", ["LOAD", text]) => self.load(text).map_or_else(Reply::Error, Reply::Text),
             _ if self.state.is_full && commands::needs_memory(&name) => {
                 Reply::Error(OUT_OF_MEMORY.to_owned())

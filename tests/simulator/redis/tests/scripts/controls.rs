@@ -1,8 +1,11 @@
 //! What a test can do to the simulated Redis, and see of it.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use simulated_redis::{Reply, Server};
+
+use crate::library::SCRIPTS;
 
 #[test]
 fn command_is_executed_when_its_last_byte_arrives() {
@@ -29,6 +32,28 @@ fn closed_connection_gets_no_messages() {
     assert_eq!(server.execute(&["PUBLISH", "news", ""], NOW), Reply::Integer(1));
     server.disconnect(id);
     assert_eq!(server.execute(&["PUBLISH", "news", ""], NOW), Reply::Integer(0));
+}
+
+#[test]
+fn each_script_of_our_format_on_redis_7_has_a_title_of_its_own() {
+    let mut server = Server::new();
+    let id = server.connect();
+    let is_used = |name: &str| name != "ACQUIRE" && !name.starts_with("REDISSON");
+    for (_, text) in SCRIPTS.iter().filter(|(name, _)| is_used(name)) {
+        server.receive(id, &redis::cmd("SCRIPT").arg("LOAD").arg(text).get_packed_command(), NOW);
+    }
+    assert!(server.take_output().iter().all(|(_, reply)| reply.starts_with(b"$40\r\n")));
+    let commands = server.take_commands();
+    let titles: BTreeSet<_> = commands.iter().map(|(_, words)| words[2].as_str()).collect();
+    assert!(titles.contains("<Releases shared and limited locks>"), "{titles:#?}");
+    assert_eq!(titles.len(), commands.len(), "{titles:#?}");
+}
+
+#[test]
+fn probe_of_rights_finds_none_missing() {
+    let reply = Server::new().execute(&["EVAL", &SCRIPTS["RIGHTS"], "1", "key", "key"], NOW);
+    let all_is_well = vec![Reply::Integer(0), Reply::Array(Vec::new()), Reply::Integer(1)];
+    assert_eq!(reply, Reply::Array(all_is_well));
 }
 
 #[test]
