@@ -35,12 +35,13 @@ local function take_whole(remaining_ms)
   local is_member = id and #id == 32
   -- No renewal may follow, so a shared or limited lock gets its group now: see group/renewed.lua.
   local ends_ms = is_member and string.format('%.0f', now_ms(lock) + lease_ms)
-  redis.call('SET', lock, is_member and 'shared+' .. limit .. '/' .. id or owner, 'PX', lease_ms)
+  -- SET comes last: until then the lock's key keeps all others out, wherever Redis stops the script.
   redis.call('DEL', holders)
   if is_member then
     redis.call('ZADD', holders, ends_ms, owner)
     redis.call('PEXPIRE', holders, lease_ms)
   end
+  redis.call('SET', lock, is_member and 'shared+' .. limit .. '/' .. id or owner, 'PX', lease_ms)
   return {'', remaining_ms}
 end
 
@@ -69,18 +70,18 @@ local function place_ends(member)
   return ends > now and ends or nil
 end
 
--- Sets the expiry of the owner's hold. Both keys expire together with the last hold.
-local function keep_place(ends)
-  redis.call('ZADD', holders, string.format('%.0f', ends), owner)
+-- Lets both keys expire together with the last hold, but not before `ends`.
+local function keep_keys(ends)
   local last = redis.call('ZREVRANGE', holders, 0, 0, 'WITHSCORES')
-  local left_ms = string.format('%.0f', tonumber(last[2]) - now)
+  local left_ms = string.format('%.0f', math.max(tonumber(last[2]), ends) - now)
   redis.call('PEXPIRE', lock, left_ms)
   redis.call('PEXPIRE', holders, left_ms)
 end
 
 local mine = place_ends(owner)
 if mine then
-  keep_place(math.max(mine, now + lease_ms))
+  keep_keys(now + lease_ms)
+  redis.call('ZADD', holders, string.format('%.0f', math.max(mine, now + lease_ms)), owner)
   return {'', -1}
 end
 if former == '' then
@@ -90,6 +91,9 @@ local ends = place_ends(former)
 if not ends then
   return {redis.call('ZREVRANGE', holders, 0, 0)[1]}
 end
+-- One command ends the former hold and begins the new one, so a stopped script leaves exactly one of them.
+keep_keys(now + lease_ms)
+redis.call('ZADD', holders, 0, former, string.format('%.0f', now + lease_ms), owner)
 redis.call('ZREM', holders, former)
-keep_place(now + lease_ms)
+keep_keys(now)
 return {'', ends - now}

@@ -7,6 +7,8 @@ use std::task::Poll;
 use std::time::Instant;
 
 use super::*;
+use crate::backend::{Channel, Lock};
+use crate::util::instance::Instance;
 
 #[tokio::test]
 async fn a_refused_port_is_unavailable_at_once() {
@@ -123,42 +125,46 @@ async fn a_request_under_way_at_a_disconnect_fails_at_once() {
 
 #[tokio::test]
 async fn a_replica_is_left_for_a_new_connection() {
-    let server = RedisServer::start();
-    let backend = server.backend();
-    for read in [false, true] {
-        let channel = backend.open().await.unwrap();
-        let ours = lock("k", "ours");
-        if read {
-            hold(&*channel, &ours).await;
+    for way in WAYS {
+        let server = RedisServer::start();
+        let backend = server.backend();
+        for read in [false, true] {
+            let channel = backend.open().await.unwrap();
+            let ours = way.lock();
+            if read {
+                way.hold(&*channel, &ours).await;
+            }
+            server.run::<()>(&["REPLICAOF", "127.0.0.1", &closed_port()]);
+            let kind = if read {
+                let renewal = Renewal::new(ours, LEASE);
+                kind_of(channel.renew(&[renewal]).await)
+            } else {
+                kind_of(channel.acquire(&ours, LEASE).await)
+            };
+            assert_eq!(kind, StoreErrorKind::Unavailable);
+            assert!(!channel.is_open());
+            server.run::<()>(&["REPLICAOF", "NO", "ONE"]);
         }
-        server.run::<()>(&["REPLICAOF", "127.0.0.1", &closed_port()]);
-        let kind = if read {
-            let renewal = Renewal::new(ours, LEASE);
-            kind_of(channel.renew(&[renewal]).await)
-        } else {
-            kind_of(channel.acquire(&ours, LEASE).await)
-        };
-        assert_eq!(kind, StoreErrorKind::Unavailable);
-        assert!(!channel.is_open());
-        server.run::<()>(&["REPLICAOF", "NO", "ONE"]);
     }
 }
 
 /// A replica may lag, so a lock that it does not have may still be held.
 #[tokio::test]
 async fn a_replica_cannot_say_that_a_lock_is_gone() {
-    for released in [false, true] {
-        let server = RedisServer::start();
-        let channel = server.backend().open().await.unwrap();
-        let ours = lock("k", "ours");
-        server.run::<()>(&["REPLICAOF", "127.0.0.1", &closed_port()]);
-        let kind = if released {
-            kind_of(channel.release(&ours, CLAIM).await)
-        } else {
-            kind_of(channel.renew(&[Renewal::new(ours, LEASE)]).await)
-        };
-        assert_eq!(kind, StoreErrorKind::Unavailable);
-        assert!(!channel.is_open());
+    for way in WAYS {
+        for released in [false, true] {
+            let server = RedisServer::start();
+            let channel = server.backend().open().await.unwrap();
+            let ours = way.lock();
+            server.run::<()>(&["REPLICAOF", "127.0.0.1", &closed_port()]);
+            let kind = if released {
+                kind_of(channel.release(&ours, CLAIM).await)
+            } else {
+                kind_of(channel.renew(&[Renewal::new(ours, LEASE)]).await)
+            };
+            assert_eq!(kind, StoreErrorKind::Unavailable);
+            assert!(!channel.is_open());
+        }
     }
 }
 
@@ -169,53 +175,63 @@ fn closed_port() -> String {
 
 #[tokio::test]
 async fn refused_writes_are_unavailable_and_leave_the_channel_open() {
-    let server = RedisServer::start();
-    let channel = server.backend().open().await.unwrap();
-    let ours = lock("k", "ours");
-    hold(&*channel, &ours).await;
-    server.run::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
-    let acquired = channel.acquire(&lock("other", "ours"), LEASE).await;
-    assert_eq!(kind_of(acquired), StoreErrorKind::Unavailable);
-    let renewal = Renewal::new(ours.clone(), LEASE);
-    assert_eq!(kind_of(channel.renew(&[renewal]).await), StoreErrorKind::Unavailable);
-    assert_eq!(kind_of(channel.release(&ours, CLAIM).await), StoreErrorKind::Unavailable);
-    assert!(channel.is_open());
-    server.run::<()>(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
-    assert_eq!(channel.release(&ours, CLAIM).await.unwrap(), Released::Freed);
+    for way in WAYS {
+        let server = RedisServer::start();
+        let channel = server.backend().open().await.unwrap();
+        let ours = way.lock();
+        way.hold(&*channel, &ours).await;
+        server.run::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+        let acquired = channel.acquire(&lock("other", &ours.owner), LEASE).await;
+        assert_eq!(kind_of(acquired), StoreErrorKind::Unavailable);
+        let renewal = Renewal::new(ours.clone(), LEASE);
+        assert_eq!(kind_of(channel.renew(&[renewal]).await), StoreErrorKind::Unavailable);
+        assert_eq!(kind_of(channel.release(&ours, CLAIM).await), StoreErrorKind::Unavailable);
+        assert!(channel.is_open());
+        server.run::<()>(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+        assert_eq!(channel.release(&ours, CLAIM).await.unwrap(), Released::Freed);
+    }
 }
 
 #[tokio::test]
-async fn a_server_out_of_memory_still_hands_the_lock_on() {
-    let server = RedisServer::start();
-    let contender = Contender::on(Arc::new(server.backend())).await;
-    let [holder, waiting] = ["holder", "waiting"].map(|owner| lock("k", owner));
-    hold(contender.channel(), &holder).await;
-    contender.contend(&waiting).await;
-    server.run::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
-    let released = contender.channel().release(&holder, CLAIM).await.unwrap();
-    assert_eq!(released, granted_to(&waiting));
-    let acquired = contender.channel().acquire(&lock("other", "ours"), LEASE).await;
-    assert_eq!(kind_of(acquired), StoreErrorKind::Unavailable);
+async fn a_server_out_of_memory_still_renews_the_lock_and_hands_it_on() {
+    for way in WAYS {
+        let server = RedisServer::start();
+        let contender = Contender::on(Arc::new(server.backend())).await;
+        let [holder, waiting] = [way.lock(), lock("k", "waiting")];
+        way.hold(contender.channel(), &holder).await;
+        contender.contend(&waiting).await;
+        server.run::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+        for lease in [LEASE / 2, 2 * LEASE] {
+            let renewed = contender.channel().renew(&[Renewal::new(holder.clone(), lease)]).await;
+            assert!(renewed.unwrap()[0].is_renewed(), "{way:?}");
+        }
+        let released = contender.channel().release(&holder, CLAIM).await.unwrap();
+        assert_eq!(released, granted_to(&waiting));
+        let acquired = contender.channel().acquire(&lock("other", &holder.owner), LEASE).await;
+        assert_eq!(kind_of(acquired), StoreErrorKind::Unavailable);
+    }
 }
 
 #[tokio::test]
 async fn a_server_that_forgot_its_scripts_gets_them_again() {
-    let server = RedisServer::start();
-    let contender = Contender::on(Arc::new(server.backend())).await;
-    let channel = contender.channel();
-    let [first, second] = ["first", "second"].map(|owner| lock("k", owner));
-    let forget = || server.run::<()>(&["SCRIPT", "FLUSH"]);
-    forget();
-    assert_eq!(contender.contend(&first).await, Contended::Granted);
-    forget();
-    assert!(matches!(contender.contend(&second).await, Contended::Queued { .. }));
-    forget();
-    let renewal = Renewal::new(first.clone(), LEASE);
-    assert_eq!(channel.renew(&[renewal]).await.unwrap(), [Renewed::Renewed]);
-    forget();
-    assert!(channel.inspect(&first.key).await.unwrap().is_some());
-    forget();
-    assert_eq!(channel.release(&first, CLAIM).await.unwrap(), granted_to(&second));
+    for way in WAYS {
+        let server = RedisServer::start();
+        let contender = Contender::on(Arc::new(server.backend())).await;
+        let channel = contender.channel();
+        let [first, second] = [way.lock(), lock("k", "second")];
+        let forget = || server.run::<()>(&["SCRIPT", "FLUSH"]);
+        forget();
+        assert_eq!(contender.contend(&first).await, Contended::Granted);
+        forget();
+        assert!(matches!(contender.contend(&second).await, Contended::Queued { .. }));
+        forget();
+        let renewal = Renewal::new(first.clone(), LEASE);
+        assert_eq!(channel.renew(&[renewal]).await.unwrap(), [Renewed::Renewed]);
+        forget();
+        assert!(channel.inspect(&first.key).await.unwrap().is_some());
+        forget();
+        assert_eq!(channel.release(&first, CLAIM).await.unwrap(), granted_to(&second));
+    }
 }
 
 #[tokio::test]
@@ -223,8 +239,8 @@ async fn a_script_sent_again_never_takes_what_a_later_release_gave_back() {
     let server = RedisServer::start();
     let contender = Contender::on(Arc::new(server.backend())).await;
     let channel = contender.channel();
-    let ours = lock("k", "ours");
-    for _ in 0..50 {
+    for way in WAYS.iter().cycle().take(50) {
+        let ours = way.lock();
         server.run::<()>(&["SCRIPT", "FLUSH"]);
         // The request polled first is sent first, but resent last.
         let contending = channel.contend(&ours, LEASE, KEEP);
@@ -264,3 +280,30 @@ async fn poll_once<T>(future: &mut Pin<Box<impl Future<Output = T> + ?Sized>>) -
     })
     .await
 }
+
+/// A way to hold a lock. Each has scripts of its own, or another path through them.
+#[derive(Clone, Copy, Debug)]
+enum Way {
+    Exclusive,
+    /// With this limit, under the lock's own key.
+    Lone(u32),
+    /// With this limit, in a group.
+    Member(u32),
+}
+
+impl Way {
+    fn lock(self) -> Lock {
+        let (Self::Lone(limit) | Self::Member(limit)) = self else { return lock("k", "ours") };
+        lock("k", &Instance::named("host").new_owner_among(limit))
+    }
+
+    async fn hold(self, channel: &dyn Channel, lock: &Lock) {
+        hold(channel, lock).await;
+        if let Self::Member(_) = self {
+            let renewed = channel.renew(&[Renewal::new(lock.clone(), LEASE)]).await;
+            assert_eq!(renewed.unwrap(), [Renewed::Renewed]);
+        }
+    }
+}
+
+const WAYS: [Way; 4] = [Way::Exclusive, Way::Lone(2), Way::Member(0), Way::Member(2)];

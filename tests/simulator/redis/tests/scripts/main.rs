@@ -3,4 +3,5 @@
 mod controls;
 mod library;
 mod like_redis;
+mod stopped;
 mod workload;

@@ -34,7 +34,8 @@ end
 --
 -- If `group.has_news`, members have come or gone: the next contender's wait may end sooner than it was told.
 local function admit(group, own)
-  local line, has_granted = redis.call('ZRANGE', queue, 0, PLACES - 1), false
+  -- While the slot moves, a queue that this script has emptied cannot be read. The error counts as no contenders.
+  local line, has_granted = redis.pcall('ZRANGE', queue, 0, PLACES - 1), false
   for _, contender in ipairs(line) do
     if contender == own then
       return true

@@ -6,6 +6,9 @@
 -- waiters   hash: contender -> "<deadline_ms> <channel>"
 -- holders   sorted set: member -> expiry of its hold, in ms of this server's clock
 --
+-- Redis may stop a script at any call, and undoes nothing. So a limit or an expiry is in the lock's key before it
+-- is in `holders`.
+--
 -- Only the commands of the manual's ACL lines are used, so there is no ZCARD and no range by score.
 
 -- The maximum number of entries that one scan reads, as in release_one.lua.
@@ -34,17 +37,28 @@ local function outermost(command)
   return member[1], tonumber(member[2])
 end
 
+-- Writes the group to the lock's key, and lets both keys expire at `ends_ms`.
+local function write(group, ends_ms)
+  local value = string.format('shared+%.0f/%s', group.limit, group.id)
+  if value ~= group.value or ends_ms ~= group.ends_ms then
+    local ttl_ms = string.format('%.0f', math.max(1, ends_ms - group.now))
+    -- PEXPIRE comes first: a server that is out of memory allows SET and ZADD only after the script has written.
+    redis.call('PEXPIRE', holders, ttl_ms)
+    redis.call('SET', lock, value, 'PX', ttl_ms)
+    group.value, group.ends_ms, group.is_changed = value, ends_ms, true
+  end
+end
+
 -- Adds an owner, unless it is a member. Returns whether it was added.
 local function add(group, owner, ends_ms)
-  if redis.call('ZADD', holders, 'NX', string.format('%.0f', ends_ms), owner) == 0 then
-    return false
-  end
   local limit, id = limit_of(owner)
   if is_stricter(limit, group.limit) or limit == group.limit and group.id == UNSURE then
     group.limit, group.id = limit, id
   end
-  group.size, group.is_changed = group.size + 1, true
-  return true
+  write(group, math.max(group.ends_ms, ends_ms))
+  local added = redis.call('ZADD', holders, 'NX', string.format('%.0f', ends_ms), owner)
+  group.size = group.size + added
+  return added == 1
 end
 
 -- Returns whether the owner was a member. `review_limit` must follow.
@@ -96,12 +110,13 @@ end
 
 -- Makes a group of the owner that stands under the lock's key.
 local function group_around(owner, ttl_ms)
-  local _, id = limit_of(owner)
+  local limit, id = limit_of(owner)
   -- The time is read after the TTL, so the hold does not get shorter.
-  local group = {limit = 0, id = id, size = 0, now = now_ms(lock)}
+  local now = now_ms(lock)
+  -- Nobody reads `holders` until the lock's key names the group.
   redis.call('DEL', holders)
-  add(group, owner, group.now + ttl_ms)
-  return group
+  redis.call('ZADD', holders, string.format('%.0f', now + ttl_ms), owner)
+  return {limit = limit, id = id, size = 1, now = now, ends_ms = now + ttl_ms, is_changed = true}
 end
 
 -- Reads the group that the lock's value names, without its expired members. Returns nil if it names none, and
@@ -120,7 +135,8 @@ local function named_group(value)
     redis.call('DEL', lock, holders)
     return false
   end
-  local group = {limit = tonumber(limit), id = id, size = redis.call('ZRANK', holders, last) + 1, now = now}
+  local size = redis.call('ZRANK', holders, last) + 1
+  local group = {limit = tonumber(limit), id = id, size = size, now = now, ends_ms = last_ms}
   -- Each member expires once, so this costs no more than its release would have.
   while select(2, outermost('ZRANGE')) <= now do
     local page = redis.call('ZRANGE', holders, 0, PLACES - 1, 'WITHSCORES')
@@ -157,18 +173,15 @@ local function renew(group, owner, lease_ms)
   local asked_ms = group.now + math.abs(lease_ms)
   ends_ms = lease_ms < 0 and asked_ms or math.max(ends_ms, asked_ms)
   -- Write even if nothing changes: a server that refuses writes must not confirm a renewal.
+  write(group, math.max(group.ends_ms, ends_ms))
   redis.call('ZADD', holders, string.format('%.0f', ends_ms), owner)
-  group.is_changed = true
   return true
 end
 
--- Writes the group to the lock's key, which expires together with the last hold.
+-- Lets the keys expire together with the last hold, and stores a limit that has become higher.
 local function save(group)
   if group.is_changed then
-    local _, last_ms = outermost('ZREVRANGE')
-    local ttl_ms = string.format('%.0f', math.max(1, last_ms - group.now))
-    redis.call('SET', lock, string.format('shared+%.0f/%s', group.limit, group.id), 'PX', ttl_ms)
-    redis.call('PEXPIRE', holders, ttl_ms)
+    write(group, select(2, outermost('ZREVRANGE')))
   end
 end
 

@@ -15,8 +15,7 @@ if type(state) == 'table' then
 elseif state == FOREIGN then
   return 4
 elseif state == FREE then
-  redis.call('HSET', lock, owner, 1)
-  redis.call('PEXPIRE', lock, ARGV[2])
+  take(lock, owner, ARGV[2])
   return false
 end
 -- An earlier send of this request may have acquired the lock. It is then still ours, unless a

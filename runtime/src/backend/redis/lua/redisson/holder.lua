@@ -26,6 +26,16 @@ local function state_of(lock)
   return FOREIGN
 end
 
+-- Takes a free lock. If the TTL is refused, the lock is given back: it would stay for ever.
+local function take(lock, owner, lease_ms)
+  redis.call('HSET', lock, owner, 1)
+  local reply = redis.pcall('PEXPIRE', lock, lease_ms)
+  if type(reply) == 'table' then
+    redis.call('HDEL', lock, owner)
+    error(reply)
+  end
+end
+
 local function is_read_write(lock)
   return redis.call('HEXISTS', lock, 'mode') == 1
 end

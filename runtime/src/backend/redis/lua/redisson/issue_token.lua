@@ -19,8 +19,7 @@ elseif state == FREE then
   if lease_ms == '0' then
     return false
   end
-  redis.call('HSET', lock, owner, 1)
-  redis.call('PEXPIRE', lock, lease_ms)
+  take(lock, owner, lease_ms)
 elseif redis.call('HEXISTS', lock, owner) == 0 or is_read_write(lock) then
   return holder_of(lock)
 end

@@ -23,15 +23,22 @@ elseif is_read_write(lock) then
   return 5
 end
 local ttl_ms = redis.call('PTTL', lock)
-if redis.call('HEXISTS', lock, owner) == 1 then
-  -- An earlier send of this request was executed.
-  redis.call('PEXPIRE', lock, math.max(ttl_ms, lease_ms))
-  return {'', -1}
-end
-if former ~= '' and redis.call('HEXISTS', lock, former) == 0 then
+-- If so, an earlier send of this request was executed, perhaps only in part.
+local is_ours = redis.call('HEXISTS', lock, owner) == 1
+if not is_ours and former ~= '' and redis.call('HEXISTS', lock, former) == 0 then
   return {holder_of(lock)}
 end
-redis.call('DEL', lock)
+-- The key is never deleted: while its slot moves, it could not be made again, and the lock would be free.
+redis.call('PEXPIRE', lock, math.max(ttl_ms, lease_ms))
 redis.call('HSET', lock, owner, 1)
+local fields = redis.call('HSCAN', lock, '0')[2]
+for i = 1, #fields, 2 do
+  if fields[i] ~= owner then
+    redis.call('HDEL', lock, fields[i])
+  end
+end
+if is_ours then
+  return {'', -1}
+end
 redis.call('PEXPIRE', lock, lease_ms)
 return {'', ttl_ms}
