@@ -3,10 +3,10 @@
 use std::time::Instant;
 
 use distlock::LockClient;
-use testkit::{Cluster, Plan, eventually};
+use testkit::{Cluster, Plan, eventually, patient};
 
 use super::{CLIENTS, Load, client, go_on};
-use crate::common::{LONG, LockText, SOON, literal, ms};
+use crate::common::{LONG, LockText, SOON, WOKEN, literal, ms, unpolled};
 
 /// Replicas are never asked. The first request after the failover is a release, a renewal, an acquire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -44,8 +44,7 @@ async fn deposed_primary_is_left_for_its_successor() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_connection_to_a_deposed_primary_is_redirected() {
     let cluster = Cluster::planned(Plan { replicas: true, ..Plan::default() });
-    let client =
-        testkit::patient(format!("redis-cluster://{}", cluster.address(1))).build().unwrap();
+    let client = patient(format!("redis-cluster://{}", cluster.address(1))).build().unwrap();
     client.holder(literal(&cluster.key_at(1, "learns"))).await.unwrap();
     cluster.depose(0);
     eventually("it is a replica", LONG, async || !cluster.is_primary(0)).await;
@@ -138,4 +137,26 @@ async fn silent_node_harms_its_own_slots_only() {
     kept.release().await.unwrap();
     let failures = load.end().await;
     assert!(failures.is_empty(), "{failures:#?}");
+}
+
+/// Nothing is sent on a subscription's connection, so its death shows only on the node's other one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiter_is_woken_again_after_its_connections_to_a_node_have_died() {
+    let cluster = Cluster::planned(Plan { proxies: true, ..Plan::default() });
+    let key = cluster.key_at(0, "deaf");
+    let queue = format!("distlock:{{{key}}}:queue");
+    let waiter = unpolled(patient(cluster.url()));
+    for _ in 0..2 {
+        let guard = unpolled(patient(cluster.url())).on(&key).acquire().await.unwrap();
+        let (waited, released_at) = tokio::join!(waiter.on(&key).wait(2 * LONG).acquire(), async {
+            eventually("it waits", LONG, async || cluster.run::<bool>(&["EXISTS", &queue])).await;
+            guard.release().await.unwrap();
+            Instant::now()
+        });
+        assert!(released_at.elapsed() < WOKEN, "{:?}", released_at.elapsed());
+        waited.unwrap().release().await.unwrap();
+
+        cluster.proxy(0).blackhole();
+        cluster.proxy(0).heal();
+    }
 }

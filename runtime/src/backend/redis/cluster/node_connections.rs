@@ -200,6 +200,11 @@ impl Owner for NodeOwner {
         if self.node.purpose == Purpose::Requests {
             let set = connections.set().clone();
             set.iter().for_each(|set| set.close());
+            // Nothing is sent on the other connection, so its death would go unnoticed.
+            let other = Node { purpose: Purpose::Subscriptions, ..self.node.clone() };
+            if let Some(other) = connections.pool.get(&other) {
+                other.state().close("the other connection to its node has ended");
+            }
         }
         connections.interrupted();
         drop(closed);
