@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use distlock::LockOptions;
+use distlock::{LockErrorKind, LockOptions};
 use testkit::{Cluster, Plan, eventually};
 use tokio::task::JoinSet;
 
@@ -79,6 +79,96 @@ async fn holders_outlast_the_moves_of_their_slot() {
     kept.extend(ms(5_000)).await.unwrap();
     kept.release().await.unwrap();
     eventually("it is free", SOON, async || cluster.get(&key).is_none()).await;
+}
+
+/// A node refuses a script whose keys it has only in part, and a lock that nobody waits for has no queue.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn holds_are_renewed_and_released_while_their_slot_is_on_its_way() {
+    let cluster = Cluster::start();
+    let tag = cluster.key_at(0, "way");
+    let client = client(&cluster);
+    let take = async |name: &str, options: LockOptions| {
+        client
+            .on(&format!("{{{tag}}}:{name}"))
+            .options(options)
+            .lease(LONG)
+            .acquire()
+            .await
+            .unwrap()
+    };
+    let mut on_each_node = Vec::new();
+    for node in ["old", "new"] {
+        let mut guards = vec![take(&format!("{node}:lone"), LockOptions::new().shared()).await];
+        for limit in [2, 3] {
+            guards.push(take(&format!("{node}:pair"), LockOptions::new().max_holders(limit)).await);
+        }
+        on_each_node.push(guards);
+    }
+    let migration = cluster.begin_to_move(&tag, 0, 1);
+
+    for mut guards in on_each_node {
+        guards.push(take("free", LockOptions::new().max_holders(2)).await);
+        for guard in &guards {
+            guard.extend(2 * LONG).await.unwrap();
+        }
+        for guard in guards {
+            guard.release().await.unwrap();
+        }
+        migration.move_keys();
+    }
+    assert!(cluster.primaries().iter().all(|node| node.run::<u64>(&["DBSIZE"]) == 0));
+}
+
+/// If only the lock's key were renewed, a script would find all members expired, and free the lock.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn hold_whose_keys_are_on_two_nodes_is_not_renewed() {
+    let cluster = Cluster::start();
+    let key = cluster.key_at(0, "torn");
+    let client = client(&cluster);
+    let guard = client.on(&key).options(LockOptions::new().shared()).acquire().await.unwrap();
+    guard.extend(LONG).await.unwrap();
+    let migration = cluster.begin_to_move(&key, 0, 1);
+    let port = cluster.server(1).port().to_string();
+    cluster.server(0).run::<()>(&["MIGRATE", "127.0.0.1", &port, &key, "0", "5000"]);
+
+    let error = guard.extend(10 * LONG).await.unwrap_err();
+    assert_eq!(error.kind(), LockErrorKind::Backend, "{error}");
+    assert!(guard.remaining() <= LONG);
+
+    migration.finish();
+    guard.extend(10 * LONG).await.unwrap();
+    guard.release().await.unwrap();
+}
+
+/// The waiter's script empties the queue, and from then on the node refuses it that key.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiter_that_comes_in_while_the_slot_moves_brings_its_lower_limit() {
+    let cluster = Cluster::start();
+    let key = cluster.key_at(0, "lower");
+    let (others, waiter) = (client(&cluster), client(&cluster));
+    let of_five = || others.on(&key).options(LockOptions::new().max_holders(5)).lease(10 * LONG);
+    let _stays = of_five().acquire().await.unwrap();
+    let expires = of_five().acquire().await.unwrap();
+    let [queue, holders] = ["queue", "holders"].map(|name| format!("distlock:{{{key}}}:{name}"));
+    let of_two = waiter.on(&key).options(LockOptions::new().max_holders(2)).wait(LONG);
+
+    let (guard, migration) = tokio::join!(of_two.acquire(), async {
+        eventually("it waits", SOON, async || cluster.run::<bool>(&["EXISTS", &queue])).await;
+        let migration = cluster.begin_to_move(&key, 0, 1);
+        cluster.run::<()>(&["ZADD", &holders, "1", expires.owner()]);
+        // A lost subscription makes the waiter ask again.
+        cluster.server(0).run::<()>(&["CLIENT", "KILL", "TYPE", "pubsub"]);
+        let has_come =
+            async || !cluster.server(0).run::<Vec<String>>(&["KEYS", "*"]).contains(&queue);
+        eventually("it has left the queue", LONG, has_come).await;
+        let value = cluster.get(&key).unwrap();
+        assert!(value.starts_with("shared+2/"), "{value}");
+        migration
+    });
+
+    let _guard = guard.unwrap();
+    migration.finish();
+    assert!(of_five().try_acquire().await.unwrap().is_none());
 }
 
 /// The failover is coordinated, so no data is lost.

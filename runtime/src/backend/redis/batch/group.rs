@@ -76,7 +76,7 @@ impl Batched for Enter {
         let request = Request::acquire(lock, *lease, mode);
         let Some(reply) = connection.send_if_served(&request).await? else { return Ok(None) };
         match reply::acquired(reply, connection.address())? {
-            Acquired::HeldBy(holder) if holder != lock.owner && !is_exclusive_owner(&holder) => {
+            Acquired::HeldBy(holder) if may_have_room(&holder, lock) => {
                 server.other_holders.note_seen();
                 Ok(None)
             }
@@ -160,9 +160,9 @@ pub(crate) async fn send_again(
     }
 }
 
-/// Whether this value of a key keeps everybody out. Of any other only the script can tell.
-fn is_exclusive_owner(holder: &str) -> bool {
-    is_owner(holder) && LockKind::of(holder).is_exclusive()
+/// Whether `lock` may be able to join the holder that a `SET` has found. Only a script can tell.
+pub(crate) fn may_have_room(holder: &str, lock: &Lock) -> bool {
+    holder != &*lock.owner && !(is_owner(holder) && LockKind::of(holder).is_exclusive())
 }
 
 /// Sends a batch at the first poll: in one script if the server takes that, or else in a pipeline.

@@ -1,6 +1,9 @@
-//! The steps of requests for shared and limited locks in a cluster. They need all keys of a lock on one
-//! node, so they fail while its slot is moving.
+//! The steps of requests for shared and limited locks in a cluster.
+//!
+//! While a slot is moving, a script can use only keys that exist on one node. A lone holder is then
+//! served as an exclusive one is, and a member without the queue. Nobody joins.
 
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +17,7 @@ use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::slot::slot;
+use crate::backend::redis::format::LockFormat;
 use crate::backend::{Acquired, Lock, Released, Renewal, Renewed};
 
 impl ClusterRouter {
@@ -29,8 +33,16 @@ impl ClusterRouter {
         let request = Request::enter(lock, lease, self.claim());
         let position = self.nodes.order.position(&lock.owner, request.role);
         // Boxed, so that this rare path does not enlarge every request's future.
-        let (reply, address) = Box::pin(self.route(slot, &request, position)).await?;
-        Ok(reply::entered(reply, lock, &address)?)
+        match Box::pin(self.route(slot, &request, position)).await {
+            Ok((reply, address)) => Ok(reply::entered(reply, lock, &address)?),
+            Err(split @ RouteError::Split(_)) => {
+                match Box::pin(self.acquire(lock, lease, position.late())).await? {
+                    Acquired::HeldBy(holder) if group::may_have_room(&holder, lock) => Err(split),
+                    acquired => Ok(acquired),
+                }
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Releases a lock, batched with concurrent releases for the same node.
@@ -58,8 +70,13 @@ impl ClusterRouter {
         position: SendPosition<'_>,
     ) -> Result<Released, RouteError> {
         let request = Request::leave(lock, Claim { claim, ..self.claim() });
-        let (reply, address) = self.route(slot(lock.key.as_bytes()), &request, position).await?;
-        Ok(reply::left(&reply, &address)?)
+        match self.route(slot(lock.key.as_bytes()), &request, position).await {
+            Ok((reply, address)) => Ok(reply::left(&reply, &address)?),
+            Err(RouteError::Split(_)) => {
+                Ok(self.release_without_queue(lock, claim, position.late()).await?.released)
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Renews holds that the topology assigns to one node. Each answer names the node that gave it.
@@ -88,8 +105,19 @@ impl ClusterRouter {
     }
 
     async fn renew_in_group(&self, renewal: &Renewal) -> RenewedOnNode {
-        let request = Request::renew_in_group(renewal, self.claim());
-        let (reply, address) = self.route_harmless(&renewal.lock.key, &request).await?;
+        let (lock, request) = (&renewal.lock, Request::renew_in_group(renewal, self.claim()));
+        let (reply, address) = match self.route_harmless(&lock.key, &request).await {
+            Err(RouteError::Split(_)) => {
+                let request = Request::renew(slice::from_ref(renewal), LockFormat::Distlock);
+                let (reply, address) = self.route_harmless(&lock.key, &request).await?;
+                match reply::renewed(&reply, 1, &address)?[0] {
+                    Renewed::Taken => {}
+                    renewed => return Ok((renewed, address)),
+                }
+                self.route_harmless(&lock.key, &Request::moving_member(lock, Some(renewal))).await?
+            }
+            answer => answer?,
+        };
         Ok((reply::renewed_one(&reply, &address)?, address))
     }
 

@@ -60,7 +60,7 @@ impl ClusterRouter {
     }
 
     /// Tries to acquire a lock without batching. An exclusive acquire touches only the lock's key.
-    async fn acquire(
+    pub(super) async fn acquire(
         &self,
         lock: &Lock,
         lease: Duration,
@@ -82,8 +82,7 @@ impl ClusterRouter {
         let position = self.nodes.order.position(&lock.owner, Role::Takes).late();
         let subscription = self.subscribe(slot, None).await?;
         let channel = subscription.as_ref().map_or("", |subscription| &subscription.channel);
-        let is_alone = lock.kind.is_exclusive();
-        let request = if is_alone {
+        let request = if lock.kind.is_exclusive() {
             Request::contend(lock, lease, keep, channel)
         } else {
             Request::contend_in_group(lock, lease, keep, channel, self.claim())
@@ -99,8 +98,7 @@ impl ClusterRouter {
                     contended => contended,
                 })
             }
-            // Groups have no such fallback: they need all keys of the lock on one node.
-            Err(RouteError::Split(_)) if is_alone => {
+            Err(RouteError::Split(_)) => {
                 self.in_time(self.contend_alone(lock, lease, position)).await
             }
             Err(error) => Err(error),
@@ -187,17 +185,32 @@ impl ClusterRouter {
                 Ok(freed)
             }
             Err(RouteError::Split(_)) => {
-                let position = position.late();
-                let request = Request::release_alone(lock);
-                let (reply, address) = self.route(slot, &request, position).await?;
-                let freed = reply::released_one(&reply, &address)?;
-                if freed.released == Released::Freed {
-                    Box::pin(self.wake(&lock.key, claim)).await;
-                }
-                Ok(freed)
+                self.release_without_queue(lock, claim, position.late()).await
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Releases a lock while its slot is moving.
+    pub(super) async fn release_without_queue(
+        &self,
+        lock: &Lock,
+        claim: Duration,
+        position: SendPosition<'_>,
+    ) -> Result<Freed, RouteError> {
+        let release = async |request| -> Result<Freed, RouteError> {
+            let (reply, address) =
+                self.route(slot(lock.key.as_bytes()), &request, position).await?;
+            Ok(reply::released_one(&reply, &address)?)
+        };
+        let mut freed = release(Request::release_alone(lock)).await?;
+        if freed.released == Released::Taken && !lock.kind.is_exclusive() {
+            freed = release(Request::moving_member(lock, None)).await?;
+        }
+        if freed.released == Released::Freed {
+            Box::pin(self.wake(&lock.key, claim)).await;
+        }
+        Ok(freed)
     }
 
     /// Admits waiters to a group after an exclusive waiter ahead of them has left the queue. If

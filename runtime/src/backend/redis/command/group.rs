@@ -89,6 +89,16 @@ impl Request {
         Self::in_groups(GroupStep::Leave, &hold, claim, Declared::All)
     }
 
+    /// Renews a member's hold, or without a `renewal` releases it, without using the queue.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn moving_member(lock: &Lock, renewal: Option<&Renewal>) -> Self {
+        let mut command = script::MOVING_MEMBER.call(2);
+        command.arg(&*lock.key).arg(SideKey::holders(&lock.key));
+        command.arg(&*lock.owner).arg(renewal.map(renewal_millis));
+        let role = if renewal.is_some() { Role::Harmless } else { Role::Ends };
+        Self::script(&script::MOVING_MEMBER, command, role)
+    }
+
     /// As [`contend`](Self::contend), for a shared or limited lock.
     pub(crate) fn contend_in_group(
         lock: &Lock,

@@ -75,6 +75,10 @@ script! { RIGHTS = "../lua/rights.lua" }
 script! { ROUTE = "../lua/route.lua" }
 script! { ROLL = "../lua/roll.lua" }
 #[cfg(feature = "cluster")]
+script! {
+    MOVING_MEMBER = "../lua/now.lua" "../lua/group/members.lua" "../lua/group/renewed.lua" "../lua/group/moving.lua"
+}
+#[cfg(feature = "cluster")]
 script! { RELEASE_ALONE = "../lua/release_alone.lua" }
 #[cfg(feature = "cluster")]
 script! {
@@ -152,7 +156,7 @@ mod tests {
             &ROUTE,
         ]);
         #[cfg(feature = "cluster")]
-        let all = all.chain([&RELEASE_ALONE, &RELEASE_TOGETHER, &RENEW_TOGETHER]);
+        let all = all.chain([&MOVING_MEMBER, &RELEASE_ALONE, &RELEASE_TOGETHER, &RENEW_TOGETHER]);
         for script in all {
             let header: String =
                 script.text.lines().filter(|line| line.starts_with("--")).collect();
