@@ -1,5 +1,6 @@
 //! Keys to which other programs write.
 
+use super::groups::among;
 use super::*;
 use crate::backend::{Renewal, Renewed};
 
@@ -7,6 +8,7 @@ on_every_store! {
     a_foreign_text_with_a_ttl_is_a_holder: ForeignValues,
     a_foreign_text_without_ttl_is_no_lock: ForeignValues,
     a_value_of_another_type_is_no_lock: ForeignValues,
+    what_is_no_lock_is_none_for_shared_and_limited_holders: ForeignValues Groups,
     what_is_no_lock_is_neither_renewed_nor_released: ForeignValues,
 }
 
@@ -56,4 +58,25 @@ async fn what_is_no_lock_is_neither_renewed_nor_released(store: &dyn TestStore) 
     }
     assert_eq!(kind_of(channel.inspect(&text.key).await), StoreErrorKind::Foreign);
     assert_eq!(kind_of(channel.issue_token(&list, Some(LEASE)).await), StoreErrorKind::Foreign);
+}
+
+async fn what_is_no_lock_is_none_for_shared_and_limited_holders(store: &dyn TestStore) {
+    let contender = store.contender().await;
+    let channel = contender.channel();
+    for ours in [among(1, 0), among(2, 2)] {
+        store.put("k", "theirs", Some(LEASE));
+        assert_eq!(channel.acquire(&ours, LEASE).await.unwrap(), Acquired::HeldBy("theirs".into()));
+
+        store.put("k", "theirs", None);
+        assert_eq!(kind_of(contender.try_contend(&ours, KEEP).await), StoreErrorKind::Foreign);
+        assert_eq!(channel.release(&ours, CLAIM).await.unwrap(), Released::Foreign);
+        assert_eq!(store.get("k").as_deref(), Some("theirs"));
+
+        store.put_other_type("k");
+        assert_eq!(kind_of(channel.acquire(&ours, LEASE).await), StoreErrorKind::Foreign);
+        assert_eq!(kind_of(contender.try_contend(&ours, KEEP).await), StoreErrorKind::Foreign);
+        let renewed = channel.renew(&[Renewal::new(ours.clone(), LEASE)]).await;
+        assert_eq!(renewed.unwrap(), [Renewed::Foreign]);
+        assert_eq!(channel.release(&ours, CLAIM).await.unwrap(), Released::Foreign);
+    }
 }
