@@ -34,6 +34,7 @@ mod protocol;
 mod scope;
 mod state;
 pub mod survey;
+pub mod testing;
 mod util;
 
 /// For the project's simulator. Not a part of the API.

@@ -10,6 +10,7 @@
 //! | `stacking` | recursion, several attributes, macros, `Send` |
 //! | `several_holders` | shared and limited locks |
 //! | `jobs` | locks whose keys stay |
+//! | `race` | `testing::race`, on the attribute and every other entrance |
 //! | `async_trait`, `axum` | under `#[async_trait]`, on handlers |
 //! | `sync` | the same on functions that are not async |
 //! | `pedantic` | in a user's crate with every lint on, and with names that collide with ours |
@@ -23,6 +24,7 @@ mod option_values;
 mod options;
 mod parameters;
 mod pedantic;
+mod race;
 mod several_holders;
 mod shapes;
 mod size;

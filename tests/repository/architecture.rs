@@ -14,6 +14,7 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 const ROOMS: &[&[&str]] = &[
     &["lib", "__private", "guide"],
     &["layer"],
+    &["testing"],
     &["page"],
     &["survey"],
     &["duty"],

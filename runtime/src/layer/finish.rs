@@ -24,6 +24,7 @@ use crate::observe::caller_span::CallerSpan;
 use crate::options::OnLost;
 use crate::scope::finish::{Finish, finish};
 use crate::scope::spawned::LockScope;
+use crate::testing::is_racing;
 
 /// Lets a handler that has got a lock run to its end, though its client disconnects or a timeout
 /// further out fires. Mount it on a whole router or tonic server.
@@ -127,8 +128,8 @@ where
         let service = mem::replace(&mut self.inner, clone);
         // Removed, so that a second `FinishLayer` further in does not start a task of its own.
         let state = match request.extensions_mut().remove::<LockedRequest>() {
-            Some(lock) => State::Begin { call: Some((service, request, lock)) },
-            None => State::InPlace { call: finish(ReadyCall::new(service, request)) },
+            Some(lock) if !is_racing() => State::Begin { call: Some((service, request, lock)) },
+            _ => State::InPlace { call: finish(ReadyCall::new(service, request)) },
         };
         FinishFuture { state }
     }

@@ -15,17 +15,17 @@ pub(crate) fn note() {
 }
 
 /// Sees the bodies that begin on this thread until it is dropped. A lookout around it sees them too.
-pub(super) struct Lookout {
+pub(crate) struct Lookout {
     had_begun: bool,
 }
 
 impl Lookout {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { had_begun: HAS_BEGUN.replace(false) }
     }
 
     /// Whether a body has begun since [`new`](Self::new).
-    pub(super) fn end(self) -> bool {
+    pub(crate) fn end(self) -> bool {
         HAS_BEGUN.get()
     }
 }

@@ -3,13 +3,17 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use crate::backend::{Events, StoreError, StoreResult};
+use futures_util::FutureExt;
+use tokio::task::yield_now;
+
+use crate::backend::{BoxFuture, Events, StoreError, StoreResult};
 
 /// Whether a store is down, and the clients to tell of its failures.
 #[derive(Default)]
 pub(super) struct Faults {
-    /// Relaxed: it guards no other data.
+    /// Relaxed, like the next one: it guards no other data.
     is_down: AtomicBool,
+    delays_grant: AtomicBool,
     clients: Mutex<Vec<Weak<dyn Events>>>,
 }
 
@@ -30,6 +34,19 @@ impl Faults {
 
     pub(super) fn come_up(&self) {
         self.is_down.store(false, Ordering::Relaxed);
+    }
+
+    pub(super) fn delay_next_grant(&self) {
+        self.delays_grant.store(true, Ordering::Relaxed);
+    }
+
+    /// The reply to a request for a lock: one poll late, if that was ordered.
+    pub(super) fn grant<T: Send + 'static>(&self, reply: BoxFuture<T>) -> BoxFuture<T> {
+        if !self.delays_grant.load(Ordering::Relaxed) {
+            return reply;
+        }
+        self.delays_grant.store(false, Ordering::Relaxed);
+        Box::pin(reply.then(|reply| yield_now().map(|()| reply)))
     }
 
     /// Fails while the store is down.

@@ -4,6 +4,7 @@
 //! reads tokio's clock at its first poll, so that paused time works.
 
 use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -140,6 +141,22 @@ impl MemoryStore {
     pub fn come_up(&self) {
         self.0.faults.come_up();
         self.0.faults.clients().iter().for_each(|client| client.interrupted());
+    }
+
+    /// A store for one call of a race. Its tokens are above those of all such stores before it, and
+    /// its first grant takes a poll, so that the call can be paused just before its body.
+    pub(crate) fn for_race() -> Self {
+        // Relaxed: it guards no other data.
+        static TOKENS: AtomicU64 = AtomicU64::new(0);
+        TOKENS.fetch_max(unix_micros(), Ordering::Relaxed);
+        let store = Self::new();
+        *store.lock() = State::counting_from(TOKENS.fetch_add(1000, Ordering::Relaxed));
+        store.0.faults.delay_next_grant();
+        store
+    }
+
+    pub(crate) fn has_locks(&self) -> bool {
+        self.lock().len() > 0
     }
 
     /// Whether both handles refer to the same store.
@@ -280,7 +297,10 @@ impl Channel for MemoryChannel {
 
     fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
         let (lock, claim) = (lock.clone(), self.claim);
-        self.request(move |state, now| state.acquire(&lock, lease, claim, now))
+        self.store
+            .0
+            .faults
+            .grant(self.request(move |state, now| state.acquire(&lock, lease, claim, now)))
     }
 
     fn contend(
@@ -298,7 +318,10 @@ impl Channel for MemoryChannel {
 
     fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
         let lock = lock.clone();
-        self.request(move |state, now| state.issue_token(&lock, take, now))
+        self.store
+            .0
+            .faults
+            .grant(self.request(move |state, now| state.issue_token(&lock, take, now)))
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {

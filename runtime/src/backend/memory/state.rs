@@ -41,6 +41,11 @@ impl State {
         Self { epoch_micros, ..Self::default() }
     }
 
+    /// A state whose tokens count on from `last_token`, whatever the time.
+    pub(super) fn counting_from(last_token: u64) -> Self {
+        Self { last_token, ..Self::default() }
+    }
+
     pub(crate) fn listen(&mut self, id: Uuid, events: Weak<dyn Events>) {
         self.listeners.retain(|_, listener| listener.strong_count() > 0);
         self.listeners.insert(id, events);
