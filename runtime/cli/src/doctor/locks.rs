@@ -7,6 +7,7 @@ use distlock::{LockClient, LockClientBuilder, LockError, LockKey};
 use tokio::time::sleep;
 
 use super::finding::Finding;
+use super::tokens;
 use crate::text::time;
 
 /// Checks that a lock passes from one client to another, and times that and a round trip.
@@ -27,6 +28,9 @@ pub(super) async fn check(first: LockClientBuilder, second: LockClientBuilder) -
         }
         Err(error) => vec![Finding::wrong("locks", error.to_string())],
     };
+    if !findings[0].is_wrong() {
+        findings.extend(tokens::check(&locks, format!("{KEYS}token")).await);
+    }
     if let Ok(round_trip) = round_trip(&locks, &key).await {
         let text = format!("{:.1} ms", round_trip.as_secs_f64() * 1000.0);
         findings.push(if round_trip < SLOW {

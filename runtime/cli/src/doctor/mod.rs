@@ -12,6 +12,7 @@ mod mysql;
 mod postgres;
 mod redis;
 mod rights;
+mod tokens;
 
 pub(crate) async fn examine(
     store: &StoreArguments,

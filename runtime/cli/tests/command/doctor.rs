@@ -48,6 +48,19 @@ fn redis_that_evicts_locks_is_mended() {
 }
 
 #[test]
+fn tokens_ahead_of_the_clock_are_wrong() {
+    let place = Place::alone();
+    let (said, _) = examine(&place, &place.server.url());
+    assert!(said.contains("ok     tokens"), "{said}");
+
+    let (seconds, _): (u64, u64) = place.server.run(&["TIME"]);
+    let last = format!("{}-0", (seconds + 3600) * 1000);
+    place.server.run::<()>(&["XADD", "distlock:fence", "MAXLEN", "0", &last, "", ""]);
+    let (said, _) = examine(&place, &place.server.url());
+    assert!(said.contains("WRONG  tokens") && said.contains("ahead of our clock"), "{said}");
+}
+
+#[test]
 fn postgres_that_never_answers_is_reported() {
     let (place, silent) = (Place::shared(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     let url = format!("postgres://app@{}/shop", silent.local_addr().unwrap());
@@ -108,7 +121,7 @@ fn postgres_without_tables_is_mended() {
     assert!(!is_well && said.contains("distlock migrate"), "{said}");
     assert_eq!(output(place.distlock("migrate").env("DISTLOCK_URL", &url)).status.code(), Some(0));
     let (said, is_well) = examine(&place, &url);
-    assert!(is_well, "{said}");
+    assert!(is_well && said.contains("ok     tokens"), "{said}");
     assert_eq!(
         output(place.distlock("run K -- true").env("DISTLOCK_URL", &url)).status.code(),
         Some(0)
