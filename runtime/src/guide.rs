@@ -15,7 +15,8 @@
 
 // Each page is a file in `docs/`, whose links point to other files so that it reads well in the
 // repository. The first definition of a link wins, so `links.md` precedes each page and redirects
-// those links to modules. A page whose examples need a feature has no doctests without it.
+// those links to modules. A page whose examples need a feature has no doctests without it, and one
+// whose examples need sqlx has none: `tests/recipes` runs those, on real servers.
 
 /// Using the lock without the attribute: [`LockClient`](crate::LockClient),
 /// [`LockRequest`](crate::LockRequest), [`LockGuard`](crate::LockGuard) and
@@ -68,7 +69,7 @@ pub mod redisson {}
 /// Letting a database refuse the write of an earlier holder: [`FencingToken`](crate::FencingToken).
 ///
 #[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/fencing.md")]
+#[cfg_attr(not(doctest), doc = include_str!("../docs/fencing.md"))]
 pub mod fencing {}
 
 /// A walk-through: a locked function and a locked route, in two instances on Redis.
@@ -86,7 +87,7 @@ pub mod glossary {}
 /// What you can rely on, and when you need no lock.
 ///
 #[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/guarantees.md")]
+#[cfg_attr(not(doctest), doc = include_str!("../docs/guarantees.md"))]
 pub mod guarantees {}
 
 /// Running a job once at each tick, across all instances: [`Job`](crate::Job).
@@ -156,7 +157,6 @@ pub mod postgres {}
 
 /// Code to paste for stock, a cart, a cache and a payment, and the faults that each survives.
 ///
-// No doctests: `tests/recipes` runs this code, with sqlx and real servers.
 #[doc = include_str!("links.md")]
 #[cfg_attr(not(doctest), doc = include_str!("../docs/recipes.md"))]
 pub mod recipes {}
@@ -180,7 +180,7 @@ pub mod shutdown {}
 #[cfg_attr(any(not(doctest), feature = "tls"), doc = include_str!("../docs/stores.md"))]
 pub mod stores {}
 
-/// Testing without a server: [`MemoryStore`](crate::MemoryStore).
+/// Testing your code: [`race`](crate::testing::race), [`MemoryStore`](crate::MemoryStore) and a drill.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/testing.md")]

@@ -7,6 +7,7 @@ use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use distlock::{distributed_lock, lock_key};
+use redis::AsyncCommands;
 use sqlx::PgPool;
 use testkit::unique_key;
 
@@ -16,16 +17,19 @@ use crate::printed::service::Error;
 
 pub(crate) fn routes(db: PgPool) -> Router {
     Router::new()
-        .route("/lock-alone/skus/{sku_id}/buy", post(buy))
-        .route("/no-stamp/skus/{sku_id}/buy", post(buy_with_the_token_in_the_write))
-        .route("/lock-alone/checkout", post(check_out))
+        .route("/lock-alone/skus/{sku_id}/buy/{order_id}", post(buy))
+        .route("/no-stamp/skus/{sku_id}/buy/{order_id}", post(buy_with_the_token_in_the_write))
+        .route("/lock-alone/checkout/{order_id}", post(check_out))
         .route("/lock-alone/skus/{sku_id}/revenue", get(revenue))
         .route("/lock-alone/orders/{order_id}/pay", post(pay))
         .with_state(db)
 }
 
 #[distributed_lock(key = "stock:lock:<sku_id>")]
-async fn buy(State(db): State<PgPool>, Path(sku_id): Path<i64>) -> Result<StatusCode, Error> {
+async fn buy(
+    State(db): State<PgPool>,
+    Path((sku_id, _)): Path<(i64, String)>,
+) -> Result<StatusCode, Error> {
     let items @ 1.. = items(&db, sku_id).await? else { return Ok(StatusCode::CONFLICT) };
     sqlx::query(WRITE).bind(sku_id).bind(items - 1).execute(&db).await?;
     Ok(StatusCode::OK)
@@ -34,13 +38,23 @@ async fn buy(State(db): State<PgPool>, Path(sku_id): Path<i64>) -> Result<Status
 #[distributed_lock(key = "stock:lock:<sku_id>", guard = held)]
 async fn buy_with_the_token_in_the_write(
     State(db): State<PgPool>,
-    Path(sku_id): Path<i64>,
+    Path((sku_id, _)): Path<(i64, String)>,
 ) -> Result<StatusCode, Error> {
     let token = held.fencing_token().await?.as_i64();
     let items @ 1.. = items(&db, sku_id).await? else { return Ok(StatusCode::CONFLICT) };
     let write = "UPDATE stock SET items = $2, fence = $3 WHERE sku_id = $1 AND fence <= $3";
     let written = sqlx::query(write).bind(sku_id).bind(items - 1).bind(token).execute(&db).await?;
     Ok(if written.rows_affected() == 1 { StatusCode::OK } else { StatusCode::CONFLICT })
+}
+
+#[distributed_lock(key = "stock:lock:<sku_id>")]
+pub(crate) async fn sell_in_redis(db: &mut impl AsyncCommands, sku_id: i64) -> Result<bool, Error> {
+    let key = format!("stock:{{{sku_id}}}");
+    let items @ 1_i64.. = db.get(&key).await? else { return Ok(false) };
+    // A script only so that it waits at the same gate as the recipe's write.
+    let mut write = redis::cmd("EVAL");
+    write.arg("redis.call('SET', KEYS[1], ARGV[1]) return 1").arg(1).arg(key).arg(items - 1);
+    Ok(write.query_async(db).await?)
 }
 
 #[distributed_lock(keys = cart.keys().map(|sku_id| lock_key!("stock:lock:<sku_id>")))]

@@ -7,6 +7,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use sqlx::PgPool;
+use sqlx::postgres::PgConnectOptions;
 use testkit::PostgresServer;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, UnixStream};
@@ -44,7 +46,7 @@ pub(crate) struct Cable {
 }
 
 impl Database {
-    /// Makes the tables that the page prints, with one item of each of three SKUs.
+    /// Makes the tables that the pages print, with one item of each of three SKUs.
     pub(crate) async fn create() -> Self {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         let schema = format!("shop_{}", NEXT.fetch_add(1, Ordering::Relaxed));
@@ -53,6 +55,7 @@ impl Database {
         let database = Self { schema, client };
         database.run(&format!("CREATE SCHEMA {0}; SET search_path = {0}", database.schema)).await;
         database.run(&pages::blocks(pages::RECIPES, "sql").concat()).await;
+        database.run(&pages::blocks(pages::FENCING, "sql")[0]).await;
         database.run(include_str!("gates.sql")).await;
         database
     }
@@ -64,6 +67,19 @@ impl Database {
             "postgres://postgres@{address}/postgres?application_name={schema}_{name}\
              &options[search_path]={schema}"
         )
+    }
+
+    /// How `name` reaches these tables without a cable.
+    pub(crate) fn options(&self, name: &str) -> PgConnectOptions {
+        let schema = &self.schema;
+        let options = PgConnectOptions::new().socket(PostgresServer::shared().folder()).port(5432);
+        let options = options.username("postgres").database("postgres");
+        options.application_name(&format!("{schema}_{name}")).options([("search_path", schema)])
+    }
+
+    /// A pool for the test's own process, whose name is "race".
+    pub(crate) async fn pool(&self) -> PgPool {
+        PgPool::connect_with(self.options("race")).await.unwrap()
     }
 
     pub(crate) async fn close(&self, name: &str, gate: Gate) {
@@ -83,7 +99,8 @@ impl Database {
 
     /// Whether every statement that the process has sent has ended.
     pub(crate) async fn is_done_with(&self, name: &str) -> bool {
-        self.sessions(name, "state = 'active'").await == 0
+        // The second kind stands for a write to Redis.
+        self.sessions(name, "(state = 'active' OR query LIKE 'BEGIN; SELECT pass%')").await == 0
     }
 
     /// The value of a query, or zero if it has no row.

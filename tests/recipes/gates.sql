@@ -1,6 +1,6 @@
 -- What the tests add to the tables of the page: gates, and a record of what really happened.
 
-INSERT INTO stock (sku_id, items) VALUES (1, 1), (2, 1), (3, 1);
+INSERT INTO stock (sku_id, items) VALUES (2, 1), (3, 1), (4, 1);
 INSERT INTO sales VALUES (2, 100);
 
 -- Each committed write of the stock is a sale, whatever its client was told.

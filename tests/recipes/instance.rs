@@ -5,10 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::Request;
+use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::middleware::{self, Next};
-use axum::routing::get;
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use redis::AsyncConnectionConfig;
+use redis::aio::MultiplexedConnection;
 use sqlx::PgPool;
 use testkit::http::{self, Answer};
 use testkit::{Orders, Process, eventually, free_port, patient};
@@ -19,7 +22,7 @@ use tower_http::timeout::TimeoutLayer;
 
 use crate::controls;
 use crate::printed::service::{Error, with_layers};
-use crate::printed::{cache, cart, payment, stock};
+use crate::printed::{cache, cart, fenced, payment, redis_stock, stock};
 
 /// A lease, wait or timeout that outlasts any test.
 pub(crate) const LONG: Duration = Duration::from_secs(600);
@@ -32,6 +35,8 @@ pub(crate) struct Instance {
 pub(crate) struct Settings {
     pub(crate) redis: String,
     pub(crate) database: String,
+    /// The URL of a Redis that keeps the stock.
+    pub(crate) data: Option<String>,
     pub(crate) layers: Layers,
     pub(crate) lease: Duration,
     pub(crate) timeout: Duration,
@@ -54,6 +59,7 @@ impl Instance {
             ("address", address.to_string()),
             ("redis", settings.redis),
             ("database", settings.database),
+            ("data", settings.data.unwrap_or_else(|| "none".to_owned())),
             ("layers", format!("{:?}", settings.layers)),
             ("lease", settings.lease.as_secs().to_string()),
             ("timeout", settings.timeout.as_secs().to_string()),
@@ -95,6 +101,47 @@ impl payment::Provider for Bank {
     }
 }
 
+/// All recipes and controls. Those that are printed without a route get one here.
+pub(crate) fn routes(db: PgPool, redis: Option<MultiplexedConnection>) -> Router {
+    type Sale = Path<(i64, String)>;
+    let status = |is_sold| if is_sold { StatusCode::OK } else { StatusCode::CONFLICT };
+    let check_out = async move |State(db), Path(order_id): Path<String>, Json(cart)| {
+        cart::sell(&db, &cart, &order_id).await.map(status)
+    };
+    let with_token = async move |State(db), Path((sku_id, order_id)): Sale| {
+        fenced::sell(&db, sku_id, &order_id).await.map(status)
+    };
+    let mut routes = Router::new()
+        .route("/checkout/{order_id}", post(check_out))
+        .route("/fenced/skus/{sku_id}/buy/{order_id}", post(with_token))
+        .with_state(db.clone());
+    if let Some(redis) = redis {
+        type Redis = State<MultiplexedConnection>;
+        let buy = async move |State(mut db): Redis, Path((sku_id, order_id)): Sale| {
+            redis_stock::sell(&mut db, sku_id, &order_id).await.map(status)
+        };
+        let control = async move |State(mut db): Redis, Path((sku_id, _)): Sale| {
+            controls::sell_in_redis(&mut db, sku_id).await.map(status)
+        };
+        let in_redis = Router::new()
+            .route("/redis/skus/{sku_id}/buy/{order_id}", post(buy))
+            .route("/lock-alone/redis/skus/{sku_id}/buy/{order_id}", post(control));
+        routes = routes.merge(in_redis.with_state(redis));
+    }
+    routes
+        .merge(stock::routes(db.clone()))
+        .merge(cache::routes(db.clone()))
+        .merge(payment::routes(db.clone(), Bank(db.clone())))
+        .merge(controls::routes(db))
+}
+
+pub(crate) async fn redis_connection(url: Option<String>) -> Option<MultiplexedConnection> {
+    let client = redis::Client::open(url?).unwrap();
+    let patient =
+        AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
+    Some(client.get_multiplexed_async_connection_with_config(&patient).await.unwrap())
+}
+
 /// The `main` of an instance.
 #[tokio::test]
 async fn child() {
@@ -104,11 +151,8 @@ async fn child() {
     locks.connect().await.unwrap().install_default().unwrap();
     let db = PgPool::connect(&orders.text("database")).await.unwrap();
 
-    let routes = stock::routes(db.clone())
-        .merge(cart::routes(db.clone()))
-        .merge(cache::routes(db.clone()))
-        .merge(payment::routes(db.clone(), Bank(db.clone())))
-        .merge(controls::routes(db));
+    let data = Some(orders.text("data")).filter(|url| url != "none");
+    let routes = routes(db, redis_connection(data).await);
     let timeout = seconds("timeout");
     let app = if orders.text("layers") == format!("{:?}", Layers::AsPrinted) {
         with_layers(routes, timeout)

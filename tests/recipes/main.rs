@@ -3,13 +3,17 @@
 //! `printed/` has the code, and `pages` checks that the pages show exactly that. `table` runs each
 //! recipe under each fault, in two processes on Redis and PostgreSQL, and compares the outcome with
 //! the table on the page. `controls` are the wrong recipes: they show that the faults do harm.
+//! `races` runs both through `testing::race`.
 
 mod controls;
 mod database;
 mod instance;
 mod pages;
+mod races;
+mod redis_data;
 mod statements;
 mod table;
+mod transactions;
 mod trial;
 
 // Written for a user's crate, so `pub`, and without this workspace's lints.
@@ -17,7 +21,9 @@ mod trial;
 mod printed {
     pub mod cache;
     pub mod cart;
+    pub mod fenced;
     pub mod payment;
+    pub mod redis_stock;
     pub mod service;
     pub mod stock;
 }

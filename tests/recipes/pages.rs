@@ -7,6 +7,7 @@ use testkit::{http, repository};
 use tower::ServiceExt;
 
 pub(crate) const RECIPES: &str = "runtime/docs/recipes.md";
+pub(crate) const FENCING: &str = "runtime/docs/fencing.md";
 
 #[test]
 fn recipes_are_the_files_that_run() {
@@ -14,23 +15,30 @@ fn recipes_are_the_files_that_run() {
         include_str!("printed/service.rs"),
         include_str!("printed/stock.rs"),
         include_str!("printed/cart.rs"),
+        include_str!("printed/redis_stock.rs"),
         include_str!("printed/cache.rs"),
         include_str!("printed/payment.rs"),
     ];
 
     assert_eq!(blocks(RECIPES, "rust"), files);
+    assert_eq!(blocks(FENCING, "rust"), [include_str!("printed/fenced.rs")]);
+    assert_eq!(
+        blocks("runtime/docs/guarantees.md", "rust"),
+        [include_str!("printed/transaction.rs")]
+    );
+    assert_eq!(blocks("runtime/docs/testing.md", "rust")[1], include_str!("printed/race.rs"));
 }
 
 #[test]
 fn readmes_show_the_program_that_is_built() {
-    let program = include_str!("printed/readme.rs");
+    let programs = [include_str!("printed/readme.rs"), include_str!("printed/race.rs")];
     let without_comments = |code: &str| -> Vec<String> {
         code.lines().map(|line| line.split(" // ").next().unwrap().to_owned()).collect()
     };
 
-    assert_eq!(blocks("README.md", "rust"), [program]);
-    let [translated] = &blocks("README.zh-CN.md", "rust")[..] else { panic!("one program") };
-    assert_eq!(without_comments(translated), without_comments(program));
+    assert_eq!(blocks("README.md", "rust"), programs);
+    let translated = blocks("README.zh-CN.md", "rust").concat();
+    assert_eq!(without_comments(&translated), without_comments(&programs.concat()));
 }
 
 // Its `main` is built but not run: it names a Redis and a port that are not the test's.

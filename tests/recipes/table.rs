@@ -10,7 +10,7 @@ use crate::instance::Layers::{self, AsPrinted, WithoutFinish};
 use crate::instance::{Instance, LONG, Settings, until};
 use crate::pages;
 use crate::trial::Moment::{self, At, BothHaveRead};
-use crate::trial::Work::{self, Cache, Cart, Payment, Stock};
+use crate::trial::Work::{self, Cache, Cart, Fenced, Payment, RedisStock, Stock};
 use crate::trial::{Fault, Trial};
 
 /// Makes a module for each row, with a test for each fault.
@@ -43,12 +43,15 @@ macro_rules! rows {
 // A control needs only the moment at which it fails.
 rows! {
     stock: "**stock**", Stock, "", AsPrinted, SALE;
-    stock_without_finish: "stock without `FinishLayer`", Stock, "", WithoutFinish, SALE;
+    stock_without_finish: "stock without `FinishLayer`", Stock, "", WithoutFinish, &[BothHaveRead];
+    stock_with_token: "**stock with a token**", Fenced, "", AsPrinted, SALE;
     control_stock_lock: "stock, lock alone", Stock, "/lock-alone", WithoutFinish, &[At(Write)];
     control_stock_finish: "stock, lock and `FinishLayer`", Stock, "/lock-alone", AsPrinted, &[At(Commit)];
     control_stock_no_stamp: "stock, token in the write only", Stock, "/no-stamp", WithoutFinish, &[BothHaveRead];
     cart: "**cart**", Cart, "", AsPrinted, &[At(Write), BothHaveRead, At(Row), At(Commit)];
     control_cart: "cart, locks and a transaction", Cart, "/lock-alone", WithoutFinish, &[At(Commit)];
+    redis_stock: "**stock in Redis**", RedisStock, "", AsPrinted, &[At(Write), BothHaveRead];
+    control_redis_stock: "stock in Redis, lock alone", RedisStock, "/lock-alone", WithoutFinish, &[At(Write)];
     cache: "**cache**", Cache, "", AsPrinted, &[At(Read), At(Write)];
     control_cache: "cache, lock alone", Cache, "/lock-alone", WithoutFinish, &[At(Write)];
     payment: "**payment**", Payment, "", AsPrinted, &[At(Write), At(Commit), At(Receipt)];
@@ -101,8 +104,14 @@ async fn control_cache_without_finish_is_never_filled() {
 async fn clients_give_up(layers: Layers) -> (Database, (Instance, RedisServer)) {
     let (database, redis) = (Database::create().await, RedisServer::start());
     let url = database.url("a", &Cable::lay().await);
-    let settings =
-        Settings { redis: redis.url(), database: url, layers, lease: LONG, timeout: LONG };
+    let settings = Settings {
+        redis: redis.url(),
+        database: url,
+        data: None,
+        layers,
+        lease: LONG,
+        timeout: LONG,
+    };
     let instance = Instance::start(settings).await;
     database.close("a", Read).await;
     for client in 1..=CLIENTS {

@@ -11,6 +11,7 @@ use testkit::{Data, Proxy, RedisServer, patient};
 
 use crate::database::{Cable, Database, Gate};
 use crate::instance::{Instance, LONG, Layers, Settings, until};
+use crate::redis_data;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Trial {
@@ -22,9 +23,11 @@ pub(crate) struct Trial {
     pub(crate) moment: Moment,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Work {
     Stock,
+    Fenced,
+    RedisStock,
     Cart,
     Cache,
     Payment,
@@ -60,13 +63,18 @@ pub(crate) struct Outcome {
 impl Trial {
     #[tokio::main(flavor = "current_thread")]
     pub(crate) async fn run(self) -> Outcome {
-        let Self { work, layers, fault, moment, .. } = self;
+        let Self { work, prefix, layers, fault, moment } = self;
         let (database, redis) = (Database::create().await, RedisServer::start());
         let (cable, proxy) = (Cable::lay().await, Proxy::start(redis.address()));
+        let data = (work == Work::RedisStock).then(redis_data::start);
+        let way_to_data =
+            async |name| Some(redis_data::way_to(data.as_ref()?, &database, name).await);
+        let (data_of_a, data_of_b) = (way_to_data("a").await, way_to_data("b").await);
         let lease_ends = matches!(fault, Fault::Killed | Fault::Frozen | Fault::RedisSilent);
         let a = Instance::start(Settings {
             redis: proxy.url(),
             database: database.url("a", &cable),
+            data: data_of_a.as_ref().map(Proxy::url),
             layers,
             lease: if lease_ends { SHORT } else { LONG },
             timeout: if fault == Fault::Timeout { SHORT } else { LONG },
@@ -74,6 +82,7 @@ impl Trial {
         let b = Instance::start(Settings {
             redis: redis.url(),
             database: database.url("b", &Cable::lay().await),
+            data: data_of_b.as_ref().map(Proxy::url),
             layers,
             lease: LONG,
             timeout: LONG,
@@ -88,7 +97,7 @@ impl Trial {
         if let Some(gate) = gate_of_b {
             database.close("b", gate).await;
         }
-        let to_a = a.send(self.request(1));
+        let to_a = a.send(work.request(prefix, 3));
         until("A stands at its gate", async || database.waiting("a").await == 1).await;
 
         match fault {
@@ -99,7 +108,7 @@ impl Trial {
             Fault::KeyDeleted => assert_eq!(redis.run::<u32>(&["DEL", work.key()]), 1),
             Fault::RedisEmptied => redis.restart(Data::Lost),
             Fault::RedisSilent => proxy.blackhole(),
-            Fault::ReplyLost => cable.cut(),
+            Fault::ReplyLost => data_of_a.as_ref().map_or_else(|| cable.cut(), Proxy::cut),
         }
         let is_unattended = matches!(fault, Fault::HangUp | Fault::Timeout);
         if is_unattended || fault == Fault::ReplyLost {
@@ -108,7 +117,7 @@ impl Trial {
         // What A has read for the cache is out of date from here on.
         database.run("INSERT INTO all_sales VALUES (2, 1)").await;
 
-        let to_b = b.send(self.request(3));
+        let to_b = b.send(work.request(prefix, 4));
         if is_unattended && layers == Layers::AsPrinted {
             let locks = patient(redis.url()).wait(LONG).connect().await.unwrap();
             until("B waits for the lock that A has kept", async || {
@@ -143,29 +152,45 @@ impl Trial {
             _ => Some(to_a.await.unwrap().unwrap().status),
         };
         assert_eq!(of_a == Some(StatusCode::GATEWAY_TIMEOUT), fault == Fault::Timeout, "{of_a:?}");
-        work.outcome(&database, of_a, &to_b.await.unwrap().unwrap()).await
-    }
-
-    /// Every request is for SKU or order 2. A cart also has a SKU that no other cart has.
-    fn request(self, own_sku_id: u32) -> Request<Body> {
-        let prefix = self.prefix;
-        match self.work {
-            Work::Stock => http::post(&format!("{prefix}/skus/2/buy")),
-            Work::Cart => Request::post(format!("{prefix}/checkout"))
-                .header("content-type", "application/json")
-                .body(format!(r#"{{"2": 1, "{own_sku_id}": 1}}"#).into())
-                .unwrap(),
-            Work::Cache => http::get(&format!("{prefix}/skus/2/revenue")),
-            Work::Payment => http::post(&format!("{prefix}/orders/2/pay")),
+        let of_b = to_b.await.unwrap().unwrap();
+        let outcome = work.outcome(&database, of_a, &of_b).await;
+        if prefix.is_empty() && work.key().starts_with("stock") {
+            // Both buyers ask again. Whatever they were told, exactly the one who bought learns so.
+            let mut retries = Vec::new();
+            for (buyer, first) in [(3, of_a), (4, Some(of_b.status))] {
+                let again = b.send(work.request(prefix, buyer)).await.unwrap().unwrap().status;
+                let was_final = first.is_some_and(|first| !first.is_server_error());
+                assert!(!was_final || first == Some(again), "{first:?}, then {again}");
+                retries.push(again);
+            }
+            retries.sort();
+            assert_eq!(retries, [StatusCode::OK, StatusCode::CONFLICT]);
+            assert_eq!(work.outcome(&database, of_a, &of_b).await, outcome);
         }
+        outcome
     }
 }
 
 impl Work {
+    /// Every request is for SKU or order 2. A cart also has the SKU with its buyer's number.
+    pub(crate) fn request(self, prefix: &str, buyer: u32) -> Request<Body> {
+        match self {
+            Self::Stock => http::post(&format!("{prefix}/skus/2/buy/{buyer}")),
+            Self::Fenced => http::post(&format!("{prefix}/fenced/skus/2/buy/{buyer}")),
+            Self::RedisStock => http::post(&format!("{prefix}/redis/skus/2/buy/{buyer}")),
+            Self::Cart => Request::post(format!("{prefix}/checkout/{buyer}"))
+                .header("content-type", "application/json")
+                .body(format!(r#"{{"2": 1, "{buyer}": 1}}"#).into())
+                .unwrap(),
+            Self::Cache => http::get(&format!("{prefix}/skus/2/revenue")),
+            Self::Payment => http::post(&format!("{prefix}/orders/2/pay")),
+        }
+    }
+
     /// The key that both requests need.
     fn key(self) -> &'static str {
         match self {
-            Self::Stock | Self::Cart => "stock:lock:2",
+            Self::Stock | Self::Fenced | Self::RedisStock | Self::Cart => "stock:lock:2",
             Self::Cache => "revenue:lock:2",
             Self::Payment => "payment:lock:2",
         }
@@ -180,8 +205,8 @@ impl Work {
     ) -> Outcome {
         let is_ok = of_b.status == StatusCode::OK;
         match self {
-            Self::Stock | Self::Cart => {
-                assert!(is_ok || of_b.status == StatusCode::CONFLICT, "{of_b:?}");
+            Self::Stock | Self::Fenced | Self::RedisStock | Self::Cart => {
+                assert!([200, 409, 503].contains(&of_b.status.as_u16()), "{of_b:?}");
                 let sold = database.number("SELECT count(*) FROM sold WHERE sku_id = 2").await;
                 let promised = i64::from(of_a == Some(StatusCode::OK)) + i64::from(is_ok);
                 assert!(promised <= sold, "{promised} clients were told so, but {sold} sold");

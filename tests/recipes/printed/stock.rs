@@ -6,24 +6,27 @@ use sqlx::PgPool;
 use super::service::Error;
 
 pub fn routes(db: PgPool) -> Router {
-    Router::new().route("/skus/{sku_id}/buy", post(buy)).with_state(db)
+    let buy = async |State(db), Path((sku_id, order_id)): Path<(i64, String)>| {
+        let status = |is_sold| if is_sold { StatusCode::OK } else { StatusCode::CONFLICT };
+        sell(&db, sku_id, &order_id).await.map(status)
+    };
+    Router::new().route("/skus/{sku_id}/buy/{order_id}", post(buy)).with_state(db)
 }
 
-async fn buy(State(db): State<PgPool>, Path(sku_id): Path<i64>) -> Result<StatusCode, Error> {
-    Ok(if sell(&db, sku_id).await? { StatusCode::OK } else { StatusCode::CONFLICT })
-}
-
-#[distributed_lock(key = "stock:lock:<sku_id>", fencing = true, guard = held)]
-async fn sell(db: &PgPool, sku_id: i64) -> Result<bool, Error> {
-    let token = held.fencing_token().await?.as_i64();
-
-    // Stamp and read. From here on, the row refuses the writes of earlier holders.
-    let stamp = "UPDATE stock SET fence = $2 WHERE sku_id = $1 AND fence <= $2 RETURNING items";
-    let items = sqlx::query_scalar::<_, i64>(stamp).bind(sku_id).bind(token);
-    let Some(items @ 1..) = items.fetch_optional(db).await? else { return Ok(false) };
-
-    // Decide here. Then write, unless a later holder has stamped the row.
-    let write = "UPDATE stock SET items = $3 WHERE sku_id = $1 AND fence = $2";
-    let written = sqlx::query(write).bind(sku_id).bind(token).bind(items - 1).execute(db).await?;
-    Ok(written.rows_affected() == 1)
+#[distributed_lock(key = "stock:lock:<sku_id>")]
+pub async fn sell(db: &PgPool, sku_id: i64, order_id: &str) -> Result<bool, Error> {
+    let read = "SELECT items, EXISTS (SELECT FROM orders WHERE id = $2)
+        FROM stock WHERE sku_id = $1";
+    let row = sqlx::query_as::<_, (i64, bool)>(read).bind(sku_id).bind(order_id);
+    let items = match row.fetch_optional(db).await? {
+        Some((_, true)) => return Ok(true), // A retry of an order that was sold.
+        Some((items @ 1.., _)) => items,
+        _ => return Ok(false),
+    };
+    // Decide here. Then write and record the order, if the row still has what was read.
+    let write = "WITH sale AS (UPDATE stock SET items = $4 WHERE sku_id = $1 AND items = $3
+        RETURNING 1) INSERT INTO orders SELECT $2 FROM sale";
+    let write = sqlx::query(write).bind(sku_id).bind(order_id).bind(items).bind(items - 1);
+    let is_written = write.execute(db).await?.rows_affected() == 1;
+    if is_written { Ok(true) } else { Err(Error::Refused(sku_id)) }
 }

@@ -1,0 +1,89 @@
+//! Lock, then connection, then transaction: what each other order does, without any fault.
+
+use distlock::{LockClient, LockKey, distributed_lock};
+use sqlx::postgres::PgPoolOptions;
+use sqlx::{PgConnection, PgPool};
+
+use crate::database::Database;
+use crate::instance::{LONG, until};
+use crate::printed::service::Error;
+
+include!("printed/transaction.rs");
+
+#[tokio::test]
+async fn control_commit_after_the_release_oversells() {
+    let database = Database::create().await;
+    let db = database.pool().await;
+
+    let (mut first, mut second) = (db.begin().await.unwrap(), db.begin().await.unwrap());
+    let sales = async {
+        assert!(sell_in(&mut first, 2).await.unwrap());
+        let commit = async {
+            until("the second has read", async || database.waiting("race").await == 1).await;
+            first.commit().await.unwrap();
+        };
+        assert!(tokio::join!(sell_in(&mut second, 2), commit).0.unwrap());
+        second.commit().await.unwrap();
+    };
+    client().scope_default(sales).await;
+
+    assert_eq!(database.number("SELECT count(*) FROM sold").await, 2);
+}
+
+#[tokio::test]
+async fn commit_before_the_release_sells_once() {
+    let database = Database::create().await;
+    let db = database.pool().await;
+
+    let buyers = futures_util::future::try_join_all((0..8).map(|_| sell(&db, 2)));
+    let answers = client().scope_default(buyers).await.unwrap();
+
+    assert_eq!(answers.iter().filter(|is_sold| **is_sold).count(), 1);
+    assert_eq!(database.number("SELECT count(*) FROM sold").await, 1);
+}
+
+#[tokio::test]
+async fn control_waiters_with_connections_leave_none_for_the_holder() {
+    let wrong = async |db: &PgPool| {
+        let mut connection = db.acquire().await?;
+        sell_in(&mut connection, 2).await
+    };
+    assert!(!holder_finds_a_connection(wrong).await);
+}
+
+#[tokio::test]
+async fn waiters_without_connections_leave_them_to_the_holder() {
+    assert!(holder_finds_a_connection(async |db| sell(db, 2).await).await);
+}
+
+/// Looks at a pool of two, while two buyers wait for the lock.
+async fn holder_finds_a_connection(buy: impl AsyncFn(&PgPool) -> Result<bool, Error>) -> bool {
+    let (database, locks) = (Database::create().await, client());
+    let pool = PgPoolOptions::new().max_connections(2).connect_with(database.options("race"));
+    let db = pool.await.unwrap();
+    drop((db.acquire().await.unwrap(), db.acquire().await.unwrap()));
+    until("both connections are idle", async || db.num_idle() == 2).await;
+
+    let guard = locks.lock(LockKey::literal("stock:lock:2")).acquire().await.unwrap();
+    let holder = async {
+        let waiting = || locks.stats().locks.iter().map(|lock| lock.waiting).sum::<usize>();
+        until("both buyers wait", async || waiting() == 2).await;
+        let has_connection = db.try_acquire().is_some();
+        guard.release().await.unwrap();
+        has_connection
+    };
+    let buyers = locks.scope_default(async { tokio::try_join!(buy(&db), buy(&db)).unwrap() });
+    tokio::join!(holder, buyers).0
+}
+
+fn client() -> LockClient {
+    LockClient::builder().url("memory:").wait(LONG).lease(LONG).build().unwrap()
+}
+
+async fn read_and_write(db: &mut PgConnection, sku_id: i64) -> Result<bool, Error> {
+    let read = sqlx::query_scalar("SELECT items FROM stock WHERE sku_id = $1").bind(sku_id);
+    let items @ 1_i64.. = read.fetch_one(&mut *db).await? else { return Ok(false) };
+    let write = sqlx::query("UPDATE stock SET items = $2 WHERE sku_id = $1");
+    write.bind(sku_id).bind(items - 1).execute(db).await?;
+    Ok(true)
+}
