@@ -151,8 +151,9 @@ fn expire_after(
     Box::pin(async move {
         match renewing.await?.first() {
             Some(Renewed::Renewed) => {
+                resting.await;
                 // Waiters still expect the old TTL. If waking them fails, they retry when it ends.
-                drop(tokio::join!(resting, waking));
+                drop(waking.await);
                 Ok(Released::Freed)
             }
             Some(Renewed::Foreign) => Ok(Released::Foreign),
@@ -165,18 +166,16 @@ fn expire_after(
     })
 }
 
-/// Marks the owner of a key that only stays `until` the end of its `min_hold`, so that viewers do not
-/// take it for a dead holder. Nothing else depends on the mark, so a failure is ignored.
+/// Gives a key that only stays `until` the end of its `min_hold` a marked owner. Viewers then do not
+/// take it for a dead holder, and a renewal that is still under way cannot keep it for another lease.
+/// The key ends by itself in any case, so a failure is ignored.
 async fn mark_resting(channel: Arc<dyn Channel>, lock: Lock, until: Timestamp, clock: Clock) {
-    let left = until.since(clock.now());
-    if let Some(admin) = channel.into_admin().filter(|_| left >= SHORTEST_REST) {
+    if let Some(admin) = channel.into_admin() {
+        let left = until.since(clock.now()).max(Duration::from_millis(1));
         let resting = Lock { owner: marked(&lock.owner, Mark::Resting), ..lock.clone() };
         drop(admin.replace(Some(&lock.owner), &resting, left).await);
     }
 }
-
-/// A key that ends sooner is gone before a viewer would suspect it.
-const SHORTEST_REST: Duration = Duration::from_secs(2);
 
 /// A release that was sent on its caller's channel. If the runtime shuts down and drops this before
 /// the reply, the driver resends the release at once.
