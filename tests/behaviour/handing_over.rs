@@ -10,7 +10,7 @@ use testkit::{
     Proxy, RedisServer, Store, eventually, on_every_store, patient, scripts, unique_key,
 };
 
-use crate::common::{LONG, LockText, SOON, begun, freed, literal, ms, queued};
+use crate::common::{LONG, LockText, SOON, begun, freed, literal, ms, queued, unpolled};
 
 const LOST: LockErrorKind = LockErrorKind::Lost { completed: false };
 const SHARED: LockOptions = LockOptions::new().shared();
@@ -18,6 +18,7 @@ const SHARED: LockOptions = LockOptions::new().shared();
 on_every_store! {
     detached_lock_is_taken_by_one_of_several_and_by_nobody_in_between: admin detach,
     detached_lock_that_nobody_takes_is_free_after_its_time: admin detach,
+    waiter_learns_of_a_detached_lock_though_those_before_it_give_up: admin detach offers,
     guard_goes_back_into_the_text_that_it_came_from: admin detach,
     attach_on_a_client_that_was_shut_down_leaves_the_lock_detached: admin detach,
     attach_that_is_dropped_at_any_moment_leaves_the_lock_detached: admin detach,
@@ -84,6 +85,23 @@ async fn detached_lock_that_nobody_takes_is_free_after_its_time(store: Store) {
 }
 
 /// This is needed when a queue redelivers a message.
+/// The store tells only the first two that the lock ends sooner.
+async fn waiter_learns_of_a_detached_lock_though_those_before_it_give_up(store: Store) {
+    let key = unique_key("news");
+    let guard = store.client().on(&key).lease(2 * LONG).acquire().await.unwrap();
+    let mut waiters = Vec::new();
+    for count in 1..=3 {
+        waiters.push(tokio::spawn(unpolled(store.builder()).on(&key).wait(4 * LONG).acquire()));
+        queued(&store, &key, count).await;
+    }
+    let last = waiters.pop().unwrap();
+
+    guard.detach(ms(3_000)).await.unwrap();
+    waiters.iter().for_each(|waiter| waiter.abort());
+
+    drop(tokio::time::timeout(LONG / 3, last).await.expect("it is not woken").unwrap().unwrap());
+}
+
 async fn guard_goes_back_into_the_text_that_it_came_from(store: Store) {
     let (key, client) = (unique_key("again"), store.client());
     let guard = client.on(&key).acquire().await.unwrap();

@@ -163,6 +163,12 @@ impl Jobs {
         };
         // The connection may have ended right after its answer.
         self.note_connection(reply.is_ok() && self.channel.get_open().is_some());
+        if let (true, Ok(Released::Taken), Some(channel)) =
+            (due.wakes, &reply, self.channel.get_open())
+        {
+            // Only a hint: without it, they ask again within seconds.
+            drop(channel.wake(&due.lock.key, client.tuning.claim).await);
+        }
         self.note_release(&due, &reply);
     }
 

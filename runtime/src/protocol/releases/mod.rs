@@ -64,6 +64,7 @@ pub(crate) struct DueRelease<C = Arc<dyn Channel>> {
     pub(crate) lock: Lock,
     /// Until when the key stays, as in its [`Release`].
     pub(crate) stays_until: Timestamp,
+    pub(crate) wakes: bool,
     /// Where to send it. `None` for the driver's own channel.
     pub(crate) channel: Option<C>,
 }
@@ -145,8 +146,8 @@ impl<C: Clone> Releases<C> {
                 SettledBy::AnswerOn(channel) => Some(channel.clone()),
                 SettledBy::AnyAnswer | SettledBy::Finding | SettledBy::Time => None,
             };
-            let stays_until = pending.release.stays_until;
-            due.push(DueRelease { id, lock, stays_until, channel });
+            let Release { stays_until, wakes, .. } = pending.release;
+            due.push(DueRelease { id, lock, stays_until, wakes, channel });
         }
     }
 

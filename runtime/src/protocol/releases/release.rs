@@ -20,6 +20,8 @@ pub(crate) struct Release<C = Arc<dyn Channel>> {
     /// The deadline of a hold whose caller does not wait for the release: the first answer is
     /// logged, and compared with this. `None` if there is nothing to log.
     pub(crate) valid_until: Option<Timestamp>,
+    /// Whether to wake the next contenders if another owner holds the lock.
+    pub(crate) wakes: bool,
 }
 
 /// The kind of reply that settles a release, so that it need not be repeated.
@@ -52,7 +54,14 @@ impl<C> SettledBy<C> {
 impl<C> Release<C> {
     /// A release whose answer is not logged.
     pub(crate) fn new(lock: Lock, settled_by: SettledBy<C>, until: Timestamp) -> Self {
-        Self { lock, settled_by, until, stays_until: Timestamp::ZERO, valid_until: None }
+        Self {
+            lock,
+            settled_by,
+            until,
+            stays_until: Timestamp::ZERO,
+            valid_until: None,
+            wakes: false,
+        }
     }
 
     /// The release of a grant. If the grant is uncertain, it is repeated until the lease ends.
@@ -78,6 +87,9 @@ impl<C> Release<C> {
             // A release may find the lock of an answered request, with the unanswered one to come.
             Leftovers::Uncertain { until } => (SettledBy::Time, until),
         };
-        Some(Self::new(lock, settled_by, until))
+        // The store tells only the first in line that a lease was cut, and that may be this contender.
+        // Where several may hold the lock, the release itself tells the next one.
+        let wakes = leftovers == Leftovers::Certain && lock.kind.is_exclusive();
+        Some(Self { wakes, ..Self::new(lock, settled_by, until) })
     }
 }
