@@ -1,4 +1,4 @@
-//! Clients of the first release meet shared and limited locks: they wait and never break in, and
+//! Clients of the release 042f75a meet shared and limited locks: they wait and never break in, and
 //! neither side starves the other.
 
 use std::sync::Arc;
@@ -35,7 +35,7 @@ async fn compete(url: &str) {
             ("fenced", "0".to_owned()),
             ("instance", "released".to_owned()),
         ];
-        Process::start_program(old_program::program(), &orders)
+        Process::start_program(&old_program::player("042f75a"), &orders)
     });
     let room = Room { reporter: Reporter::connect(witness.address()), inside: Arc::default() };
     players.iter_mut().for_each(|player| player.tell("compete"));

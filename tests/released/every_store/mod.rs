@@ -1,20 +1,20 @@
-//! Clients of the second release, commit f21f01e, share locks with today's on every store.
+//! Clients of [a release](crate::RELEASE) share locks with today's on every store.
 //!
 //! Each test plays twice: `first` is the release and `second` is today's library, then the other way
 //! round.
 
-mod client;
-mod player;
-mod stores;
+pub(crate) mod client;
+pub(crate) mod player;
+pub(crate) mod stores;
 
 use std::time::{Duration, Instant};
 
-use testkit::{Orders, Witness, unique_key};
+use testkit::{Witness, unique_key};
 
 use self::client::Client;
 use self::player::{ROUNDS, TASKS};
 use self::stores::Store;
-use crate::{Version, wait};
+use crate::common::{Version, wait};
 
 /// Makes `the_test::the_store` for each store that is named.
 macro_rules! tests {
@@ -35,7 +35,7 @@ macro_rules! tests {
     (@on $store:ident $test:ident) => {
         #[test]
         fn $store() {
-            use crate::Version::{Current, Released};
+            use crate::common::Version::{Current, Released};
             let store = super::Store::$store();
             super::$test(&store, Released, Current);
             super::$test(&store, Current, Released);
@@ -43,7 +43,7 @@ macro_rules! tests {
     };
 }
 
-// The stores that have each kind of lock, as in runtime/docs/stores.md of that release.
+// The stores that have each kind of lock, as in runtime/docs/stores.md of f21f01e.
 tests! {
     they_exclude_each_other: every_store;
     they_wake_each_other: every_store;
@@ -62,14 +62,6 @@ tests! {
     one_lists_and_frees_the_lock_of_the_other: redis cluster sentinel postgres mysql etcd zookeeper;
     tables_of_one_serve_after_the_other_has_migrated: postgres mysql;
     a_limit_holds_before_and_while_the_other_migrates: postgres;
-}
-
-/// The whole life of a child of the current version; passes at once where it is run as a test.
-#[test]
-fn child() {
-    if let Some(orders) = Orders::given() {
-        player::play(&orders);
-    }
 }
 
 fn they_exclude_each_other(store: &Store, first: Version, second: Version) {
@@ -174,7 +166,7 @@ fn they_share_a_lock(store: &Store, first: Version, second: Version) {
     let [mut reader, mut other_reader, mut writer, mut late_reader] =
         store.clients(&key, [first, second, second, first]);
     reader.run("take shared");
-    // Until a lone holder has renewed, a single try of the release fails.
+    // Until a lone holder has renewed, a single try of f21f01e fails.
     reader.run("extend");
     writer.assert_answers("try", "busy");
     other_reader.run("try shared");
@@ -204,7 +196,7 @@ fn they_keep_to_a_limit(store: &Store, first: Version, second: Version) {
     let [mut one, mut two, mut third, mut fourth] =
         store.clients(&key, [first, second, second, first]);
     one.run("take max_holders=2");
-    // Until a lone holder has renewed, a single try of the release fails.
+    // Until a lone holder has renewed, a single try of f21f01e fails.
     one.run("extend");
     two.run("try max_holders=3");
     // The lowest limit among the holders counts, whoever has set it.
@@ -270,7 +262,7 @@ fn a_writer_and_a_flood_of_readers_take_turns(store: &Store, first: Version, sec
     readers.run("ebb");
 }
 
-fn min_hold_keeps_the_other_out(store: &Store, first: Version, second: Version) {
+pub(crate) fn min_hold_keeps_the_other_out(store: &Store, first: Version, second: Version) {
     let [mut job, mut other] = store.clients(&unique_key("hourly"), [first, second]);
     job.run("take min_hold=3600");
     job.run("release");
@@ -318,7 +310,11 @@ fn detached_place_stays_limited(store: &Store, first: Version, second: Version) 
     other.assert_answers("holders", &names([&request, &worker]));
 }
 
-fn one_lists_and_frees_the_lock_of_the_other(store: &Store, first: Version, second: Version) {
+pub(crate) fn one_lists_and_frees_the_lock_of_the_other(
+    store: &Store,
+    first: Version,
+    second: Version,
+) {
     let [mut holder, mut operator] = store.clients(&unique_key("stuck"), [first, second]);
     holder.run("take");
     operator.run("unlock");

@@ -1,5 +1,5 @@
 //! One client in a process of its own, which carries out the test's commands and answers each with a
-//! line. Compiled twice: with the library as it is, and with that of the second release.
+//! line. Compiled with the library as it is, and with each release since f21f01e.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -21,8 +21,12 @@ struct Player {
     flood: (JoinSet<Result<(), LockError>>, Arc<AtomicBool>),
 }
 
-/// Answers until the test ends the process.
-pub(crate) fn play(orders: &Orders) {
+/// Answers until the test ends the process. `newer` is asked first: it has the commands that not every
+/// release can compile.
+pub(crate) fn play(
+    orders: &Orders,
+    mut newer: impl AsyncFnMut(&LockClient, &LockKey, &[&str]) -> Option<Result<String, LockError>>,
+) {
     let mut test = TcpStream::connect(orders.text("test")).expect("the test listens");
     test.set_nodelay(true).expect("a socket");
     let runtime = tokio::runtime::Builder::new_multi_thread();
@@ -35,7 +39,10 @@ pub(crate) fn play(orders: &Orders) {
     loop {
         let command = orders.next_word();
         let words: Vec<_> = command.split(' ').collect();
-        let answer = match runtime.block_on(player.carry_out(words[0], &words[1..])) {
+        let outcome = runtime.block_on(newer(&player.client, &player.key, &words));
+        let outcome =
+            outcome.unwrap_or_else(|| runtime.block_on(player.carry_out(words[0], &words[1..])));
+        let answer = match outcome {
             Ok(answer) => answer,
             Err(error) if matches!(error.kind(), LockErrorKind::Lost { .. }) => "lost".to_owned(),
             Err(error) => format!("{:?}: {error}", error.kind()),

@@ -12,9 +12,9 @@ use testkit::{
 };
 
 use super::client::Client;
-use crate::{Version, wait};
+use crate::common::{Version, wait};
 
-pub(super) struct Store {
+pub(crate) struct Store {
     url: String,
     waiters: Waiters,
     /// Makes an empty database of a name, and returns its URL.
@@ -35,15 +35,15 @@ enum Waiters {
 }
 
 impl Store {
-    pub(super) fn redis() -> Self {
+    pub(crate) fn redis() -> Self {
         Self::new(RedisServer::shared().url(), Waiters::Queue)
     }
 
-    pub(super) fn cluster() -> Self {
+    pub(crate) fn cluster() -> Self {
         Self::new(Cluster::shared().url(), Waiters::Queue)
     }
 
-    pub(super) fn sentinel() -> Self {
+    pub(crate) fn sentinel() -> Self {
         static SETUP: LazyLock<SentinelSetup> = LazyLock::new(|| {
             // A stall of the machine must not start a failover.
             let down_after = Duration::from_secs(300);
@@ -54,7 +54,7 @@ impl Store {
         Self::new(SETUP.url(), Waiters::Queue)
     }
 
-    pub(super) fn quorum() -> Self {
+    pub(crate) fn quorum() -> Self {
         static NODES: LazyLock<[RedisServer; 3]> = LazyLock::new(|| {
             let nodes = [(); 3].map(|()| RedisServer::start());
             nodes.iter().for_each(RedisServer::stop_at_exit);
@@ -64,20 +64,20 @@ impl Store {
         Self::new(format!("redlock://{hosts}"), Waiters::Nodes(&NODES))
     }
 
-    pub(super) fn redisson() -> Self {
+    pub(crate) fn redisson() -> Self {
         let server = RedisServer::shared();
         let logs = vec![start_log(&server)];
         Self::new(format!("redisson+{}", server.url()), Waiters::Commands(logs))
     }
 
     /// Here releases are announced on other channels than on one server.
-    pub(super) fn redisson_cluster() -> Self {
+    pub(crate) fn redisson_cluster() -> Self {
         let cluster = Cluster::shared();
         let logs = cluster.primaries().iter().map(start_log).collect();
         Self::new(format!("redisson+{}", cluster.url()), Waiters::Commands(logs))
     }
 
-    pub(super) fn postgres() -> Self {
+    pub(crate) fn postgres() -> Self {
         static TABLES: Once = Once::new();
         let url = PostgresServer::shared().url("locks");
         Self::new(url, Waiters::Queue).with_tables(&TABLES, |name| {
@@ -87,7 +87,7 @@ impl Store {
         })
     }
 
-    pub(super) fn mysql() -> Self {
+    pub(crate) fn mysql() -> Self {
         static TABLES: Once = Once::new();
         let url = MariadbServer::shared().url("locks");
         Self::new(url, Waiters::Statements).with_tables(&TABLES, |name| {
@@ -98,33 +98,33 @@ impl Store {
     }
 
     /// Without a prefix, so that the default ones must agree.
-    pub(super) fn etcd() -> Self {
+    pub(crate) fn etcd() -> Self {
         Self::new(Etcd::shared().url(), Waiters::Queue)
     }
 
     /// Without a path, so that the default ones must agree.
-    pub(super) fn zookeeper() -> Self {
+    pub(crate) fn zookeeper() -> Self {
         let address = ZookeeperServer::shared().address();
         Self::new(format!("zookeeper://{address}?session=60s"), Waiters::Queue)
     }
 
     #[cfg_attr(not(target_os = "linux"), expect(dead_code))]
-    pub(super) fn file() -> Self {
+    pub(crate) fn file() -> Self {
         let folder = server_folder();
         Self::new(format!("file://{}", folder.path().display()), Waiters::Files(folder))
     }
 
-    pub(super) fn clients<const N: usize>(&self, key: &str, versions: [Version; N]) -> [Client; N] {
+    pub(crate) fn clients<const N: usize>(&self, key: &str, versions: [Version; N]) -> [Client; N] {
         versions.map(|version| Client::start(version, &self.url, key))
     }
 
     /// The URL of a new database on the same server, without tables.
-    pub(super) fn empty_database(&self, name: &str) -> String {
+    pub(crate) fn empty_database(&self, name: &str) -> String {
         self.new_database.expect("the store has tables")(name)
     }
 
     /// Waits until the store has turned `waiter` away, so that only a release lets it in.
-    pub(super) fn wait_until_waiting(&self, key: &str, holder: &mut Client, waiter: &Client) {
+    pub(crate) fn wait_until_waiting(&self, key: &str, holder: &mut Client, waiter: &Client) {
         let name = &waiter.name;
         wait(&format!("{name} waits for {key}"), || match &self.waiters {
             Waiters::Queue => holder.ask("waiters").contains(name),

@@ -1,4 +1,4 @@
-//! A player of the first release.
+//! A player of the release 042f75a.
 
 extern crate distlock_042f75a as distlock;
 // The player imports from the kit, which cannot be built with this library.

@@ -1,4 +1,4 @@
-//! A player of the second release.
+//! A player of the release f21f01e.
 
 extern crate distlock_f21f01e as distlock;
 // The player imports from the kit, which cannot be built with this library.
@@ -11,5 +11,5 @@ use support::{Orders, Reporter};
 
 fn main() {
     let orders = Orders::given().expect("started by a test");
-    store_player::play(&orders);
+    store_player::play(&orders, async |_, _, _| None);
 }

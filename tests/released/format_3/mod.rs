@@ -1,0 +1,97 @@
+//! What clients can share since version 0.1.1: leaders, jobs, and more of the locks on some stores.
+//! The tests play twice, as in `every_store`.
+
+pub(crate) mod player;
+
+use std::collections::BTreeSet;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use testkit::{Witness, unique_key};
+
+use self::player::PERIOD;
+use crate::common::{Version, wait};
+use crate::every_store::client::Client;
+use crate::every_store::stores::Store;
+
+// The stores that have each, as in runtime/docs/stores.md of that release.
+tests! {
+    one_leads_and_the_other_follows: every_store;
+    a_tick_runs_once_and_after_the_one_before: redis cluster sentinel quorum postgres mysql etcd;
+    they_keep_one_schedule: redis quorum postgres mysql etcd;
+    min_hold_keeps_the_other_out: mysql etcd;
+    one_lists_and_frees_the_lock_of_the_other: redisson redisson_cluster;
+}
+
+fn min_hold_keeps_the_other_out(store: &Store, first: Version, second: Version) {
+    crate::every_store::min_hold_keeps_the_other_out(store, first, second);
+}
+
+fn one_lists_and_frees_the_lock_of_the_other(store: &Store, first: Version, second: Version) {
+    crate::every_store::one_lists_and_frees_the_lock_of_the_other(store, first, second);
+}
+
+fn one_leads_and_the_other_follows(store: &Store, first: Version, second: Version) {
+    let [mut leader, mut standby] = store.clients(&unique_key("leader"), [first, second]);
+    leader.run("lead");
+    let term = await_term(&mut leader);
+    standby.run("lead");
+    let following = format!("following {}", leader.name);
+    wait(&following, || standby.ask("state") == following);
+    leader.assert_answers("state", &format!("leading {term}"));
+
+    leader.run("shutdown");
+
+    let next = await_term(&mut standby);
+    assert!(next > term, "the term {next} follows {term}");
+}
+
+fn a_tick_runs_once_and_after_the_one_before(store: &Store, first: Version, second: Version) {
+    let key = unique_key("job");
+    let [mut one, mut other] = store.clients(&key, [first, second]);
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
+    let (earlier, later) = (now - 1, now);
+
+    one.run(&format!("begin_tick {earlier}"));
+    other.assert_answers(&format!("tick {earlier}"), "Elsewhere");
+    other.assert_answers("try", "busy");
+    other.begin(&format!("tick {later}"));
+    store.wait_until_waiting(&key, &mut one, &other);
+    one.assert_answers("end_tick", "Done");
+    assert_eq!(other.answer(), "Done");
+
+    // The claims outlast the runs.
+    one.assert_answers(&format!("tick {later}"), "Elsewhere");
+    other.assert_answers(&format!("tick {earlier}"), "Elsewhere");
+}
+
+/// A rolling upgrade: one runs the job, then both, then the other.
+fn they_keep_one_schedule(store: &Store, first: Version, second: Version) {
+    let witness = Witness::start();
+    let schedule = format!("schedule {}", witness.address());
+    let [mut one, mut other] = store.clients(&unique_key("schedule"), [first, second]);
+    one.run(&schedule);
+    witness.wait_for_body(one.process_id(), 1);
+    other.run(&schedule);
+    let runs = witness.testimony().bodies;
+    wait("five more ticks have run", || witness.testimony().bodies >= runs + 5);
+    one.run("shutdown");
+    witness.wait_for_more_bodies(other.process_id(), 1);
+    other.run("shutdown");
+
+    let ticks = format!("{} {}", one.ask("ticks"), other.ask("ticks"));
+    let ticks: Vec<u128> = ticks.split(' ').map(|tick| tick.parse().unwrap()).collect();
+    assert_eq!(BTreeSet::from_iter(&ticks).len(), ticks.len(), "one ran twice: {ticks:?}");
+    assert!(ticks.iter().all(|tick| tick % PERIOD.as_millis() == 0), "{ticks:?}");
+    let seen = witness.testimony();
+    assert!(seen.overlaps.is_empty(), "{seen:#?}");
+}
+
+/// Waits until `client` leads, and returns the token of its term.
+fn await_term(client: &mut Client) -> u64 {
+    let mut term = None;
+    wait(&format!("{} leads", client.name), || {
+        term = client.ask("state").strip_prefix("leading ").map(|token| token.parse().unwrap());
+        term.is_some()
+    });
+    term.unwrap()
+}
