@@ -105,6 +105,7 @@ mod loss;
 mod lost_wake_ups;
 mod memory_faults;
 mod minimum;
+mod moving;
 mod mysql;
 mod network;
 mod no_body_without_lock;
