@@ -8,8 +8,14 @@ use std::path::{Path, PathBuf};
 use testkit::repository;
 
 /// Pages that are read in the repository only.
-const REPOSITORY: [&str; 5] =
-    ["README.md", "README.zh-CN.md", "CHANGELOG.md", "CONTRIBUTING.md", "examples/README.md"];
+const REPOSITORY: [&str; 6] = [
+    "README.md",
+    "README.zh-CN.md",
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
+    "SECURITY.md",
+    "examples/README.md",
+];
 
 #[test]
 fn links_lead_to_files_and_headings() {
