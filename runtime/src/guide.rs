@@ -11,7 +11,7 @@
 //!   [inspecting and freeing locks](operating), [the web page](crate::page), [the command](command),
 //!   [metrics, traces and logs](self::metrics), [shutting down](shutdown)
 //! - **Look up:** [glossary], [options], [errors], [waiting], [compatibility],
-//!   [performance](crate::costs)
+//!   [stored formats](formats), [performance](crate::costs)
 
 // Each page is a file in `docs/`, whose links point to other files so that it reads well in the
 // repository. The first definition of a link wins, so `links.md` precedes each page and redirects
@@ -41,7 +41,7 @@ pub mod command {}
 #[doc = include_str!("../docs/coming-from.md")]
 pub mod coming_from {}
 
-/// Compatibility between releases, and the data format in Redis.
+/// What stays the same from release to release.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/compatibility.md")]
@@ -71,6 +71,12 @@ pub mod redisson {}
 #[doc = include_str!("links.md")]
 #[cfg_attr(not(doctest), doc = include_str!("../docs/fencing.md"))]
 pub mod fencing {}
+
+/// What a client writes to each store.
+///
+#[doc = include_str!("links.md")]
+#[doc = include_str!("../docs/formats.md")]
+pub mod formats {}
 
 /// A walk-through: a locked function and a locked route, in two instances on Redis.
 ///

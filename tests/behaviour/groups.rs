@@ -45,7 +45,7 @@ async fn thousands_hold_a_lock_and_end_together(store: Store) {
     assert_eq!(client.holder(literal(&key)).await.unwrap(), None);
 }
 
-/// Clients of the second release can only join a group.
+/// Clients of the release f21f01e can only join a group.
 #[tokio::test]
 async fn lone_holder_on_redis_makes_its_group_long_before_a_renewal_is_due() {
     let (server, key) = (RedisServer::shared(), unique_key("lone"));
