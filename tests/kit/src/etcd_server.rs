@@ -54,25 +54,39 @@ impl Etcd {
     pub async fn start(arguments: &[&str]) -> Self {
         // A single member has no peers to wait for, so its election can be short.
         let fast = ["--heartbeat-interval", "10", "--election-timeout", "100"];
-        Self::with_members(1, None, &[&fast, arguments].concat()).await
+        Self::with_members(1, None, &[&fast, arguments].concat(), directly).await
     }
 
     /// Starts one server that also accepts TLS, on the returned port.
     pub async fn with_tls(arguments: &[&str]) -> (Self, u16) {
         let port = free_port();
-        (Self::with_members(1, Some(port), arguments).await, port)
+        (Self::with_members(1, Some(port), arguments, directly).await, port)
     }
 
     /// Starts a cluster of three with etcd's default timeouts.
     pub async fn cluster() -> Self {
-        Self::with_members(3, None, &[]).await
+        Self::cluster_through(directly).await
     }
 
-    async fn with_members(count: usize, tls: Option<u16>, more: &[&str]) -> Self {
+    /// Like `cluster`. `link` gets a member and its port for peers, and returns the port at which the
+    /// others reach it.
+    pub async fn cluster_through(link: impl FnMut(usize, u16) -> u16) -> Self {
+        Self::with_members(3, None, &[], link).await
+    }
+
+    async fn with_members(
+        count: usize,
+        tls: Option<u16>,
+        more: &[&str],
+        mut link: impl FnMut(usize, u16) -> u16,
+    ) -> Self {
         crate::needs("etcd");
         let folder = server_folder();
         let ports: Vec<_> = (0..count).map(|_| (free_port(), free_port())).collect();
-        let peers = ports.iter().enumerate().map(|(at, (_, peer))| format!("m{at}={}", url(*peer)));
+        let peers = ports
+            .iter()
+            .enumerate()
+            .map(|(at, (_, peer))| format!("m{at}={}", url(link(at, *peer))));
         let mut etcd = Self {
             members: Vec::new(),
             peers: peers.collect(),
@@ -90,6 +104,7 @@ impl Etcd {
 
     fn launch(&mut self, port: u16, peer: u16, tls: Option<u16>, cluster_state: &str) {
         let name = format!("m{}", self.members.len());
+        let (_, advertised) = self.peers[self.members.len()].split_once('=').expect("name=URL");
         let tls = tls.map(|port| format!(",https://{}:{port}", Ipv4Addr::LOCALHOST));
         let log = self.folder.path().join(format!("{name}.log"));
         let arguments = [
@@ -98,7 +113,7 @@ impl Etcd {
             ("--listen-client-urls", url(port) + &tls.unwrap_or_default()),
             ("--advertise-client-urls", url(port)),
             ("--listen-peer-urls", url(peer)),
-            ("--initial-advertise-peer-urls", url(peer)),
+            ("--initial-advertise-peer-urls", advertised.to_owned()),
             ("--initial-cluster", self.peers.join(",")),
             ("--initial-cluster-state", cluster_state.to_owned()),
         ];
@@ -164,6 +179,10 @@ impl Etcd {
 
     pub fn address(&self, member: usize) -> SocketAddr {
         self.members[member].address()
+    }
+
+    pub fn process_id(&self, member: usize) -> u32 {
+        self.members[member].child().as_ref().expect("it runs").id()
     }
 
     /// Freezes a member (SIGSTOP): connections stay open and are accepted, nothing is answered.
@@ -369,6 +388,10 @@ impl Drop for Member {
     fn drop(&mut self) {
         self.kill();
     }
+}
+
+fn directly(_member: usize, port: u16) -> u16 {
+    port
 }
 
 fn url(port: u16) -> String {

@@ -47,11 +47,15 @@ impl PostgresServer {
     /// `synchronous_standby_names` is `standby`.
     #[must_use]
     pub fn start_standby(&self) -> Self {
+        Self::start_standby_of(&format!("host={}", self.folder.display()), &["listen_addresses="])
+    }
+
+    /// Starts a standby with `settings`, of the server at `place`, such as `host=127.0.0.1 port=5433`.
+    pub fn start_standby_of(place: &str, settings: &[&str]) -> Self {
         let mut copy = as_postgres(&server_program("pg_basebackup"));
-        let primary =
-            format!("host={} user=postgres application_name=standby", self.folder.display());
+        let primary = format!("{place} user=postgres application_name=standby");
         copy.args(["--checkpoint=fast", "--write-recovery-conf", "--dbname", &primary]);
-        Self::start_from(copy, &["listen_addresses="], &[])
+        Self::start_from(copy, settings, &[])
     }
 
     /// Starts a server on the data that the program `init` makes.
@@ -94,6 +98,11 @@ impl PostgresServer {
         *process = run(&self.folder, &self.settings);
         drop(process);
         self.wait();
+    }
+
+    /// That of the server's first process, whose children do the work.
+    pub fn process_id(&self) -> u32 {
+        self.process.lock().unwrap_or_else(PoisonError::into_inner).id()
     }
 
     /// The URL of a database, as the user postgres.

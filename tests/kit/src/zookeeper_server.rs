@@ -83,6 +83,10 @@ impl ZookeeperServer {
         format!("127.0.0.1:{}", self.port)
     }
 
+    pub fn process_id(&self) -> u32 {
+        self.process().id()
+    }
+
     /// Kills the server, and restarts it from its data on disk.
     pub fn restart(&self) {
         self.kill();

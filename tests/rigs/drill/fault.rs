@@ -30,6 +30,10 @@ pub(crate) enum Kind {
     Pause,
     /// The server ends, Redis by SIGKILL, and comes back with its data.
     Restart,
+    /// One of several servers is killed, and comes back later.
+    KillServer,
+    /// One of several servers cannot reach the others.
+    CutOffServer,
     /// Redis is killed and comes back empty.
     RestartEmpty,
     /// `FLUSHALL`.
@@ -67,7 +71,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: &[Self] = &[
+    pub(crate) const OF_REDIS: &[Self] = &[
         Self::Kill,
         Self::Freeze,
         Self::Cut,
@@ -98,6 +102,12 @@ impl Kind {
         Self::ClockJump,
     ];
 
+    /// The fault with this name on the command line.
+    pub(crate) fn named(word: &str) -> Option<Self> {
+        let all = Self::OF_REDIS.iter().chain(&[Self::KillServer, Self::CutOffServer]);
+        all.copied().find(|kind| kind.word() == word)
+    }
+
     /// The fault's name on the command line.
     pub(crate) fn word(self) -> &'static str {
         match self {
@@ -112,6 +122,8 @@ impl Kind {
             Self::DropReplies => "drop-replies",
             Self::Pause => "pause",
             Self::Restart => "restart",
+            Self::KillServer => "kill-server",
+            Self::CutOffServer => "cut-off-server",
             Self::RestartEmpty => "restart-empty",
             Self::Flush => "flush",
             Self::Delete => "delete",
@@ -178,7 +190,7 @@ impl Kind {
     fn lasts(self) -> (u32, u32) {
         match self {
             Self::Kill => (100, 700),
-            Self::Freeze => (1200, 3500),
+            Self::Freeze | Self::KillServer | Self::CutOffServer => (1200, 3500),
             Self::Delay => (700, 2000),
             Self::Blackhole
             | Self::ForgetIdle

@@ -15,7 +15,9 @@
 //! ```
 //!
 //! On other stores the drill uses only faults that keep the store's locks intact: process faults,
-//! network faults and server restarts.
+//! network faults and server restarts. `etcd-cluster` and `zookeeper-ensemble` have three servers, and
+//! `postgres-standby` a primary with a synchronous standby. There, one server at a time is killed,
+//! paused, or cut off from the others while clients still reach it.
 //!
 //! The seed, which is printed, determines the order and timing of the faults. The drill passes,
 //! with exit code 0, if
@@ -61,8 +63,10 @@ mod clock;
 mod crew;
 mod fault;
 mod judge;
+mod peers;
 mod plan;
 mod redis;
+mod replicated;
 mod report;
 mod room;
 mod run;

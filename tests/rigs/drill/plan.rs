@@ -57,8 +57,7 @@ impl Plan {
                     plan.kinds = value
                         .split(',')
                         .map(|name| {
-                            let kind = Kind::ALL.iter().find(|kind| kind.word() == name);
-                            kind.copied()
+                            Kind::named(name)
                                 .ok_or_else(|| format!("{name:?} is not a known fault\n{USAGE}"))
                         })
                         .collect::<Result<_, _>>()?;
@@ -99,6 +98,7 @@ pub(crate) const SHORTER_LEASE: Duration = Duration::from_millis(800);
 /// As in the attributes of [`work`](crate::work).
 pub(crate) const WAIT: Duration = Duration::from_secs(3);
 
-const USAGE: &str = "drill [--store redis|quorum|postgres|mysql|etcd|zookeeper|file] [--seed N] [--minutes M] [--processes N] [--tasks N] [--keys N] \
+const USAGE: &str = "drill [--store redis|quorum|postgres|mysql|etcd|zookeeper|file|etcd-cluster|zookeeper-ensemble|\
+                     postgres-standby] [--seed N] [--minutes M] [--processes N] [--tasks N] [--keys N] \
                      [--faults kill,freeze,...]";
 const CLOCK: &str = "libfaketime and a Redis that starts under it: `.ci/run drill` has both";

@@ -10,11 +10,13 @@ use crate::crew::Result;
 use crate::fault::{Fault, Kind};
 use crate::plan::{LEASE, SHORTER_LEASE};
 use crate::redis::Redis;
+use crate::replicated::Replicated;
 
 #[derive(Debug)]
 pub(crate) enum Store {
     /// Redis has the most faults, because the drill knows its commands.
     Redis(Redis),
+    Replicated(Box<Replicated>, &'static Profile),
     Other(StoreServer, &'static Profile),
 }
 
@@ -33,8 +35,8 @@ pub(crate) struct Profile {
 }
 
 impl Profile {
-    pub(crate) const ALL: [Self; 7] = [
-        Self { name: "redis", kinds: Kind::ALL, has_groups: true, ..Self::USUAL },
+    pub(crate) const ALL: [Self; 10] = [
+        Self { name: "redis", kinds: Kind::OF_REDIS, has_groups: true, ..Self::USUAL },
         Self { name: "quorum", ..Self::USUAL },
         Self { name: "postgres", has_groups: true, ..Self::USUAL },
         Self { name: "mysql", ..Self::USUAL },
@@ -43,7 +45,12 @@ impl Profile {
         // The session timeout replaces the lease.
         Self { name: "zookeeper", url_end: "?session=2s", ..Self::USUAL },
         Self { name: "file", kinds: &[Kind::Kill, Kind::Freeze], ..Self::USUAL },
+        Self { name: "etcd-cluster", leases: [Duration::from_secs(2); 2], ..Self::REPLICATED },
+        Self { name: "zookeeper-ensemble", url_end: "?session=2s", ..Self::REPLICATED },
+        Self { name: "postgres-standby", has_groups: true, ..Self::REPLICATED },
     ];
+
+    const REPLICATED: Self = Self { kinds: OF_REPLICAS, ..Self::USUAL };
 
     const USUAL: Self = Self {
         name: "",
@@ -65,9 +72,15 @@ impl Store {
         if profile.name == "redis" {
             return Ok(Self::Redis(Redis::start()));
         }
-        let server = StoreServer::start(profile.name);
-        let server = server.ok_or_else(|| format!("this build has no {}", profile.name))?;
-        let store = Self::Other(server, profile);
+        let store = if let Some(servers) = Replicated::start(profile.name)? {
+            Self::Replicated(Box::new(servers), profile)
+        } else {
+            let server = StoreServer::start(profile.name);
+            Self::Other(
+                server.ok_or_else(|| format!("this build has no {}", profile.name))?,
+                profile,
+            )
+        };
         store.ask(async |client| Ok(client.migrate().await?))?;
         Ok(store)
     }
@@ -76,7 +89,7 @@ impl Store {
     pub(crate) fn proxies(&self) -> Vec<Proxy> {
         match self {
             Self::Redis(redis) => vec![Proxy::start(redis.server.address())],
-            Self::Other(server, _) => server.addresses().into_iter().map(Proxy::blind).collect(),
+            _ => self.addresses().into_iter().map(Proxy::blind).collect(),
         }
     }
 
@@ -84,6 +97,7 @@ impl Store {
     pub(crate) fn url_by(&self, addresses: &[SocketAddr]) -> String {
         match self {
             Self::Redis(_) => format!("redis://app:drill@{}/", addresses[0]),
+            Self::Replicated(servers, profile) => servers.url_by(addresses) + profile.url_end,
             Self::Other(server, profile) => server.url_by(addresses) + profile.url_end,
         }
     }
@@ -92,6 +106,7 @@ impl Store {
     pub(crate) fn begin(&self, fault: &Fault) -> Result<bool> {
         match self {
             Self::Redis(redis) => redis.begin(fault),
+            Self::Replicated(servers, _) => servers.begin(fault).map(|()| false),
             Self::Other(server, _) => {
                 assert_eq!(fault.kind, Kind::Restart, "the profile has no other one");
                 server.restart();
@@ -104,6 +119,7 @@ impl Store {
     pub(crate) fn end(&self, fault: &Fault) -> Result<()> {
         match self {
             Self::Redis(redis) => redis.end(fault),
+            Self::Replicated(servers, _) => servers.end(fault),
             Self::Other(..) => Ok(()),
         }
     }
@@ -127,10 +143,17 @@ impl Store {
         })
     }
 
+    fn addresses(&self) -> Vec<SocketAddr> {
+        match self {
+            Self::Redis(redis) => vec![redis.server.address()],
+            Self::Replicated(servers, _) => servers.addresses(),
+            Self::Other(server, _) => server.addresses(),
+        }
+    }
+
     /// Queries the servers directly, bypassing the proxies.
     fn ask<T>(&self, question: impl AsyncFnOnce(LockClient) -> Result<T>) -> Result<T> {
-        let Self::Other(server, _) = self else { unreachable!("Redis has its own way") };
-        let url = server.url_by(&server.addresses());
+        let url = self.url_by(&self.addresses());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {
             let client = LockClient::builder().url(url).wait(PATIENCE).connect().await?;
@@ -152,4 +175,7 @@ const OF_SERVERS: &[Kind] = &[
     Kind::ForgetIdle,
     Kind::Restart,
 ];
+/// The faults that a store of several servers survives. The other ones are tried on a single server.
+const OF_REPLICAS: &[Kind] =
+    &[Kind::Kill, Kind::Freeze, Kind::Blackhole, Kind::KillServer, Kind::Pause, Kind::CutOffServer];
 const PATIENCE: Duration = Duration::from_secs(30);
