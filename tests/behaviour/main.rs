@@ -94,6 +94,7 @@ mod groups;
 mod handing_over;
 mod health;
 mod held;
+mod hot_keys;
 mod jobs;
 mod key;
 mod kinds;

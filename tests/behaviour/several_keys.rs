@@ -1,8 +1,8 @@
 //! Several keys at once: all or nothing, without dead-lock.
 
-use distlock::{LockClient, LockErrorKind, LockRequest};
+use distlock::{LockClient, LockErrorKind, LockRequest, MemoryStore};
 use testkit::{Store, eventually, on_every_store, unique_key};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::common::{
     ANSWERED, Inside, LONG, LockText, SOON, bound, connected, freed, literal, ms, never_ends,
@@ -19,7 +19,7 @@ on_every_store! {
     trying_is_none_if_one_is_held,
     nested_call_on_one_of_them_enters,
     losing_one_of_them_stops_the_body,
-    one_lost_while_waiting_for_the_next_is_no_success,
+    earlier_key_is_free_while_the_call_waits_for_a_busy_one,
 }
 
 fn on_all(client: &LockClient, keys: &[&str]) -> LockRequest {
@@ -95,7 +95,6 @@ async fn dropping_while_waiting_leaves_none_of_them(store: Store) {
     let guard = store.client().on(&b).acquire().await.unwrap();
     let call = tokio::spawn(on_all(&client, &[&a, &b]).wait(LONG).acquire());
     queued(&store, &b, 1).await;
-    assert!(store.owner_of(&a).await.is_some());
 
     call.abort();
 
@@ -163,20 +162,33 @@ async fn losing_one_of_them_stops_the_body(store: Store) {
     eventually("a is free", within, async || store.owner_of(&a).await.is_none()).await;
 }
 
-async fn one_lost_while_waiting_for_the_next_is_no_success(store: Store) {
-    let ((a, b), client) = (keys(), store.client());
-    let guard = store.client().on(&b).acquire().await.unwrap();
-    let lease = ms(2_000);
-    let call = tokio::spawn(on_all(&client, &[&a, &b]).lease(lease).wait(LONG).acquire());
+async fn earlier_key_is_free_while_the_call_waits_for_a_busy_one(store: Store) {
+    let ((a, b), client, other) = (keys(), store.client(), store.client());
+    let busy = other.on(&b).acquire().await.unwrap();
+    let call = tokio::spawn(on_all(&client, &[&a, &b]).wait(LONG).acquire());
     queued(&store, &b, 1).await;
 
-    store.remove(&a).await;
-    // Wait until a renewal has detected the loss, or the lease has run out.
-    tokio::time::sleep(lease).await;
-    guard.release().await.unwrap();
+    other.on(&a).wait(SOON).run(|_| async {}).await.unwrap();
+
+    busy.release().await.unwrap();
+    let guard = call.await.unwrap().unwrap();
+    assert_eq!(guard.key(), a, "the first one by its bytes");
+    assert!(store.owner_of(&a).await.is_some() && store.owner_of(&b).await.is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_lost_while_waiting_for_the_next_is_no_success() {
+    let store = MemoryStore::new();
+    let client = || LockClient::builder().memory_store(store.clone()).build().unwrap();
+    let busy = client().on("b").acquire().await.unwrap();
+    let call = tokio::spawn(on_all(&client(), &["a", "b"]).acquire());
+    sleep(ms(1)).await;
+
+    store.lose("a");
+    sleep(ms(1)).await;
+    busy.release().await.unwrap();
 
     let error = call.await.unwrap().map(|guard| guard.is_lost()).unwrap_err();
     assert_eq!(error.kind(), LockErrorKind::Lost { completed: false }, "{error}");
-    assert_eq!(error.key(), Some(&*a));
-    eventually("b is free", SOON, async || store.owner_of(&b).await.is_none()).await;
+    assert_eq!((error.key(), store.get("b")), (Some("a"), None));
 }

@@ -8,7 +8,8 @@ use std::task::{Context, Poll, ready};
 
 use super::entries::Entries;
 use super::holding::name_held_keys;
-use super::request::{Begun, NamedKey, Refused, Request, Waiting, yield_and_refuse};
+use super::refused::Refused;
+use super::request::{Begun, NamedKey, Request, Waiting, yield_and_refuse};
 use super::slots::{HeldSlot, RefusalSlot, Slots};
 use crate::error::{LockError, LockErrorKind};
 use crate::observe::name::Name;
@@ -45,7 +46,7 @@ impl Acquire {
         Self::new(Request::One { client, key, settings })
     }
 
-    /// Acquires all `keys` or none. They are taken in byte order, so two callers cannot deadlock.
+    /// Acquires all `keys` or none. They are awaited in byte order, so two callers cannot deadlock.
     pub(crate) fn all(
         client: Arc<ClientState>,
         mut keys: Vec<NamedKey>,

@@ -3,7 +3,9 @@
 pub(crate) mod acquire;
 pub(crate) mod entries;
 pub(crate) mod future;
+mod gather;
 pub(crate) mod guard;
 mod holding;
+mod refused;
 pub(crate) mod request;
 pub(crate) mod slots;

@@ -3,11 +3,12 @@
 use std::borrow::Cow;
 use std::mem;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::task::coop::consume_budget;
 
 use super::entries::Entries;
+use super::gather::{Gathering, Wanted};
+use super::refused::Refused;
 use crate::backend::BoxFuture;
 use crate::error::{LockError, LockErrorKind};
 use crate::hold::caller::Caller;
@@ -56,12 +57,6 @@ pub(super) enum Begun {
 
 // Boxed, so that a locked function's own future stays small.
 pub(super) type Waiting = BoxFuture<Result<Entries, Refused>>;
-
-/// A refusal that metrics have not counted yet, since the call may still run unlocked.
-pub(super) struct Refused {
-    pub(super) error: LockError,
-    pub(super) attempt: Attempt,
-}
 
 impl Request {
     /// Begins the request, once, for a call inside of `scope`.
@@ -124,55 +119,52 @@ fn begin_one(
                 let timer = attempt.acquired(hold.lease());
                 Ok(Entries::first(caller.settings(), hold, scope, timer))
             }
-            Err(error) => {
-                if error.kind() == LockErrorKind::Backend {
-                    client.health.failed(client.now(), &error);
-                }
-                client.recent.refused(&error, caller.settings());
-                Err(Refused { error, attempt })
-            }
+            Err(error) => Err(Refused::of(&caller, error, attempt)),
         }
     }))
 }
 
-/// The locks acquired so far by a call with several keys. If a later key fails, the body never
-/// runs, so the drop gives up their `min_hold`.
-struct SomeOfAll(Entries);
-
-impl Drop for SomeOfAll {
-    fn drop(&mut self) {
-        self.0.give_up_min_hold();
-    }
-}
-
-/// Gets all locks in turn. A drop in between releases those that are held already.
+/// Gets all locks. A drop in between releases those that are held already.
 async fn enter_all(
     client: Arc<ClientState>,
     keys: Vec<NamedKey>,
     settings: Settings,
     scope: Option<Arc<Frame>>,
 ) -> Result<Entries, Refused> {
-    let begun_at = client.now();
-    let mut some = SomeOfAll(Entries::none(&settings, scope));
-    for key in keys {
-        // One `wait` for all of them.
-        let left = settings.wait().saturating_sub(client.now().since(begun_at));
-        // A zero `wait` means one full try, which would overrun the deadline.
-        let left = left.max(settings.wait().min(Duration::from_nanos(1)));
+    // A refusal may come at once, and a retry loop must not starve other tasks.
+    consume_budget().await;
+    let gathering = Gathering { begun_at: client.now(), wait: settings.wait(), client };
+    let around = |key: &NamedKey| scope.as_ref()?.find(&gathering.client, &key.text).cloned();
+    let want = |key: &NamedKey| {
         let mut settings = settings;
         settings.set_capacity(settings.capacity.or(key.capacity));
-        settings.set_wait(left);
-        some.0.add(match begin_one(&client, &key, &settings, some.0.scope()) {
-            Begun::Decided(Ok(entries)) => entries,
-            Begun::Decided(Err(refused)) => yield_and_refuse(refused).await?,
-            Begun::Waiting(waiting) => waiting.await?,
+        Wanted::new(&key.text, key.name.clone(), settings)
+    };
+    let mut wanted: Vec<_> = keys.iter().map(want).collect();
+    // A call that enters an outer hold may have to wait for a sibling, in that key's turn. So it
+    // takes its keys one by one, below, and keeps them.
+    if keys.iter().all(|key| around(key).is_none()) {
+        gathering.take_all(&mut wanted).await?;
+    }
+    let mut entries = Entries::none(&settings, scope.clone());
+    for (key, mut wanted) in keys.iter().zip(wanted) {
+        let (client, scope) = (&gathering.client, entries.scope());
+        entries.add(match (wanted.taken.take(), around(key)) {
+            (Some(taken), _) => taken.enter(scope),
+            (None, None) => gathering.wait_for(&wanted).await?.enter(scope),
+            (None, Some(around)) => {
+                match enter_nested(around, scope, client, key, &gathering.settings(&wanted)) {
+                    Begun::Decided(outcome) => outcome?,
+                    Begun::Waiting(waiting) => waiting.await?,
+                }
+            }
         });
     }
     // It counts from here: an earlier key may have been held for longer than that already.
     if !settings.min_hold().is_zero() {
-        some.0.keep_for(settings.min_hold());
+        entries.keep_for(settings.min_hold());
     }
-    Ok(mem::replace(&mut some.0, Entries::none(&settings, None)))
+    Ok(entries)
 }
 
 /// Enters the hold of the frame `around` this call, whose innermost frame is `scope`.
@@ -249,11 +241,4 @@ pub(super) fn yield_and_refuse(refused: Refused) -> Waiting {
         consume_budget().await;
         Err(refused)
     })
-}
-
-/// An error that is not counted: there is no name, or each key was counted already.
-impl From<LockError> for Refused {
-    fn from(error: LockError) -> Self {
-        Self { error, attempt: Attempt::not_begun(None) }
-    }
 }

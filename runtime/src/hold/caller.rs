@@ -135,6 +135,12 @@ impl Caller {
         Err(self.error(refusal))
     }
 
+    /// Instead of [`acquire`](Self::acquire): one try, whose failure is neither explained nor counted.
+    pub(crate) async fn try_once(&mut self) -> Option<Arc<Hold>> {
+        self.begun_at = self.client.now();
+        self.attempt(self.begun_at).await.ok()
+    }
+
     /// Makes one attempt, starting at `now`.
     async fn attempt(&mut self, mut now: Timestamp) -> Result<Arc<Hold>, Refusal> {
         poll_fn(|cx| Poll::Ready(self.enter(now, cx.waker()))).await?;
@@ -216,8 +222,9 @@ impl Caller {
         Ok(())
     }
 
-    fn call(&self) -> Call<'_> {
-        Call { name: &self.name, begun_at: self.begun_at, is_election: self.settings.is_election }
+    pub(crate) fn call(&self) -> Call<'_> {
+        let Settings { is_election, is_tentative, .. } = self.settings;
+        Call { name: &self.name, begun_at: self.begun_at, is_election, is_tentative }
     }
 
     fn wait_settings(&self, now: Timestamp) -> WaitSettings {

@@ -18,6 +18,7 @@ pub(crate) struct Attempt {
     name: Option<Name>,
     begun_at: Timestamp,
     expects_a_holder: bool,
+    is_set_aside: bool,
     span: AcquireSpan,
 }
 
@@ -42,13 +43,18 @@ impl Attempt {
         let begun_at = if metrics::ENABLED { clock.now() } else { Timestamp::ZERO };
         let (span, expects_a_holder) = (AcquireSpan::new(name, key), settings.expects_a_holder());
         let name = (metrics::ENABLED || span.is_enabled()).then(|| name.clone());
-        Self { name, begun_at, expects_a_holder, span }
+        Self { name, begun_at, expects_a_holder, is_set_aside: false, span }
     }
 
     /// An attempt that is refused before it begins; without a name it is not counted.
     pub(crate) fn not_begun(name: Option<Name>) -> Self {
         let span = AcquireSpan::none();
-        Self { name, begun_at: Timestamp::ZERO, expects_a_holder: false, span }
+        Self { name, begun_at: Timestamp::ZERO, expects_a_holder: false, is_set_aside: false, span }
+    }
+
+    /// From now on a drop is not counted: a call with several keys has let go of this one.
+    pub(crate) fn set_aside(&mut self) {
+        self.is_set_aside = true;
     }
 
     #[inline]
@@ -62,7 +68,7 @@ impl Attempt {
         if !metrics::ENABLED && !span.is_enabled() {
             return HoldTimer::none();
         }
-        let at = lease.now();
+        let at = lease.begun_at();
         metrics::waited(&name, at.since(self.begun_at));
         HoldTimer(Some(Box::new(Held { name, at, lease: Arc::clone(lease), span })))
     }
@@ -111,8 +117,10 @@ impl HoldTimer {
 impl Drop for Attempt {
     #[inline]
     fn drop(&mut self) {
-        if self.name.is_some() {
-            self.end("cancelled");
+        match self.name {
+            None => {}
+            Some(_) if self.is_set_aside => self.span.end("let_go"),
+            Some(_) => drop(self.end("cancelled")),
         }
     }
 }

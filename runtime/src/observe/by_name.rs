@@ -34,6 +34,8 @@ pub(crate) struct Call<'a> {
     pub(crate) begun_at: Timestamp,
     /// Whether the hold is a leader's term, which is meant to last.
     pub(crate) is_election: bool,
+    /// Whether the hold is not counted yet, since the call may let go of it.
+    pub(crate) is_tentative: bool,
 }
 
 /// The index of a name. Valid for one client, for its whole lifetime.
@@ -71,6 +73,8 @@ pub(crate) enum HoldEnd {
     Released,
     /// A leader has released its lock. Terms have no usual length.
     SteppedDown,
+    /// A tentative hold, which was never counted.
+    LetGo,
     Lost,
 }
 
@@ -134,7 +138,10 @@ impl LocksByName {
     }
 
     /// A caller joins a queue. A standby for a leader is no waiter: nothing is held up.
-    pub(crate) fn begins_to_wait(&mut self, Call { name, begun_at: since, is_election }: Call<'_>) {
+    pub(crate) fn begins_to_wait(
+        &mut self,
+        Call { name, begun_at: since, is_election, .. }: Call<'_>,
+    ) {
         let id = self.id(name);
         if is_election {
             self.get_mut(id).has_stood_by = true;
@@ -147,7 +154,10 @@ impl LocksByName {
     }
 
     /// A caller has left its queue, with or without its lock.
-    pub(crate) fn waits_no_more(&mut self, Call { name, begun_at: since, is_election }: Call<'_>) {
+    pub(crate) fn waits_no_more(
+        &mut self,
+        Call { name, begun_at: since, is_election, .. }: Call<'_>,
+    ) {
         if is_election {
             return;
         }
@@ -233,23 +243,24 @@ impl Counts {
         }
     }
 
-    /// Records a hold that begins at `now`.
+    /// Records a hold that was asked for at `asked_at`, and begins at `now`.
     #[inline]
-    pub(crate) fn hold_begins(&mut self, call: Call<'_>, now: Timestamp) {
+    pub(crate) fn hold_begins(&mut self, asked_at: Timestamp, now: Timestamp) {
         self.acquired += 1;
-        self.waited += u128::from(now.as_nanos().saturating_sub(call.begun_at.as_nanos()));
+        self.waited += u128::from(now.as_nanos().saturating_sub(asked_at.as_nanos()));
     }
 
     /// Records the end of a hold that began at `begun_at`.
     #[inline]
     pub(crate) fn hold_ends(&mut self, end: HoldEnd, begun_at: Timestamp, now: Timestamp) {
         let held = now.as_nanos().saturating_sub(begun_at.as_nanos());
-        self.held += u128::from(held);
         match end {
             HoldEnd::Released => self.usual.add(held),
             HoldEnd::SteppedDown => {}
             HoldEnd::Lost => self.lost += 1,
+            HoldEnd::LetGo => return,
         }
+        self.held += u128::from(held);
     }
 
     /// The typical hold time. `None` until there are enough samples.

@@ -23,6 +23,9 @@ impl Attempt {
         Self
     }
 
+    #[allow(clippy::needless_pass_by_ref_mut, reason = "as in `attempt.rs`")]
+    pub(crate) fn set_aside(&mut self) {}
+
     pub(crate) fn acquired(self, _: &Arc<Lease>) -> HoldTimer {
         HoldTimer
     }

@@ -93,6 +93,8 @@ pub(crate) struct Settings {
     pub(crate) fencing: bool,
     /// Whether the caller stands by to become the leader. Only statistics and views care.
     pub(crate) is_election: bool,
+    /// Whether the call may let go of the hold before its body begins.
+    pub(crate) is_tentative: bool,
     /// Whether `wait` (below: `fencing`) was set for this lock, rather than as a client default.
     sets_wait: bool,
     sets_fencing: bool,
@@ -116,6 +118,7 @@ impl Settings {
         strict: false,
         fencing: false,
         is_election: false,
+        is_tentative: false,
         sets_wait: false,
         sets_fencing: false,
         is_checked: true,

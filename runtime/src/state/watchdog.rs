@@ -35,6 +35,8 @@ struct Watched {
     lease: Arc<Lease>,
     name: NameId,
     is_term: bool,
+    /// Whether it is in the statistics of its name.
+    is_counted: bool,
     /// When to report the hold as an `OverlongHold`. `NEVER` once it is reported.
     overlong_at: Timestamp,
     due: Timestamp,
@@ -95,15 +97,25 @@ impl Watchdog {
         self.by_name.timeouts.acquired(lease.lock(), lease.begun_at());
         let (name, is_term) = (self.by_name.id(call.name), call.is_election);
         let counts = self.by_name.get_mut(name);
-        counts.hold_begins(call, lease.begun_at());
+        let is_counted = !call.is_tentative;
+        if is_counted {
+            counts.hold_begins(call.begun_at, lease.begun_at());
+        }
         let overlong_after =
             if LOGS_OVERLONG_HOLDS && !is_term { counts.overlong_after() } else { None };
         let overlong_at = overlong_after.map_or(Timestamp::NEVER, |after| lease.begun_at() + after);
         let mut watched =
-            Watched { hold, lease, name, is_term, overlong_at, due: Timestamp::NEVER };
+            Watched { hold, lease, name, is_term, is_counted, overlong_at, due: Timestamp::NEVER };
         watched.schedule(id, &mut self.due);
         self.holds.insert(id, watched);
         id
+    }
+
+    /// Enters a tentative hold, which was asked for at `asked_at`, in the statistics.
+    pub(crate) fn count(&mut self, id: HoldId, asked_at: Timestamp) {
+        let Some(watched) = self.holds.get_mut(&id) else { return };
+        watched.is_counted = true;
+        self.by_name.get_mut(watched.name).hold_begins(asked_at, watched.lease.begun_at());
     }
 
     /// Stops watching a hold that is lost or about to be released. Returns its confirmed grant if
@@ -113,6 +125,7 @@ impl Watchdog {
         self.due.set(&mut watched.due, id, Timestamp::NEVER);
         let end = match watched.lease.over_at(now) {
             Some(Ended::Lost(_)) => HoldEnd::Lost,
+            _ if !watched.is_counted => HoldEnd::LetGo,
             _ if watched.is_term => HoldEnd::SteppedDown,
             _ => HoldEnd::Released,
         };
@@ -349,7 +362,8 @@ mod tests {
         let hold = HoldState::new(Granted::new(now, LEASE), now, None);
         let lock = Lock::new(key.into(), format!("test/{key}").into());
         let lease = Arc::new(Lease::new(lock, Clock::Boot, now, &hold, None));
-        let call = Call { name: &Name::UNNAMED, begun_at: now, is_election: false };
+        let call =
+            Call { name: &Name::UNNAMED, begun_at: now, is_election: false, is_tentative: false };
         (watchdog.insert(hold, Arc::clone(&lease), call), lease)
     }
 

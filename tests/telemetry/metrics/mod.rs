@@ -308,7 +308,7 @@ async fn lost_locks_count_by_cause() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn several_locks_at_once_count_one_by_one() {
+async fn several_locks_at_once_count_one_by_one_unless_they_were_let_go() {
     let book = Book::default();
     let _here = set_default_local_recorder(&book);
     let (locks, store) = shop();
@@ -323,14 +323,13 @@ async fn several_locks_at_once_count_one_by_one() {
     assert_eq!(
         book.counts(),
         [
-            "distlock_acquires_total lock=account:<from> outcome=acquired 2",
-            "distlock_acquires_total lock=both outcome=acquired 1",
+            "distlock_acquires_total lock=account:<from> outcome=acquired 1",
             "distlock_acquires_total lock=both outcome=timeout 1",
             "distlock_acquires_total lock=ledger:<to> outcome=acquired 1",
             "distlock_acquires_total lock=ledger:<to> outcome=timeout 1",
         ]
     );
-    assert_eq!(book.values("distlock_hold_seconds lock=account:<from>"), [1.0, 3.0]);
+    assert_eq!(book.values("distlock_hold_seconds lock=account:<from>"), [1.0]);
     assert_eq!(book.values("distlock_hold_seconds lock=ledger:<to>"), [1.0]);
 }
 

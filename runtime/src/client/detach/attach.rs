@@ -207,7 +207,12 @@ impl Attach<'_> {
                 return Err(Refusal::ShutDown);
             }
             table.waiters.attached(&grant.lock);
-            let call = Call { name: &Name::UNNAMED, begun_at: now, is_election: false };
+            let call = Call {
+                name: &Name::UNNAMED,
+                begun_at: now,
+                is_election: false,
+                is_tentative: false,
+            };
             Ok(Hold::begin(client, table, grant, settings, call, now))
         })?;
         telemetry::acquired(hold.lease().lock());

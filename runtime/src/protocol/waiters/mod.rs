@@ -163,8 +163,12 @@ impl<E: Environment> Waiters<E> {
     /// Whether a caller must be refused after its direct try, since `max_waiters` wait already.
     /// Only one caller at a time tries for an exclusive lock, and it came before all that wait.
     pub(crate) fn is_full(&self, key: &str, settings: WaitSettings) -> bool {
-        !settings.kind.is_exclusive()
-            && self.keys.get(key).is_some_and(|state| state.waiting() >= settings.max_waiters)
+        !settings.kind.is_exclusive() && self.waiting(key) >= settings.max_waiters
+    }
+
+    /// How many callers wait for `key`.
+    pub(crate) fn waiting(&self, key: &str) -> usize {
+        self.keys.get(key).map_or(0, KeyState::waiting)
     }
 
     /// Records that a caller's direct try got `lock`.

@@ -1,0 +1,30 @@
+//! A call that did not get its lock.
+
+use crate::error::{LockError, LockErrorKind};
+use crate::hold::caller::Caller;
+use crate::observe::attempt::Attempt;
+
+/// A refusal that metrics have not counted yet, since the call may still run unlocked.
+pub(super) struct Refused {
+    pub(super) error: LockError,
+    pub(super) attempt: Attempt,
+}
+
+impl Refused {
+    /// The refusal of a `caller`, which the log and the page for operators learn of.
+    pub(super) fn of(caller: &Caller, error: LockError, attempt: Attempt) -> Self {
+        let client = caller.client();
+        if error.kind() == LockErrorKind::Backend {
+            client.health.failed(client.now(), &error);
+        }
+        client.recent.refused(&error, caller.settings());
+        Self { error, attempt }
+    }
+}
+
+/// An error that is not counted: there is no name, or each key was counted already.
+impl From<LockError> for Refused {
+    fn from(error: LockError) -> Self {
+        Self { error, attempt: Attempt::not_begun(None) }
+    }
+}

@@ -1,0 +1,156 @@
+//! A call with several keys that waits for a hot one does not keep the others from everybody else.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use distlock::{LockClient, LockErrorKind};
+use testkit::Store;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use crate::common::{LONG, LockText, literal, ms};
+
+const SALE: Duration = ms(5);
+
+/// Two instances, on which buyers and carts come again as soon as they are done.
+struct Shop {
+    instances: [LockClient; 2],
+    customers: JoinSet<()>,
+    served_carts: Arc<AtomicUsize>,
+}
+
+impl Shop {
+    /// Opens with so many buyers for each of the `hot` items, and three customers with this `cart`.
+    async fn open(store: &Store, hot: &[(&'static str, usize)], cart: &'static [&str]) -> Self {
+        let instances = [store.client(), store.client()];
+        let mut shop = Self { instances, customers: JoinSet::new(), served_carts: Arc::default() };
+        for &(item, buyers) in hot {
+            for client in shop.instances.iter().cycle().take(buyers).cloned() {
+                shop.customers.spawn(async move {
+                    loop {
+                        client.on(item).wait(LONG).run(|_| sleep(SALE)).await.unwrap();
+                    }
+                });
+            }
+        }
+        for client in shop.instances.iter().cycle().take(3).cloned() {
+            sleep(ms(100)).await;
+            let served = Arc::clone(&shop.served_carts);
+            shop.customers.spawn(async move {
+                loop {
+                    let items = client.lock_all(cart.iter().map(|item| literal(item)));
+                    match items.run(|_| sleep(SALE)).await {
+                        Ok(()) => _ = served.fetch_add(1, Ordering::Relaxed),
+                        Err(error) => assert_eq!(error.kind(), LockErrorKind::Timeout, "{error}"),
+                    }
+                }
+            });
+        }
+        shop
+    }
+
+    /// Tries 40 times to buy item 1 alone. Returns how often that worked, and how many carts were
+    /// served meanwhile.
+    async fn sales(&mut self) -> (usize, usize) {
+        let (mut sold, carts_before) = (0, self.served_carts.load(Ordering::Relaxed));
+        for client in self.instances.iter().cycle().take(40) {
+            let next = Instant::now() + ms(377);
+            let sale = client.on("item:1").wait(ms(300)).run(|_| sleep(SALE));
+            sold += usize::from(sale.await.is_ok());
+            tokio::time::sleep_until(next).await;
+        }
+        assert!(self.customers.try_join_next().is_none(), "a customer has panicked");
+        let carts = self.served_carts.load(Ordering::Relaxed) - carts_before;
+        println!("item 1 alone: {sold} of 40; carts: {carts}");
+        (sold, carts)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn hot_item_blocks_no_other_and_carts_are_served() {
+    let mut shop = Shop::open(&Store::memory(), &[("item:8", 200)], &["item:1", "item:8"]).await;
+
+    let (sold, carts) = shop.sales().await;
+
+    assert!(sold >= 38 && carts >= 20, "{sold}, {carts}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_hot_items_block_no_third_and_carts_are_served() {
+    // With few buyers no single wait is long enough to show that an item is hot.
+    for buyers in [30, 100] {
+        let hot = [("item:8", buyers), ("item:9", buyers)];
+        let mut shop = Shop::open(&Store::memory(), &hot, &["item:1", "item:8", "item:9"]).await;
+
+        let (sold, carts) = shop.sales().await;
+
+        assert!(sold >= 38 && carts >= 10, "{buyers} buyers: {sold}, {carts}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn cart_of_two_hot_items_is_served() {
+    let hot = [("item:8", 100), ("item:9", 100)];
+    let mut shop = Shop::open(&Store::memory(), &hot, &["item:8", "item:9"]).await;
+
+    let (_, carts) = shop.sales().await;
+
+    assert!(carts >= 10, "{carts}");
+}
+
+/// Carts that took item 1 for a hot one would make each other wait for it from then on.
+#[tokio::test(start_paused = true)]
+async fn one_slow_sale_does_not_block_its_item_for_good() {
+    let mut shop = Shop::open(&Store::memory(), &[("item:8", 200)], &["item:1", "item:8"]).await;
+    shop.instances[0].on("item:1").wait(LONG).run(|_| sleep(ms(2_000))).await.unwrap();
+
+    let (sold, carts) = shop.sales().await;
+
+    assert!(sold >= 38 && carts >= 20, "{sold}, {carts}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_that_was_let_go_keeps_no_min_hold_and_is_counted_once() {
+    let store = Store::memory();
+    let (client, other) = (store.client(), store.client());
+    let busy = other.on("b").acquire().await.unwrap();
+    let both = client.lock_all(["b", "a"].map(literal)).name("cart").min_hold(LONG).wait(LONG);
+    let call = tokio::spawn(both.acquire());
+    let counts = || {
+        let stats = client.stats();
+        let cart = stats.locks.iter().find(|lock| lock.name == "cart").unwrap();
+        (cart.acquired, cart.failed)
+    };
+    sleep(ms(100)).await;
+    assert_eq!(counts(), (0, 0));
+
+    // The call gets `b`, finds `a` taken, and must not wait for it with `b` in its hands.
+    let rival = other.on("a").try_acquire().await.unwrap().expect("it was let go");
+    busy.release().await.unwrap();
+    sleep(ms(100)).await;
+    assert_eq!(store.owner_of("b").await, None);
+    rival.release().await.unwrap();
+
+    let guard = call.await.unwrap().unwrap();
+    assert_eq!((guard.key(), counts()), ("a", (2, 0)));
+    guard.release().await.unwrap();
+    assert_eq!([store.remaining("a").await, store.remaining("b").await], [Some(LONG); 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn call_that_enters_an_outer_lock_keeps_its_keys_in_order() {
+    let store = Store::memory();
+    let client = store.client();
+    let busy = store.client().on("c").acquire().await.unwrap();
+    let inner = |_| client.lock_all(["a", "b", "c"].map(literal)).run(|_| async {});
+    let meanwhile = async {
+        sleep(ms(1_000)).await;
+        assert!(store.owner_of("a").await.is_some());
+        busy.release().await.unwrap();
+    };
+
+    let (outcome, ()) = tokio::join!(client.on("b").run(inner), meanwhile);
+
+    outcome.unwrap().unwrap();
+}
