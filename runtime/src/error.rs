@@ -71,7 +71,7 @@ pub enum LockErrorKind {
     Reentrant,
     /// The client was shut down.
     ShutDown,
-    /// Another owner held the lock for the whole `wait`.
+    /// Another owner held the lock for the whole `wait`, or that ended before the store could answer.
     Timeout,
 }
 

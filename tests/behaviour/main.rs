@@ -82,6 +82,7 @@ mod cluster;
 mod common;
 mod connecting;
 mod crowds;
+mod distant;
 mod etcd;
 mod fencing;
 mod fencing_several;

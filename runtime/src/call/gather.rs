@@ -72,7 +72,7 @@ impl Gathering {
                         () = self.let_go(earlier, &rest[0].key), if may_let_go && at > 0 => waiting.await,
                     }
                 };
-                keys[at].taken = Some(taken?);
+                keys[at].taken = Some(taken.map_err(|refused| refused.after(at, keys.len()))?);
                 keys[at].was_slow |= self.client.now().since(asked_at) >= SLOW.min(self.wait / 4);
             }
             self.take_back(keys).await;
@@ -91,12 +91,13 @@ impl Gathering {
             Ok(caller) => caller,
             Err(error) => return Err(Refused { error, attempt }),
         };
+        let spent = self.client.now().since(self.begun_at);
         match caller.acquire().await {
             Ok(hold) => {
                 attempt.set_aside();
                 Ok(Taken::new(hold, attempt, &caller))
             }
-            Err(error) => Err(Refused::of(&caller, error, attempt)),
+            Err(refusal) => Err(Refused::of(&caller, caller.error(refusal, spent), attempt)),
         }
     }
 

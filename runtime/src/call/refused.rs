@@ -20,6 +20,14 @@ impl Refused {
         client.recent.refused(&error, caller.settings());
         Self { error, attempt }
     }
+
+    /// Adds to a `Timeout` that the call had `got` so many of `all` its keys.
+    pub(super) fn after(mut self, got: usize, all: usize) -> Self {
+        if self.error.kind() == LockErrorKind::Timeout && all > 1 {
+            self.error = self.error.continued(&format!("; the call got {got} of its {all} keys"));
+        }
+        self
+    }
 }
 
 /// An error that is not counted: there is no name, or each key was counted already.

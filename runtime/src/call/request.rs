@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::mem;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::task::coop::consume_budget;
 
@@ -119,7 +120,9 @@ fn begin_one(
                 let timer = attempt.acquired(hold.lease());
                 Ok(Entries::first(caller.settings(), hold, scope, timer))
             }
-            Err(error) => Err(Refused::of(&caller, error, attempt)),
+            Err(refusal) => {
+                Err(Refused::of(&caller, caller.error(refusal, Duration::ZERO), attempt))
+            }
         }
     }))
 }
@@ -149,16 +152,17 @@ async fn enter_all(
     let mut entries = Entries::none(&settings, scope.clone());
     for (key, mut wanted) in keys.iter().zip(wanted) {
         let (client, scope) = (&gathering.client, entries.scope());
-        entries.add(match (wanted.taken.take(), around(key)) {
-            (Some(taken), _) => taken.enter(scope),
-            (None, None) => gathering.wait_for(&wanted).await?.enter(scope),
+        let entry = match (wanted.taken.take(), around(key)) {
+            (Some(taken), _) => Ok(taken.enter(scope)),
+            (None, None) => gathering.wait_for(&wanted).await.map(|taken| taken.enter(scope)),
             (None, Some(around)) => {
                 match enter_nested(around, scope, client, key, &gathering.settings(&wanted)) {
-                    Begun::Decided(outcome) => outcome?,
-                    Begun::Waiting(waiting) => waiting.await?,
+                    Begun::Decided(outcome) => outcome,
+                    Begun::Waiting(waiting) => waiting.await,
                 }
             }
-        });
+        };
+        entries.add(entry.map_err(|refused| refused.after(entries.len(), keys.len()))?);
     }
     // It counts from here: an earlier key may have been held for longer than that already.
     if !settings.min_hold().is_zero() {

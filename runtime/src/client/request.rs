@@ -197,9 +197,10 @@ impl LockRequest {
     ///
     /// # Errors
     ///
-    /// - `Timeout`: another owner held the lock for the whole `wait`.
+    /// - `Timeout`: another owner held the lock for the whole `wait`, or that ended before the store
+    ///   could answer.
     /// - `QueueFull`: `max_waiters` are waiting already.
-    /// - `Backend`: the store did not answer within `wait`, or refused.
+    /// - `Backend`: the store [did not answer](crate::guide::waiting#a-timeout-or-an-outage), or refused.
     /// - `ForeignValue`, `InvalidKey`, `Config`: the key or a setting cannot work.
     /// - `Reentrant`, `ShutDown`, and inside a lock of one's own `Lost` or `HoldLimit`.
     ///

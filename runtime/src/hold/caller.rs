@@ -101,7 +101,7 @@ impl Caller {
     /// Awaits: other tasks, the channel, the direct try, its turn in the queue, the confirmation of
     /// a grant that came late. If the caller is dropped at any of them, it leaves the local queue
     /// at once, and what it was granted is released in the background.
-    pub(crate) async fn acquire(&mut self) -> Result<Arc<Hold>, LockError> {
+    pub(crate) async fn acquire(&mut self) -> Result<Arc<Hold>, Refusal> {
         let wait = self.settings.wait();
         self.begun_at = self.client.now();
         self.until = (!wait.is_zero()).then(|| self.begun_at + wait);
@@ -109,7 +109,7 @@ impl Caller {
         // holder on the same thread.
         consume_budget().await;
         if Handle::try_current().is_err() {
-            return Err(self.error(Refusal::NoRuntime));
+            return Err(Refusal::NoRuntime);
         }
         let (mut failures, mut now) = (0, self.begun_at);
         let refusal = loop {
@@ -118,8 +118,8 @@ impl Caller {
                 Err(refusal) if refusal.is_late_grant() && self.left() > Some(Duration::ZERO) => {
                     self.late_grant = Some(refusal.into());
                 }
-                Err(Refusal::TimedOut) => {
-                    break self.late_grant.take().map_or(Refusal::TimedOut, |late| *late);
+                Err(refusal @ Refusal::TimedOut(_)) => {
+                    break self.late_grant.take().map_or(refusal, |late| *late);
                 }
                 Err(refusal) if self.may_retry(&refusal) => {
                     self.leave_queue();
@@ -131,8 +131,7 @@ impl Caller {
             }
             now = self.client.now();
         };
-        // The error is made while the caller is still in the queue, which knows the holder.
-        Err(self.error(refusal))
+        Err(refusal)
     }
 
     /// Instead of [`acquire`](Self::acquire): one try, whose failure is neither explained nor counted.
@@ -172,7 +171,7 @@ impl Caller {
         // in every waiter.
         let left = self.until.map_or(Duration::ZERO, |until| until.since(now));
         let offered = timeout(left, poll_fn(|cx| self.poll_queue(cx.waker()))).await;
-        let confirmed = match offered.unwrap_or(Err(Refusal::TimedOut))? {
+        let confirmed = match offered.map_err(|_| Refusal::TimedOut(self.settings.wait()))?? {
             Offered::Hold(hold) => return Ok(Arc::new(hold)),
             Offered::Claim(claim) => Box::pin(self.confirm(claim)),
         };
@@ -238,7 +237,9 @@ impl Caller {
         self.until.map(|until| until.since(self.client.now()))
     }
 
-    fn error(&self, refusal: Refusal) -> LockError {
+    /// The error for a refusal of [`acquire`](Self::acquire), in a call that has `spent` some time on
+    /// other keys. The caller is still in the queue, which knows the holder.
+    pub(crate) fn error(&self, refusal: Refusal, spent: Duration) -> LockError {
         let (client, key) = (&self.client, &self.key);
         let mut report = client.update(|table| {
             table.watchdog.by_name.failed(&self.name);
@@ -255,7 +256,8 @@ impl Caller {
             // Without leases, the end of the other hold cannot be predicted.
             report.expected_end = None;
         }
-        refusal.error(client, key, self.settings.capacity.kind(), self.begun_at, &report)
+        let (begun_at, wait) = (self.begun_at - spent, self.settings.wait() + spent);
+        refusal.error(client, key, self.settings.capacity.kind(), begun_at, wait, &report)
     }
 
     /// Confirms a grant that is stale or lacks its fencing token, and begins the hold.
@@ -326,7 +328,7 @@ impl Caller {
                 return Poll::Pending;
             }
             QueuePlace::None | QueuePlace::Trying(_) => {
-                return Poll::Ready(Err(Refusal::TimedOut));
+                return Poll::Ready(Err(Refusal::TimedOut(Duration::ZERO)));
             }
         };
         let (client, settings) = (&self.client, &self.settings);

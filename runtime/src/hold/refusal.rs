@@ -22,7 +22,8 @@ pub(crate) enum Refusal {
     QueueFull,
     ShutDown,
     Store(StoreError),
-    TimedOut,
+    /// `wait` is over. Contains what was left of it for the last step.
+    TimedOut(Duration),
     /// The lock was granted, but had ended before it could be confirmed.
     GrantGone,
     /// The lock was granted and renewed, but half of the lease was over each time when the answer
@@ -38,15 +39,20 @@ impl Refusal {
         matches!(self, Self::GrantGone | Self::TooSlow { .. })
     }
 
-    /// The error for a call on `key` that `wanted` this kind of lock, and began at `begun_at`.
+    /// The error for a call on `key` that `wanted` this kind of lock, and began its `wait` at
+    /// `begun_at`.
     pub(crate) fn error(
         self,
         client: &ClientState,
         key: &Arc<str>,
         wanted: LockKind,
         begun_at: Timestamp,
+        wait: Duration,
         report: &ContentionReport,
     ) -> LockError {
+        if let Self::Held(Some(_)) = self {
+            client.health.answered();
+        }
         let error = match self {
             Self::Held(owner) => match (owner.or_else(|| report.owner.clone()), &report.trouble) {
                 // No holder is known, so report the store error that the local waiters ran into.
@@ -66,12 +72,9 @@ impl Refusal {
                 LockError::new(LockErrorKind::ShutDown, "the lock client was shut down")
             }
             Self::Store(error) => store(error),
-            Self::TimedOut => match &report.trouble {
+            Self::TimedOut(left) => match &report.trouble {
                 Some(trouble) => store(trouble.clone()),
-                None if report.owner.is_none() => LockError::new(
-                    LockErrorKind::Backend,
-                    "the store did not answer within the whole wait",
-                ),
+                None if report.owner.is_none() => unanswered(client, left, wait),
                 None => {
                     let owner = report.owner.clone();
                     held_by_another("lock not obtained in time", client, owner, wanted, report)
@@ -114,7 +117,7 @@ pub(super) async fn within<F: Future + Unpin>(
     future: F,
 ) -> Result<F::Output, Refusal> {
     match left {
-        Some(left) => timeout(left, future).await.map_err(|_| Refusal::TimedOut),
+        Some(left) => timeout(left, future).await.map_err(|_| Refusal::TimedOut(left)),
         None => Ok(future.await),
     }
 }
@@ -135,6 +138,20 @@ pub(crate) fn store(error: StoreError) -> LockError {
         }
     }
     .with_source(error)
+}
+
+/// The error for a request that had no answer when the time `left` to it of a `wait` was over.
+fn unanswered(client: &ClientState, left: Duration, wait: Duration) -> LockError {
+    // Earlier steps that took a good part of `wait` were answered, and this one may need as long.
+    if left >= wait - wait / 4 {
+        let (now, is_connected) = (client.now(), client.backend.channel().is_some());
+        if client.health.is_silent_for_long(now - left, now, is_connected) {
+            let text = "the store did not answer within the whole wait";
+            return LockError::new(LockErrorKind::Backend, text);
+        }
+    }
+    let text = "lock not obtained in time: wait ended before the store could answer, so raise it";
+    LockError::new(LockErrorKind::Timeout, text)
 }
 
 fn held_by_another(

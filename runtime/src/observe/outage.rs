@@ -1,4 +1,5 @@
-//! Logs the start and the end of a store outage once, however many calls fail.
+//! Tells a store outage from waits that are too short, and logs its start and its end once, however
+//! many calls fail.
 
 use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,6 +17,12 @@ pub(crate) struct StoreHealth {
     ///
     /// Written under the mutex. Relaxed: a call that misses a change leaves the log entry to the next.
     is_down: AtomicBool,
+    /// Since when requests go unanswered, and whether the last of them had a connection.
+    silence: Mutex<Option<(Timestamp, bool)>>,
+    /// Whether `silence` still goes on.
+    ///
+    /// Relaxed: a missed change misjudges one call, which has failed anyway.
+    is_silent: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -40,8 +47,36 @@ impl StoreHealth {
         telemetry::store_lost(error);
     }
 
+    /// Records that a request of `asked_at` is given up without an answer. Returns whether the store
+    /// has had a fair time, which calls with a short `wait` only give it together.
+    pub(crate) fn is_silent_for_long(
+        &self,
+        asked_at: Timestamp,
+        now: Timestamp,
+        is_connected: bool,
+    ) -> bool {
+        let mut silence = self.silence.lock().unwrap_or_else(PoisonError::into_inner);
+        let goes_on = self.is_silent.swap(true, Ordering::Relaxed);
+        // A connection that has opened since is an answer too.
+        let before =
+            silence.filter(|(_, was_connected)| goes_on && (*was_connected || !is_connected));
+        let since = before.map_or(asked_at, |(since, _)| since.min(asked_at));
+        *silence = Some((since, is_connected));
+        now.since(since) >= FAIR_TIME
+    }
+
+    /// The store has answered some request. One that was given up is followed by a release, so a
+    /// store that is only far away gets here even if no call waits long enough.
+    pub(crate) fn answered(&self) {
+        // A write would make all threads compete for the cache line.
+        if self.is_silent.load(Ordering::Relaxed) {
+            self.is_silent.store(false, Ordering::Relaxed);
+        }
+    }
+
     /// The store served a call.
     pub(crate) fn served(&self, clock: Clock) {
+        self.answered();
         if !self.is_down.load(Ordering::Relaxed) {
             return;
         }
@@ -57,6 +92,9 @@ impl StoreHealth {
         telemetry::store_back(over.failures, over.last_failure_at.since(over.began_at));
     }
 }
+
+/// A silence that no distance explains. By default a node of a quorum has as long to answer.
+const FAIR_TIME: Duration = Duration::from_millis(250);
 
 /// The time without failures after which an outage is over.
 const RECOVERY_TIME: Duration = Duration::from_secs(1);

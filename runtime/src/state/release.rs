@@ -100,6 +100,9 @@ pub(crate) fn note_reply(
     valid_until: Option<Timestamp>,
     reply: &StoreResult<Released>,
 ) -> bool {
+    if reply.is_ok() {
+        client.health.answered();
+    }
     match (reply, valid_until) {
         // If the new owner is this process's contender, it need not wait for the store's message.
         (Ok(Released::Granted { owner }), _) => {

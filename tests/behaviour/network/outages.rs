@@ -34,7 +34,8 @@ async fn wait_bounds_a_call_whatever_the_network_does() {
         // Only `wait` can end a call of `patient`.
         let (patient, client) = (client(patient).await, client(scene.builder()).await);
         make(&scene);
-        for (client, wait) in [(&patient, ms(50)), (&patient, ms(500)), (&client, ms(500))] {
+        // A short wait alone proves no outage, so it follows a longer one.
+        for (client, wait) in [(&patient, ms(500)), (&patient, ms(50)), (&client, ms(500))] {
             let start = Instant::now();
             let call = client.on(&scene.key).wait(wait).run(|_| async { drop(inside.enter()) });
             let error = call.await.unwrap_err();

@@ -96,7 +96,8 @@ impl LockClient {
                 }
                 Err(Refusal::Held(owner)) => Err(too_late(owner).with_key(key)),
                 Err(refusal) => {
-                    Err(refusal.error(client, key, *kind, begun_at, &ContentionReport::default()))
+                    let report = ContentionReport::default();
+                    Err(refusal.error(client, key, *kind, begun_at, settings.wait(), &report))
                 }
             }
         }

@@ -1,0 +1,66 @@
+//! A `wait` that ends before a healthy store could answer is a timeout, and no outage.
+
+use std::time::Duration;
+
+use distlock::{LockClient, LockErrorKind};
+use testkit::{Proxy, StoreServer, eventually, patient, unique_key};
+
+use crate::common::{LONG, LockText, literal, ms};
+
+const LATENCY: Duration = ms(50);
+
+/// A connected client, whose replies take at least `LATENCY`.
+async fn distant(server: &StoreServer) -> (LockClient, Vec<Proxy>) {
+    let proxies: Vec<_> = server.addresses().into_iter().map(Proxy::blind).collect();
+    let addresses: Vec<_> = proxies.iter().map(Proxy::address).collect();
+    let client = patient(server.url_by(&addresses)).wait(LONG).connect().await.unwrap();
+    client.migrate().await.unwrap();
+    client.on("warm").run(|_| async {}).await.unwrap();
+    proxies.iter().for_each(|proxy| proxy.delay_replies(LATENCY));
+    (client, proxies)
+}
+
+async fn many_free_keys_time_out_and_say_how_far_they_came(store: &str) {
+    let server = StoreServer::start(store).unwrap();
+    let (client, _proxies) = distant(&server).await;
+    let keys = (100..200).map(|number| literal(&format!("item:{number}")));
+
+    let error = client.lock_all(keys).wait(ms(3_000)).acquire().await.unwrap_err();
+
+    assert_eq!(error.kind(), LockErrorKind::Timeout, "{error}");
+    let got = error.key().unwrap()["item:".len()..].parse::<u32>().unwrap() - 100;
+    assert!(error.to_string().contains(&format!("got {got} of its 100 keys")), "{error}");
+    assert!(error.waited().unwrap() >= ms(2_900), "{error}");
+}
+
+macro_rules! on {
+    ($($store:ident)*) => {$(
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn $store() {
+            super::many_free_keys_time_out_and_say_how_far_they_came(stringify!($store)).await;
+        }
+    )*};
+}
+
+mod many_free_keys_time_out_and_say_how_far_they_came {
+    on!(redis quorum postgres mysql etcd zookeeper);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waits_shorter_than_a_round_trip_time_out_until_the_store_falls_silent() {
+    let server = StoreServer::start("redis").unwrap();
+    let (client, proxies) = distant(&server).await;
+    let call = async || {
+        let call = client.on(&unique_key("short")).wait(ms(5)).run(|_| async {});
+        call.await.err().map(|error| error.kind())
+    };
+    for _ in 0..5 {
+        assert_ne!(call().await, Some(LockErrorKind::Backend));
+        client.on("answers").run(|_| async {}).await.unwrap();
+    }
+
+    proxies[0].blackhole();
+
+    eventually("it is an outage", LONG, async || call().await == Some(LockErrorKind::Backend))
+        .await;
+}
