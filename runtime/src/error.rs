@@ -34,6 +34,8 @@ struct Inner {
     owner: Option<Arc<str>>,
     waited: Option<Duration>,
     retry_after: Option<Duration>,
+    /// How long the lock's queue takes if each hold is as long as usual.
+    queue_time: Option<Duration>,
     /// The store refused permanently, as for a wrong password or a missing permission.
     refused: bool,
     /// The status with which a key function has rejected a request.
@@ -96,6 +98,7 @@ impl LockError {
             owner: None,
             waited: None,
             retry_after: None,
+            queue_time: None,
             refused: false,
             status: None,
             source: None,
@@ -136,6 +139,18 @@ impl LockError {
     pub(crate) fn with_retry_after(mut self, retry_after: Option<Duration>) -> Self {
         self.0.retry_after = retry_after;
         self
+    }
+
+    #[must_use]
+    pub(crate) fn with_queue_time(mut self, queue_time: Option<Duration>) -> Self {
+        self.0.queue_time = queue_time;
+        self
+    }
+
+    /// When a response tells its client to come back. Most holds end long before their lease.
+    #[cfg(feature = "tower")]
+    pub(crate) fn retry_advice(&self) -> Option<Duration> {
+        self.0.retry_after.into_iter().chain(self.0.queue_time).min()
     }
 
     /// Marks the error as permanent: a retry would fail too.
@@ -259,6 +274,7 @@ impl fmt::Debug for LockError {
             .field("owner", &inner.owner.as_deref().map(Quoted))
             .field("waited", &inner.waited)
             .field("retry_after", &inner.retry_after)
+            .field("queue_time", &inner.queue_time)
             .field("source", &inner.source)
             .finish()
     }

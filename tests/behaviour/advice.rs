@@ -98,3 +98,16 @@ async fn timeout_names_the_keys_around_its_call_once_and_not_its_own() {
     let nested = around.run(|_| client.on("a").run(|_| both())).await.unwrap().unwrap();
     assert_says(&nested.unwrap_err(), &["while holding a, b, c, d, e and 1 more."], &[]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn timeout_behind_callers_of_its_own_process_counts_them() {
+    let store = Store::memory();
+    let (client, other) = (store.client(), store.client());
+    let _held = other.on("busy").acquire().await.unwrap();
+
+    let calls = futures_util::future::join_all((0..4).map(|_| client.on("busy").acquire())).await;
+
+    let errors: Vec<_> = calls.into_iter().map(Result::unwrap_err).collect();
+    assert_says(&errors[0], &[], &["ahead", "local_handoff"]);
+    assert_says(&errors[3], &["callers of this process ahead of it: 3", "local_handoff"], &[]);
+}

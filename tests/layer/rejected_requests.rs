@@ -392,3 +392,33 @@ on_basic_stores! {
         retry_after(&answer, &store);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn retry_after_is_the_usual_hold_times_the_queue_unless_the_holder_only_keeps_the_key() {
+    let store = Store::memory();
+    let (client, other) = (store.client(), store.builder().lease(LONG).build().unwrap());
+    let sale = |client: &LockClient| client.lock(distlock::LockKey::literal("sku")).name("sale");
+    for _ in 0..10 {
+        sale(&client).run(|_| tokio::time::sleep(Duration::from_millis(900))).await.unwrap();
+    }
+    let app = app(LockLayer::new(&client, "sku").options(LockOptions::new().name("sale")));
+    let seconds = async || ask(&app, post("/")).await.header("retry-after").unwrap().to_owned();
+    let rest_of_lease = async || {
+        let left = store.remaining("sku").await.unwrap();
+        left.as_millis().div_ceil(1000).to_string()
+    };
+
+    let guard = sale(&other).acquire().await.unwrap();
+    assert_eq!(seconds().await, "1");
+    let error = sale(&client).acquire().await.unwrap_err();
+    assert!(error.retry_after().unwrap() > LONG / 2, "the error still has the lease: {error:?}");
+    let queue = [(); 3].map(|()| tokio::spawn(sale(&client).wait(LONG).acquire()));
+    assert_eq!(seconds().await, "4");
+    queue.iter().for_each(tokio::task::JoinHandle::abort);
+
+    guard.detach(LONG).await.unwrap();
+    assert_eq!(seconds().await, rest_of_lease().await, "detached");
+    store.remove("sku").await;
+    sale(&other).min_hold(LONG).wait(LONG).run(|_| async {}).await.unwrap();
+    assert_eq!(seconds().await, rest_of_lease().await, "resting");
+}

@@ -241,14 +241,18 @@ impl Caller {
     /// other keys. The caller is still in the queue, which knows the holder.
     pub(crate) fn error(&self, refusal: Refusal, spent: Duration) -> LockError {
         let (client, key) = (&self.client, &self.key);
+        let ticket = if let QueuePlace::Waiting(ticket) = self.place { Some(ticket) } else { None };
         let mut report = client.update(|table| {
-            table.watchdog.by_name.failed(&self.name);
-            let report = table.waiters.report(&self.key, self.begun_at);
-            if let (Refusal::TimedOut, Some(holder), None) =
+            let mut report = table.waiters.report(key, self.begun_at, ticket);
+            let by_name = &mut table.watchdog.by_name;
+            by_name.failed(&self.name);
+            let name = by_name.id(&self.name);
+            report.usual_hold = by_name.get_mut(name).usual_hold();
+            if let (Refusal::TimedOut(_), Some(holder), None) =
                 (&refusal, &report.owner, &report.trouble)
                 && !self.settings.expects_a_holder()
             {
-                table.watchdog.by_name.timeouts.add(&self.name, key, holder, client.now());
+                by_name.timeouts.add(&self.name, key, holder, client.now());
             }
             report
         });

@@ -11,6 +11,7 @@ use crate::options::LockKind;
 use crate::protocol::waiters::{ContentionReport, WaitError};
 use crate::state::ClientState;
 use crate::util::clock::Timestamp;
+use crate::util::owner_id::{Mark, OwnerId};
 
 /// Why a caller gets no hold.
 #[derive(Debug)]
@@ -174,8 +175,21 @@ fn held_by_another(
     };
     let retry_after =
         report.expected_end.filter(|_| !never_ends).map(|end| end.since(client.now()));
-    let error = LockError::new(LockErrorKind::Timeout, format!("{text}{hint}"));
-    error.with_owner(owner).with_retry_after(retry_after)
+    // Such a holder keeps the key however short the work is.
+    let marks = [Mark::MinHold, Mark::Resting, Mark::Detached];
+    let id = owner.as_deref().and_then(OwnerId::of);
+    let stays = never_ends || id.is_some_and(|id| marks.into_iter().any(|mark| id.has(mark)));
+    let turns = (report.waiting as u32).div_ceil(wanted.at_most()).max(1);
+    let queue_time = report.usual_hold.filter(|_| !stays).map(|usual| usual.saturating_mul(turns));
+    let ahead = match report.ahead {
+        0 => String::new(),
+        ahead => format!(
+            "; callers of this process ahead of it: {ahead}. Processes take turns, however many \
+             callers each has: spread the calls evenly, or lengthen the turns with local_handoff"
+        ),
+    };
+    let error = LockError::new(LockErrorKind::Timeout, format!("{text}{hint}{ahead}"));
+    error.with_owner(owner).with_retry_after(retry_after).with_queue_time(queue_time)
 }
 
 /// The advice for a caller that `wanted` a lock which another call of this process has as `held`.

@@ -27,7 +27,7 @@ impl From<LockError> for Status {
         let description = Description::new(&error, Circumstances::IN_HANDLER);
         description.report(&error);
         let message = description.detail.to_string();
-        let details = error.retry_after().map(|delay| {
+        let details = error.retry_advice().map(|delay| {
             Bytes::from(status_with_retry_info(description.grpc_code, &message, delay))
         });
         let mut metadata = MetadataMap::new();

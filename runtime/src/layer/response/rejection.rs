@@ -76,10 +76,11 @@ impl Rejection {
         self.describe().status
     }
 
-    /// How long to wait before retrying, if known.
+    /// How long to wait before retrying, if known: the usual hold times the queue, and at most
+    /// [`LockError::retry_after`]. See [the guide](crate::layer#responses).
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
-        if self.is_past_deadline() { None } else { self.error.retry_after() }
+        if self.is_past_deadline() { None } else { self.error.retry_advice() }
     }
 
     /// Whether the request's own deadline ended the wait, not the layer's `wait`.

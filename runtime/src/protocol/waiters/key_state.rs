@@ -1,8 +1,10 @@
 //! One key as this process sees it: the callers that try, hold or await it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::contention::{Contention, LocalHold};
+use super::waiter_queue::Ticket;
 use crate::backend::{Lock, StoreError};
 use crate::options::LockKind;
 use crate::protocol::contender::Contender;
@@ -30,6 +32,12 @@ pub(crate) struct ContentionReport {
     pub(crate) trouble: Option<StoreError>,
     /// The kind of lock that a call of this process holds.
     pub(crate) held_here: Option<LockKind>,
+    /// How many callers of this process wait.
+    pub(crate) waiting: usize,
+    /// How many of its callers were ahead when this one came.
+    pub(crate) ahead: u32,
+    /// How long a lock of this name is usually held.
+    pub(crate) usual_hold: Option<Duration>,
 }
 
 impl KeyState {
@@ -146,12 +154,14 @@ impl KeyState {
         self.contention.as_ref().map_or(0, |it| it.waiters.len() + it.offers())
     }
 
-    /// The report for a caller that arrived at `since`.
-    pub(super) fn report(&self, since: Timestamp) -> ContentionReport {
+    /// The report for a caller that arrived at `since`, and waits with `ticket`.
+    pub(super) fn report(&self, since: Timestamp, ticket: Option<Ticket>) -> ContentionReport {
         let owner = self.hold.as_ref().map(|(owner, _)| Arc::clone(owner));
         let mut report =
             ContentionReport { owner, held_here: self.held_as(), ..Default::default() };
         let Some(contention) = &self.contention else { return report };
+        report.waiting = self.waiting();
+        report.ahead = ticket.and_then(|it| contention.waiters.get(it)).map_or(0, |it| it.ahead);
         if report.owner.is_none()
             && let Some((owner, at)) = &contention.last_seen
             && *at >= since

@@ -116,7 +116,9 @@ impl<E: Environment> Waiters<E> {
         if state.waiting() >= settings.max_waiters {
             return Admission::Full;
         }
-        state.contention().join(settings.waiter(ticket, Some(waker.clone())));
+        let mut waiter = settings.waiter(ticket, Some(waker.clone()));
+        waiter.ahead = state.waiting() as u32 + state.trying;
+        state.contention().join(waiter);
         self.context.settle(&known, state);
         Admission::Wait(ticket, known)
     }
@@ -334,9 +336,14 @@ impl<E: Environment> Waiters<E> {
         awaited.collect()
     }
 
-    /// The report for a caller that arrived at `since`.
-    pub(crate) fn report(&self, key: &str, since: Timestamp) -> ContentionReport {
-        self.keys.get(key).map(|state| state.report(since)).unwrap_or_default()
+    /// The report for a caller that arrived at `since`, and waits with `ticket`.
+    pub(crate) fn report(
+        &self,
+        key: &str,
+        since: Timestamp,
+        ticket: Option<Ticket>,
+    ) -> ContentionReport {
+        self.keys.get(key).map(|state| state.report(since, ticket)).unwrap_or_default()
     }
 
     pub(crate) fn next_due(&self) -> Timestamp {

@@ -46,6 +46,8 @@ pub(super) struct Waiter {
     pub(super) since: Timestamp,
     /// When its `wait` ends.
     pub(super) until: Timestamp,
+    /// How many were ahead of it when it joined.
+    pub(super) ahead: u32,
     /// Taken to wake the waiter, and stored again by its next poll.
     pub(super) waker: Option<Waker>,
     state: WaiterState,
@@ -203,7 +205,8 @@ impl Waiter {
         Range { start: since, end: until }: Range<Timestamp>,
         waker: Option<Waker>,
     ) -> Self {
-        Self { ticket, kind, lease: nanos(lease), since, until, waker, state: WaiterState::Awake }
+        let state = WaiterState::Awake;
+        Self { ticket, kind, lease: nanos(lease), since, until, ahead: 0, waker, state }
     }
 
     /// The waiter after it has missed an offer.
@@ -241,7 +244,8 @@ impl Hash for WaiterQueue {
     }
 }
 
-// Only the presence of a waker affects later steps, so its identity and `since` are not hashed.
+// Only the presence of a waker affects later steps, so its identity, `since` and `ahead` are not
+// hashed.
 impl Hash for Waiter {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         (self.ticket, self.kind, self.lease, self.until).hash(hasher);
