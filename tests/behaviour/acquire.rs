@@ -215,3 +215,21 @@ async fn foreign_value_that_turns_up_while_waiting_is_told(store: Store) {
     assert_eq!(error.kind(), LockErrorKind::ForeignValue, "{error}");
     assert_eq!(store.owner_of(&key).await.as_deref(), Some("no lock"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn future_that_is_polled_after_its_end_panics() {
+    async fn assert_panics(future: impl Future) {
+        let mut future = std::pin::pin!(future);
+        future.as_mut().await;
+        let again = std::panic::AssertUnwindSafe(crate::common::poll_once(future));
+        assert!(futures_util::FutureExt::catch_unwind(again).await.is_err());
+    }
+    let client = Store::memory().client();
+    let guard = client.on("held").acquire().await.unwrap();
+
+    assert_panics(client.on("free").run(|_| async {})).await;
+    assert_panics(client.on("held").run(|_| async {})).await;
+    assert_panics(guard.scope(async {})).await;
+    assert_panics(distlock::LockScope::current().instrument(async {})).await;
+    assert_panics(distlock::finish(async {})).await;
+}

@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::fmt::Debug;
-use std::time::Duration;
+use std::panic::AssertUnwindSafe;
 
 use axum::Router;
 use axum::body::Body;
@@ -15,6 +15,7 @@ use distlock::layer::{
     LockLayer, LockService, Rejection,
 };
 use distlock::{HeldLock, LockClient, LockError};
+use futures_util::FutureExt;
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt, Empty, Full};
 use tower::util::option_layer;
@@ -120,14 +121,14 @@ async fn service_inside_can_be_reached() {
 }
 
 #[tokio::test]
-async fn future_polled_past_its_end_stays_pending() {
+async fn future_polled_past_its_end_panics() {
     let service = service_fn(|_: Request<()>| async {
         Ok::<_, Infallible>(Response::new(Empty::<Bytes>::new()))
     });
     for layer in [layer(), layer().enabled(false)] {
         let mut future = std::pin::pin!(layer.layer(service).call(Request::new(())));
         future.as_mut().await.unwrap();
-        let again = tokio::time::timeout(Duration::from_millis(5), future).await;
-        assert!(again.is_err());
+        let again = AssertUnwindSafe(future).catch_unwind().now_or_never();
+        assert!(matches!(again, Some(Err(_))));
     }
 }

@@ -17,6 +17,7 @@ use crate::observe::telemetry;
 use crate::options::Settings;
 use crate::scope::{self, begun};
 use crate::state::ClientState;
+use crate::util::polling::polled_after_end;
 
 /// The future of [`Entries`]: ready at the first poll for a nested call that need not wait.
 #[must_use = "futures do nothing unless polled"]
@@ -155,8 +156,7 @@ impl Future for Acquire {
             };
             this.progress = Progress::Waiting(waiting);
         }
-        // `Done` means that the future was polled after completion.
-        let Progress::Waiting(waiting) = &mut this.progress else { return Poll::Pending };
+        let Progress::Waiting(waiting) = &mut this.progress else { polled_after_end() };
         let outcome = ready!(waiting.as_mut().poll(cx));
         this.progress = Progress::Done;
         Poll::Ready(this.finish(outcome))

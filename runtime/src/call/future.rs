@@ -15,6 +15,7 @@ use crate::error::LockError;
 use crate::scope::Inside;
 use crate::scope::body::{Progress, Watch};
 use crate::scope::held::HeldLock;
+use crate::util::polling::polled_after_end;
 
 pin_project! {
     /// The future of a locked call.
@@ -160,12 +161,11 @@ impl<F: Future> Future for Running<F> {
                 Some(release) => self.set(Self::Releasing { output: Some(output), release }),
             }
         }
-        // `Done` means that the future was polled after completion.
         let RunningProj::Releasing { output, release } = self.as_mut().project() else {
-            return Poll::Pending;
+            polled_after_end()
         };
         let released = ready!(release.as_mut().poll(cx)).map_err(Failure::Lost);
-        let Some(output) = output.take() else { return Poll::Pending };
+        let Some(output) = output.take() else { polled_after_end() };
         self.set(Self::Done);
         Poll::Ready(released.map(|()| output))
     }
@@ -176,7 +176,7 @@ impl<F: Future> Future for RunningNotSend<F> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut this = self.project();
-        let Some(body) = this.body.as_mut().as_pin_mut() else { return Poll::Pending };
+        let Some(body) = this.body.as_mut().as_pin_mut() else { polled_after_end() };
         let polled = ready!(this.stage.enter(cx)).map(|_inside| body.poll(cx));
         let ended = match polled {
             Ok(Poll::Ready(output)) => Ok(output),
@@ -204,7 +204,7 @@ impl Stage {
             let entries = ready!(Pin::new(acquire).poll(cx)).map_err(Failure::Refused)?;
             *self = Self::locked(entries, Progress::NotBegun);
         }
-        let Self::Locked(Locked { entries, progress, .. }) = self else { return Poll::Pending };
+        let Self::Locked(Locked { entries, progress, .. }) = self else { polled_after_end() };
         if mem::replace(progress, Progress::Polled) == Progress::NotBegun {
             return Poll::Ready(Ok(entries.enter_unchecked()));
         }

@@ -10,6 +10,7 @@ use crate::call::acquire::Acquire;
 use crate::call::future::{Failure, Running};
 use crate::error::LockError;
 use crate::scope::held::HeldLock;
+use crate::util::polling::polled_after_end;
 
 pin_project! {
     /// The future of [`LockRequest::run`](super::LockRequest::run).
@@ -41,13 +42,12 @@ where
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         if let RunProj::Outside { acquire, body } = self.as_mut().project() {
             let outcome = ready!(Pin::new(acquire).poll(cx));
-            // Polled again after it was ready.
-            let Some(body) = body.take() else { return Poll::Pending };
+            let Some(body) = body.take() else { polled_after_end() };
             self.set(Self::Inside { running: outcome?.call(body) });
         }
         match self.project() {
             RunProj::Inside { running } => running.poll(cx).map_err(Failure::into_error),
-            RunProj::Outside { .. } => Poll::Pending,
+            RunProj::Outside { .. } => polled_after_end(),
         }
     }
 }

@@ -17,6 +17,7 @@ use crate::call::future::Running;
 use crate::client::LockClient;
 use crate::error::LockError;
 use crate::options::LockOptions;
+use crate::util::polling::polled_after_end;
 
 /// Puts a lock around any service. One function extracts the key from a request; another produces
 /// the result for a request that did not get its lock, or lost it.
@@ -171,7 +172,7 @@ where
             match ready!(Pin::new(acquire).poll(cx)) {
                 Ok(entries) => {
                     // `call` is taken only once, here.
-                    let Some((service, request)) = call.take() else { return Poll::Pending };
+                    let Some((service, request)) = call.take() else { polled_after_end() };
                     let call = entries.run(ReadyCall::new(service, request));
                     this.state.set(State::Running { call });
                 }
@@ -181,10 +182,7 @@ where
                 }
             }
         }
-        let StateProj::Running { call } = this.state.as_mut().project() else {
-            // Polled again after it was ready.
-            return Poll::Pending;
-        };
+        let StateProj::Running { call } = this.state.as_mut().project() else { polled_after_end() };
         let outcome = ready!(call.poll(cx));
         this.state.set(State::Done);
         Poll::Ready(outcome.unwrap_or_else(|failure| (this.fallback)(failure.into_error())))

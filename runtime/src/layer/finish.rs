@@ -25,6 +25,7 @@ use crate::options::OnLost;
 use crate::scope::finish::{Finish, finish};
 use crate::scope::spawned::LockScope;
 use crate::testing::is_racing;
+use crate::util::polling::polled_after_end;
 
 /// Lets a handler that has got a lock run to its end, though its client disconnects or a timeout
 /// further out fires. Mount it on a whole router or tonic server.
@@ -176,7 +177,7 @@ where
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut state = self.project().state;
         if let StateProj::Begin { call } = state.as_mut().project() {
-            let Some((service, request, lock)) = call.take() else { return Poll::Pending };
+            let Some((service, request, lock)) = call.take() else { polled_after_end() };
             let LockedRequest { responder, on_lost } = lock;
             let call = ReadyCall::new(service, request);
             let scope = LockScope::current();
@@ -186,7 +187,7 @@ where
             state.set(State::Running { task, responder: Some(responder) });
         }
         match state.project() {
-            StateProj::Begin { .. } => Poll::Pending,
+            StateProj::Begin { .. } => polled_after_end(),
             StateProj::InPlace { call } => {
                 call.poll(cx).map_ok(|response| response.map(LockBody::unlocked))
             }
@@ -195,7 +196,7 @@ where
                     Poll::Ready(outcome.map(|response| response.map(LockBody::unlocked)))
                 }
                 Ok(Err(lost)) => {
-                    let Some(responder) = responder.take() else { return Poll::Pending };
+                    let Some(responder) = responder.take() else { polled_after_end() };
                     Poll::Ready(Ok(responder
                         .respond(lost, Handler::Begun)
                         .map(LockBody::rejection)))

@@ -25,6 +25,7 @@ use crate::call::future::Running;
 use crate::error::LockError;
 use crate::scope::body::Checked;
 use crate::scope::held::HeldLock;
+use crate::util::polling::polled_after_end;
 
 pin_project! {
     /// The future of [`LockService`](super::LockService).
@@ -110,7 +111,7 @@ where
                 }
                 StateProj::Rejected { response } => match response.take() {
                     Some(response) => return Poll::Ready(Ok(response.map(LockBody::rejection))),
-                    None => return Poll::Pending,
+                    None => polled_after_end(),
                 },
                 StateProj::Acquiring { acquire, call } => {
                     match ready!(Pin::new(acquire).poll(cx)) {
@@ -120,7 +121,7 @@ where
                             let (Some((service, request)), Some(responder)) =
                                 (call.take(), this.responder.as_ref())
                             else {
-                                return Poll::Pending;
+                                polled_after_end()
                             };
                             this.state.set(State::begin(entries, service, request, responder));
                             continue;
@@ -146,7 +147,7 @@ where
                             Err(error) => return Poll::Ready(Err(error)),
                         };
                         // `entries` is taken only together with the call.
-                        let Some(entries) = entries else { return Poll::Pending };
+                        let Some(entries) = entries else { polled_after_end() };
                         if !response.body().is_end_stream() {
                             let body = |body| LockBody::locked(body, entries);
                             return Poll::Ready(Ok(response.map(body)));
@@ -163,19 +164,18 @@ where
                         Ok(()) => {
                             let response = response.take();
                             this.state.set(State::Done);
-                            let Some(response) = response else { return Poll::Pending };
+                            let Some(response) = response else { polled_after_end() };
                             return Poll::Ready(Ok(response.map(LockBody::unlocked)));
                         }
                         Err(error) => (error, Handler::Begun),
                     }
                 }
-                // Polled again after it was ready.
-                StateProj::Done => return Poll::Pending,
+                StateProj::Done => polled_after_end(),
             };
             // Drops the call, then any lock that it still has. The response does not wait for that
             // release, which runs in the background.
             this.state.set(State::Done);
-            let Some(responder) = this.responder.take() else { return Poll::Pending };
+            let Some(responder) = this.responder.take() else { polled_after_end() };
             return Poll::Ready(Ok(responder.respond(error, handler).map(LockBody::rejection)));
         }
     }

@@ -7,6 +7,8 @@ use std::task::{Context, Poll};
 use pin_project_lite::pin_project;
 use tower_service::Service;
 
+use crate::util::polling::polled_after_end;
+
 pin_project! {
     /// Calls `service` at the first poll. So `Service::call`, too, runs under the lock and in its scope.
     #[project = ReadyCallProj]
@@ -32,14 +34,14 @@ impl<S: Service<R>, R> Future for ReadyCall<S, R> {
         if let ReadyCallProj::Ready { call } = self.as_mut().project() {
             let Some((mut service, request)) = call.take() else {
                 // Only if `Service::call` panicked and this future is polled again.
-                return Poll::Pending;
+                polled_after_end()
             };
             let future = service.call(request);
             self.set(Self::Called { future });
         }
         match self.project() {
             ReadyCallProj::Called { future } => future.poll(cx),
-            ReadyCallProj::Ready { .. } => Poll::Pending,
+            ReadyCallProj::Ready { .. } => polled_after_end(),
         }
     }
 }

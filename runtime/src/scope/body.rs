@@ -16,6 +16,7 @@ use crate::error::LockError;
 use crate::lease::Ended;
 use crate::options::OnLost;
 use crate::scope;
+use crate::util::polling::polled_after_end;
 
 /// The frame in which a body runs, and which of the locks around it are the body's own.
 #[derive(Debug)]
@@ -155,10 +156,7 @@ impl<F: Future> Future for Checked<F> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut this = self.project();
-        let Some(body) = this.body.as_mut().as_pin_mut() else {
-            // Polled again after it was ready.
-            return Poll::Pending;
-        };
+        let Some(body) = this.body.as_mut().as_pin_mut() else { polled_after_end() };
         let polled = this.scope.enter().map(|_inside| body.poll(cx));
         let outcome = match polled {
             Ok(Poll::Pending) => {

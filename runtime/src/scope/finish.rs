@@ -16,6 +16,7 @@ use crate::hold::Hold;
 use crate::observe::caller_span::CallerSpan;
 use crate::options::OnLost;
 use crate::scope;
+use crate::util::polling::polled_after_end;
 
 /// Lets `future` run to its end once it has got a lock, even if its caller drops it. For routes and
 /// gRPC services, [`FinishLayer`](crate::layer::FinishLayer) does the same.
@@ -98,7 +99,7 @@ impl<F: Future> Future for Finish<F> {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let this = self.get_mut();
         // Taken out, so that a panic drops it: it must never be polled again.
-        let Some(mut future) = this.future.take() else { return Poll::Pending };
+        let Some(mut future) = this.future.take() else { polled_after_end() };
         let lookout = Lookout::new();
         let polled = future.as_mut().poll(cx);
         let has_begun = lookout.end();

@@ -7,6 +7,7 @@ pub(crate) mod instance;
 pub(crate) mod owner_id;
 #[cfg(feature = "tower")]
 pub(crate) mod percent;
+pub(crate) mod polling;
 pub(crate) mod pool;
 pub(crate) mod random;
 pub(crate) mod shown;
