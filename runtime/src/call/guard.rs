@@ -77,6 +77,8 @@ impl LockGuard {
     ///
     /// `Lost`, `HoldLimit` or `ShutDown`, as the lock ended; `future` is dropped by then.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
     /// use distlock::{LockClient, LockKey};

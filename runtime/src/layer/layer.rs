@@ -38,6 +38,8 @@ impl LockLayer {
     /// Panics if the template is invalid, with a message that suggests a fix.
     /// [`try_new`](Self::try_new) returns an error instead.
     ///
+    /// # Examples
+    ///
     /// ```
     /// use distlock::LockClient;
     /// use distlock::layer::LockLayer;
@@ -58,6 +60,8 @@ impl LockLayer {
     /// # Errors
     ///
     /// `Config`: the template is invalid; the message suggests a fix.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use distlock::LockClient;
@@ -272,6 +276,8 @@ impl LockLayer {
     ///
     /// `Config`: a setting is invalid; the message names it.
     ///
+    /// # Examples
+    ///
     /// ```
     /// use std::time::Duration;
     ///
@@ -292,6 +298,8 @@ impl LockLayer {
     /// # Errors
     ///
     /// `Config`: the path lacks a parameter of the key; the message lists the available ones.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[cfg(feature = "axum")] {
