@@ -49,6 +49,7 @@ fn expand(args: Args, function: Option<&Function>, errors: &mut Errors) -> Optio
     let mut sig = function.sig.clone();
     let boxed = if sig.asyncness.is_some() { None } else { Boxed::find(&sig, &function.body) };
     let kind = function.check(boxed.is_some(), errors);
+    let stacked = function.attributes("distributed_lock");
     let body = match boxed {
         Some(boxed) => {
             let args = match &boxed.params.receiver {
@@ -63,6 +64,7 @@ fn expand(args: Args, function: Option<&Function>, errors: &mut Errors) -> Optio
                 at: &sig.ident,
                 body: boxed.body.clone(),
                 body_span: boxed.body_span,
+                stacked,
             };
             boxed.with_body(&expand::lock(&plan, &site))
         }
@@ -79,6 +81,7 @@ fn expand(args: Args, function: Option<&Function>, errors: &mut Errors) -> Optio
                 at: &sig.ident,
                 body: function.body.clone(),
                 body_span: function.body_span(),
+                stacked,
             };
             expand::lock(&plan, &site)
         }

@@ -36,6 +36,8 @@ pub(crate) struct Site<'a> {
     pub(crate) at: &'a Ident,
     pub(crate) body: TokenStream,
     pub(crate) body_span: Span,
+    /// The function's further lock attributes, which expand later.
+    pub(crate) stacked: TokenStream,
 }
 
 /// The declared return type of a function, if it has one.
@@ -159,7 +161,10 @@ fn body(plan: &Plan, site: &Site<'_>, output: &TokenStream, takes_refusal: bool)
         (Kind::Sync, _) | (_, Some(Type::Never(_))) => None,
         (Kind::Async, _) => Some(fake_return),
     };
-    let captures = site.params.captures(&plan.words(&site.body));
+    let (early, stacked) = (plan.early_expressions(), &site.stacked);
+    let body = &site.body;
+    let used = plan.words(&quote!(#body #stacked));
+    let captures = site.params.captures(&used, &Words::of(quote!(#early #stacked)));
     let method = if plan.may_run_unlocked() { "held_if_locked" } else { "held" };
     let method = Ident::new(method, Span::mixed_site());
     let held = Ident::new("__held", Span::mixed_site());

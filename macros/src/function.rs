@@ -136,6 +136,12 @@ impl Function {
         self.attrs.iter().any(|attr| is_named(attr, name))
     }
 
+    /// Its attributes of that name, whatever their path.
+    pub(crate) fn attributes(&self, name: &str) -> TokenStream {
+        let named = self.attrs.iter().filter(|attr| is_named(attr, name));
+        quote!(#(#named)*)
+    }
+
     /// The span of the body's braces.
     pub(crate) fn body_span(&self) -> Span {
         self.brace.span.join()

@@ -105,8 +105,9 @@ impl Params {
         }
     }
 
-    /// Generates the first statements of the inner block, which capture the parameters.
-    pub(crate) fn captures(&self, used: &Words) -> TokenStream {
+    /// Generates the first statements of the inner block, which capture the parameters. Of all
+    /// words that are `used`, some are `used_early`, before the block.
+    pub(crate) fn captures(&self, used: &Words, used_early: &Words) -> TokenStream {
         // Captured variables are dropped in the order in which they are first named, parameters in
         // the reverse of their declaration.
         let captures = self.owned.iter().rev().map(|Owned { attrs, name }| {
@@ -115,8 +116,15 @@ impl Params {
             quote_spanned!(span=> #(#attrs)* #allow let _ = &#name;)
         });
         let patterns = self.destructured.iter().filter(|param| !matches!(param.pat, Pat::Wild(_)));
-        let patterns = patterns
-            .map(|Destructured { attrs, argument, pat }| quote!(#(#attrs)* let #pat = #argument;));
+        let patterns = patterns.map(|Destructured { attrs, argument, pat }| {
+            // A key uses a binding of its own, so this one would count as unused.
+            let names = pattern::bindings(pat).into_iter();
+            let uses = names.filter(|name| !is_underscored(name) && used_early.contains(&name.to_string()));
+            let uses = uses.map(|name| {
+                quote_spanned!(Span::mixed_site().located_at(name.span())=> #(#attrs)* let _ = #name;)
+            });
+            quote!(#(#attrs)* let #pat = #argument; #(#uses)*)
+        });
         // The capture counts as a use, which hides the warning for an unused parameter. An unused
         // dummy variable with the same name and span brings the warning back.
         let unused = self.owned.iter().filter(|Owned { name, .. }| {

@@ -276,3 +276,30 @@ async fn a_dropped_call_drops_its_arguments_first() {
 
     assert_eq!(probes.log(), [("a", true)]);
 }
+
+#[distributed_lock(key = "params:only:<sku>", client = client)]
+async fn only_the_key_uses_it(
+    client: &LockClient,
+    Order { sku, .. }: Order,
+) -> Result<bool, LockError> {
+    Ok(held(client, "params:only:7").await)
+}
+
+#[distributed_lock(key = "params:only:first", client = client)]
+#[distributed_lock(key = "params:only:<sku>:<shelf>", client = client)]
+async fn only_a_second_key_uses_it(
+    client: &LockClient,
+    Order { sku, .. }: Order,
+    shelf: u8,
+) -> Result<bool, LockError> {
+    Ok(held(client, "params:only:7:2").await)
+}
+
+/// This file denies warnings.
+#[tokio::test]
+async fn binding_that_only_a_key_uses_is_not_unused() {
+    let client = LockClient::in_memory();
+
+    assert!(only_the_key_uses_it(&client, order()).await.unwrap());
+    assert!(only_a_second_key_uses_it(&client, order(), 2).await.unwrap());
+}
