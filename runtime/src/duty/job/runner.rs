@@ -253,7 +253,7 @@ impl From<LockError> for Skip {
     }
 }
 
-/// A wait that ends before the store can answer would be reported as an outage.
+/// A wait that ends before the store can answer would be reported as an overlap.
 const SHORTEST_WAIT: Duration = Duration::from_millis(100);
 
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
