@@ -56,6 +56,9 @@ impl Attempt {
         if let Some(ours) = holders.iter().find(|holder| self.owners.contains(&holder.owner)) {
             let left = self.detached_until.since(self.client.now()).max(SHORTEST_TTL);
             admin(&self.client).await?.replace(Some(&ours.owner), &self.detached, left).await?;
+            // Waiters may expect the attempt's longer lease. If waking them fails, they ask by themselves.
+            let channel = self.client.channel().await?;
+            drop(channel.wake(&self.detached.key, self.client.tuning.claim).await);
         }
         Ok(())
     }
