@@ -10,7 +10,7 @@ use testkit::{MariadbServer, free_port, mysql_query as query, patient, server_fo
 
 use super::{as_app, shop};
 use crate::common::{LONG, LockText};
-use crate::tls::Authority;
+use crate::tls::{Authority, Identity};
 
 /// A server for `localhost` that refuses connections without TLS, but on its socket.
 pub(crate) struct TlsServer {
@@ -120,6 +120,15 @@ async fn each_way_to_ask_for_tls_gets_it() {
     };
     lock_once(server.trusting("ssl=true").tls_client_cert_from(ask)).await.unwrap();
     assert!(asked.load(Ordering::Relaxed) >= 2, "it is asked for each connection");
+
+    let save = |identity: Identity| {
+        fs::write(server.files.path().join("app.crt"), identity.certificate).unwrap();
+        fs::write(server.files.path().join("app.key"), identity.key).unwrap();
+    };
+    save(Authority::new("former").issue(&["app"]));
+    let renewed = server.trusting("ssl-cert=FILES/app.crt&ssl-key=FILES/app.key").build().unwrap();
+    save(server.authority.issue(&["app"]));
+    renewed.on("k").run(|_| async {}).await.expect("the files are read for each connection");
 }
 
 #[tokio::test(flavor = "multi_thread")]
