@@ -72,6 +72,14 @@ mod error;
 pub(crate) mod etcd;
 #[cfg(all(feature = "file", target_os = "linux"))]
 pub(crate) mod file;
+#[cfg(any(
+    feature = "etcd",
+    feature = "mysql",
+    feature = "postgres",
+    feature = "redis",
+    feature = "zookeeper"
+))]
+mod lookup;
 pub(crate) mod memory;
 #[cfg(feature = "mysql")]
 pub(crate) mod mysql;

@@ -10,9 +10,10 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio::time::sleep;
 
+use super::lookup::lookup;
 #[cfg(feature = "rustls")]
 use super::tls::{self, Pem, Tls};
 use super::url::{Host, StoreUrl};
@@ -80,18 +81,20 @@ impl Servers {
     }
 
     /// Makes an `attempt` at each address of each host, beginning with the host at `first`, and
-    /// returns the first success.
+    /// returns the first success. `limit` is the connect timeout.
     pub(super) async fn first_to_answer<T, F: Future<Output = StoreResult<T>>>(
         &self,
         first: usize,
+        limit: Duration,
         attempt: impl Fn(Server) -> F,
     ) -> StoreResult<T> {
         let (attempt, count) = (&attempt, self.hosts.len());
         let try_host = |at: usize| async move {
             let host = &self.hosts[(first % count + at) % count];
-            let addresses = lookup_host((host.name.clone(), host.port)).await;
+            let addresses = lookup(&host.name, host.port, limit).await;
             let addresses = addresses.map_err(|error| unreachable(self.store, host, &error))?;
-            let servers = addresses.map(|address| Server { host: host.clone(), address });
+            let servers =
+                addresses.into_iter().map(|address| Server { host: host.clone(), address });
             race(servers.map(attempt).collect()).await
         };
         race((0..count).map(try_host).collect()).await

@@ -13,5 +13,6 @@ pub(crate) mod random;
 pub(crate) mod shown;
 #[cfg(feature = "__simulator")]
 pub(crate) mod simulated;
+pub(crate) mod slow_step;
 pub(crate) mod task;
 pub(crate) mod timeout;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tokio::net::lookup_host;
 use tokio::time::timeout;
 use tokio_postgres::config::Host;
 
@@ -14,6 +13,7 @@ use super::config::{PostgresConfig, Server};
 use super::encryption::FORGOES_TLS;
 use super::greeting::{Link, Scope, greet};
 use super::shared::Shared;
+use crate::backend::lookup::lookup;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::timeout::each_trip_within;
 
@@ -79,7 +79,7 @@ async fn try_all(
 /// Tries the addresses of a host one by one, since one name may stand for a primary and its
 /// standbys.
 async fn try_server(config: &PostgresConfig, server: &Server, channel: Option<&str>) -> Found {
-    let addresses = match in_time(config, server, addresses(server)).await {
+    let addresses = match addresses(server, config.connect_timeout).await {
         Ok(addresses) => addresses,
         Err(error) => return Found::Failure(error),
     };
@@ -101,15 +101,15 @@ async fn try_server(config: &PostgresConfig, server: &Server, channel: Option<&s
 }
 
 /// `None` stands for a Unix socket.
-async fn addresses(server: &Server) -> StoreResult<Vec<Option<IpAddr>>> {
+async fn addresses(server: &Server, limit: Duration) -> StoreResult<Vec<Option<IpAddr>>> {
     if !server.addresses.is_empty() {
         return Ok(server.addresses.iter().copied().map(Some).collect());
     }
     let [Host::Tcp(host)] = server.config.get_hosts() else { return Ok(vec![None]) };
-    let found = lookup_host((host.as_str(), 0)).await.map_err(|error| {
+    let found = lookup(host, 0, limit).await.map_err(|error| {
         StoreError::unavailable(format!("no connection to postgres at {}: {error}", server.name))
     })?;
-    Ok(found.map(|address| Some(address.ip())).collect())
+    Ok(found.iter().map(|address| Some(address.ip())).collect())
 }
 
 async fn in_time<T>(

@@ -68,6 +68,7 @@ impl Server {
             #[cfg(feature = "rustls")]
             encryption: config.encryption.clone(),
             avoided: Vec::new(),
+            connect_timeout: config.connect_timeout,
         });
         #[cfg(feature = "sentinel")]
         let master = match &config.endpoint {

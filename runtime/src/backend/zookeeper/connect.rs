@@ -1,10 +1,10 @@
 //! Opens a session with the crate `zookeeper-client`, directly or through the
 //! [relay](super::relay).
 
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 
-use tokio::net::lookup_host;
 use tokio::time::timeout;
 use zookeeper_client::{Client, Connector, Error};
 
@@ -53,7 +53,10 @@ async fn route(
     config: &Arc<ZookeeperConfig>,
 ) -> StoreResult<(Connector, String)> {
     let servers = &config.servers;
-    if !servers.is_encrypted() && has_one_address(config).await {
+    // A name may have several addresses, or take long to look up.
+    let is_one_address =
+        matches!(&servers.hosts[..], [host] if host.name.parse::<IpAddr>().is_ok());
+    if !servers.is_encrypted() && is_one_address {
         return Ok((connector, servers.to_string()));
     }
     match Relay::bind(config).await {
@@ -71,11 +74,6 @@ async fn route(
              {error}"
         ))),
     }
-}
-
-async fn has_one_address(config: &ZookeeperConfig) -> bool {
-    let [host] = &config.servers.hosts[..] else { return false };
-    lookup_host((host.name.clone(), host.port)).await.is_ok_and(|found| found.count() == 1)
 }
 
 /// Ends a session before its thread does. The servers would keep one for each refused call.

@@ -123,7 +123,8 @@ impl Route {
     async fn connect(&self) -> StoreResult<Stream> {
         let servers = &self.config.servers;
         let ask = |server| ask_role(&self.config, server);
-        let server = servers.first_to_answer(self.next_host.fetch_add(1, Relaxed), ask).await?;
+        let first = self.next_host.fetch_add(1, Relaxed);
+        let server = servers.first_to_answer(first, self.config.connect_timeout, ask).await?;
         if let Some(at) = servers.hosts.iter().position(|host| *host == server.host) {
             self.next_host.store(at + 1, Relaxed);
         }

@@ -17,7 +17,7 @@ use super::write_merging::MergingStream;
 use crate::backend::redis::command::error;
 
 /// Opens connections. Its clones share what they learn about each address.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct Dialer {
     pub(crate) sockets: Sockets,
     /// The addresses that do not speak RESP3.

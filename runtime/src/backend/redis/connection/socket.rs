@@ -3,26 +3,29 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::time::Duration;
 
 use futures_util::future::select_ok;
 use redis::aio::AsyncStream;
 use redis::io::tcp::TcpSettings;
 use redis::io::tcp::socket2::SockRef;
 use redis::{ConnectionAddr, ConnectionInfo, ErrorKind, RedisError, RedisResult};
+use tokio::net::TcpStream;
 #[cfg(unix)]
 use tokio::net::UnixStream;
-use tokio::net::{TcpStream, lookup_host};
 
 #[cfg(feature = "rustls")]
 use super::tls::Encryption;
+use crate::backend::lookup::lookup;
 
 /// Opens sockets, in clear or encrypted.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct Sockets {
     #[cfg(feature = "rustls")]
     pub(crate) encryption: Option<Encryption>,
     /// Addresses to use only if the host has no others.
     pub(crate) avoided: Vec<SocketAddr>,
+    pub(crate) connect_timeout: Duration,
 }
 
 /// An open socket of any kind.
@@ -73,8 +76,9 @@ impl Sockets {
         port: u16,
         settings: &TcpSettings,
     ) -> io::Result<TcpStream> {
+        let found = lookup(host, port, self.connect_timeout).await?;
         let (avoided, wanted): (Vec<_>, Vec<_>) =
-            lookup_host((host, port)).await?.partition(|address| self.avoided.contains(address));
+            found.into_iter().partition(|address| self.avoided.contains(address));
         let addresses = if wanted.is_empty() { avoided } else { wanted };
         if addresses.is_empty() {
             return Err(io::Error::new(io::ErrorKind::NotFound, "the host has no address"));

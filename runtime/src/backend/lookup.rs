@@ -1,0 +1,34 @@
+//! Looks up the addresses of a host.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::net::lookup_host;
+
+use crate::util::slow_step::SlowStep;
+
+/// The addresses of `host`. The lookup is a [`SlowStep`], with the connect timeout `limit`.
+pub(super) async fn lookup(host: &str, port: u16, limit: Duration) -> io::Result<Vec<SocketAddr>> {
+    // For the whole process, as the resolver is.
+    static LOOKUPS: Mutex<BTreeMap<(String, u16), Lookup>> = Mutex::new(BTreeMap::new());
+
+    if let Ok(address) = host.parse() {
+        return Ok(vec![SocketAddr::new(address, port)]);
+    }
+    let name = (host.to_owned(), port);
+    // Poisoning is harmless: each change is a single insertion.
+    let step = LOOKUPS
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .entry(name.clone())
+        .or_default()
+        .clone();
+    let found = async { Ok(lookup_host(name).await.map_err(|error| error.to_string())?.collect()) };
+    let found = step.run(limit, found).await;
+    found.map_err(|reason| io::Error::other(format!("looking up its name in DNS failed: {reason}")))
+}
+
+type Lookup = SlowStep<Vec<SocketAddr>>;
