@@ -70,9 +70,8 @@ pub mod costs {}
 #[doc = include_str!("../docs/cluster.md")]
 pub mod cluster {}
 
+pub use backend::credentials::Credentials;
 pub use backend::memory::MemoryStore;
-#[cfg(feature = "redis")]
-pub use backend::redis::Credentials;
 #[cfg(feature = "redis")]
 pub use backend::redis::LockFormat;
 pub use call::guard::{GuardScope, LockGuard};

@@ -57,15 +57,20 @@ fn connection_string_that_is_no_url_is_not_shown() {
 }
 
 #[test]
-fn store_without_tls_refuses_certificates_and_credentials() {
+fn store_without_tls_refuses_certificates() {
     for url in ["mysql://h1/shop", "zookeeper://h1/locks"] {
         let builder = || LockClient::builder().url(url);
         let error = builder().tls_root_cert("a certificate").build().unwrap_err();
         let reason =
             if url.starts_with("mysql") { "does not enable TLS" } else { "write zookeepers://" };
         assert!(error.to_string().contains(reason), "{error}");
-        let ask = || async { Ok(distlock::Credentials::password("sesame")) };
-        let error = builder().credentials(ask).build().unwrap_err();
-        assert!(error.to_string().contains("credentials are for Redis"), "{error}");
     }
+}
+
+#[test]
+fn store_without_accounts_refuses_credentials() {
+    let ask = || async { Ok(distlock::Credentials::password("sesame")) };
+    let builder = LockClient::builder().url("zookeeper://h1/locks").credentials(ask);
+    let error = builder.build().unwrap_err();
+    assert!(error.to_string().contains("write them into the URL"), "{error}");
 }

@@ -13,6 +13,8 @@ pub(crate) struct StoreError {
     pub(crate) message: Arc<str>,
     /// Whether the request is known not to have left this process, so that nothing needs undoing.
     pub(crate) is_unsent: bool,
+    /// Whether the server has refused the user or the password.
+    pub(super) is_about_login: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -29,7 +31,7 @@ pub(crate) enum StoreErrorKind {
 
 impl StoreError {
     pub(crate) fn new(kind: StoreErrorKind, message: impl Into<Arc<str>>) -> Self {
-        Self { kind, message: message.into(), is_unsent: false }
+        Self { kind, message: message.into(), is_unsent: false, is_about_login: false }
     }
 
     pub(crate) fn refused(message: impl Into<Arc<str>>) -> Self {
@@ -44,6 +46,11 @@ impl StoreError {
     #[must_use]
     pub(crate) fn unsent(self) -> Self {
         Self { is_unsent: true, ..self }
+    }
+
+    #[allow(dead_code, reason = "for the stores that have accounts")]
+    pub(super) fn about_login(self) -> Self {
+        Self { is_about_login: true, ..self }
     }
 
     /// The error of [`contend`](super::Channel::contend) on a channel that does not listen.

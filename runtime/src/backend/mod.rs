@@ -46,7 +46,8 @@
 //! locks and changing their owners. A store implements only those it supports.
 //!
 //! The stores share a toolkit: [`url`] parses their URLs and hides secrets, `per_runtime` keeps a
-//! channel for each runtime, and [`reporter`] carries events to the client.
+//! channel for each runtime, [`sign_in`] gives credentials and spaces out refused sign-ins, `lookup`
+//! finds addresses, and [`reporter`] carries events to the client.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -67,6 +68,7 @@ mod capabilities;
 pub(crate) mod certificates;
 #[cfg(test)]
 pub(crate) mod contract;
+pub(crate) mod credentials;
 mod error;
 #[cfg(feature = "etcd")]
 pub(crate) mod etcd;
@@ -95,6 +97,8 @@ mod requests;
 pub(crate) mod roll_call;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 pub(crate) mod servers;
+#[allow(dead_code, reason = "for the stores that have accounts")]
+pub(crate) mod sign_in;
 #[cfg(feature = "rustls")]
 pub(crate) mod tls;
 pub(crate) mod url;

@@ -26,6 +26,7 @@ use crate::backend::redis::{
 };
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 use crate::backend::servers::Servers;
+use crate::backend::sign_in::SignIn;
 use crate::backend::url::StoreUrl;
 #[cfg(feature = "zookeeper")]
 use crate::backend::zookeeper::{ZookeeperBackend, ZookeeperConfig};
@@ -152,13 +153,12 @@ impl StoreSettings {
                 "min_replicas is not needed: a majority of etcd's members always store a lock";
             return Err(LockError::config(text));
         }
-        #[cfg(feature = "redis")]
-        self.refuse_credentials("etcd")?;
         let mut config = EtcdConfig::read(url).map_err(LockError::config)?;
         self.secure(&mut config.servers, url, "etcds")?;
         #[cfg(feature = "rustls")]
         config.servers.offer_http2();
         config.is_read_only = self.is_read_only;
+        config.sign_in = self.sign_in();
         let config = config.with_timeouts(self.connect_timeout, self.response_timeout);
         Ok(Arc::new(EtcdBackend::new(config)))
     }
@@ -171,8 +171,6 @@ impl StoreSettings {
                  lock",
             ));
         }
-        #[cfg(feature = "redis")]
-        self.refuse_credentials("postgres")?;
         let config = PostgresConfig::from_url(url).map_err(LockError::config)?;
         #[cfg(feature = "rustls")]
         let config = config.secured(&self.pem).map_err(LockError::config)?;
@@ -180,6 +178,7 @@ impl StoreSettings {
         config.connect_timeout = self.connect_timeout;
         config.response_timeout = self.response_timeout;
         config.claim = self.claim;
+        config.sign_in = self.sign_in();
         Ok(Arc::new(PostgresBackend::new(config)))
     }
 
@@ -191,8 +190,6 @@ impl StoreSettings {
                  its semi-synchronous replication on",
             ));
         }
-        #[cfg(feature = "redis")]
-        self.refuse_credentials("mysql")?;
         let config = MysqlConfig::from_url(
             url,
             #[cfg(feature = "rustls")]
@@ -201,6 +198,7 @@ impl StoreSettings {
         let config = config.map_err(LockError::config)?;
         let mut config = config.with_timeouts(self.connect_timeout, self.response_timeout);
         config.is_read_only = self.is_read_only;
+        config.sign_in = self.sign_in();
         Ok(Arc::new(MysqlBackend::new(config)))
     }
 
@@ -211,8 +209,12 @@ impl StoreSettings {
                 "min_replicas is not needed: a majority of ZooKeeper's servers always store a lock",
             ));
         }
-        #[cfg(feature = "redis")]
-        self.refuse_credentials("zookeeper")?;
+        if self.credentials.is_some() {
+            return Err(LockError::config(
+                "credentials do not work with ZooKeeper, whose nodes belong to one user and \
+                 password: write them into the URL",
+            ));
+        }
         let mut config = ZookeeperConfig::read(url).map_err(LockError::config)?;
         self.secure(&mut config.servers, url, "zookeepers")?;
         config.connect_timeout = self.connect_timeout;
@@ -239,15 +241,9 @@ impl StoreSettings {
         Ok(())
     }
 
-    #[cfg(feature = "redis")]
-    #[cfg(any(feature = "etcd", feature = "mysql", feature = "postgres", feature = "zookeeper"))]
-    fn refuse_credentials(&self, scheme: &str) -> Result<(), LockError> {
-        if self.credentials.is_none() {
-            return Ok(());
-        }
-        Err(LockError::config(format!(
-            "credentials are for Redis: write user and password into the {scheme}: URL"
-        )))
+    #[allow(dead_code, reason = "for the stores that have accounts")]
+    fn sign_in(&self) -> SignIn {
+        SignIn::new(self.credentials.clone())
     }
 
     fn quorum(
@@ -327,10 +323,9 @@ impl StoreSettings {
         #[cfg(feature = "rustls")]
         let config =
             config.secured(&self.pem).map_err(|error| LockError::config(error.to_string()))?;
-        let (credentials, claim) = (self.credentials.clone(), self.claim);
         let config = RedisConfig {
-            credentials,
-            claim,
+            sign_in: self.sign_in(),
+            claim: self.claim,
             format: self.format,
             is_read_only: self.is_read_only,
             ..config

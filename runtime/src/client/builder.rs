@@ -1,6 +1,5 @@
 //! Making a client.
 
-#[cfg(any(feature = "redis", feature = "rustls"))]
 use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
@@ -11,9 +10,10 @@ use super::quorum::QuorumNode;
 use super::store::{LONGEST_TIMEOUT, Store, StoreSettings};
 use super::{Handle, LockClient};
 use crate::backend::Backend;
+use crate::backend::credentials::Credentials;
 use crate::backend::memory::{MemoryBackend, MemoryStore};
 #[cfg(feature = "redis")]
-use crate::backend::redis::{AskCredentials, Credentials, LockFormat};
+use crate::backend::redis::LockFormat;
 #[cfg(feature = "rustls")]
 use crate::backend::tls::ClientPem;
 use crate::driver;
@@ -158,9 +158,10 @@ impl LockClientBuilder {
         Self { store: Some(Store::Redis(Box::new(client))), ..self }
     }
 
-    /// Calls `ask` for the user and password whenever a Redis connection is opened. Use this for
-    /// passwords that expire, such as a cloud provider's tokens. Connections to sentinels still use
-    /// the credentials in the URL.
+    /// Calls `ask` for the user and password at each sign-in to Redis, PostgreSQL, MariaDB, MySQL or
+    /// etcd. Use this for passwords that expire, such as a cloud provider's tokens. If the store
+    /// refuses them, a call asks again within its `wait`. Connections to sentinels still use the
+    /// credentials in the URL.
     ///
     /// Defaults to user and password of the URL.
     ///
@@ -176,13 +177,12 @@ impl LockClientBuilder {
     /// # Ok(())
     /// # }
     /// ```
-    #[cfg(feature = "redis")]
     pub fn credentials<F, C>(mut self, ask: F) -> Self
     where
         F: Fn() -> C + Send + Sync + 'static,
         C: Future<Output = Result<Credentials, Box<dyn Error + Send + Sync>>> + Send + 'static,
     {
-        self.store_settings.credentials = Some(AskCredentials::new(move || Box::pin(ask())));
+        self.store_settings.credentials = Some(Arc::new(move || Box::pin(ask())));
         self
     }
 

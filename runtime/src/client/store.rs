@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use crate::backend::credentials::AskCredentials;
 use crate::backend::memory::MemoryStore;
 #[cfg(feature = "redis")]
-use crate::backend::redis::{AskCredentials, LockFormat};
+use crate::backend::redis::LockFormat;
 #[cfg(feature = "rustls")]
 use crate::backend::tls::Pem;
 use crate::backend::url::StoreUrl;
@@ -68,7 +69,6 @@ pub(super) struct StoreSettings {
     pub(super) is_read_only: bool,
     #[cfg(feature = "rustls")]
     pub(super) pem: Pem,
-    #[cfg(feature = "redis")]
     pub(super) credentials: Option<AskCredentials>,
     #[cfg(feature = "redis")]
     pub(super) format: LockFormat,
@@ -87,7 +87,6 @@ impl Default for StoreSettings {
             is_read_only: false,
             #[cfg(feature = "rustls")]
             pem: Pem::default(),
-            #[cfg(feature = "redis")]
             credentials: None,
             #[cfg(feature = "redis")]
             format: LockFormat::default(),

@@ -6,6 +6,7 @@ use percent_encoding::percent_decode_str;
 
 use super::names::Names;
 use crate::backend::servers::{Servers, refuse_parameters};
+use crate::backend::sign_in::SignIn;
 use crate::backend::url::{Login, StoreUrl};
 
 /// How to reach the members of a cluster.
@@ -13,6 +14,7 @@ use crate::backend::url::{Login, StoreUrl};
 pub(crate) struct EtcdConfig {
     pub(crate) servers: Servers,
     pub(super) login: Option<Login>,
+    pub(crate) sign_in: SignIn,
     pub(super) names: Names,
     /// Whether the client only looks at locks, and so needs no right to write.
     pub(crate) is_read_only: bool,
@@ -43,6 +45,10 @@ impl EtcdConfig {
         Self { connect_timeout, response_timeout, ..self }
     }
 
+    pub(super) fn signs_in(&self) -> bool {
+        self.login.is_some() || self.sign_in.has_closure()
+    }
+
     fn of_parts(url: &StoreUrl) -> Result<Self, String> {
         let servers = Servers::read(url, "etcd", DEFAULT_PORT)?;
         refuse_parameters(url)?;
@@ -60,6 +66,7 @@ impl EtcdConfig {
         Ok(Self {
             servers,
             login,
+            sign_in: SignIn::default(),
             names: Names::under(if path.is_empty() { DEFAULT_PREFIX } else { &path }),
             is_read_only: false,
             connect_timeout: Duration::from_secs(1),

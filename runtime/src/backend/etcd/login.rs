@@ -10,9 +10,10 @@ use tokio::sync;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Request, Status};
 
+use super::config::EtcdConfig;
 use super::rpc::messages::{AuthenticateRequest, AuthenticateResponse};
+use super::status::{explain, explained};
 use super::wire::Wire;
-use crate::backend::url::Login;
 
 /// The auth token that etcd returns for a login.
 pub(super) type Token = MetadataValue<Ascii>;
@@ -30,10 +31,12 @@ impl LoggedIn {
         self.lock().clone()
     }
 
-    /// Signs in over `wire`, unless another caller has already replaced the token `lapsed`.
+    /// Signs in over `wire` to the member at `address`, unless another caller has already replaced
+    /// the token `lapsed`.
     pub(super) async fn renew(
         self: &Arc<Self>,
-        login: &Login,
+        config: &Arc<EtcdConfig>,
+        address: &str,
         lapsed: Option<&Token>,
         wire: &Wire,
     ) -> Result<(), Status> {
@@ -41,12 +44,23 @@ impl LoggedIn {
         if self.lock().as_ref() != lapsed {
             return Ok(());
         }
+        // The members share their users, and so one pause.
+        let turn = config.sign_in.begin("etcd", config.connect_timeout).await.map_err(explained)?;
+        let mut request = AuthenticateRequest::default();
+        if let Some(login) = config.login.clone() {
+            (request.name, request.password) = (login.user, login.password.unwrap_or_default());
+        }
+        if let Some(given) = turn.credentials.clone() {
+            (request.name, request.password) =
+                (given.username.unwrap_or(request.name), given.password);
+        }
         let (this, wire) = (Arc::clone(self), wire.clone());
-        let password = login.password.clone().unwrap_or_default();
-        let request = AuthenticateRequest { name: login.user.clone(), password };
+        let (config, address) = (Arc::clone(config), address.to_owned());
         let task = tokio::spawn(async move {
             let _signing_in = signing_in;
-            sign_in(&wire, request).await.map(|token| *this.lock() = token)
+            let token = sign_in(&wire, request).await;
+            let token = token.map_err(|status| explain(&status, &address, config.names.prefix()));
+            turn.end(token).map(|token| *this.lock() = token).map_err(explained)
         });
         task.await
             .unwrap_or_else(|_| Err(Status::unavailable("the runtime shut down during login")))

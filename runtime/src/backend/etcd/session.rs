@@ -156,14 +156,14 @@ impl Session {
     /// if the request may still take effect.
     pub(super) fn failed(&self, status: &Status) -> StoreError {
         let error = self.explain(status);
-        if error.kind == StoreErrorKind::Unavailable && !is_full(status) {
+        if error.kind == StoreErrorKind::Unavailable && !is_full(status) && !error.is_about_login {
             self.close();
         }
         error
     }
 
     async fn greet(&self) -> Result<(), Status> {
-        if self.config.login.is_some() && self.logged_in.token().is_none() {
+        if self.config.signs_in() && self.logged_in.token().is_none() {
             // All members share one sign-in, so it must not hang at one that is silent or cut off.
             // A member that refuses this read has reached a majority for it, too.
             match self.wire.send::<_, RangeResponse>(RANGE, Request::new(self.small_read())).await {
@@ -227,7 +227,7 @@ impl Session {
     {
         let token = self.logged_in.token();
         match send(token.clone()).await {
-            Err(status) if self.config.login.is_some() && is_login_lapsed(&status) => {}
+            Err(status) if self.config.signs_in() && is_login_lapsed(&status) => {}
             outcome => return outcome,
         }
         self.sign_in(token.as_ref()).await?;
@@ -235,10 +235,7 @@ impl Session {
     }
 
     async fn sign_in(&self, lapsed: Option<&Token>) -> Result<(), Status> {
-        match &self.config.login {
-            Some(login) => self.logged_in.renew(login, lapsed, &self.wire).await,
-            None => Ok(()),
-        }
+        self.logged_in.renew(&self.config, &self.address, lapsed, &self.wire).await
     }
 
     fn explain(&self, status: &Status) -> StoreError {

@@ -34,11 +34,19 @@ pub(super) fn is_full(status: &Status) -> bool {
 
 /// Whether the connection failed, rather than etcd reporting an error.
 pub(super) fn is_broken(status: &Status) -> bool {
-    status.source().is_some()
+    status.source().is_some_and(|source| !source.is::<StoreError>())
+}
+
+/// Wraps an error that is explained already. [`explain`] returns it as it is.
+pub(super) fn explained(error: StoreError) -> Status {
+    Status::from_error(Box::new(error))
 }
 
 /// The error of a request at the member `address`, for locks under `prefix`.
 pub(super) fn explain(status: &Status, address: &str, prefix: &str) -> StoreError {
+    if let Some(error) = status.source().and_then(|source| source.downcast_ref::<StoreError>()) {
+        return error.clone();
+    }
     let message = status.message().trim_start_matches("etcdserver: ");
     let says = |words: &str| message.contains(words);
     let (kind, text) = match status.code() {
@@ -63,7 +71,8 @@ pub(super) fn explain(status: &Status, address: &str, prefix: &str) -> StoreErro
             (Refused, "needs a login: write etcd://user:password@host/".to_owned())
         }
         Code::InvalidArgument if says("authentication failed") => {
-            (Refused, "rejected the user name or password".to_owned())
+            let text = format!("etcd at {address} rejected the user name or password");
+            return StoreError::refused(text).about_login();
         }
         Code::Unimplemented => {
             (Refused, format!("does not support a request ({message}): use etcd 3.4 or later"))

@@ -9,6 +9,7 @@ use super::abandoned::Abandoned;
 #[cfg(feature = "rustls")]
 use super::tls::Encryption;
 use super::url::{Address, Place};
+use crate::backend::sign_in::SignIn;
 #[cfg(feature = "rustls")]
 use crate::backend::tls::Pem;
 use crate::backend::url::StoreUrl;
@@ -18,6 +19,7 @@ pub(crate) struct MysqlConfig {
     pub(super) server: Opts,
     #[cfg(feature = "rustls")]
     pub(super) encryption: Option<Encryption>,
+    pub(crate) sign_in: SignIn,
     pub(super) database: String,
     /// For messages: the server and the database, without user and password.
     pub(super) name: String,
@@ -61,6 +63,7 @@ impl MysqlConfig {
             server: server.into(),
             #[cfg(feature = "rustls")]
             encryption: Encryption::new(tls, pem)?,
+            sign_in: SignIn::default(),
             database,
             name,
             connect_timeout: timeout,

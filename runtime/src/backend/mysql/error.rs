@@ -69,9 +69,15 @@ fn explain_reply(error: &ServerError, config: &MysqlConfig) -> StoreError {
             "the database at {name} refuses this client: {message}: check user and password, and \
              whether the server or the user requires TLS (ssl-mode=REQUIRED) or a client \
              certificate"
-        )),
-        // Wrong host or database; an account that is locked or expired; its plugin is not usable.
-        1049 | 1130 | 1251 | 1524 | 1698 | 1820 | 1862 | 3118 | 3955 | 4150 | 4151 => {
+        ))
+        .about_login(),
+        // An account that takes no password, or is locked or expired.
+        1698 | 1820 | 1862 | 3118 | 3955 | 4150 | 4151 => {
+            StoreError::refused(format!("the database at {name} refuses this client: {message}"))
+                .about_login()
+        }
+        // Wrong host or database; the account's plugin is not usable.
+        1049 | 1130 | 1251 | 1524 => {
             StoreError::refused(format!("the database at {name} refuses this client: {message}"))
         }
         // The server's setting require_secure_transport.

@@ -5,12 +5,13 @@ use std::panic::{AssertUnwindSafe, resume_unwind};
 
 use futures_util::FutureExt;
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, DriverError, Error, Opts};
+use mysql_async::{Conn, DriverError, Error, Opts, OptsBuilder};
 
 use super::config::MysqlConfig;
 use super::error::{explain, is_no_table, not_primary};
 use super::row::query;
 use super::step::{Now, Tables};
+use crate::backend::credentials::Credentials;
 use crate::backend::{StoreError, StoreResult};
 
 /// A session that is signed in and has its settings.
@@ -86,15 +87,25 @@ impl NewSession {
 }
 
 async fn sign_in(config: &MysqlConfig) -> StoreResult<Conn> {
+    let turn = config.sign_in.begin(&config.name, config.connect_timeout).await?;
+    let mut server = OptsBuilder::from_opts(config.server.clone());
+    if let Some(Credentials { username, password }) = &turn.credentials {
+        let user = username.as_deref().or_else(|| config.server.user());
+        server = server.user(user).pass(Some(password));
+    }
+    turn.end(sign_in_at(server.into(), config).await)
+}
+
+async fn sign_in_at(server: Opts, config: &MysqlConfig) -> StoreResult<Conn> {
     #[cfg(feature = "rustls")]
     if let Some(encryption) = &config.encryption {
-        match connect(encryption.applied_to(&config.server)?).await {
+        match connect(encryption.applied_to(&server)?).await {
             Err(Error::Driver(DriverError::NoClientSslFlagFromServer))
                 if encryption.is_optional => {}
             outcome => return outcome.map_err(|error| explain(&error, config)),
         }
     }
-    connect(config.server.clone()).await.map_err(|error| explain(&error, config))
+    connect(server).await.map_err(|error| explain(&error, config))
 }
 
 /// `Conn::new`, which panics if the user signs in by a plugin that the driver is built without.

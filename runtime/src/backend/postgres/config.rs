@@ -6,6 +6,8 @@ use std::time::Duration;
 use tokio_postgres::Config;
 
 use super::encryption::Encryption;
+use crate::backend::credentials::Credentials;
+use crate::backend::sign_in::SignIn;
 #[cfg(feature = "rustls")]
 use crate::backend::tls::Tls;
 
@@ -26,6 +28,7 @@ pub(crate) struct PostgresConfig {
     pub(super) demands_writable: bool,
     /// Whether the URL sets `synchronous_commit`, which is then left alone.
     pub(super) sets_commit_mode: bool,
+    pub(crate) sign_in: SignIn,
     pub(crate) connect_timeout: Duration,
     pub(crate) response_timeout: Duration,
     /// How long a waiter has to confirm its grant of a group lock.
@@ -48,6 +51,24 @@ impl PostgresConfig {
     /// the server logs an error each time, and usual commits of other clients must fit in.
     pub(super) fn lock_wait(&self) -> Duration {
         (self.response_timeout / 10).min(Duration::from_millis(250))
+    }
+}
+
+impl Server {
+    /// The same server, with these `credentials`, if any, instead of the login in the URL.
+    pub(super) fn with(&self, credentials: Option<&Credentials>) -> Self {
+        let mut server = self.clone();
+        if let Some(Credentials { username, password }) = credentials {
+            // The database defaults to the user's name, and the locks must not move with the user.
+            if let Some(database) = self.config.get_dbname().or_else(|| self.config.get_user()) {
+                server.config.dbname(database);
+            }
+            if let Some(user) = username {
+                server.config.user(user);
+            }
+            server.config.password(password);
+        }
+        server
     }
 }
 

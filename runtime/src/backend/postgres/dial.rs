@@ -54,7 +54,9 @@ async fn try_all(
     servers: &[Server],
     channel: Option<&str>,
 ) -> Vec<Option<Found>> {
-    let attempt = |at| async move { (at, try_server(config, &servers[at], channel).await) };
+    let attempt = |at| async move {
+        (at, try_server(config, &servers[at], channel).await.unwrap_or_else(Found::Failure))
+    };
     let mut attempts: FuturesUnordered<_> = (0..servers.len()).map(attempt).collect();
     let mut found: Vec<Option<Found>> = servers.iter().map(|_| None).collect();
     while !found.iter().flatten().any(Found::is_ready)
@@ -78,11 +80,14 @@ async fn try_all(
 
 /// Tries the addresses of a host one by one, since one name may stand for a primary and its
 /// standbys.
-async fn try_server(config: &PostgresConfig, server: &Server, channel: Option<&str>) -> Found {
-    let addresses = match addresses(server, config.connect_timeout).await {
-        Ok(addresses) => addresses,
-        Err(error) => return Found::Failure(error),
-    };
+async fn try_server(
+    config: &PostgresConfig,
+    server: &Server,
+    channel: Option<&str>,
+) -> StoreResult<Found> {
+    let addresses = addresses(server, config.connect_timeout).await?;
+    let turn = config.sign_in.begin(&server.name, config.connect_timeout).await?;
+    let server = &server.with(turn.credentials.as_ref());
     let mut found = Vec::new();
     for address in addresses {
         found.push(match in_time(config, server, greet(config, server, address, channel)).await {
@@ -94,9 +99,13 @@ async fn try_server(config: &PostgresConfig, server: &Server, channel: Option<&s
             break;
         }
     }
-    found.into_iter().min_by_key(Found::rank).unwrap_or_else(|| {
-        let text = format!("the host name of postgres at {} resolves to no address", server.name);
-        Found::Failure(StoreError::unavailable(text))
+    turn.end(match found.into_iter().min_by_key(Found::rank) {
+        Some(Found::Failure(error)) => Err(error),
+        Some(found) => Ok(found),
+        None => Err(StoreError::unavailable(format!(
+            "the host name of postgres at {} resolves to no address",
+            server.name
+        ))),
     })
 }
 

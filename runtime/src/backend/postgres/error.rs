@@ -41,7 +41,10 @@ pub(super) fn explain_sign_in(error: &Error, name: &str) -> StoreError {
     } else {
         return explain(error, name);
     };
-    StoreError::refused(format!("postgres at {name} {text} ({message})"))
+    let refusal = StoreError::refused(format!("postgres at {name} {text} ({message})"));
+    let is_about_login = error.code() == Some(&SqlState::INVALID_PASSWORD)
+        || says(&["authentication failed", "no such user", "user not found"]);
+    if is_about_login { refusal.about_login() } else { refusal }
 }
 
 /// Converts an error of a call to the database `name`, and adds a remedy if one is known.

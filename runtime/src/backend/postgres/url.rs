@@ -9,6 +9,7 @@ use tokio_postgres::Config;
 
 use super::config::{PostgresConfig, Server};
 use super::encryption::Encryption;
+use crate::backend::sign_in::SignIn;
 use crate::backend::url::{Host, StoreUrl};
 
 impl PostgresConfig {
@@ -55,6 +56,7 @@ impl PostgresConfig {
             tls: None,
             demands_writable,
             sets_commit_mode: options.contains("synchronous_commit"),
+            sign_in: SignIn::default(),
             connect_timeout: timeout,
             response_timeout: timeout,
             claim: DEFAULT_CLAIM,

@@ -7,10 +7,10 @@ use redis::{ConnectionAddr, ConnectionInfo};
 
 #[cfg(feature = "rustls")]
 use super::connection::tls::Encryption;
-use super::credentials::AskCredentials;
 use super::endpoint::Endpoint;
 use super::format::LockFormat;
 use super::url::{DOUBTFUL, PORT, Reader, address, info};
+use crate::backend::sign_in::SignIn;
 #[cfg(feature = "rustls")]
 use crate::backend::tls::{Pem, Tls};
 use crate::backend::url::StoreUrl;
@@ -23,8 +23,7 @@ pub(crate) struct RedisConfig {
     pub(crate) endpoint: Endpoint,
     /// Whether the address may be a piece of a password, so that messages must not show it.
     pub(crate) is_doubtful: bool,
-    /// Called for each new connection; overrides the credentials in the URL.
-    pub(crate) credentials: Option<AskCredentials>,
+    pub(crate) sign_in: SignIn,
     /// Encrypts connections to endpoints that ask for it.
     #[cfg(feature = "rustls")]
     pub(crate) encryption: Option<Encryption>,
@@ -74,7 +73,7 @@ impl RedisConfig {
         Self {
             endpoint,
             is_doubtful: false,
-            credentials: None,
+            sign_in: SignIn::default(),
             #[cfg(feature = "rustls")]
             encryption: None,
             names: Arc::default(),

@@ -7,7 +7,7 @@ use redis::aio::MultiplexedConnection;
 
 use super::config::RedisConfig;
 use super::connection::dial::{Dialed, ask};
-use super::connection::open::explain;
+use super::connection::failure::explain;
 use super::found::FoundServer;
 use super::server::Server;
 use crate::util::timeout::each_trip_within;
@@ -46,7 +46,7 @@ impl ExaminedServer {
         let dialed = each_trip_within(limit, pin!(connecting)).await;
         let dialed = dialed.ok_or_else(|| format!("no answer within {limit:?}"))?;
         let Dialed { mut redis, io_task, .. } =
-            dialed.map_err(|error| explain(&error, &self.found).to_string())?;
+            dialed.map_err(|error| explain(&error, &self.server, &self.found).to_string())?;
         tokio::spawn(async move {
             let _io_task = io_task;
             pending::<()>().await;

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use redis::ConnectionInfo;
 
+use crate::backend::credentials::Credentials;
+
 #[derive(Clone, Debug)]
 pub(crate) struct FoundServer {
     pub(crate) info: ConnectionInfo,
@@ -11,4 +13,16 @@ pub(crate) struct FoundServer {
     pub(crate) address: Arc<str>,
     /// The number of the latest failover, as the sentinels count them. Zero without sentinels.
     pub(crate) epoch: u64,
+}
+
+impl FoundServer {
+    /// The same server, with these `credentials`, if any, instead of the login in the URL.
+    pub(crate) fn with(mut self, credentials: Option<&Credentials>) -> Self {
+        if let Some(Credentials { username, password }) = credentials {
+            let settings = self.info.redis_settings().clone().set_password(password);
+            let settings = settings.set_username(username.as_deref().unwrap_or("default"));
+            self.info = self.info.set_redis_settings(settings);
+        }
+        self
+    }
 }

@@ -28,7 +28,6 @@ mod cluster;
 mod command;
 mod config;
 mod connection;
-mod credentials;
 mod endpoint;
 mod examined;
 mod format;
@@ -59,8 +58,6 @@ pub(crate) use self::cluster::config::cluster_from_url;
 pub(crate) use self::config::RedisConfig;
 #[cfg(test)]
 pub(crate) use self::config::config_from_url;
-pub(crate) use self::credentials::AskCredentials;
-pub use self::credentials::Credentials;
 pub use self::examined::ExaminedServer;
 pub use self::format::LockFormat;
 pub(crate) use self::leave_free::LeaveFreeBackend;

@@ -33,6 +33,7 @@ use crate::util::clock::{Clock, Timestamp};
 
 mod demotion;
 pub(crate) mod dial;
+pub(crate) mod failure;
 pub(crate) mod greeting;
 pub(crate) mod in_flight;
 mod introduction;

@@ -5,12 +5,12 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use redis::ConnectionAddr::{Tcp, TcpTls};
-use redis::RedisError;
+use redis::ConnectionAddr::TcpTls;
 use redis::aio::MultiplexedConnection;
 use tokio::time::{Instant, sleep};
 
 use super::dial::{Dialect, Dialed, Observers};
+use super::failure::explain;
 use super::in_flight::InFlight;
 use super::introduction::{ServerRole, introduce};
 use super::state::{ConnectionState, Owner, PushReceiver};
@@ -29,11 +29,11 @@ pub(crate) struct Opened {
     pub(crate) is_subscribed: bool,
 }
 
-/// Why an attempt failed.
-enum Failed {
-    /// The connection reached a replica, at this address of the host.
+/// Where an attempt has led.
+enum Reached {
+    Master(Opened),
+    /// With the host's address that leads there.
     Replica(Option<SocketAddr>),
-    Store(StoreError),
 }
 
 /// Finds the server, connects, signs in, checks the user's rights, loads the scripts, and
@@ -51,16 +51,15 @@ pub(crate) async fn open(
     let opening = async {
         let (mut replicas, mut first_replica_at) = (Vec::new(), None);
         loop {
-            let mut found = server.find().await?;
-            if let Some(credentials) = &server.config.credentials {
-                found.info = credentials.fill_in(found.info).await?;
-            }
+            let found = server.find().await?;
+            let turn = server.config.sign_in.begin(&found.address, limit).await?;
+            let found = found.with(turn.credentials.as_ref());
             known = Some(found.clone());
-            let replica = match attempt(server, &found, &owner, channels, &replicas).await {
-                Ok(opened) => return Ok(opened),
-                Err(Failed::Replica(replica)) => replica,
-                Err(Failed::Store(error)) => return Err(error),
-            };
+            let replica =
+                match turn.end(attempt(server, &found, &owner, channels, &replicas).await)? {
+                    Reached::Master(opened) => return Ok(opened),
+                    Reached::Replica(replica) => replica,
+                };
             let text = format!("redis at {} is a replica: there is no master yet", found.address);
             let error = StoreError::unavailable(text);
             // The sentinels name a new master soon, and the caller tries again.
@@ -89,7 +88,7 @@ async fn attempt(
     owner: &Arc<dyn Owner>,
     channels: &[&str],
     replicas: &[SocketAddr],
-) -> Result<Opened, Failed> {
+) -> StoreResult<Reached> {
     let in_flight = InFlight::new(server.config.response_timeout);
     let state = Arc::new(ConnectionState::new(found, Arc::clone(owner), in_flight));
     let mut dialer = server.dialer.clone();
@@ -99,14 +98,14 @@ async fn attempt(
         in_flight: Some(Arc::clone(&state.in_flight)),
     };
     let dialed = dialer.dial(&found.info, observers).await;
-    let mut dialed = dialed.map_err(|error| explain(&error, found))?;
+    let mut dialed = dialed.map_err(|error| explain(&error, server, found))?;
     // Count the handshake as a request, to get a first round-trip time.
     let sent = state.in_flight.begin(Role::Harmless);
     let role = introduce(server, &mut dialed, found).await;
     state.in_flight.answered(sent);
     let Dialed { mut redis, io_task, peer, dialect } = dialed;
     if role? == ServerRole::Replica {
-        return Err(Failed::Replica(peer));
+        return Ok(Reached::Replica(peer));
     }
     let is_subscribed = !channels.is_empty()
         && dialect == Dialect::Resp3
@@ -115,9 +114,9 @@ async fn attempt(
     let connection =
         Arc::new(Connection { redis, io_task, dialect, refusing_since, state, server });
     if peer.is_some() {
-        silence::watch(&connection, found.info.clone());
+        silence::watch(&connection, found.clone());
     }
-    Ok(Opened { connection, is_subscribed })
+    Ok(Reached::Master(Opened { connection, is_subscribed }))
 }
 
 /// Subscribes, and returns whether the server allowed it. A name that ends in `*` is a pattern.
@@ -139,23 +138,6 @@ async fn subscribe(
     }
 }
 
-/// Explains why connecting or signing in failed.
-pub(crate) fn explain(error: &RedisError, found: &FoundServer) -> StoreError {
-    let mut explained = error::explain(error, &found.address);
-    let login = found.info.redis_settings();
-    let is_dropped = error.is_connection_dropped() && !error.is_connection_refusal();
-    let hint = if is_dropped && matches!(found.info.addr(), Tcp(..)) {
-        // A TLS port drops a plaintext connection in this way.
-        "does it speak TLS on this port? then write rediss://"
-    } else if error::is_wrong_password(error) && login.password().is_none() {
-        "the URL has a user but no password; write a password alone as redis://:password@host"
-    } else {
-        return explained;
-    };
-    explained.message = format!("{}: {hint}", explained.message).into();
-    explained
-}
-
 fn timed_out(server: &Server, found: Option<&FoundServer>) -> StoreError {
     let limit = server.config.connect_timeout;
     let address = found.map_or(&server.name, |found| &found.address);
@@ -164,12 +146,6 @@ fn timed_out(server: &Server, found: Option<&FoundServer>) -> StoreError {
     let hint = if is_tls { ": does it speak TLS on this port?" } else { "" };
     let message = format!("could not connect to redis at {address} within {limit:?}{hint}");
     StoreError::unavailable(message)
-}
-
-impl From<StoreError> for Failed {
-    fn from(error: StoreError) -> Self {
-        Self::Store(error)
-    }
 }
 
 /// The delay before the next attempt, after an attempt reached a replica.

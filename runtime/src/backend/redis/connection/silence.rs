@@ -7,27 +7,33 @@
 use std::pin::pin;
 use std::sync::{Arc, Weak};
 
-use redis::{Cmd, ConnectionInfo};
+use redis::Cmd;
 
 use super::Connection;
 use super::dial::{Dialect, Dialed, Observers};
+use super::failure::explain;
+use crate::backend::redis::found::FoundServer;
 use crate::util::task;
 use crate::util::timeout::{READING_TIME, each_trip_within};
 
-/// Watches over `connection`, which leads to the server at `info`.
-pub(crate) fn watch(connection: &Arc<Connection>, info: ConnectionInfo) {
+/// Watches over `connection`, which leads to the server `found`.
+pub(crate) fn watch(connection: &Arc<Connection>, found: FoundServer) {
     let weak = Arc::downgrade(connection);
     connection.state().in_flight.on_silence(Box::new(move || {
-        task::spawn(check(Weak::clone(&weak), info.clone()));
+        task::spawn(check(Weak::clone(&weak), found.clone()));
     }));
 }
 
-async fn check(connection: Weak<Connection>, info: ConnectionInfo) {
+async fn check(connection: Weak<Connection>, found: FoundServer) {
     let Some(connection) = connection.upgrade() else { return };
     let in_flight = &connection.state().in_flight;
     let reads = in_flight.reads();
+    let (server, limit) = (&connection.server, connection.server.config.connect_timeout);
     let asking = async {
-        let dialed = connection.server.dialer.dial(&info, Observers::default()).await;
+        let turn = server.config.sign_in.begin(&found.address, limit).await.ok()?;
+        let found = found.with(turn.credentials.as_ref());
+        let dialed = server.dialer.dial(&found.info, Observers::default()).await;
+        let dialed = turn.end(dialed.map_err(|error| explain(&error, server, &found)));
         let Dialed { mut redis, io_task: _io_task, dialect, .. } = dialed.ok()?;
         for probe in probes(dialect) {
             let reply = redis.send_packed_command(&probe).await;
@@ -43,7 +49,6 @@ async fn check(connection: Weak<Connection>, info: ConnectionInfo) {
         }
         Some(())
     };
-    let limit = connection.server.config.connect_timeout;
     if each_trip_within(limit, pin!(asking)).await.flatten().is_some() {
         connection.state().close("redis answers on new connections, but not on this one");
         in_flight.give_up_all();

@@ -1,0 +1,230 @@
+//! Decides with which credentials a client signs in, and when it may try again after a refusal.
+//!
+//! Servers lock an account after too many wrong passwords, and the application may use the same
+//! account. So all connections of a client pause together. Each server has a pause of its own:
+//! one that lacks the new password must not keep the client from the others.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tokio::time::Instant;
+
+use super::credentials::{AskCredentials, Credentials};
+use super::{StoreError, StoreErrorKind, StoreResult};
+use crate::util::slow_step::SlowStep;
+
+/// The sign-ins of one client. Clones share what they learn.
+#[derive(Clone, Default)]
+pub(crate) struct SignIn {
+    ask: Option<AskCredentials>,
+    asking: SlowStep<Credentials>,
+    /// By server, until that server accepts the client.
+    refusals: Arc<Mutex<HashMap<String, Refusal>>>,
+}
+
+/// The leave to sign in once.
+pub(super) struct Turn {
+    sign_in: SignIn,
+    server: String,
+    /// What the closure gave. `None` stands for the login in the URL.
+    pub(super) credentials: Option<Credentials>,
+}
+
+/// A run of refusals by one server.
+struct Refusal {
+    error: StoreError,
+    /// The closure's password that was tried last.
+    password: Option<String>,
+    /// How many more new passwords may end a pause. Some closures make another one each time.
+    new_passwords: u8,
+    asked_at: Instant,
+    /// The sum of the pauses, and the end of the latest.
+    paused: Duration,
+    until: Instant,
+}
+
+impl SignIn {
+    pub(crate) fn new(ask: Option<AskCredentials>) -> Self {
+        Self { ask, ..Self::default() }
+    }
+
+    pub(super) fn has_closure(&self) -> bool {
+        self.ask.is_some()
+    }
+
+    /// Gets the credentials for `server`. During a pause, fails at once with the last refusal.
+    /// `limit` is the connect timeout.
+    pub(super) async fn begin(&self, server: &str, limit: Duration) -> StoreResult<Turn> {
+        if let Some(refusal) = self.refusals().get_mut(server) {
+            if refusal.is_pausing() && refusal.asked_at.elapsed() < ASK_EVERY {
+                return Err(refusal.error.clone());
+            }
+            refusal.asked_at = Instant::now();
+        }
+        let credentials = self.credentials(limit).await.map_err(|reason| {
+            StoreError::unavailable(format!("the `credentials` closure failed: {reason}"))
+        })?;
+        if let Some(refusal) = self.refusals().get_mut(server) {
+            let password = credentials.as_ref().map(|it| it.password.clone());
+            if refusal.is_pausing() {
+                if password == refusal.password || refusal.new_passwords == 0 {
+                    return Err(refusal.error.clone());
+                }
+                refusal.new_passwords -= 1;
+            }
+            // Before the outcome is known, so that only one connection tries.
+            refusal.password = password;
+            refusal.pause();
+        }
+        Ok(Turn { sign_in: self.clone(), server: server.to_owned(), credentials })
+    }
+
+    async fn credentials(&self, limit: Duration) -> Result<Option<Credentials>, String> {
+        let Some(ask) = self.ask.clone() else { return Ok(None) };
+        let asking = AssertUnwindSafe(async move { ask().await.map_err(|it| it.to_string()) });
+        let asking =
+            asking.catch_unwind().map(|it| it.unwrap_or_else(|_| Err("it panicked".into())));
+        self.asking.run(limit, asking).await.map(Some)
+    }
+
+    fn refusals(&self) -> MutexGuard<'_, HashMap<String, Refusal>> {
+        // Poisoning is harmless: each field is valid by itself.
+        self.refusals.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for SignIn {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SignIn").field("has_closure", &self.has_closure()).finish_non_exhaustive()
+    }
+}
+
+impl Turn {
+    /// Notes the `outcome` of the sign-in, and returns it as callers should see it.
+    pub(super) fn end<T>(self, outcome: StoreResult<T>) -> StoreResult<T> {
+        let (mut refusals, now) = (self.sign_in.refusals(), Instant::now());
+        let mut error = match outcome {
+            Ok(output) => {
+                refusals.remove(&self.server);
+                return Ok(output);
+            }
+            Err(error) if error.is_about_login => error,
+            Err(error) => {
+                // The last refusal is no longer what is wrong.
+                refusals.entry(self.server).and_modify(|refusal| refusal.until = now);
+                return Err(error);
+            }
+        };
+        let refusal = refusals.entry(self.server).or_insert_with(|| Refusal {
+            error: error.clone(),
+            password: self.credentials.map(|it| it.password),
+            new_passwords: 3,
+            asked_at: now,
+            paused: SHORTEST_PAUSE,
+            until: now + SHORTEST_PAUSE,
+        });
+        let mut source = "";
+        if self.sign_in.has_closure() {
+            source = "; the `credentials` closure gave this login";
+            if refusal.paused < CLOSURE_CATCHES_UP_WITHIN {
+                error.kind = StoreErrorKind::Unavailable;
+            }
+        }
+        let text = format!("{error}{source} (sign-ins now pause for up to {LONGEST_PAUSE:?})");
+        error.message = text.into();
+        refusal.error = error.clone();
+        Err(error)
+    }
+}
+
+impl Refusal {
+    /// Pauses for a third of the time so far. Doubling would let a lease end that had outlasted
+    /// the trouble by seconds.
+    fn pause(&mut self) {
+        let pause = (self.paused / 3).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
+        self.paused += pause;
+        self.until = Instant::now() + pause;
+    }
+
+    fn is_pausing(&self) -> bool {
+        Instant::now() < self.until
+    }
+}
+
+const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+
+/// How often the closure is asked during a pause. It may call a service that limits its rate.
+const ASK_EVERY: Duration = Duration::from_millis(200);
+
+/// For this long, a refusal of what the closure gave counts as an outage, which calls wait out.
+const CLOSURE_CATCHES_UP_WITHIN: Duration = Duration::from_secs(60);
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    const LIMIT: Duration = Duration::from_secs(1);
+
+    /// Signs in ten times a second for five minutes. Returns the seconds at which the server was
+    /// asked, which refuses, and the last error.
+    async fn refused_at(sign_in: &SignIn) -> (Vec<u64>, StoreError) {
+        let (start, mut times) = (Instant::now(), Vec::new());
+        loop {
+            let outcome = sign_in.begin("a", LIMIT).await.and_then(|turn| {
+                times.push(start.elapsed().as_secs());
+                turn.end::<()>(Err(StoreError::refused("no").about_login()))
+            });
+            if start.elapsed().as_secs() >= 300 {
+                return (times, outcome.unwrap_err());
+            }
+            sleep(LIMIT / 10).await;
+        }
+    }
+
+    /// Has a closure whose password changes at this interval.
+    fn changing_every(interval: Duration) -> SignIn {
+        let start = Instant::now();
+        SignIn::new(Some(Arc::new(move || {
+            let password = (start.elapsed().as_millis() / interval.as_millis()).to_string();
+            Box::pin(async { Ok(Credentials::password(password)) })
+        })))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pauses_grow_to_their_limit_and_concern_one_server() {
+        let sign_in = SignIn::default();
+        let (times, _) = refused_at(&sign_in).await;
+        assert_eq!(times[..8], [0, 1, 2, 3, 4, 5, 7, 9]);
+        assert_eq!(times.windows(2).map(|it| it[1] - it[0]).max(), Some(30), "{times:?}");
+        assert!(times.len() < 30, "{times:?}");
+        assert!(sign_in.begin("b", LIMIT).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn acceptance_ends_the_run_of_refusals() {
+        let sign_in = SignIn::default();
+        let (first, _) = refused_at(&sign_in).await;
+        sleep(LONGEST_PAUSE).await;
+        let turn = sign_in.begin("a", LIMIT).await.unwrap();
+        assert!(sign_in.begin("a", LIMIT).await.is_err(), "one connection tries at a time");
+        turn.end(Ok(())).unwrap();
+        assert_eq!(refused_at(&sign_in).await.0, first);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn new_password_ends_a_pause_but_not_each_time() {
+        let (times, _) = refused_at(&changing_every(LIMIT * 100)).await;
+        assert!(times.contains(&100) && times.contains(&200), "{times:?}");
+
+        let (times, error) = refused_at(&changing_every(LIMIT / 10)).await;
+        assert!(times.len() < 30, "{times:?}");
+        assert_eq!(error.kind, StoreErrorKind::Refused);
+    }
+}
