@@ -48,6 +48,15 @@ impl StoreError {
         Self { is_unsent: true, ..self }
     }
 
+    /// The error for servers that have all failed. It is permanent only if it is so on each.
+    #[cfg(any(feature = "etcd", feature = "postgres", feature = "zookeeper"))]
+    pub(super) fn of_all(failures: &[Self]) -> Self {
+        let may_pass = failures.iter().any(|failure| failure.kind == StoreErrorKind::Unavailable);
+        let kind = if may_pass { StoreErrorKind::Unavailable } else { StoreErrorKind::Refused };
+        let texts: Vec<_> = failures.iter().map(|failure| &*failure.message).collect();
+        Self::new(kind, texts.join("; "))
+    }
+
     #[allow(dead_code, reason = "for the stores that have accounts")]
     pub(super) fn about_login(self) -> Self {
         Self { is_about_login: true, ..self }

@@ -6,18 +6,18 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::time::sleep;
 
+#[cfg(feature = "rustls")]
+use super::StoreErrorKind;
 use super::lookup::lookup;
+use super::race::{first_address, race};
 #[cfg(feature = "rustls")]
 use super::tls::{self, Pem, Tls};
 use super::url::{Host, StoreUrl};
-use super::{StoreError, StoreErrorKind, StoreResult};
+use super::{StoreError, StoreResult};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Servers {
@@ -95,9 +95,9 @@ impl Servers {
             let addresses = addresses.map_err(|error| unreachable(self.store, host, &error))?;
             let servers =
                 addresses.into_iter().map(|address| Server { host: host.clone(), address });
-            race(servers.map(attempt).collect()).await
+            first_address(servers.map(attempt).collect()).await
         };
-        race((0..count).map(try_host).collect()).await
+        race((0..count).map(try_host).collect()).await.map_err(|all| StoreError::of_all(&all))
     }
 
     pub(super) async fn connect(&self, server: &Server) -> StoreResult<Stream> {
@@ -127,8 +127,10 @@ impl Servers {
     fn handshake_error(&self, server: &Server, error: &io::Error) -> StoreError {
         self.tls_refusal(server, error).unwrap_or_else(|| {
             let (kind, advice) = match error.kind() {
-                // These come from our own side: the host's name, or the client's certificate.
-                io::ErrorKind::InvalidInput | io::ErrorKind::Other => (StoreErrorKind::Refused, ""),
+                // The host's name is not valid.
+                io::ErrorKind::InvalidInput => (StoreErrorKind::Refused, ""),
+                // The client's certificate cannot be read, as while its files are being replaced.
+                io::ErrorKind::Other => (StoreErrorKind::Unavailable, ""),
                 _ => (
                     StoreErrorKind::Unavailable,
                     ": check that this port is for TLS, and whether it needs tls_client_cert",
@@ -154,24 +156,6 @@ pub(super) fn refuse_parameters(url: &StoreUrl) -> Result<(), String> {
     url.ignored().first().map_or(Ok(()), |name| Err(format!("the parameter {name:?} is unknown")))
 }
 
-/// Starts the attempts one by one: the next after a failure or after `NEXT_ATTEMPT_DELAY`, while
-/// earlier ones go on. A refusal ends them all, since the other servers would refuse too.
-async fn race<T>(attempts: Vec<impl Future<Output = StoreResult<T>>>) -> StoreResult<T> {
-    let (mut waiting, mut running) = (attempts.into_iter(), FuturesUnordered::new());
-    let mut failure = StoreError::unavailable("a host name resolves to no address");
-    loop {
-        running.extend(waiting.next());
-        tokio::select! {
-            done = running.next() => match done {
-                Some(Err(error)) if error.kind == StoreErrorKind::Unavailable => failure = error,
-                Some(outcome) => return outcome,
-                None => return Err(failure),
-            },
-            () = sleep(NEXT_ATTEMPT_DELAY), if waiting.len() > 0 => {}
-        }
-    }
-}
-
 async fn dial(address: SocketAddr) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
@@ -183,38 +167,5 @@ fn unreachable(store: &str, host: &Host, error: &io::Error) -> StoreError {
     StoreError::unavailable(format!("cannot connect to {store} at {host}: {error}"))
 }
 
-/// How long to wait for a server before the next one is asked, too.
-const NEXT_ATTEMPT_DELAY: Duration = Duration::from_millis(200);
-
 /// TCP's own probes keep firewalls and load balancers from forgetting an idle connection.
 const PROBE_IDLE_AFTER: Duration = Duration::from_secs(30);
-
-#[cfg(test)]
-mod tests {
-    use std::future::{pending, ready};
-
-    use tokio::time::Instant;
-
-    use super::*;
-    use crate::backend::BoxFuture;
-
-    fn fails(kind: StoreErrorKind) -> BoxFuture<StoreResult<u8>> {
-        Box::pin(ready(Err(StoreError::new(kind, "no"))))
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn silence_costs_a_short_delay_and_a_failure_none() {
-        let start = Instant::now();
-        let attempts: Vec<BoxFuture<StoreResult<u8>>> =
-            vec![fails(StoreErrorKind::Unavailable), Box::pin(pending()), Box::pin(ready(Ok(3)))];
-        assert_eq!(race(attempts).await.unwrap(), 3);
-        assert_eq!(start.elapsed(), NEXT_ATTEMPT_DELAY);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_refusal_ends_the_search() {
-        let attempts: Vec<BoxFuture<StoreResult<u8>>> =
-            vec![fails(StoreErrorKind::Refused), Box::pin(ready(Ok(2)))];
-        assert_eq!(race(attempts).await.unwrap_err().kind, StoreErrorKind::Refused);
-    }
-}

@@ -1,13 +1,15 @@
 //! Members that cannot serve locks: learners, and those that are silent, leaderless or full.
 
+use std::fs;
 use std::time::Duration;
 
 use distlock::LockErrorKind;
-use testkit::{Etcd, Proxy, eventually, patient};
+use testkit::{Etcd, Proxy, eventually, patient, server_folder};
 use tokio::time::sleep;
 
 use super::{client, with_users};
 use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, literal, ms};
+use crate::tls::Authority;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn learner_in_the_url_is_passed_over() {
@@ -20,6 +22,34 @@ async fn learner_in_the_url_is_passed_over() {
     // A learner may be promoted at any moment.
     let error = client(format!("etcd://{learner}")).on("k").try_acquire().await.unwrap_err();
     assert!(error.to_string().contains("is a learner") && error.is_retryable(), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn member_with_a_bad_certificate_is_passed_over() {
+    let (authority, folder) = (Authority::new("ours"), server_folder());
+    let identity = authority.issue(&["127.0.0.1"]);
+    let [certificate, key] =
+        [("cert-file", identity.certificate), ("key-file", identity.key)].map(|(name, pem)| {
+            fs::write(folder.path().join(name), pem).unwrap();
+            format!("--{name}={}", folder.path().join(name).display())
+        });
+    let (_etcd, port) = Etcd::with_tls(&[&certificate, &key]).await;
+    // The certificate is not for the name.
+    let (good, bad) = (format!("127.0.0.1:{port}"), format!("localhost:{port}"));
+    let try_at = async |members: [&str; 2]| {
+        let builder = patient(format!("etcds://{}", members.join(",")));
+        builder.tls_root_cert(authority.pem()).build().unwrap().on("k").try_acquire().await
+    };
+
+    try_at([&bad, &good]).await.unwrap().unwrap().release().await.unwrap();
+
+    let down = Proxy::blind(([127, 0, 0, 1], port).into());
+    down.refuse();
+    for (other, may_pass) in [(&down.address().to_string(), true), (&bad, false)] {
+        let error = try_at([&bad, other]).await.unwrap_err();
+        assert!(error.to_string().contains("for another host"), "{error}");
+        assert_eq!(error.is_retryable(), may_pass, "{error}");
+    }
 }
 
 /// A client signs in once for all members, so a sign-in that hangs would hold up the others.

@@ -1,6 +1,7 @@
 //! Opens a session: signs in, pins its settings, and asks for the server's role.
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 
 use futures_util::FutureExt;
@@ -12,6 +13,8 @@ use super::error::{explain, is_no_table, not_primary};
 use super::row::query;
 use super::step::{Now, Tables};
 use crate::backend::credentials::Credentials;
+use crate::backend::lookup::lookup;
+use crate::backend::race::first_address;
 use crate::backend::{StoreError, StoreResult};
 
 /// A session that is signed in and has its settings.
@@ -93,7 +96,20 @@ async fn sign_in(config: &MysqlConfig) -> StoreResult<Conn> {
         let user = username.as_deref().or_else(|| config.server.user());
         server = server.user(user).pass(Some(password));
     }
-    turn.end(sign_in_at(server.into(), config).await)
+    turn.end(sign_in_at_any_address(server, config).await)
+}
+
+/// The driver would wait at a silent address until the time is up.
+async fn sign_in_at_any_address(server: OptsBuilder, config: &MysqlConfig) -> StoreResult<Conn> {
+    if config.server.socket().is_some() {
+        return sign_in_at(server.into(), config).await;
+    }
+    let (host, port) = (config.server.ip_or_hostname(), config.server.tcp_port());
+    let addresses = lookup(host, port, config.connect_timeout).await;
+    let addresses = addresses.map_err(|error| explain(&error.into(), config))?;
+    let at =
+        |it: &SocketAddr| sign_in_at(server.clone().resolved_ips(Some([it.ip()])).into(), config);
+    first_address(addresses.iter().map(at).collect()).await
 }
 
 async fn sign_in_at(server: Opts, config: &MysqlConfig) -> StoreResult<Conn> {

@@ -164,11 +164,7 @@ fn choose(shared: &Shared, found: Vec<Option<Found>>) -> StoreResult<Link> {
             Found::Failure(failure) => failure,
         });
     }
-    // The failure is permanent only if it is permanent on every server.
-    let is_transient = failures.iter().any(|failure| failure.kind == StoreErrorKind::Unavailable);
-    let kind = if is_transient { StoreErrorKind::Unavailable } else { StoreErrorKind::Refused };
-    let texts: Vec<_> = failures.iter().map(|failure| &*failure.message).collect();
-    Err(StoreError::new(kind, texts.join("; ")))
+    Err(StoreError::of_all(&failures))
 }
 
 impl Found {
