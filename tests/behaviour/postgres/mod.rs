@@ -17,6 +17,7 @@ use crate::common::{LONG, LockText, SLACK, SOON, ms};
 use crate::processes::{Play, assert_no_overlap, freeze_and_kill_processes};
 use crate::tls::Authority;
 
+mod migration;
 mod pooler;
 mod rights;
 mod roles;

@@ -32,8 +32,10 @@ pub(super) async fn migrate_to(shared: &Shared, version: u32) -> StoreResult<()>
     let statements = statements();
     let migrating = drive(&mut reader, client.batch_execute(&statements));
     let Some(outcome) = within(MIGRATES_WITHIN, pin!(migrating)).await else {
-        let text =
-            format!("postgres at {name} did not create the tables within {MIGRATES_WITHIN:?}");
+        let text = format!(
+            "postgres at {name} did not create the tables within {MIGRATES_WITHIN:?}: a VACUUM or \
+             an open transaction may be in the way, which pg_stat_activity shows"
+        );
         return Err(StoreError::unavailable(text));
     };
     match outcome {

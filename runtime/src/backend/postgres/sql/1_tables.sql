@@ -28,12 +28,27 @@ CREATE TABLE IF NOT EXISTS distlock.holders (
   PRIMARY KEY (key, owner)
 ) WITH (fillfactor = 70);
 
--- While an index waits for a transaction that has written to the table, calls wait behind it.
-SET LOCAL lock_timeout = '3s';
--- The condition always holds. Only queries that name it can use the index, so none looks for an owner in it.
-CREATE INDEX IF NOT EXISTS holders_by_end ON distlock.holders (key, expires) WHERE isfinite(expires);
-CREATE INDEX IF NOT EXISTS holders_by_limit ON distlock.holders (key, most) WHERE most > 0;
-SET LOCAL lock_timeout TO DEFAULT;
+-- CREATE INDEX locks out the table's writers, even if the index exists, and they queue behind it while it waits. So it
+-- runs only if it must, and never waits for long.
+DO $$
+DECLARE
+  usual text := pg_catalog.current_setting('lock_timeout');
+BEGIN
+  WHILE pg_catalog.to_regclass('distlock.holders_by_end') IS NULL
+     OR pg_catalog.to_regclass('distlock.holders_by_limit') IS NULL LOOP
+    -- Waits for a VACUUM, and holds up no call meanwhile.
+    LOCK TABLE distlock.holders IN SHARE UPDATE EXCLUSIVE MODE;
+    BEGIN
+      SET LOCAL lock_timeout = '50ms';
+      -- The condition always holds. Only queries that name it can use the index, so none looks for an owner in it.
+      CREATE INDEX IF NOT EXISTS holders_by_end ON distlock.holders (key, expires) WHERE isfinite(expires);
+      CREATE INDEX IF NOT EXISTS holders_by_limit ON distlock.holders (key, most) WHERE most > 0;
+      PERFORM pg_catalog.set_config('lock_timeout', usual, true);
+    EXCEPTION WHEN lock_not_available THEN
+      PERFORM pg_catalog.pg_sleep(0.5);
+    END;
+  END LOOP;
+END $$;
 
 -- How many rows a key has in distlock.holders, so that they need not be counted for each call. They are when the
 -- number has expired, which is before distlock.clean may have deleted one, and also makes up for a DELETE by hand.
