@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::common::{LONG, LockText, RENEWED, SOON, WOKEN, ms, unpolled};
 
+mod bursts;
 mod login;
 mod members;
 mod neighbours;

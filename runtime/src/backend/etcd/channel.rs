@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
-use super::requests::Requests;
+use super::requests::{MOST_IN_FLIGHT, Requests};
 use super::sequencer::Sequencer;
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
@@ -20,23 +20,37 @@ use crate::util::timeout::READING_TIME;
 pub(super) struct EtcdChannel {
     requests: Requests,
     sequencer: Arc<Sequencer>,
+    /// Bounds the requests in flight. In a burst, they would all be slow together, and the first to
+    /// time out would close the connection for all.
+    in_flight: Arc<Semaphore>,
     /// The runtime that runs the requests.
     runtime: Handle,
     /// The listener task, if this channel delivers events. Aborted when the channel is dropped.
     listener: Option<AbortHandle>,
 }
 
-/// Whether a request still runs if its caller is gone when its turn comes.
+/// How a request waits for its turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum IfAbandoned {
-    Run,
-    Skip,
+enum Kind {
+    /// Is skipped if its caller is gone when its turn comes.
+    Other,
+    /// Runs even if its caller is gone.
+    Release,
+    /// Like `Other`, but does not queue behind a burst. Renewals come in batches, so they are few.
+    Renewal,
 }
 
 impl EtcdChannel {
     /// Must be called on the connection's runtime.
     pub(super) fn new(requests: Requests, listener: Option<AbortHandle>) -> Self {
-        Self { requests, sequencer: Arc::default(), runtime: Handle::current(), listener }
+        let in_flight = Arc::new(Semaphore::new(MOST_IN_FLIGHT));
+        Self {
+            requests,
+            sequencer: Arc::default(),
+            in_flight,
+            runtime: Handle::current(),
+            listener,
+        }
     }
 
     /// Spawns `work` at the first poll. Once started, `work` continues even if the caller is gone,
@@ -44,7 +58,7 @@ impl EtcdChannel {
     fn request<T, F>(
         &self,
         keys: Vec<Arc<str>>,
-        if_abandoned: IfAbandoned,
+        kind: Kind,
         work: impl FnOnce(Requests) -> F + Send + 'static,
     ) -> BoxFuture<StoreResult<T>>
     where
@@ -52,7 +66,7 @@ impl EtcdChannel {
         F: Future<Output = StoreResult<T>> + Send + 'static,
     {
         let (requests, sequencer) = (self.requests.clone(), Arc::clone(&self.sequencer));
-        let runtime = self.runtime.clone();
+        let (runtime, in_flight) = (self.runtime.clone(), Arc::clone(&self.in_flight));
         Box::pin(async move {
             let mut reservation = sequencer.reserve(keys);
             let session = Arc::clone(&requests.session);
@@ -60,28 +74,29 @@ impl EtcdChannel {
             runtime.spawn(async move {
                 let session = Arc::clone(&requests.session);
                 let limit = session.config().response_timeout;
-                let working = async {
+                let address = session.address();
+                let turn = timeout(limit * QUEUES_FOR, async {
                     reservation.wait().await;
-                    if if_abandoned == IfAbandoned::Skip && sender.is_closed() {
-                        return Err(closed(session.address()));
-                    }
+                    if kind == Kind::Renewal { None } else { in_flight.acquire().await.ok() }
+                });
+                let reply = match turn.await {
+                    Err(_) => Err(StoreError::unavailable(format!(
+                        "etcd at {address} is too slow for this many requests at once"
+                    ))),
+                    Ok(_) if kind != Kind::Release && sender.is_closed() => Err(closed(address)),
                     // An unanswered request may still take effect, so no other request may follow
                     // it on this connection. The session is closed in that case.
-                    if session.is_open() {
-                        work(requests).await
-                    } else {
-                        Err(closed(session.address()))
-                    }
+                    Ok(_) if !session.is_open() => Err(closed(address)),
+                    Ok(_permit) => timeout(limit, work(requests)).await.unwrap_or_else(|_| {
+                        session.close();
+                        let text = format!("etcd at {address} did not answer within {limit:?}");
+                        Err(StoreError::unavailable(text))
+                    }),
                 };
-                let reply = timeout(limit, working).await.unwrap_or_else(|_| {
-                    session.close();
-                    let address = session.address();
-                    let text = format!("etcd at {address} did not answer within {limit:?}");
-                    Err(StoreError::unavailable(text))
-                });
                 // The caller may be gone.
                 drop(sender.send(reply));
-                drop(reservation);
+                // A request that never had its turn must not let later ones overtake earlier ones.
+                reservation.wait().await;
             });
             reply.await.unwrap_or_else(|_| Err(closed(session.address())))
         })
@@ -98,7 +113,7 @@ impl EtcdChannel {
         F: Future<Output = StoreResult<T>> + Send + 'static,
     {
         let lock = lock.clone();
-        self.request(vec![Arc::clone(&lock.key)], IfAbandoned::Skip, move |it| work(it, lock))
+        self.request(vec![Arc::clone(&lock.key)], Kind::Other, move |it| work(it, lock))
     }
 }
 
@@ -108,7 +123,7 @@ impl Channel for EtcdChannel {
     }
 
     fn answers_within(&self) -> Duration {
-        self.requests.session.config().response_timeout + READING_TIME
+        self.requests.session.config().response_timeout * (QUEUES_FOR + 1) + READING_TIME
     }
 
     fn retire(&self, _key: &str) {
@@ -142,18 +157,18 @@ impl Channel for EtcdChannel {
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {
         let batch = batch.to_vec();
         let keys = batch.iter().map(|renewal| Arc::clone(&renewal.lock.key)).collect();
-        self.request(keys, IfAbandoned::Skip, async move |etcd| etcd.renew(&batch).await)
+        self.request(keys, Kind::Renewal, async move |etcd| etcd.renew(&batch).await)
     }
 
     fn release(&self, lock: &Lock, _claim: Duration) -> BoxFuture<StoreResult<Released>> {
         let (lock, keys) = (lock.clone(), vec![Arc::clone(&lock.key)]);
-        self.request(keys, IfAbandoned::Run, async move |etcd| etcd.release(&lock).await)
+        self.request(keys, Kind::Release, async move |etcd| etcd.release(&lock).await)
     }
 
     fn inspect(&self, key: &Arc<str>) -> BoxFuture<StoreResult<Option<Holder>>> {
         let key = Arc::clone(key);
         let keys = vec![Arc::clone(&key)];
-        self.request(keys, IfAbandoned::Skip, async move |etcd| etcd.inspect(&key).await)
+        self.request(keys, Kind::Other, async move |etcd| etcd.inspect(&key).await)
     }
 
     fn into_admin(self: Arc<Self>) -> Option<Arc<dyn AdminChannel>> {
@@ -165,14 +180,12 @@ impl AdminChannel for EtcdChannel {
     fn look(&self, key: &Arc<str>, most: usize) -> BoxFuture<StoreResult<Occupancy>> {
         let key = Arc::clone(key);
         let keys = vec![Arc::clone(&key)];
-        self.request(keys, IfAbandoned::Skip, async move |etcd| etcd.look(&key, most).await)
+        self.request(keys, Kind::Other, async move |etcd| etcd.look(&key, most).await)
     }
 
     fn list(&self, prefix: &Arc<str>, from: Arc<str>) -> BoxFuture<StoreResult<ListPage>> {
         let prefix = Arc::clone(prefix);
-        self.request(Vec::new(), IfAbandoned::Skip, async move |etcd| {
-            etcd.list(&prefix, from).await
-        })
+        self.request(Vec::new(), Kind::Other, async move |etcd| etcd.list(&prefix, from).await)
     }
 
     fn replace(
@@ -189,7 +202,7 @@ impl AdminChannel for EtcdChannel {
 
     fn announce(&self, key: &Arc<str>) -> BoxFuture<StoreResult<()>> {
         let key = Arc::clone(key);
-        self.request(Vec::new(), IfAbandoned::Skip, async move |etcd| etcd.announce(&key).await)
+        self.request(Vec::new(), Kind::Other, async move |etcd| etcd.announce(&key).await)
     }
 }
 
@@ -204,3 +217,7 @@ impl Drop for EtcdChannel {
 fn closed(address: &str) -> StoreError {
     StoreError::unavailable(format!("the connection to etcd at {address} is closed"))
 }
+
+/// For how many response timeouts a request waits for its turn. It waits that long only while etcd
+/// answers others: silence closes the session, which empties the queue.
+const QUEUES_FOR: u32 = 10;

@@ -6,9 +6,11 @@
 
 use std::collections::HashMap;
 
+use futures_util::future::{join_all, try_join_all};
+
 use super::grants::{Grant, Lease};
 use super::queue::{Entry, Queue, look_at, rewrite};
-use super::requests::Requests;
+use super::requests::{MOST_IN_FLIGHT, Requests};
 use super::rpc::messages::PutRequest;
 use crate::backend::{Renewal, Renewed, StoreResult};
 
@@ -45,14 +47,20 @@ impl Requests {
             }
             let ttls = self.lengthen(open.iter().map(|at| &batch[*at])).await?;
             let (firsts, term) = self.firsts(open.iter().map(|at| &*batch[*at].lock.key)).await?;
-            for (at, first) in open.into_iter().zip(firsts) {
-                let seconds = first.as_ref().and_then(|first| ttls.seconds.get(&first.lease));
-                let seconds = seconds.copied().filter(|_| ttls.term == term);
-                results[at] = match self.renewed(&batch[at], first, seconds).await {
-                    Err(error) if !self.session.is_open() => return Err(error),
-                    // A full etcd refuses a new lease, but keeps the others alive.
-                    result => result.transpose(),
-                };
+            // Side by side: each may take two writes, and the batch has one response timeout.
+            for (open, firsts) in open.chunks(MOST_IN_FLIGHT).zip(firsts.chunks(MOST_IN_FLIGHT)) {
+                let renewing = open.iter().zip(firsts).map(|(at, first)| {
+                    let seconds = first.as_ref().and_then(|first| ttls.seconds.get(&first.lease));
+                    let seconds = seconds.copied().filter(|_| ttls.term == term);
+                    self.renewed(&batch[*at], first.clone(), seconds)
+                });
+                for (at, result) in open.iter().zip(join_all(renewing).await) {
+                    results[*at] = match result {
+                        Err(error) if !self.session.is_open() => return Err(error),
+                        // A full etcd refuses a new lease, but keeps the others alive.
+                        result => result.transpose(),
+                    };
+                }
             }
         }
     }
@@ -122,11 +130,13 @@ impl Requests {
             if is_long { &mut long } else { &mut anew }.push(lease.id);
         }
         let mut ttls = self.keep_alive(anew).await?;
-        for lease in long {
-            let (seconds, term) = self.session.time_to_live(lease).await?;
-            // Zero is less than a second here. A lease that has ended has -1.
-            if seconds >= 0 {
-                ttls.add(lease, seconds, term);
+        for leases in long.chunks(MOST_IN_FLIGHT) {
+            let asking = leases.iter().map(|lease| self.session.time_to_live(*lease));
+            for (lease, (seconds, term)) in leases.iter().zip(try_join_all(asking).await?) {
+                // Zero is less than a second here. A lease that has ended has -1.
+                if seconds >= 0 {
+                    ttls.add(*lease, seconds, term);
+                }
             }
         }
         Ok(ttls)

@@ -234,3 +234,7 @@ impl Requests {
         Ok(EnterResult::Refused(queue))
     }
 }
+
+/// How many requests a connection has under way, and a batch of renewals besides. This is enough
+/// for etcd to write many with one sync of its disk.
+pub(super) const MOST_IN_FLIGHT: usize = 32;

@@ -43,9 +43,9 @@ impl Sequencer {
 }
 
 impl Reservation {
-    /// Waits until the earlier requests are over.
+    /// Waits until the earlier requests are over. Cancel safe.
     pub(super) async fn wait(&mut self) {
-        for mut end in self.before.drain(..) {
+        for end in &mut self.before {
             // No value is ever sent, so this waits for the channel to close.
             while end.changed().await.is_ok() {}
         }
