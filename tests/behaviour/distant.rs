@@ -64,3 +64,17 @@ async fn waits_shorter_than_a_round_trip_time_out_until_the_store_falls_silent()
     eventually("it is an outage", LONG, async || call().await == Some(LockErrorKind::Backend))
         .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn key_that_only_took_a_long_round_trip_is_let_go() {
+    let server = StoreServer::start("redis").unwrap();
+    let (client, proxies) = distant(&server).await;
+    let near = patient(server.url_by(&server.addresses())).build().unwrap();
+    let _busy = near.on("b").wait(LONG).acquire().await.unwrap();
+    proxies[0].delay_replies(ms(400));
+    let _call = tokio::spawn(client.lock_all(["a", "b"].map(literal)).acquire());
+    let queues = async || client.held().waiting().iter().any(|wait| wait.key() == "b");
+    eventually("it queues for b", LONG, queues).await;
+
+    near.on("a").wait(LONG / 4).run(|_| async {}).await.unwrap();
+}

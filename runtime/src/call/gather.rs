@@ -42,7 +42,7 @@ pub(super) struct Wanted {
     pub(super) taken: Option<Taken>,
     /// How many tries have found it busy.
     misses: u8,
-    /// Whether the call had to wait long for it.
+    /// Whether the call had to queue long for it.
     was_slow: bool,
 }
 
@@ -60,20 +60,24 @@ impl Gathering {
     pub(super) async fn take_all(&self, keys: &mut [Wanted]) -> Result<(), Refused> {
         let mut first = 0;
         for pass in 1.. {
-            let may_let_go = pass < MOST_PASSES && !self.wait.is_zero();
             for at in first..keys.len() {
-                let asked_at = self.client.now();
                 let (earlier, rest) = keys.split_at_mut(at);
-                let taken = {
+                let (taken, was_slow) = {
                     let mut waiting = pin!(self.wait_for(&rest[0]));
                     tokio::select! {
                         biased;
-                        taken = &mut waiting => taken,
-                        () = self.let_go(earlier, &rest[0].key), if may_let_go && at > 0 => waiting.await,
+                        taken = &mut waiting => (taken, false),
+                        others = self.queued(&rest[0].key), if !self.wait.is_zero() => {
+                            if pass < MOST_PASSES {
+                                self.let_go(earlier, others);
+                            }
+                            let slow_at = self.client.now() + SLOW.min(self.wait / 4);
+                            (waiting.await, self.client.now() >= slow_at)
+                        }
                     }
                 };
                 keys[at].taken = Some(taken.map_err(|refused| refused.after(at, keys.len()))?);
-                keys[at].was_slow |= self.client.now().since(asked_at) >= SLOW.min(self.wait / 4);
+                keys[at].was_slow |= was_slow;
             }
             self.take_back(keys).await;
             let Some(missed) = keys.iter().position(|key| key.taken.is_none()) else { break };
@@ -110,20 +114,27 @@ impl Gathering {
         settings
     }
 
-    /// Lets go of the `earlier` keys once the call is seen to queue for the `busy` one. Until then
-    /// the store may only be far away.
-    async fn let_go(&self, earlier: &mut [Wanted], busy: &str) {
-        let queue = |key: &str| self.client.table().waiters.waiting(key);
-        let others = loop {
+    /// Ends once the call is seen to queue for `key`, with how many others of this process do. Until
+    /// then the store may only be far away, or not connected yet.
+    async fn queued(&self, key: &str) -> usize {
+        loop {
             sleep(PATIENCE).await;
-            if let Some(others) = queue(busy).checked_sub(1) {
-                break others;
+            if let Some(others) = self.queue_of(key).checked_sub(1) {
+                return others;
             }
-        };
+        }
+    }
+
+    fn queue_of(&self, key: &str) -> usize {
+        self.client.table().waiters.waiting(key)
+    }
+
+    /// Lets go of the `earlier` keys, since the call queues for a later one with so many `others`.
+    fn let_go(&self, earlier: &mut [Wanted], others: usize) {
         for wanted in earlier {
             // A call that lets go of a second hot key would never have both. But a key with a much
             // shorter queue was slow for another reason, such as a call like this one that kept it.
-            let is_hot = wanted.was_slow && 4 * queue(&wanted.key) >= others;
+            let is_hot = wanted.was_slow && 4 * self.queue_of(&wanted.key) >= others;
             if !is_hot && wanted.misses < MOST_MISSES {
                 wanted.taken = None;
             }
