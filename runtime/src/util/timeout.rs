@@ -69,7 +69,7 @@ impl Wake for Noting {
 pub(crate) const READING_TIME: Duration = Duration::from_millis(2);
 
 /// More round trips than any store needs to connect, with TLS and a password.
-const MOST_TRIPS: u32 = 20;
+pub(crate) const MOST_TRIPS: u32 = 20;
 
 #[cfg(test)]
 mod tests {

@@ -30,7 +30,7 @@ async fn only_some_requests_are_in_flight() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_of_many_jobs_at_one_tick_runs_once() {
     let etcd = Etcd::start(&[]).await;
-    run_many_jobs([(); 3].map(|()| patient(etcd.url()).lease(LONG).build().unwrap())).await;
+    run_many_jobs([(); 3].map(|()| patient(etcd.url()).lease(LONG * 3).build().unwrap())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -48,7 +48,7 @@ async fn run_many_jobs(instances: [LockClient; 3]) {
 
     let jobs = instances.iter().flat_map(|locks| {
         runs.iter().enumerate().map(move |(at, runs)| async move {
-            let job = locks.job(literal(&format!("job{at}"))).at(tick).max_lateness(LONG);
+            let job = locks.job(literal(&format!("job{at}"))).at(tick).max_lateness(LONG * 3);
             let work = move |_| async move {
                 runs.fetch_add(1, Relaxed);
             };

@@ -19,7 +19,7 @@ async fn child() {
     let Ok(url) = env::var(URL) else { return };
     let client = |name| {
         let builder = LockClient::builder().url(url.replace("127.0.0.1", name));
-        builder.response_timeout(LONG / 3).wait(LONG / 2).build().unwrap()
+        builder.response_timeout(LONG / 3).wait(LONG * 2).build().unwrap()
     };
     let slow = async {
         let locks = client("slow.test");

@@ -1,5 +1,6 @@
 //! `Channel` and `AdminChannel` on one connection to etcd.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
     Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreResult,
 };
-use crate::util::timeout::READING_TIME;
+use crate::util::timeout::{MOST_TRIPS, READING_TIME, each_trip_within};
 
 #[derive(Debug)]
 pub(super) struct EtcdChannel {
@@ -87,11 +88,15 @@ impl EtcdChannel {
                     // An unanswered request may still take effect, so no other request may follow
                     // it on this connection. The session is closed in that case.
                     Ok(_) if !session.is_open() => Err(closed(address)),
-                    Ok(_permit) => timeout(limit, work(requests)).await.unwrap_or_else(|_| {
-                        session.close();
-                        let text = format!("etcd at {address} did not answer within {limit:?}");
-                        Err(StoreError::unavailable(text))
-                    }),
+                    Ok(_permit) => {
+                        // Most requests take several round trips, which a busy etcd does answer.
+                        let working = pin!(work(requests));
+                        each_trip_within(limit, working).await.unwrap_or_else(|| {
+                            session.close();
+                            let text = format!("etcd at {address} did not answer within {limit:?}");
+                            Err(StoreError::unavailable(text))
+                        })
+                    }
                 };
                 // The caller may be gone.
                 drop(sender.send(reply));
@@ -123,7 +128,7 @@ impl Channel for EtcdChannel {
     }
 
     fn answers_within(&self) -> Duration {
-        self.requests.session.config().response_timeout * (QUEUES_FOR + 1) + READING_TIME
+        self.requests.session.config().response_timeout * (QUEUES_FOR + MOST_TRIPS) + READING_TIME
     }
 
     fn retire(&self, _key: &str) {

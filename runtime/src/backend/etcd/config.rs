@@ -20,7 +20,7 @@ pub(crate) struct EtcdConfig {
     pub(crate) is_read_only: bool,
     /// The timeout of each round trip in finding a member, connecting to it and signing in.
     pub(super) connect_timeout: Duration,
-    /// The timeout of each request.
+    /// The timeout of each round trip of a request.
     pub(super) response_timeout: Duration,
     /// The interval of HTTP/2 pings.
     pub(super) ping_every: Duration,

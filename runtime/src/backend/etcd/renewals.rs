@@ -47,7 +47,7 @@ impl Requests {
             }
             let ttls = self.lengthen(open.iter().map(|at| &batch[*at])).await?;
             let (firsts, term) = self.firsts(open.iter().map(|at| &*batch[*at].lock.key)).await?;
-            // Side by side: each may take two writes, and the batch has one response timeout.
+            // Side by side: each may take two writes, while the leases of the others run.
             for (open, firsts) in open.chunks(MOST_IN_FLIGHT).zip(firsts.chunks(MOST_IN_FLIGHT)) {
                 let renewing = open.iter().zip(firsts).map(|(at, first)| {
                     let seconds = first.as_ref().and_then(|first| ttls.seconds.get(&first.lease));
