@@ -37,7 +37,7 @@ pub async fn race<A: Debug, B: Debug>(
     mut rival: impl AsyncFnMut(LockClient) -> B,
     mut check: impl AsyncFnMut(A, B),
 ) -> Result<usize, RaceError> {
-    let (mut cases, mut has_waited) = (0, false);
+    let mut cases = 0;
     let mut play = async |n, m, patience| {
         cases += 1;
         set_up().await;
@@ -50,7 +50,6 @@ pub async fn race<A: Debug, B: Debug>(
         };
         let played =
             timeout(Duration::from_secs(30), AssertUnwindSafe(played).catch_unwind()).await;
-        has_waited |= case.was_in_body;
         Err(RaceError(match played {
             Ok(Ok(Some(()))) if case.steps.iter().all(|&all| all <= MOST_STEPS) => return Ok(case),
             Ok(Ok(Some(()))) => format!("a call has more than {MOST_STEPS} steps: {TOO_LONG}"),
@@ -69,15 +68,18 @@ pub async fn race<A: Debug, B: Debug>(
     let patience = 2 * slowest + Duration::from_millis(20);
 
     // A reply that is there at once makes no step, so on real I/O a round may miss a point. Unless
-    // the first three rounds are alike, more follow.
-    let mut rounds = Vec::<Vec<_>>::new();
-    while rounds.concat().len() < 200 && !matches!(&rounds[..], [a, b, c] if a == b && b == c) {
+    // the first three rounds are alike and have waited, many more follow.
+    let (mut rounds, mut has_waited) = (Vec::<Vec<_>>::new(), false);
+    while rounds.concat().len() < 1000
+        && !matches!(&rounds[..], [a, b, c] if has_waited && a == b && b == c)
+    {
         let mut round = Vec::new();
         'round: for n in 0.. {
             let mut was_blocked = false;
             for m in 1.. {
                 let case = play(n, m, patience).await?;
                 round.push(case.steps);
+                has_waited |= case.was_in_body;
                 match case.stops {
                     [Stop::Ended, _] if m == 1 => break 'round,
                     [_, Stop::Ended] => break,
