@@ -15,6 +15,7 @@ mod duties;
 mod faults;
 mod judge;
 mod line;
+mod mutants;
 mod network;
 mod plan;
 mod socket;
@@ -24,6 +25,7 @@ mod users;
 mod world;
 
 pub use self::judge::Rule;
+pub use self::mutants::script_mutants;
 pub use self::store::{Rewrite, StoreKind};
 use self::world::Simulation;
 

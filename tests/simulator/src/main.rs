@@ -4,13 +4,14 @@
 //! cargo run --release -p distlock-simulator -- --minutes 30     fresh seeds, on both stores
 //! cargo run -p distlock-simulator -- --from 0 --seeds 1000      these seeds
 //! cargo run -p distlock-simulator -- --store redis --seed 7     the whole trace of one
+//! cargo run --release -p distlock-simulator -- --mutants 500    that many seeds for each mutant of the scripts
 //! ```
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use simulator::{Run, StoreKind};
+use simulator::{Run, StoreKind, script_mutants};
 
 struct Arguments {
     stores: Vec<StoreKind>,
@@ -18,16 +19,21 @@ struct Arguments {
     seeds: u64,
     time: Duration,
     shows_trace: bool,
+    has_mutants: bool,
 }
 
 fn main() -> ExitCode {
     let Some(arguments) = Arguments::parse() else {
         eprintln!(
-            "usage: simulate [--store memory|redis] [--minutes N | --from N --seeds N | --seed N]"
+            "usage: simulate [--store memory|redis] [--minutes N | --from N --seeds N | --seed N | --mutants N]"
         );
         return ExitCode::from(2);
     };
-    let Arguments { stores, from, seeds, time, shows_trace } = arguments;
+    let Arguments { stores, from, seeds, time, shows_trace, has_mutants } = arguments;
+    if has_mutants {
+        try_mutants(seeds);
+        return ExitCode::SUCCESS;
+    }
     let runs = (from..)
         .take(seeds as usize)
         .flat_map(|seed| stores.iter().map(move |it| Run::new(seed, *it)));
@@ -63,6 +69,21 @@ fn main() -> ExitCode {
     ExitCode::from(u8::from(failed > 0))
 }
 
+/// Tells which rule catches each mutant. The README beside this crate explains the survivors.
+fn try_mutants(seeds: u64) {
+    let mutants = script_mutants(seeds.min(200));
+    let mut caught = 0;
+    for mutant in &mutants {
+        let run = |seed| Run { seed, store: StoreKind::Redis, rewrite: Some(mutant.clone()) };
+        let found = (0..seeds).find_map(|seed| Some((run(seed).play().breach?.rule, seed)));
+        caught += usize::from(found.is_some());
+        let verdict = found
+            .map_or_else(|| "SURVIVES".to_owned(), |(rule, seed)| format!("{rule:?}, seed {seed}"));
+        println!("{verdict:<24}{}\n{:<24}{}", mutant.from.trim(), "", mutant.to.trim());
+    }
+    println!("{caught} of {} mutants are caught", mutants.len());
+}
+
 impl Arguments {
     fn parse() -> Option<Self> {
         let stores = vec![StoreKind::Memory, StoreKind::Redis];
@@ -73,6 +94,7 @@ impl Arguments {
             seeds: u64::MAX,
             time: Duration::from_secs(60),
             shows_trace: false,
+            has_mutants: false,
         };
         let mut words = std::env::args().skip(1);
         while let Some(name) = words.next() {
@@ -82,6 +104,7 @@ impl Arguments {
                 "--minutes" => {
                     parsed.time = Duration::from_secs(value.parse::<u64>().ok()?.checked_mul(60)?)
                 }
+                "--mutants" => (parsed.seeds, parsed.has_mutants) = (value.parse().ok()?, true),
                 "--seed" => {
                     (parsed.from, parsed.seeds, parsed.shows_trace) = (value.parse().ok()?, 1, true)
                 }

@@ -1,0 +1,68 @@
+//! Takes each comparison of an owner or a time out of the Lua scripts, to see that the rules notice.
+
+use std::collections::BTreeSet;
+
+use crate::{Rewrite, Run, StoreKind};
+
+/// The changes to all scripts that these seeds run, each of one comparison: it is always true, or
+/// never. The greater of two times counts as a comparison too.
+pub fn script_mutants(seeds: u64) -> Vec<Rewrite> {
+    let scripts: BTreeSet<_> =
+        (0..seeds).flat_map(|seed| Run::new(seed, StoreKind::Redis).play().scripts).collect();
+    let lines = scripts.iter().flat_map(|script| script.lines());
+    let lines: BTreeSet<_> = lines.filter(|line| !line.trim_start().starts_with("--")).collect();
+    let mut mutants = Vec::new();
+    for line in lines {
+        let mut add = |to: String| {
+            mutants.push(Rewrite { from: format!("\n{line}\n"), to: format!("\n{to}\n") });
+        };
+        for (at, _) in OPERATORS.iter().flat_map(|operator| line.match_indices(operator)) {
+            let (start, end) = (start_of_operand(line, at), end_of_operand(line, at));
+            if is_of_owner_or_time(&line[start..end]) {
+                add(format!("{}true{}", &line[..start], &line[end..]));
+                add(format!("{}false{}", &line[..start], &line[end..]));
+            }
+        }
+        if line.contains("math.max(") {
+            add(line.replace("math.max(", "select(2, "));
+        }
+        if line.contains(", 'GT'") {
+            add(line.replace(", 'GT'", ""));
+        }
+    }
+    mutants
+}
+
+/// Where the left side of the operator `at` this place begins.
+fn start_of_operand(line: &str, at: usize) -> usize {
+    let is_start = |start: &usize| {
+        let is_after_word = STARTS.iter().any(|word| line[..*start].ends_with(word));
+        is_after_word && is_balanced(&line[*start..at])
+    };
+    (0..at).rev().find(is_start).unwrap_or(0)
+}
+
+/// Where its right side ends.
+fn end_of_operand(line: &str, at: usize) -> usize {
+    let is_end = |end: &usize| {
+        ENDS.iter().any(|word| line[*end..].starts_with(word)) && is_balanced(&line[at..*end])
+    };
+    (at + 1..line.len()).find(is_end).unwrap_or(line.len())
+}
+
+fn is_balanced(text: &str) -> bool {
+    text.matches('(').count() == text.matches(')').count()
+}
+
+/// Not of a type, a length, a limit or a fixed text.
+fn is_of_owner_or_time(comparison: &str) -> bool {
+    let is_other =
+        ["type(", "#", "limit", "false", "EXISTS", "ZREM"].iter().any(|it| comparison.contains(it));
+    !is_other && !comparison.ends_with('\'') && NAMES.iter().any(|name| comparison.contains(name))
+}
+
+const OPERATORS: [&str; 6] = [" == ", " ~= ", " < ", " <= ", " > ", " >= "];
+const STARTS: [&str; 8] = ["if ", " and ", " or ", "return ", "while ", " = ", "(", ", "];
+const ENDS: [&str; 6] = [" and ", " or ", " then", " do", ")", ","];
+const NAMES: [&str; 10] =
+    ["owner", "holder", "former", "contender", "values[", "'GET'", "now", "_ms", "ends", "PTTL"];
