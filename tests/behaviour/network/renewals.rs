@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind};
-use testkit::eventually;
+use testkit::{eventually, scripts};
 use tokio::runtime::Builder;
 use tokio::time::Instant;
 
@@ -235,4 +235,20 @@ async fn extend_that_is_slow_to_be_sent_does_not_reach_past_max_hold() {
     let ends = scene.key_ends_by().await;
     assert!(ends <= last_end + ms(1_500), "{:?} too long", ends - last_end);
     drop(guard);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn renewal_that_comes_after_the_release_does_not_keep_a_key_past_its_min_hold() {
+    let scene = Scene::new();
+    let (client, min_hold) = (scene.warm(scene.patient()).await, ms(1_900));
+    let guard = client.on(&scene.key).lease(LONG).min_hold(min_hold).acquire().await.unwrap();
+    guard.extend(LONG).await.unwrap();
+    let is_renewal = |it: &String| it.starts_with(&scripts::call_of(scripts::RENEW));
+    let renewal = scene.proxy.requests().into_iter().rfind(is_renewal).unwrap();
+    guard.release().await.unwrap();
+
+    scene.server.run::<redis::Value>(&renewal.split(' ').collect::<Vec<_>>());
+
+    let left: i64 = scene.server.run(&["PTTL", &scene.key]);
+    assert!(left <= min_hold.as_millis() as i64, "{left} ms");
 }
