@@ -139,6 +139,23 @@ async fn server_that_hangs_up_once_is_not_taken_for_a_proxy() {
 }
 
 #[tokio::test]
+async fn known_server_that_is_taken_for_a_proxy_still_grants_locks() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.address());
+    let locks = patient(proxy.url()).connect().await.unwrap();
+    proxy.cut_at_next_request("HELLO 3");
+    proxy.cut_at_next_request("HELLO 2");
+
+    proxy.cut();
+
+    locks.on(&unique_key("twice")).wait(LONG / 3).acquire().await.unwrap().release().await.unwrap();
+    eventually("it has hung up twice", LONG, async || {
+        proxy.requests().iter().any(|request| request == "HELLO 2")
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn sentinel_that_dislikes_hello_gets_the_password_by_auth() {
     let master = RedisServer::start();
     let sentinel = sentinel_of(&master, "requirepass sesame");

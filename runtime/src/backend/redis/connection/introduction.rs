@@ -48,6 +48,10 @@ pub(super) async fn introduce(
         server.mark_proxied();
     }
     let asked = Questions::new(server, found, dialect);
+    if asked.pipeline.is_empty() {
+        // The `redis` crate refuses to send that.
+        return Ok(ServerRole::Master);
+    }
     let replies = dialed.redis.send_packed_commands(&asked.pipeline, 0, asked.pipeline.len()).await;
     let replies = replies.map_err(|error| hung_up(&error, found, dialect))?;
     let to = |question: &Range<usize>| replies.get(question.clone()).unwrap_or_default();
