@@ -160,3 +160,18 @@ async fn waiter_is_woken_again_after_its_connections_to_a_node_have_died() {
         cluster.proxy(0).heal();
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn call_that_never_reached_its_node_owes_no_release() {
+    let cluster = Cluster::planned(Plan { proxies: true, ..Plan::default() });
+    let (key, client) = (cluster.key_at(2, "unreached"), client(&cluster));
+    cluster.proxy(2).refuse();
+    client.on(&cluster.key_at(0, "reached")).acquire().await.unwrap().release().await.unwrap();
+
+    let request = || client.on(&key).lease(LONG).wait(ms(500));
+    for request in [request(), request().shared(), request().fencing()] {
+        request.acquire().await.unwrap_err();
+    }
+
+    client.shutdown(SOON).await.unwrap();
+}

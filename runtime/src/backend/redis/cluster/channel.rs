@@ -11,7 +11,7 @@ use super::nodes::Nodes;
 use super::renew;
 use super::replicas;
 use super::requests::WAKE_WITHIN;
-use super::router::ClusterRouter;
+use super::router::{ClusterRouter, RouteError};
 use crate::backend::redis::command::admin_reply;
 use crate::backend::redis::command::fence::FenceKey;
 use crate::backend::redis::command::messages::roll_key;
@@ -90,9 +90,13 @@ impl Channel for ClusterChannel {
     fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
         let (router, lock) = (self.0.clone(), lock.clone());
         if !lock.kind.is_exclusive() {
-            return Box::pin(async move { Ok(router.enter(&lock, lease).await?) });
+            return Box::pin(async move {
+                router.enter(&lock, lease).await.map_err(RouteError::of_first_step)
+            });
         }
-        Box::pin(async move { Ok(router.acquire_in_batch(&lock, lease).await?) })
+        Box::pin(async move {
+            router.acquire_in_batch(&lock, lease).await.map_err(RouteError::of_first_step)
+        })
     }
 
     fn contend(
@@ -105,7 +109,9 @@ impl Channel for ClusterChannel {
             return Box::pin(async { Err(StoreError::not_listening()) });
         }
         let (router, lock) = (self.0.clone(), lock.clone());
-        Box::pin(async move { Ok(router.contend(&lock, lease, keep).await?) })
+        Box::pin(async move {
+            router.contend(&lock, lease, keep).await.map_err(RouteError::of_first_step)
+        })
     }
 
     fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {

@@ -80,7 +80,8 @@ impl ClusterRouter {
     ) -> Result<Contended, RouteError> {
         let slot = slot(lock.key.as_bytes());
         let position = self.nodes.order.position(&lock.owner, Role::Takes).late();
-        let subscription = self.subscribe(slot, None).await?;
+        let subscription =
+            self.subscribe(slot, None).await.map_err(|it| RouteError::Unreached(it.into()))?;
         let channel = subscription.as_ref().map_or("", |subscription| &subscription.channel);
         let request = if lock.kind.is_exclusive() {
             Request::contend(lock, lease, keep, channel)
@@ -138,6 +139,7 @@ impl ClusterRouter {
                 let position = position.late();
                 self.in_time(self.issue_token_in_steps(lock, take, position)).await
             }
+            Err(error @ RouteError::Unreached(_)) => Err(error.of_first_step().into()),
             Err(error) => Err(error),
         }
     }

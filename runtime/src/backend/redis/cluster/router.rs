@@ -42,6 +42,8 @@ pub(super) enum RouteError {
     /// The keys of the request are on two nodes for the moment. It was not executed.
     Split(StoreError),
     Store(StoreError),
+    /// There is no connection to the node, so the request was not sent.
+    Unreached(StoreError),
 }
 
 /// What one node did with a request.
@@ -113,7 +115,8 @@ impl ClusterRouter {
                     &asking
                 }
             };
-            let connection = self.connection(&address).await?;
+            let connection =
+                self.connection(&address).await.map_err(|it| RouteError::Unreached(it.into()))?;
             match self.send(&connection, request, position).await? {
                 Outcome::Executed(reply) => return Ok(reply),
                 Outcome::Redirected(next) => redirect = Some(next),
@@ -242,12 +245,23 @@ impl From<StoreError> for RouteError {
     }
 }
 
+impl RouteError {
+    /// The error of a request whose earlier steps have left nothing in the store.
+    pub(super) fn of_first_step(self) -> StoreError {
+        match self {
+            Self::Unreached(error) => error.unsent(),
+            error => error.into(),
+        }
+    }
+}
+
 impl From<RouteError> for StoreError {
     fn from(error: RouteError) -> Self {
         match error {
-            RouteError::Refused(error) | RouteError::Split(error) | RouteError::Store(error) => {
-                error
-            }
+            RouteError::Refused(error)
+            | RouteError::Split(error)
+            | RouteError::Store(error)
+            | RouteError::Unreached(error) => error,
         }
     }
 }
