@@ -23,7 +23,7 @@ mod builder;
 mod connect;
 mod default;
 mod detach;
-mod drain;
+pub(crate) mod drain;
 #[cfg(feature = "redis")]
 pub(crate) mod examined;
 mod force_unlock;
@@ -47,7 +47,6 @@ mod takeover;
 pub use builder::LockClientBuilder;
 pub use default::default_client;
 pub use detach::DetachedLock;
-pub(crate) use drain::Admission;
 pub use force_unlock::{ForcedUnlock, UnlockTarget};
 pub use look::LockPages;
 pub use occupancy::{LocalLocks, LocalWait, LockHolder, LockOwner, LockStatus};
