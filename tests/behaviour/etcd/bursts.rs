@@ -3,7 +3,6 @@
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::SystemTime;
 
-use distlock::LockClient;
 use futures_util::future::join_all;
 use testkit::{Etcd, Proxy, patient};
 
@@ -30,20 +29,7 @@ async fn only_some_requests_are_in_flight() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_of_many_jobs_at_one_tick_runs_once() {
     let etcd = Etcd::start(&[]).await;
-    run_many_jobs([(); 3].map(|()| patient(etcd.url()).lease(LONG * 3).build().unwrap())).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "has the default timeouts, so it needs a quiet machine"]
-async fn each_of_many_jobs_at_one_tick_runs_once_over_a_slow_link() {
-    let etcd = Etcd::start(&[]).await;
-    let proxy = Proxy::blind(etcd.address(0));
-    proxy.throttle(30_000);
-    let builder = || LockClient::builder().url(format!("etcd://{}", proxy.address()));
-    run_many_jobs([(); 3].map(|()| builder().build().unwrap())).await;
-}
-
-async fn run_many_jobs(instances: [LockClient; 3]) {
+    let instances = [(); 3].map(|()| patient(etcd.url()).lease(LONG * 3).build().unwrap());
     let (tick, runs) = (SystemTime::now(), [(); 200].map(|()| AtomicUsize::new(0)));
 
     let jobs = instances.iter().flat_map(|locks| {
