@@ -144,7 +144,7 @@ pub(crate) fn store(error: StoreError) -> LockError {
 /// The error for a request that had no answer when the time `left` to it of a `wait` was over.
 fn unanswered(client: &ClientState, left: Duration, wait: Duration) -> LockError {
     // Earlier steps that took a good part of `wait` were answered, and this one may need as long.
-    if left >= wait - wait / 4 {
+    if left >= wait - wait / 4 || client.health.is_silent() {
         let (now, is_connected) = (client.now(), client.backend.channel().is_some());
         if client.health.is_silent_for_long(now - left, now, is_connected) {
             let text = "the store did not answer within the whole wait";

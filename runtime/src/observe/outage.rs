@@ -65,11 +65,16 @@ impl StoreHealth {
         now.since(since) >= FAIR_TIME
     }
 
+    /// Whether the store has answered nothing since a request was given up.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.is_silent.load(Ordering::Relaxed)
+    }
+
     /// The store has answered some request. One that was given up is followed by a release, so a
     /// store that is only far away gets here even if no call waits long enough.
     pub(crate) fn answered(&self) {
         // A write would make all threads compete for the cache line.
-        if self.is_silent.load(Ordering::Relaxed) {
+        if self.is_silent() {
             self.is_silent.store(false, Ordering::Relaxed);
         }
     }
