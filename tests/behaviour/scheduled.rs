@@ -7,7 +7,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use distlock::{Job, LockClient, LockError, LockErrorKind, LockKey, Tick, TickOutcome};
 use testkit::{
-    Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, patient, unique_key,
+    Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, patient, scripts,
+    unique_key,
 };
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -703,4 +704,18 @@ async fn tick_runs_though_the_answer_to_its_claim_is_lost() {
     let job = locks.job(LockKey::literal("job")).at(SystemTime::now());
 
     assert_eq!(job.run_once(|_| async {}).await.unwrap(), TickOutcome::Done);
+}
+
+/// Every instance may find such a claim, and none would report the tick.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn own_claim_whose_answer_is_lost_is_not_taken_for_another_instances() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.address());
+    let locks = patient(proxy.url()).wait(LONG).connect().await.unwrap();
+    proxy.cut_at_next_reply(acquire_command());
+    proxy.answer_all(&scripts::call_of(scripts::RELEASE), "-LOADING Redis is loading");
+
+    let job = locks.job(LockKey::literal("job")).at(SystemTime::now()).max_lateness(seconds(4));
+
+    assert_eq!(job.run_once(|_| async {}).await.unwrap(), TickOutcome::Unreachable);
 }

@@ -161,7 +161,9 @@ impl Runner {
         }
         // All instances ask at the same moment. On a quorum they can split the nodes among them, and
         // each is then told that another has the key.
-        if self.locks.holder(key).await?.is_some() {
+        // The holder may also be a request of this client that got no reply, and is being undone.
+        let is_owed = |owner: &str| self.locks.state().table().releases.gives_up(owner);
+        if self.locks.holder(key).await?.is_some_and(|(owner, _)| !is_owed(&owner)) {
             return Err(Skip::Elsewhere);
         }
         let text = "the store has granted the tick to none of the instances that asked for it";

@@ -256,6 +256,12 @@ impl<C: Clone> Releases<C> {
         unsettled.map(|pending| &pending.release.lock.key)
     }
 
+    /// Whether a release of `owner` is owed that frees the lock, and keeps no `min_hold`.
+    pub(crate) fn gives_up(&self, owner: &str) -> bool {
+        let mut releases = self.pending.values().map(|pending| &pending.release);
+        releases.any(|it| *it.lock.owner == *owner && it.stays_until == Timestamp::ZERO)
+    }
+
     /// Whether a release of `owner` is owed.
     pub(crate) fn owes(&self, owner: &str) -> bool {
         self.pending.values().any(|pending| *pending.release.lock.owner == *owner)
