@@ -26,7 +26,8 @@ impl Shop {
         let instances = [store.client(), store.client()];
         let mut shop = Self { instances, customers: JoinSet::new(), served_carts: Arc::default() };
         for &(item, buyers) in hot {
-            for client in shop.instances.iter().cycle().take(buyers).cloned() {
+            for client in shop.instances.iter().cycle().take(buyers) {
+                let client = client.clone();
                 shop.customers.spawn(async move {
                     loop {
                         client.on(item).wait(LONG).run(|_| sleep(SALE)).await.unwrap();
@@ -34,7 +35,8 @@ impl Shop {
                 });
             }
         }
-        for client in shop.instances.iter().cycle().take(3).cloned() {
+        for client in shop.instances.iter().cycle().take(3) {
+            let client = client.clone();
             sleep(ms(100)).await;
             let served = Arc::clone(&shop.served_carts);
             shop.customers.spawn(async move {

@@ -323,7 +323,7 @@ mod tests {
     fn after(holds: impl IntoIterator<Item = Duration>) -> Counts {
         let mut counts = Counts::new(Name::UNNAMED);
         holds.into_iter().for_each(|held| {
-            counts.hold_ends(HoldEnd::Released, Timestamp::ZERO, Timestamp::ZERO + held)
+            counts.hold_ends(HoldEnd::Released, Timestamp::ZERO, Timestamp::ZERO + held);
         });
         counts
     }

@@ -321,7 +321,9 @@ impl Hold {
     /// end of its `max_hold` is not renewed any more.
     fn check_notice(&mut self, sim: &Simulation) {
         let (now, plan) = (sim.now(), &sim.plan);
-        let by = *self.notices_by.get_or_insert(now + (self.until - now) * 52 / 100 + plan.grace());
+        let by = *self
+            .notices_by
+            .get_or_insert_with(|| now + (self.until - now) * 52 / 100 + plan.grace());
         let is_excused = !sim.faults.is_mild()
             || plan.faults.contains(&Fault::Cut)
             || plan.has(Feature::MaxHold);

@@ -102,11 +102,12 @@ impl Arguments {
             match &*name {
                 "--from" => parsed.from = value.parse().ok()?,
                 "--minutes" => {
-                    parsed.time = Duration::from_secs(value.parse::<u64>().ok()?.checked_mul(60)?)
+                    parsed.time = Duration::from_secs(value.parse::<u64>().ok()?.checked_mul(60)?);
                 }
                 "--mutants" => (parsed.seeds, parsed.has_mutants) = (value.parse().ok()?, true),
                 "--seed" => {
-                    (parsed.from, parsed.seeds, parsed.shows_trace) = (value.parse().ok()?, 1, true)
+                    (parsed.from, parsed.seeds, parsed.shows_trace) =
+                        (value.parse().ok()?, 1, true);
                 }
                 "--seeds" => (parsed.seeds, parsed.time) = (value.parse().ok()?, Duration::MAX),
                 "--store" => parsed.stores.retain(|store| store.to_string() == value),

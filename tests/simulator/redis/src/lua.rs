@@ -132,6 +132,7 @@ impl Engine {
 }
 
 /// `redis.pcall`.
+#[expect(clippy::needless_pass_by_value, reason = "mlua calls it so")]
 fn execute<'lua>(lua: &'lua Lua, arguments: MultiValue<'lua>) -> mlua::Result<Value<'lua>> {
     let word = |argument: &Value<'_>| match argument {
         Value::Integer(number) => Some(decimal(*number as f64)),

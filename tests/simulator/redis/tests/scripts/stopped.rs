@@ -90,13 +90,13 @@ fn run(server: &Server, call: &Call, fault: Fault, now: Duration) -> (Server, Re
     let refusal = || "ERR refused".to_owned();
     match fault {
         Fault::Denied(name) => {
-            server.refuse_in_next_script(move |_, it| (it[0] == name).then(refusal))
+            server.refuse_in_next_script(move |_, it| (it[0] == name).then(refusal));
         }
         Fault::From(number) => server.stop_next_script(number),
         Fault::Full => server.set_full(true),
         Fault::None => {}
         Fault::Only(number) => {
-            server.refuse_in_next_script(move |it, _| (it == number).then(refusal))
+            server.refuse_in_next_script(move |it, _| (it == number).then(refusal));
         }
     }
     let reply = server.execute(&call.words(), now);
