@@ -220,6 +220,10 @@ impl<E: Environment> QueueContext<E> {
             }
             Step::GiveUp(leftovers) => {
                 let lease = contender.lease();
+                // A waiter may time out before the next contender has an answer.
+                if let Some(holder) = contender.holder().cloned() {
+                    contention.note_owner(&holder.owner, now);
+                }
                 contention.give_up_contender();
                 Command::GiveUp { lock, lease, leftovers }
             }
