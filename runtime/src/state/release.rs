@@ -152,20 +152,22 @@ fn expire_after(
     let (renewing, waking) = (channel.renew(&[renewal]), channel.wake(&lock.key, claim));
     let resting = mark_resting(Arc::clone(channel), lock.clone(), clock.now() + left, clock);
     Box::pin(async move {
-        match renewing.await?.first() {
+        let released = match renewing.await?.first() {
             Some(Renewed::Renewed) => {
                 resting.await;
-                // Waiters still expect the old TTL. If waking them fails, they retry when it ends.
-                drop(waking.await);
-                Ok(Released::Freed)
+                Released::Freed
             }
-            Some(Renewed::Foreign) => Ok(Released::Foreign),
-            Some(Renewed::Gone) => Ok(Released::Gone),
-            Some(Renewed::Taken) => Ok(Released::Taken),
+            Some(Renewed::Foreign) => Released::Foreign,
+            Some(Renewed::Gone) => Released::Gone,
+            Some(Renewed::Taken) => Released::Taken,
             Some(Renewed::Unanswered) | None => {
-                Err(StoreError::unavailable("the server that has the lock did not answer"))
+                return Err(StoreError::unavailable("the server that has the lock did not answer"));
             }
-        }
+        };
+        // Waiters still expect the old TTL, also if an earlier send of this release has cut it. If
+        // waking them fails, they retry when it ends.
+        drop(waking.await);
+        Ok(released)
     })
 }
 

@@ -184,6 +184,10 @@ impl Attach<'_> {
             return Ok(None);
         };
         unsettled.uncertain_until = Timestamp::ZERO;
+        if ttl > lease {
+            // Waiters still expect the longer TTL. If waking them fails, they ask by themselves.
+            drop(admin.wake(&detached.key, client.tuning.claim).await);
+        }
 
         let hold = self.begin(lock, Granted::new(sent_at, lease)).await;
         // Give it back before returning, since the process may end on this error.
