@@ -18,7 +18,7 @@ pub(crate) struct Capabilities {
     /// The driver's channel reports lost holds at once ([`replaced`](super::Events::replaced)), so
     /// the driver opens it with the first hold instead of the first renewal.
     pub(crate) watches_holds: bool,
-    /// Clients of the second release cannot join the first holder of a shared or limited lock
+    /// Clients of format 2 cannot join the first holder of a shared or limited lock
     /// before it has renewed, so it does that soon.
     pub(crate) groups_by_renewal: bool,
     pub(crate) holds_end: HoldsEnd,

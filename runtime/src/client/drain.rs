@@ -12,7 +12,7 @@ impl LockClient {
     /// - A job claims no further tick. One that it has claimed, or has asked the store for, runs as
     ///   usual. Then its `run` returns `Ok`.
     /// - A standby leaves the election, and its `run` returns `Ok`. A leader keeps its term until
-    ///   [`shutdown`](Self::shutdown), and does not stand again if the term ends earlier.
+    ///   [`shutdown`](Self::shutdown), and is no candidate any more if the term ends earlier.
     /// - All other calls get their locks as before, and no work is told to
     ///   [stop](crate::HeldLock::stopping).
     ///

@@ -416,7 +416,7 @@ impl Contender {
 }
 
 /// The longest pause between retries for a lock with several holders. A contender may be admitted
-/// as soon as those ahead of it give up, which clients of the first release do not announce.
+/// as soon as those ahead of it give up, which clients of format 1 do not announce.
 const GROUP_POLL: Duration = Duration::from_secs(1);
 
 /// A TTL in a store ends up to a millisecond late.

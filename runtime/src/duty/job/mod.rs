@@ -131,7 +131,7 @@ impl Job {
     }
 
     /// Sets how long after its tick a run may still begin. Within this time an instance retries a
-    /// store that is away, and waits for the run before. From 10 ms to 30 days.
+    /// store that is down, and waits for the run before. From 10 ms to 30 days.
     ///
     /// If it spans several ticks, an instance that starts runs all of them that have no claim.
     ///

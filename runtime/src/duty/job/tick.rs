@@ -29,7 +29,7 @@ pub enum TickOutcome {
     Overlap,
     /// Skipped: the client drains, or was shut down.
     ShutDown,
-    /// Skipped: the store was away, or refused, until the tick's `max_lateness` was over.
+    /// Skipped: the store was down, or refused, until the tick's `max_lateness` was over.
     Unreachable,
 }
 

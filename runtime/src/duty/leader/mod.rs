@@ -91,8 +91,8 @@ impl Leader {
     ///
     /// | when | then |
     /// |---|---|
-    /// | the lock is lost | the work is dropped, and this instance stands again after a pause |
-    /// | the work returns an error, or panics | that is logged, the lock is released, and this instance stands again after a pause |
+    /// | the lock is lost | the work is dropped, and this instance is a candidate again after a pause |
+    /// | the work returns an error, or panics | that is logged, the lock is released, and this instance is a candidate again after a pause |
     /// | the work returns otherwise | the lock is released, and the call returns `Ok` |
     /// | the client [drains](LockClient::drain) | a term goes on, but no new one begins: the call then returns `Ok` |
     /// | the client is [shut down](LockClient::shutdown) | [`stopping`](crate::HeldLock::stopping) tells the work, which has until the deadline to end. Then the lock is released, and the call returns `Ok` |

@@ -152,7 +152,7 @@ end
 
 -- As `named_group`, but also makes a group of a lone holder.
 --
--- Not of one whose id begins with 8, 9, a or b. Those are of the second release, which puts the last member of a
+-- Not of one whose id begins with 8, 9, a or b. Those are of format 2, which puts the last member of a
 -- group under the key and then releases it with another request: that would find a group, and report a loss.
 local function joinable_group(value)
   local limit, id = limit_of(value)
