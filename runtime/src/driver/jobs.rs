@@ -163,8 +163,11 @@ impl Jobs {
         };
         // The connection may have ended right after its answer.
         self.note_connection(reply.is_ok() && self.channel.get_open().is_some());
-        if let (true, Ok(Released::Taken), Some(channel)) =
-            (due.wakes, &reply, self.channel.get_open())
+        // Where several may hold the lock, the release itself tells the next contender.
+        if matches!(reply, Ok(Released::Taken))
+            && due.lock.kind.is_exclusive()
+            && client.table().releases.has_news(due.id)
+            && let Some(channel) = self.channel.get_open()
         {
             // Only a hint: without it, they ask again within seconds.
             drop(channel.wake(&due.lock.key, client.tuning.claim).await);

@@ -67,6 +67,9 @@ pub(crate) enum Leftovers {
     None,
     /// Every request was answered, so one release cleans up everything.
     Certain,
+    /// As `Certain`, and the store has told this contender when the lock ends. It tells only the first
+    /// in line, so those behind must be woken in its place.
+    News,
     /// A request was never answered: it may still take effect, at the latest at `until`.
     Uncertain { until: Timestamp },
 }
@@ -289,6 +292,9 @@ impl Contender {
     /// Handles a message that the contender ahead was granted the lock for `claim`. If that
     /// contender is dead, the lock is free afterwards.
     pub(crate) fn next_in_line(&mut self, claim: Duration, now: Timestamp) {
+        if matches!(self.leftovers, Leftovers::None | Leftovers::Certain) {
+            self.leftovers = Leftovers::News;
+        }
         if let State::Queued { verify_at: at } | State::Asking { retry_at: at, .. } =
             &mut self.state
         {

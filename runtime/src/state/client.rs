@@ -315,7 +315,11 @@ impl Events for ClientState {
 
     fn next_in_line(&self, key: &str, owner: &str, claim: Duration) {
         let after = claim.max(self.tuning.leave_free);
-        self.on_event(|table| table.waiters.next_in_line(key, owner, after));
+        self.on_event(|table| {
+            if !table.waiters.next_in_line(key, owner, after) {
+                table.releases.note_news(owner);
+            }
+        });
     }
 
     fn replaced(&self, key: &str) {

@@ -83,7 +83,9 @@ impl Process {
     pub(super) fn receive_event(&mut self, event: &Event) {
         match event.claim {
             None => self.waiters.granted(KEY, &event.owner),
-            Some(claim) => self.waiters.next_in_line(KEY, &event.owner, claim),
+            Some(claim) => {
+                self.waiters.next_in_line(KEY, &event.owner, claim);
+            }
         }
     }
 

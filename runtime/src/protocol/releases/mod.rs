@@ -64,7 +64,6 @@ pub(crate) struct DueRelease<C = Arc<dyn Channel>> {
     pub(crate) lock: Lock,
     /// Until when the key stays, as in its [`Release`].
     pub(crate) stays_until: Timestamp,
-    pub(crate) wakes: bool,
     /// Where to send it. `None` for the driver's own channel.
     pub(crate) channel: Option<C>,
 }
@@ -146,8 +145,8 @@ impl<C: Clone> Releases<C> {
                 SettledBy::AnswerOn(channel) => Some(channel.clone()),
                 SettledBy::AnyAnswer | SettledBy::Finding | SettledBy::Time => None,
             };
-            let Release { stays_until, wakes, .. } = pending.release;
-            due.push(DueRelease { id, lock, stays_until, wakes, channel });
+            let stays_until = pending.release.stays_until;
+            due.push(DueRelease { id, lock, stays_until, channel });
         }
     }
 
@@ -155,6 +154,16 @@ impl<C: Clone> Releases<C> {
     /// Returns it once.
     pub(crate) fn take_valid_until(&mut self, id: ReleaseId) -> Option<Timestamp> {
         self.pending.get_mut(&id)?.release.valid_until.take()
+    }
+
+    /// Records that the store has told `owner` when the lock ends, after it was given up.
+    pub(crate) fn note_news(&mut self, owner: &str) {
+        let releases = self.pending.values_mut().map(|pending| &mut pending.release);
+        releases.filter(|it| *it.lock.owner == *owner).for_each(|it| it.has_news = true);
+    }
+
+    pub(crate) fn has_news(&self, id: ReleaseId) -> bool {
+        self.pending.get(&id).is_some_and(|pending| pending.release.has_news)
     }
 
     /// Records the outcome of a release that the driver sent, and schedules a retry if needed.

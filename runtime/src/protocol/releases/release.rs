@@ -20,8 +20,8 @@ pub(crate) struct Release<C = Arc<dyn Channel>> {
     /// The deadline of a hold whose caller does not wait for the release: the first answer is
     /// logged, and compared with this. `None` if there is nothing to log.
     pub(crate) valid_until: Option<Timestamp>,
-    /// Whether to wake the next contenders if another owner holds the lock.
-    pub(crate) wakes: bool,
+    /// Whether its owner was told what the contenders behind it do not know, see [`Leftovers::News`].
+    pub(crate) has_news: bool,
 }
 
 /// The kind of reply that settles a release, so that it need not be repeated.
@@ -60,7 +60,7 @@ impl<C> Release<C> {
             until,
             stays_until: Timestamp::ZERO,
             valid_until: None,
-            wakes: false,
+            has_news: false,
         }
     }
 
@@ -83,13 +83,10 @@ impl<C> Release<C> {
     ) -> Option<Self> {
         let (settled_by, until) = match leftovers {
             Leftovers::None => return None,
-            Leftovers::Certain => (SettledBy::AnyAnswer, now + lease),
+            Leftovers::Certain | Leftovers::News => (SettledBy::AnyAnswer, now + lease),
             // A release may find the lock of an answered request, with the unanswered one to come.
             Leftovers::Uncertain { until } => (SettledBy::Time, until),
         };
-        // The store tells only the first in line that a lease was cut, and that may be this contender.
-        // Where several may hold the lock, the release itself tells the next one.
-        let wakes = leftovers == Leftovers::Certain && lock.kind.is_exclusive();
-        Some(Self { wakes, ..Self::new(lock, settled_by, until) })
+        Some(Self { has_news: leftovers == Leftovers::News, ..Self::new(lock, settled_by, until) })
     }
 }

@@ -37,9 +37,15 @@ impl<E: Environment> Waiters<E> {
         self.notify(key, owner, |contender, _| contender.announced());
     }
 
-    /// Handles a message that the contender ahead of `owner` has the lock for `claim`.
-    pub(crate) fn next_in_line(&mut self, key: &str, owner: &str, claim: Duration) {
-        self.notify(key, owner, |contender, now| contender.next_in_line(claim, now));
+    /// Handles a message that the contender ahead of `owner` has the lock for `claim`. Returns
+    /// whether `owner` still contends.
+    pub(crate) fn next_in_line(&mut self, key: &str, owner: &str, claim: Duration) -> bool {
+        let mut contends = false;
+        self.notify(key, owner, |contender, now| {
+            contends = true;
+            contender.next_in_line(claim, now);
+        });
+        contends
     }
 
     /// Makes all contenders retry soon, because messages may have been missed.
