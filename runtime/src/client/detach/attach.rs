@@ -152,11 +152,12 @@ impl Attach<'_> {
         };
 
         let (mut sent_at, lease) = (client.now(), settings.first_lease());
-        let earlier_ends = earlier.iter().map(|attempt| attempt.detached_until);
+        // An earlier attempt has changed the TTL, and knows what it was.
+        let before = earlier.iter().find(|attempt| attempt.owners.contains(&former.owner));
         let attempt = Arc::new(Attempt {
             client: Arc::clone(client),
             detached: detached.clone(),
-            detached_until: earlier_ends.fold(sent_at + former.remaining, Timestamp::max),
+            detached_until: before.map_or(sent_at + former.remaining, |it| it.detached_until),
             owners: [(); 2].map(|()| client.instance.new_owner_like(&detached.owner)),
         });
         let [mut lock, second] =
