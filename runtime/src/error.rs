@@ -38,6 +38,8 @@ struct Inner {
     queue_time: Option<Duration>,
     /// The store refused permanently, as for a wrong password or a missing permission.
     refused: bool,
+    /// Whether the line ends in `message` are the library's own.
+    has_lines: bool,
     /// The status with which a key function has rejected a request.
     status: Option<u16>,
     source: Option<Box<dyn Error + Send + Sync>>,
@@ -100,6 +102,7 @@ impl LockError {
             retry_after: None,
             queue_time: None,
             refused: false,
+            has_lines: false,
             status: None,
             source: None,
         }))
@@ -151,6 +154,14 @@ impl LockError {
     #[cfg(feature = "tower")]
     pub(crate) fn retry_advice(&self) -> Option<Duration> {
         self.0.retry_after.into_iter().chain(self.0.queue_time).min()
+    }
+
+    /// The error for a template of the program, which it shows on a line of its own.
+    #[cfg(feature = "tower")]
+    pub(crate) fn of_template(error: &impl fmt::Display) -> Self {
+        let mut error = Self::config(error.to_string());
+        error.0.has_lines = true;
+        error
     }
 
     /// Marks the error as permanent: a retry would fail too.
@@ -249,7 +260,9 @@ impl LockError {
 impl fmt::Display for LockError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let inner = &*self.0;
-        write!(f, "{}", OneLine(&inner.message))?;
+        for (number, line) in inner.message.split(|it| it == '\n' && inner.has_lines).enumerate() {
+            write!(f, "{}{}", if number == 0 { "" } else { "\n" }, OneLine(line))?;
+        }
         let key = inner.key.iter().map(|key| format!("key {:?}", Quoted(key)));
         let owner = inner.owner.iter().map(|owner| format!("held by {:?}", Quoted(owner)));
         let waited = inner.waited.map(|waited| format!("after {waited:.1?}"));

@@ -187,8 +187,8 @@ enum PathParameters {
 impl RouteKey {
     pub(crate) fn new(template: impl RouteTemplate) -> Result<Self, LockError> {
         let (template, options) = template.into_parts();
-        let pieces = pieces(&template, PATH_PARAMETERS)
-            .map_err(|error| LockError::config(error.to_string()))?;
+        let pieces =
+            pieces(&template, PATH_PARAMETERS).map_err(|error| LockError::of_template(&error))?;
         let suspects = suspects(&pieces);
         Ok(Self { template, options, pieces, suspects })
     }
@@ -231,7 +231,7 @@ impl RouteKey {
     /// Refuses text such as `{sku_id}` or `$sku_id` where `sku_id` is a parameter: all requests would share
     /// one lock.
     fn check_literals(&self, parameters: &[&str]) -> Result<(), LockError> {
-        parse(&self.template, parameters).map_err(|error| LockError::config(error.to_string()))?;
+        parse(&self.template, parameters).map_err(|error| LockError::of_template(&error))?;
         Ok(())
     }
 }
