@@ -269,7 +269,14 @@ pub(crate) async fn use_lock(held: &HeldLock) {
     if sim.plan.has(Feature::Extend) && sim.dice.one_in(2) {
         let lease = sim.dice.pick(&sim.plan.leases);
         note!("extends {} to {lease:?}", held.owner());
-        maybe_drop(async { expect_no_trouble(&held.extend(lease).await) }).await;
+        // The next extension may take effect before it returns.
+        sim.judge.borrow_mut().see_extension(&sim, held.owner(), sim.plan.longest_lease());
+        let extended = maybe_drop(held.extend(lease)).await;
+        extended.iter().for_each(expect_no_trouble);
+        let is_all = !sim.plan.has(Feature::SeveralKeys) && !sim.plan.has(Feature::MinHold);
+        if is_all && matches!(extended, Some(Ok(()))) {
+            sim.judge.borrow_mut().see_extension(&sim, held.owner(), lease);
+        }
     }
     sim.network.pause(sim.plan.pace).await;
 }

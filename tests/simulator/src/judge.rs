@@ -91,6 +91,7 @@ pub(crate) struct Key {
 }
 
 /// A hold that its client takes for valid.
+#[derive(Clone)]
 struct Hold {
     process: usize,
     key: Arc<str>,
@@ -101,6 +102,8 @@ struct Hold {
     requests: u32,
     /// When the client must have noticed that the lock was taken.
     notices_by: Option<Duration>,
+    /// The lease of its last `extend`, and from when on no earlier renewal is under way.
+    extended: Option<(Duration, Duration)>,
 }
 
 impl Judge {
@@ -144,10 +147,19 @@ impl Judge {
         self.holds = others;
         for (key, owner, left) in inside.holds {
             let known = before.iter().find(|hold| hold.owner == owner);
-            let (since, requests, notices_by) =
-                known.map_or((now, 0, None), |it| (it.since, it.requests, it.notices_by));
             let until = now + sim.plan.on_store_clock(left);
-            self.holds.push(Hold { process, key, owner, until, since, requests, notices_by });
+            let new = Hold {
+                process,
+                key,
+                owner,
+                until,
+                since: now,
+                requests: 0,
+                notices_by: None,
+                extended: None,
+            };
+            known.into_iter().for_each(|known| known.check_renewal(sim, until));
+            self.holds.push(known.map_or(new, |known| Hold { until, ..known.clone() }));
         }
         self.clients[process] = (inside.awaited, inside.is_quiet);
         self.check(sim);
@@ -178,6 +190,13 @@ impl Judge {
             let is_first = self.named.insert(Arc::clone(owner));
             let text = || format!("{owner} is released, and never asked for anything");
             sim.require(!is_first || name != "release", Rule::NothingOwed, text);
+        }
+    }
+
+    /// `owner` has extended its hold to `lease`.
+    pub(crate) fn see_extension(&mut self, sim: &Simulation, owner: &str, lease: Duration) {
+        if let Some(hold) = self.holds.iter_mut().find(|hold| *hold.owner == *owner) {
+            hold.extended = Some((lease, sim.now() + sim.plan.grace()));
         }
     }
 
@@ -304,6 +323,14 @@ impl Key {
 }
 
 impl Hold {
+    /// After an `extend`, renewals ask for its lease.
+    fn check_renewal(&self, sim: &Simulation, until: Duration) {
+        let Some((lease, from)) = self.extended else { return };
+        let is_renewed = until > self.until + ms(1) && sim.now() > from && sim.faults.is_calm();
+        let text = || format!("{} is renewed beyond {lease:?}", self.owner);
+        sim.require(!is_renewed || until <= sim.now() + lease, Rule::Expiry, text);
+    }
+
     fn count_request(&mut self, sim: &Simulation) {
         self.requests += 1;
         let leases = (sim.now() - self.since).div_duration_f64(sim.plan.leases[0]);
