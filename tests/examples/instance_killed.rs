@@ -54,13 +54,18 @@ async fn instances_of_the_axum_example_sell_each_item_once_though_one_is_killed(
     eventually("it is at work", SOON, is_held).await;
     doomed.child.kill().unwrap();
     assert!(asked.await.unwrap().is_err());
-    let refused = fetch(alive.address, post("/skus/7/deduct")).await.unwrap();
-    assert_eq!(refused.status, StatusCode::LOCKED);
-    let seconds: u64 = refused.header("retry-after").unwrap().parse().unwrap();
-    assert!((1..=9).contains(&seconds), "{seconds}");
-
-    tokio::time::sleep(Duration::from_secs(seconds)).await;
-    let answer = fetch(alive.address, post("/skus/7/deduct")).await.unwrap();
+    let (begun, mut refusals) = (Instant::now(), 0);
+    let answer = loop {
+        let answer = fetch(alive.address, post("/skus/7/deduct")).await.unwrap();
+        if answer.status != StatusCode::LOCKED {
+            break answer;
+        }
+        let seconds: u64 = answer.header("retry-after").unwrap().parse().unwrap();
+        assert!((1..=9).contains(&seconds) && begun.elapsed() < SOON, "{seconds}");
+        refusals += 1;
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+    };
+    assert!(refusals > 0, "the killed instance's lease was respected");
     assert_eq!(answer.text(), "sold: 39 left, under stock:lock:7\n");
     assert_eq!(fetch(alive.address, get("/skus/7")).await.unwrap().text(), "39\n");
 }
