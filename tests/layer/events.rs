@@ -48,7 +48,10 @@ impl Subscriber for Notes {
         let mut fields = Fields::default();
         event.record(&mut fields);
         let level = *event.metadata().level();
-        self.0.lock().unwrap().push((level, fields.error, fields.message));
+        // Each hold has these two, also the ones that a test takes itself.
+        if !["lock acquired", "lock released"].contains(&&*fields.message) {
+            self.0.lock().unwrap().push((level, fields.error, fields.message));
+        }
     }
 
     fn enter(&self, _: &Id) {}
