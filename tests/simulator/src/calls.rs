@@ -25,6 +25,7 @@ pub(crate) struct Call {
     /// How many holders it allows.
     limit: u32,
     wait: Duration,
+    retry_errors: Duration,
     lease: Duration,
     min_hold: Option<Duration>,
     max_hold: Option<Duration>,
@@ -74,11 +75,14 @@ impl Call {
         let wait = plan.time(dice, longest_wait).max(dice.up_to(longest_wait)).max(ms(1));
         let min_hold =
             uses_option(Feature::MinHold).then(|| plan.time(dice, plan.longest_rest()).max(ms(1)));
+        let wait = if uses(Feature::SingleTries) { Duration::ZERO } else { wait };
+        let retries = wait.is_zero() && entrance != Entrance::Attribute && dice.one_in(2);
         let call = Self {
             process,
             entrance,
             limit,
-            wait: if uses(Feature::SingleTries) { Duration::ZERO } else { wait },
+            wait,
+            retry_errors: if retries { ms(500) } else { Duration::ZERO },
             lease,
             min_hold,
             max_hold: uses_option(Feature::MaxHold).then(|| lease + plan.time(dice, plan.pace)),
@@ -113,6 +117,9 @@ impl Call {
         };
         if let (Err(error), None) = (&outcome, self.body_begun_at.get()) {
             self.check_wait(error.kind() == LockErrorKind::Timeout);
+            let is_early = sim().now() < self.begun_at + self.retry_errors;
+            let gives_up = is_early && error.to_string().contains("refused");
+            sim().require(!gives_up, Rule::Wait, || format!("{self:?} does not retry: {error}"));
         }
         note!("the call of {} ends", self.begun_at.as_millis());
         expect_no_trouble(&outcome);
@@ -142,9 +149,7 @@ impl Call {
         if uses(Feature::MaxWaiters) {
             options = options.max_waiters(sim.dice.below(3));
         }
-        if self.wait.is_zero() && sim.dice.one_in(3) {
-            options = options.retry_errors(ms(500));
-        }
+        options = options.retry_errors(self.retry_errors);
         if uses(Feature::Background) {
             options.release(Release::Background)
         } else {
