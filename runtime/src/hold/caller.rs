@@ -184,6 +184,11 @@ impl Caller {
         is_in_time
             && match refusal {
                 Refusal::Store(error) => error.kind == StoreErrorKind::Unavailable,
+                // Another caller of this process is in the way, and cannot reach the store either.
+                Refusal::Held(None) => {
+                    let report = self.client.table().waiters.report(&self.key, self.begun_at, None);
+                    report.owner.is_none() && report.trouble.is_some()
+                }
                 // An earlier try took the lock, and its answer was lost.
                 Refusal::Held(Some(owner)) => {
                     self.client.instance.made(owner) && self.client.table().releases.owes(owner)
