@@ -44,6 +44,8 @@ pub enum Rule {
     NothingLeft,
     /// No release is sent or owed for an owner that never asked for anything.
     NothingOwed,
+    /// A call with several keys never waits for one while it holds a later one.
+    Order,
     /// Without a fault, no lock stays in the store for an owner that has no use for it.
     Orphan,
     /// The requests for a hold are bounded by its length.
@@ -132,7 +134,7 @@ impl Judge {
     /// The owners under which `process` holds `key`.
     pub(crate) fn owners(&self, process: usize, key: &str) -> impl Iterator<Item = &Arc<str>> {
         let own = self.holds.iter().filter(move |it| it.process == process && *it.key == *key);
-        own.map(|hold| &hold.owner).collect::<Vec<_>>().into_iter()
+        own.map(|hold| &hold.owner)
     }
 
     pub(crate) fn is_quiet(&self, process: usize) -> bool {
@@ -160,6 +162,15 @@ impl Judge {
             };
             known.into_iter().for_each(|known| known.check_renewal(sim, until));
             self.holds.push(known.map_or(new, |known| Hold { until, ..known.clone() }));
+        }
+        // Only then are all holds and waiters of a process those of one call.
+        if sim.plan.users == 1 && !sim.plan.has(Feature::Nesting) {
+            let first = inside.awaited.iter().filter(|key| KEYS.contains(&&***key)).min();
+            let mut later = KEYS.iter().filter(|key| first.is_some_and(|first| **key > &**first));
+            let held = later.find(|key| self.owners(process, key).count() > 0);
+            sim.require(held.is_none(), Rule::Order, || {
+                format!("p{process} awaits {first:?}, and holds {held:?}")
+            });
         }
         self.clients[process] = (inside.awaited, inside.is_quiet);
         self.check(sim);
