@@ -94,6 +94,9 @@ impl Call {
             keys,
         };
         call.keys.iter().for_each(|key| sim.judge.borrow_mut().key(key).wanted.push(limit));
+        if call.is_in_line() {
+            sim.judge.borrow_mut().key(call.keys[0]).line.push((process, call.begun_at));
+        }
         call
     }
 
@@ -117,9 +120,7 @@ impl Call {
         };
         if let (Err(error), None) = (&outcome, self.body_begun_at.get()) {
             self.check_wait(error.kind() == LockErrorKind::Timeout);
-            let is_early = sim().now() < self.begun_at + self.retry_errors;
-            let gives_up = is_early && error.to_string().contains("refused");
-            sim().require(!gives_up, Rule::Wait, || format!("{self:?} does not retry: {error}"));
+            self.check_refusal(error);
         }
         note!("the call of {} ends", self.begun_at.as_millis());
         expect_no_trouble(&outcome);
@@ -166,6 +167,7 @@ impl Call {
         let (sim, process) = (sim(), self.process);
         note!("the body of {} begins as {}", self.begun_at.as_millis(), held.owner());
         self.check_wait(false);
+        self.check_order();
         self.stop_wanting();
         self.body_begun_at.set(Some(sim.now()));
         sim.look_into(Thread::callers(process));
@@ -239,8 +241,46 @@ impl Call {
         );
     }
 
+    fn check_refusal(&self, error: &LockError) {
+        let sim = sim();
+        let is_early = sim.now() < self.begun_at + self.retry_errors;
+        let gives_up = is_early && error.to_string().contains("refused");
+        sim.require(!gives_up, Rule::Wait, || format!("{self:?} does not retry: {error}"));
+        let is_try = self.wait.is_zero() && self.limit == u32::MAX && !self.is_reentry;
+        if is_try
+            && self.keys.len() == 1
+            && error.kind() == LockErrorKind::Timeout
+            && sim.faults.is_calm()
+        {
+            let strict_at = sim.judge.borrow_mut().key(self.keys[0]).strict_at;
+            let has_cause = strict_at + sim.plan.grace() >= self.begun_at;
+            sim.require(has_cause, Rule::Idle, || format!("{self:?} is refused among readers"));
+        }
+    }
+
+    /// On a slow network, a caller that asks the store directly may be overtaken.
+    fn check_order(&self) {
+        let sim = sim();
+        let is_due = self.is_in_line() && sim.faults.is_calm() && sim.plan.latency <= ms(5);
+        let mut judge = sim.judge.borrow_mut();
+        let is_earlier = |it: &(usize, Duration)| it.0 == self.process && it.1 < self.begun_at;
+        let overtakes =
+            is_due && !judge.has_taken() && judge.key(self.keys[0]).line.iter().any(is_earlier);
+        sim.require(!overtakes, Rule::Order, || format!("{self:?} overtakes an earlier call"));
+    }
+
+    fn is_in_line(&self) -> bool {
+        self.limit == 1 && self.keys.len() == 1 && !self.wait.is_zero() && !self.is_reentry
+    }
+
     fn stop_wanting(&self) {
         let sim = sim();
+        if self.is_in_line() && self.body_begun_at.get().is_none() {
+            let mut judge = sim.judge.borrow_mut();
+            let line = &mut judge.key(self.keys[0]).line;
+            let own = line.iter().position(|it| *it == (self.process, self.begun_at));
+            line.swap_remove(own.expect("it was added"));
+        }
         for key in self.keys.iter().filter(|_| self.body_begun_at.get().is_none()) {
             let mut judge = sim.judge.borrow_mut();
             let wanted = &mut judge.key(key).wanted;

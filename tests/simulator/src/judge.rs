@@ -28,7 +28,7 @@ pub enum Rule {
     Detached,
     /// No hold lasts longer than its `max_hold`, and no key longer than the leases that were asked for.
     Expiry,
-    /// Without a fault, no lock has room while somebody waits for it.
+    /// Without a fault, no lock has room while somebody waits for it, and readers do not refuse a reader.
     Idle,
     /// No more callers hold a lock than the strictest of them allows.
     Limit,
@@ -44,7 +44,8 @@ pub enum Rule {
     NothingLeft,
     /// No release is sent or owed for an owner that never asked for anything.
     NothingOwed,
-    /// A call with several keys never waits for one while it holds a later one.
+    /// A call with several keys never waits for one while it holds a later one. Without a fault, the
+    /// callers of one process get an exclusive lock in the order in which they came.
     Order,
     /// Without a fault, no lock stays in the store for an owner that has no use for it.
     Orphan,
@@ -78,6 +79,10 @@ pub(crate) struct Judge {
 pub(crate) struct Key {
     /// How many holders each call allows that has yet to get this key.
     pub(crate) wanted: Vec<u32>,
+    /// The process and the start of each exclusive call that waits for this key alone.
+    pub(crate) line: Vec<(usize, Duration)>,
+    /// When somebody last held or wanted it who does not share it with any number.
+    pub(crate) strict_at: Duration,
     /// Until then, `force_unlock` may replace its holders.
     pub(crate) forced_until: Duration,
     /// Until then, `min_hold` or `detach` keeps it without a hold.
@@ -231,6 +236,10 @@ impl Judge {
                 holds.partition(|it| self.taken.contains(&it.owner));
             key.check_safety(sim, name, &valid);
             taken.into_iter().for_each(|hold| hold.check_notice(sim));
+            let limits = key.holders.iter().map(|(owner, _)| limit_of(owner));
+            if limits.chain(key.wanted.iter().copied()).any(|limit| limit < u32::MAX) {
+                key.strict_at = now;
+            }
             if sim.faults.is_calm() {
                 let is_awaited = self.clients.iter().flat_map(|it| &it.0).any(|it| **it == **name);
                 if is_awaited {
