@@ -318,12 +318,12 @@ impl Key {
         self.used_at.retain(|owner, _| self.holders.iter().any(|it| it.0 == *owner));
         for (owner, ends) in &self.holders {
             let used_at = self.used_at.entry(Arc::clone(owner)).or_insert(now);
-            // A shutdown or `max_hold` ends the hold of a body that is only signalled, and leaves its lock.
+            // A shutdown or `max_hold` ends the hold of work that cannot be stopped, and leaves its lock.
             let is_stopping = sim.plan.has(Feature::MaxHold)
                 || sim.stopping.borrow().iter().any(|it| owner.starts_with(it));
             let hold = holds.iter().find(|hold| hold.owner == *owner);
             *used_at = match hold {
-                _ if is_stopping && sim.plan.has(Feature::Signal) => *ends,
+                _ if is_stopping && sim.plan.has_lasting_work() => *ends,
                 Some(hold) => hold.until,
                 None => self.kept_until.max(self.forced_until).max(*used_at).min(now),
             };

@@ -111,6 +111,12 @@ impl Plan {
         self.features.contains(&feature)
     }
 
+    /// Whether some work goes on after its hold has ended: a body that is only signalled, or that of a
+    /// worker with an attached guard.
+    pub(crate) fn has_lasting_work(&self) -> bool {
+        self.has(Feature::Signal) || self.has(Feature::Detach)
+    }
+
     /// How long the clients may take, without a fault, to act on a change: they may have to connect
     /// first, and wait 50 ms for a try of their own.
     pub(crate) fn grace(&self) -> Duration {

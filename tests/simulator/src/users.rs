@@ -235,7 +235,9 @@ async fn shut_down(process: usize, ticks: Rc<Ticks>) {
     let has_asked = !sim.network.connections_of(process).is_empty();
     let has_stood_still = !sim.tasks.paused_until(Thread::callers(process)).is_zero();
     sim.require(!is_owing || has_asked || has_stood_still, Rule::NothingOwed, || error.to_string());
-    sim.require(!is_owing || !sim.faults.is_calm(), Rule::NothingLeft, || error.to_string());
+    // Such work may release its lock just when the shutdown gives up.
+    let has_cause = !sim.faults.is_calm() || plan.has_lasting_work();
+    sim.require(!is_owing || has_cause, Rule::NothingLeft, || error.to_string());
 }
 
 /// Waits until all that was begun may have ended by itself, and checks that it has.
