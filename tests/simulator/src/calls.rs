@@ -258,10 +258,13 @@ impl Call {
         }
     }
 
-    /// On a slow network, a caller that asks the store directly may be overtaken.
+    /// A caller that asks the store directly may be overtaken, on a slow network or beside other tries.
     fn check_order(&self) {
         let sim = sim();
-        let is_due = self.is_in_line() && sim.faults.is_calm() && sim.plan.latency <= ms(5);
+        let is_due = self.is_in_line()
+            && sim.faults.is_calm()
+            && sim.plan.latency <= ms(5)
+            && !sim.plan.has(Feature::SingleTries);
         let mut judge = sim.judge.borrow_mut();
         let is_earlier = |it: &(usize, Duration)| it.0 == self.process && it.1 < self.begun_at;
         let overtakes =

@@ -111,6 +111,8 @@ impl Faults {
             Fault::Delay => network.delay(id, direction, end),
             Fault::Deletion => {
                 let key = dice.pick(&KEYS[..plan.keys]);
+                // The message may come from a request whose effect the judge has yet to see.
+                sim.judge.borrow_mut().see_store(sim, [].into_iter());
                 sim.store.borrow_mut().delete(key, sim.now());
                 sim.judge.borrow_mut().see_deletion(sim, key);
             }
