@@ -19,6 +19,7 @@ on_every_store! {
     detached_lock_is_taken_by_one_of_several_and_by_nobody_in_between: admin detach,
     detached_lock_that_nobody_takes_is_free_after_its_time: admin detach,
     waiter_learns_of_a_detached_lock_though_those_before_it_give_up: admin detach offers,
+    waiter_learns_of_a_detached_lock_though_readers_before_it_give_up: admin detach groups offers,
     guard_goes_back_into_the_text_that_it_came_from: admin detach,
     attach_on_a_client_that_was_shut_down_leaves_the_lock_detached: admin detach,
     attach_that_is_dropped_at_any_moment_leaves_the_lock_detached: admin detach,
@@ -85,13 +86,22 @@ async fn detached_lock_that_nobody_takes_is_free_after_its_time(store: Store) {
 }
 
 /// This is needed when a queue redelivers a message.
-/// The store tells only the first two that the lock ends sooner.
 async fn waiter_learns_of_a_detached_lock_though_those_before_it_give_up(store: Store) {
+    third_waiter_is_woken(store, LockOptions::new()).await;
+}
+
+async fn waiter_learns_of_a_detached_lock_though_readers_before_it_give_up(store: Store) {
+    third_waiter_is_woken(store, SHARED).await;
+}
+
+/// The store tells only the `first` two that the lock ends sooner.
+async fn third_waiter_is_woken(store: Store, first: LockOptions) {
     let key = unique_key("news");
     let guard = store.client().on(&key).lease(2 * LONG).acquire().await.unwrap();
     let mut waiters = Vec::new();
-    for count in 1..=3 {
-        waiters.push(tokio::spawn(unpolled(store.builder()).on(&key).wait(4 * LONG).acquire()));
+    for (count, options) in (1..).zip([first.clone(), first, LockOptions::new()]) {
+        let request = unpolled(store.builder()).on(&key).options(options);
+        waiters.push(tokio::spawn(request.wait(4 * LONG).acquire()));
         queued(&store, &key, count).await;
     }
     let last = waiters.pop().unwrap();

@@ -163,9 +163,7 @@ impl Jobs {
         };
         // The connection may have ended right after its answer.
         self.note_connection(reply.is_ok() && self.channel.get_open().is_some());
-        // Where several may hold the lock, the release itself tells the next contender.
         if matches!(reply, Ok(Released::Taken))
-            && due.lock.kind.is_exclusive()
             && client.table().releases.has_news(due.id)
             && let Some(channel) = self.channel.get_open()
         {
