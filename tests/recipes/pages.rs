@@ -31,7 +31,11 @@ fn recipes_are_the_files_that_run() {
 
 #[test]
 fn readmes_show_the_program_that_is_built() {
-    let programs = [include_str!("printed/readme.rs"), include_str!("printed/race.rs")];
+    let programs = [
+        include_str!("printed/attribute.rs"),
+        include_str!("printed/readme.rs"),
+        include_str!("printed/race.rs"),
+    ];
     let without_comments = |code: &str| -> Vec<String> {
         code.lines().map(|line| line.split(" // ").next().unwrap().to_owned()).collect()
     };
@@ -64,6 +68,22 @@ mod readme {
         assert_eq!(statuses().await, [423, 423]);
         guard.release().await.unwrap();
         assert_eq!(statuses().await, [200, 200]);
+    }
+}
+
+mod attribute {
+    use distlock::{LockClient, LockErrorKind, LockKey};
+
+    include!("printed/attribute.rs");
+
+    #[tokio::test(start_paused = true)]
+    async fn each_sku_has_its_own_lock() {
+        let locks = LockClient::in_memory();
+        let _guard = locks.lock(LockKey::literal("stock:lock:7")).acquire().await.unwrap();
+
+        let error = locks.scope_default(deduct(7)).await.unwrap_err();
+        assert_eq!(error.kind(), LockErrorKind::Timeout);
+        assert_eq!(locks.scope_default(deduct(8)).await.unwrap(), "sold one of 8");
     }
 }
 
