@@ -1,4 +1,4 @@
-//! Rooms of the runtime: each file imports from its own room and from rooms below, never upward, and in no
+//! Layers of the runtime: each file imports from its own layer and from layers below, never upward, and in no
 //! published crate do files import each other in circles.
 //!
 //! The test reads the paths that start with `crate`, `super`, `self` or the name of a child module. Code for
@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
-/// The rooms, from the top down.
-const ROOMS: &[&[&str]] = &[
+/// The layers, from the top down.
+const LAYERS: &[&[&str]] = &[
     &["lib", "__private", "guide"],
     &["layer"],
     &["testing"],
@@ -33,17 +33,17 @@ const ROOMS: &[&[&str]] = &[
 ];
 
 #[test]
-fn rooms_import_downwards_only() {
+fn layers_import_downwards_only() {
     let files = Files::read("runtime/src");
     let mut upward = Vec::new();
     for (file, imports) in &files.imports {
         for import in imports {
-            if room(import) < room(file) {
+            if layer(import) < layer(file) {
                 upward.push(format!("{file} imports {import}"));
             }
         }
     }
-    assert!(upward.is_empty(), "imports from a room above:\n{}", upward.join("\n"));
+    assert!(upward.is_empty(), "imports from a layer above:\n{}", upward.join("\n"));
 }
 
 #[test]
@@ -54,11 +54,11 @@ fn files_do_not_import_each_other_in_circles() {
     }
 }
 
-/// The index of `module`'s room in `ROOMS`.
-fn room(module: &str) -> usize {
+/// The index of `module`'s layer in `LAYERS`.
+fn layer(module: &str) -> usize {
     let first = module.split("::").next().unwrap_or_default();
-    ROOMS.iter().position(|rooms| rooms.contains(&first)).unwrap_or_else(|| {
-        panic!("{module} is in no room: name its room in tests/repository/architecture.rs and CONTRIBUTING.md")
+    LAYERS.iter().position(|layers| layers.contains(&first)).unwrap_or_else(|| {
+        panic!("{module} is in no layer: name its layer in tests/repository/architecture.rs and CONTRIBUTING.md")
     })
 }
 
