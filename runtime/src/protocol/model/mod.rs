@@ -24,19 +24,9 @@
 //! longer than its bodies do, and latency is one more kind of fault. Every path ends, since each
 //! caller arrives once. So "eventually" is checked on every path as a time limit from [`bounds`].
 //!
-//! # What it found, and what it would find
+//! # Mistakes that the rules catch
 //!
-//! The model found these bugs, each now covered by a unit test or a rule. A waiter polled just
-//! after its offer expired was never woken again (`waiters`). Ending a hold that was passed on
-//! removed the next hold from the queue (`hold`). A contender's late reply displaced a newer offer,
-//! which was then never released (`waiters`). Releasing the lock of an answered request also
-//! settled an unanswered request, which took effect later (`releases`). The last release was sent
-//! before the lease ended, or not at all, or was judged by the time of its reply (`releases`,
-//! `hold`).
-//!
-//! Deliberate mistakes, and the rules that caught them:
-//!
-//! | mistake | broken rule |
+//! | deliberate mistake | broken rule |
 //! |---|---|
 //! | a grant counts from its answer instead of from its send | never two valid holds |
 //! | renewal without a look at the owner | never two valid holds |
