@@ -71,11 +71,11 @@ pub enum LockErrorKind {
     NotInstalled,
     /// `max_waiters` callers of this process already wait for the key.
     QueueFull,
-    /// The calling chain holds this key already and `reentrant` is off.
+    /// A nested call cannot re-enter: `reentrant` is off, or it asks for a stricter kind of lock.
     Reentrant,
     /// The client was shut down.
     ShutDown,
-    /// Another owner held the lock for the whole `wait`, or that ended before the store could answer.
+    /// `wait` expired while another owner held the lock, or before the store could reply.
     Timeout,
 }
 

@@ -96,7 +96,7 @@ pub mod glossary {}
 #[cfg_attr(not(doctest), doc = include_str!("../docs/guarantees.md"))]
 pub mod guarantees {}
 
-/// What checks each promise of the library, and what nothing checks.
+/// How each guarantee is tested, and what is not covered.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/how-it-is-tested.md")]
@@ -115,14 +115,14 @@ pub mod jobs {}
 #[doc = include_str!("../docs/keys.md")]
 pub mod keys {}
 
-/// Letting several callers in at once, by [`shared`](crate::LockOptions::shared) or
+/// Read-write locks and semaphores: [`shared`](crate::LockOptions::shared) and
 /// [`max_holders`](crate::LockOptions::max_holders).
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/kinds.md")]
 pub mod kinds {}
 
-/// One instance works, and the others stand by: [`Leader`](crate::Leader).
+/// Leader election: [`Leader`](crate::Leader).
 ///
 #[doc = include_str!("links.md")]
 #[cfg_attr(any(not(doctest), feature = "cron"), doc = include_str!("../docs/leader.md"))]

@@ -9,7 +9,7 @@ use crate::error::{LockError, LockErrorKind};
 use crate::options::LockOptions;
 use crate::util::shown::Quoted;
 
-/// The key of a lock, and the template that it was made by.
+/// The key of a lock, and the template that it was made from.
 ///
 /// Made by [`lock_key!`](crate::lock_key), by a [`lock_template!`](crate::lock_template) or,
 /// without placeholders, by [`LockKey::literal`]. An invalid key, such as one with an empty value,
@@ -72,8 +72,7 @@ impl LockKey {
         Self { text, template, extras }
     }
 
-    /// Creates a key from a text in which `<` and `>` are characters like any other: for tools that are given whole
-    /// keys, as they stand in the store.
+    /// Creates a key in which `<` and `>` are ordinary characters, for tools that take stored keys.
     ///
     /// ```
     /// use distlock::LockKey;
@@ -87,7 +86,7 @@ impl LockKey {
         Self { text, template: None, extras }
     }
 
-    /// Tells whether the key can be used.
+    /// Checks that the key is valid.
     ///
     /// # Errors
     ///

@@ -51,7 +51,7 @@ pub mod __simulator {
 #[cfg(feature = "redis")]
 pub mod servers {}
 
-/// A quorum of Redis servers, and waiting for replicas.
+/// Redlock on a quorum of Redis servers, and waiting for replicas.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/quorum.md")]

@@ -59,7 +59,7 @@ impl LockClient {
     ///
     /// # Panics
     ///
-    /// Panics if the lock is not held, or is held as a shared or limited one. The message names the caller and the key.
+    /// If the lock is not held exclusively. The message names the caller and the key.
     ///
     /// # Examples
     ///

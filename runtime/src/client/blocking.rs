@@ -42,7 +42,7 @@ pub struct BlockingClient {
 }
 
 impl LockClient {
-    /// A client of the same store whose calls block the calling thread, for code that is not async.
+    /// Returns a blocking client for the same store, for synchronous code.
     #[must_use]
     pub fn blocking(&self) -> BlockingClient {
         BlockingClient { client: self.clone() }
@@ -55,7 +55,7 @@ impl BlockingClient {
         BlockingRequest { request: self.client.lock(key) }
     }
 
-    /// Starts a request for the locks of all `keys` at once, as [`LockClient::lock_all`] does.
+    /// Starts a request for the locks of all `keys`, as [`LockClient::lock_all`] does.
     pub fn lock_all(&self, keys: impl IntoIterator<Item = LockKey>) -> BlockingRequest {
         BlockingRequest { request: self.client.lock_all(keys) }
     }
@@ -117,7 +117,7 @@ impl BlockingRequest {
         Ok(BlockingGuard { held: entries.held(), entries })
     }
 
-    /// Tries once: `None` if another owner has the lock.
+    /// Tries to acquire the lock without waiting. Returns `None` if another owner holds it.
     ///
     /// The next try succeeds as soon as that owner is done, so this alone does not ensure that a
     /// job runs only once. See [the guide](crate::guide::jobs).
@@ -133,7 +133,7 @@ impl BlockingRequest {
         }
     }
 
-    /// Runs `body` under the lock and releases it, whatever the body does.
+    /// Runs `body` under the lock, and releases it when the body returns or panics.
     ///
     /// # Errors
     ///
@@ -147,7 +147,7 @@ impl BlockingRequest {
     }
 }
 
-/// A lock held by code that blocks; dropping it releases in the background.
+/// A lock held by synchronous code. Dropping the guard releases the lock in the background.
 #[must_use = "a guard that is dropped at once releases at once"]
 pub struct BlockingGuard {
     entries: Entries,
@@ -168,8 +168,8 @@ impl BlockingGuard {
 
     /// Runs `body` under this lock, so that nested calls on the same key re-enter it.
     ///
-    /// This cannot fail, so like any code beside a guard, `body` runs even if the lock has ended:
-    /// call [`check`](HeldLock::check) first, or use [`run`](BlockingRequest::run).
+    /// `body` runs even if the lock is already lost. Call [`check`](HeldLock::check) first, or use
+    /// [`run`](BlockingRequest::run).
     pub fn scope<T>(&self, body: impl FnOnce() -> T) -> T {
         let mut scope = self.entries.scope();
         let _inside = scope::enter(&mut scope);

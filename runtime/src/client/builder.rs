@@ -65,12 +65,12 @@ impl LockClient {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the call closes what it opened.
+    /// Dropping the call closes its connections.
     ///
     /// # Errors
     ///
     /// - `Config`: the URL cannot be used; the message says why.
-    /// - `Backend`: the server did not answer within the default `wait` (3 seconds), or refused.
+    /// - `Backend`: the server rejected the client, or did not reply within 3 seconds (`wait`).
     ///
     /// # Examples
     ///
@@ -144,7 +144,7 @@ impl LockClientBuilder {
         Self { store: Some(Store::Url(url.into())), ..self }
     }
 
-    /// Sets a store in this process; clients on clones of one store exclude each other.
+    /// Uses an in-memory store. Clients on clones of one store exclude each other.
     pub fn memory_store(self, store: MemoryStore) -> Self {
         Self { store: Some(Store::Memory(store)), ..self }
     }
@@ -160,10 +160,10 @@ impl LockClientBuilder {
         Self { store: Some(Store::Redis(Box::new(client))), ..self }
     }
 
-    /// Calls `ask` for the user and password at each sign-in to Redis, PostgreSQL, MariaDB, MySQL or
-    /// etcd. Use this for passwords that expire, such as a cloud provider's tokens. If the store
-    /// refuses them, a call asks again within its `wait`. Connections to sentinels still use the
-    /// credentials in the URL.
+    /// Calls `ask` for the user and password whenever the client authenticates to Redis,
+    /// PostgreSQL, MariaDB, MySQL or etcd. Use this for passwords that expire, such as a cloud
+    /// provider's tokens. If the store rejects them, a call retries within its `wait`. Connections
+    /// to sentinels still use the credentials in the URL.
     ///
     /// Defaults to user and password of the URL.
     ///
@@ -220,9 +220,8 @@ impl LockClientBuilder {
         self
     }
 
-    /// Like [`tls_client_cert`](Self::tls_client_cert), but asks for the certificate whenever a
-    /// connection is opened: for certificates that are replaced while the program runs. `ask` gives
-    /// the certificate with its chain, and the private key.
+    /// Like [`tls_client_cert`](Self::tls_client_cert), but supports certificate rotation: `ask` is
+    /// called for each new connection, and returns the certificate chain and the private key.
     ///
     /// Defaults to none.
     ///
@@ -271,7 +270,7 @@ impl LockClientBuilder {
         Self { namespace: Some(namespace.into()), ..self }
     }
 
-    /// Sets the name that this client's owner strings begin with, for an operator to read.
+    /// Sets the prefix of this client's owner strings, by which operators identify a holder.
     ///
     /// Defaults to `host:pid`.
     pub fn instance(self, instance: impl Into<String>) -> Self {
@@ -347,8 +346,8 @@ impl LockClientBuilder {
     /// other processes get their turn. With zero passes the store decides every time, and
     /// background releases are sent immediately.
     ///
-    /// Longer turns save commands, shorter ones let other processes in sooner:
-    /// [measured](crate::costs#hand-over-within-a-process).
+    /// Longer turns [save commands](crate::costs#hand-over-within-a-process), and shorter ones let
+    /// other processes in sooner.
     ///
     /// Defaults to 1024 passes within 20 milliseconds.
     pub fn local_handoff(mut self, passes: u32, within: Duration) -> Self {
@@ -356,12 +355,12 @@ impl LockClientBuilder {
         self
     }
 
-    /// Leaves a key free for `moment` after each release, so that
-    /// [programs that poll for it](crate::guide::coming_from#sharing-a-key-with-another-library) get their turn. For the
-    /// callers of this client the lock counts as held meanwhile. At most 1 second; for one Redis server, Sentinel or a
-    /// cluster.
+    /// Leaves a key free for `moment` after each release, so that [programs that poll for
+    /// it](crate::guide::coming_from#sharing-a-key-with-another-library) get their turn. This
+    /// client's callers treat the lock as held meanwhile. The limit is 1 second, and the store must
+    /// be a single Redis server, Sentinel or a cluster.
     ///
-    /// Defaults to zero: a release gives the lock to the next in line at once.
+    /// Defaults to zero: a release passes the lock to the next waiter immediately.
     ///
     /// ```
     /// use std::time::Duration;
@@ -430,15 +429,14 @@ impl LockClientBuilder {
     /// replication delay to each acquire and renewal. If the replicas do not acknowledge in time,
     /// the acquire fails, or the lock is lost at its deadline.
     ///
-    /// Defaults to 0: replicas are not asked.
+    /// Defaults to 0: the client does not wait for replicas.
     pub fn min_replicas(mut self, min_replicas: u32) -> Self {
         self.store_settings.min_replicas = min_replicas;
         self
     }
 
-    /// Makes a client that only looks at locks, so its user needs no right to write: see
-    /// [operating](crate::guide::operating#read-only-access). Taking or freeing a
-    /// lock through it is an error of kind `Config`.
+    /// Makes a client that [only inspects locks](crate::guide::operating#read-only-access), and
+    /// needs no write permission. Acquiring or freeing a lock through it fails with `Config`.
     ///
     /// ```
     /// let viewer = distlock::LockClient::builder().url("memory:").read_only().build()?;
@@ -508,17 +506,17 @@ impl LockClientBuilder {
     /// become reachable shortly after the program starts. With a `wait` of zero it tries once.
     /// Permanent errors, such as a wrong password, are not retried.
     ///
-    /// It then opens the connection for renewals. If that fails, the client is returned all the
-    /// same: renewals use the connections of callers until they have their own.
+    /// It then opens the connection for renewals. If that fails, the call still succeeds, and
+    /// renewals use the callers' connections until they have their own.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the call closes what it opened.
+    /// Dropping the call closes its connections.
     ///
     /// # Errors
     ///
     /// - `Config`: a setting is invalid; the message names it.
-    /// - `Backend`: the store did not answer in time, or refused.
+    /// - `Backend`: the store did not reply in time, or rejected the client.
     pub async fn connect(self) -> Result<LockClient, LockError> {
         let wait = self.defaults.resolve()?.wait();
         let client = self.build()?;

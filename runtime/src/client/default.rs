@@ -31,9 +31,8 @@ impl LockClient {
         ))
     }
 
-    /// The client that the attribute uses without `client = ...`: that of the nearest
-    /// [`scope_default`](Self::scope_default) around the calling code, or else the installed
-    /// client.
+    /// Returns the client that the attribute uses without `client = ...`: that of the innermost
+    /// [`scope_default`](Self::scope_default), or else the installed one.
     ///
     /// # Errors
     ///
@@ -55,8 +54,8 @@ impl LockClient {
         default_client()
     }
 
-    /// Runs `future` with this client as the default one, for this call chain only: so each test can
-    /// have its own. Spawned tasks do not inherit it.
+    /// Runs `future` with this client as the default, so that each test can have its own. Spawned
+    /// tasks do not inherit it.
     ///
     /// # Cancel safety
     ///

@@ -5,14 +5,14 @@ use crate::error::{LockError, LockErrorKind};
 use crate::state::{ClientState, Duties};
 
 impl LockClient {
-    /// Tells this client's [jobs](Self::job) and [leaders](Self::leader) to begin nothing new, so
+    /// Stops this client's [jobs](Self::job) and [leaders](Self::leader) from starting new work, so
     /// that other instances take over. Call it as soon as the process is told to stop. It cannot be
     /// undone. See [the guide](crate::guide::shutdown).
     ///
-    /// - A job claims no further tick. One that it has claimed, or has asked the store for, runs as
-    ///   usual. Then its `run` returns `Ok`.
+    /// - A job claims no more ticks. A tick whose claim is granted or in flight runs as usual. Then
+    ///   the job's `run` returns `Ok`.
     /// - A standby leaves the election, and its `run` returns `Ok`. A leader keeps its term until
-    ///   [`shutdown`](Self::shutdown), and is no candidate any more if the term ends earlier.
+    ///   [`shutdown`](Self::shutdown), and does not rejoin the election if the term ends earlier.
     /// - All other calls get their locks as before, and no work is told to
     ///   [stop](crate::HeldLock::stopping).
     ///

@@ -42,8 +42,7 @@ impl ForcedUnlock {
         self.was_held
     }
 
-    /// Whether the work of the former holder may still be running while the next holder has the
-    /// lock.
+    /// Whether the former holder's work may overlap with the next holder's.
     #[must_use]
     pub fn may_still_run(&self) -> bool {
         !self.may_run_for.is_zero()
@@ -79,7 +78,7 @@ impl LockClient {
     /// - `InvalidKey`, or `ForeignValue` for a value that is not a lock, which is left untouched.
     /// - `Config`: the store does not support this (a quorum, or locks in files), or the client is
     ///   [read-only](crate::LockClientBuilder::read_only).
-    /// - `Backend`: the store did not answer within the default `wait`, or refused.
+    /// - `Backend`: the store did not reply within the default `wait`, or rejected the request.
     ///
     /// # Examples
     ///

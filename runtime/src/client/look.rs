@@ -16,8 +16,8 @@ use crate::hold::refusal;
 use crate::key::IntoLockKey;
 
 impl LockClient {
-    /// Asks the store for the holders and waiters of a lock. [A table](crate::guide::operating)
-    /// compares the ways to ask.
+    /// Asks the store for the holders and waiters of a lock. [The guide](crate::guide::operating)
+    /// compares this with similar methods.
     ///
     /// # Cancel safety
     ///
@@ -216,7 +216,7 @@ impl LockPages {
     /// # Errors
     ///
     /// - `Config`: the store cannot list its locks (a quorum, or locks in files).
-    /// - `Backend`: the store did not answer, or refused. A further call asks for the same page.
+    /// - `Backend`: the request failed or timed out. The next call fetches the same page.
     pub async fn next(&mut self) -> Result<Option<Vec<LockHolder>>, LockError> {
         consume_budget().await;
         let Some(from) = self.next.clone() else { return Ok(None) };

@@ -179,7 +179,7 @@ impl LockClient {
         self.0.state.instance.name()
     }
 
-    /// Where the store is, for logs and pages: its URL without user, password and parameters.
+    /// The store's URL without user, password and parameters, which is safe to log.
     ///
     /// ```
     /// let locks = distlock::LockClient::builder().url("redis://app:secret@redis.example/2").build()?;

@@ -17,8 +17,7 @@ use crate::util::instance::instance_of;
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct LockOwner(Arc<str>);
 
-/// One holder of a lock, as returned by [`LockClient::inspect`](crate::LockClient::inspect) and
-/// similar methods.
+/// One holder of a lock, as returned by [`LockClient::inspect`](crate::LockClient::inspect).
 ///
 /// Pass it to [`LockClient::force_unlock`](crate::LockClient::force_unlock) to remove only this
 /// holder.
@@ -118,7 +117,7 @@ impl LockHolder {
     }
 
     /// How long the lock has been held. Known for the inspecting client's own locks, and in a
-    /// [survey](crate::LockClient::survey) if the holder told it.
+    /// [survey](crate::LockClient::survey) if the holder reported it.
     #[must_use]
     pub fn age(&self) -> Option<Duration> {
         self.age
@@ -159,16 +158,15 @@ impl LockStatus {
     }
 
     /// The waiters (at most 1000), in queue order. A client has one entry for all its callers,
-    /// which queue in its memory. The entry asks for one kind of lock, as a rule the kind that the
-    /// first of them wants. A [survey](crate::LockClient::survey) counts the callers.
+    /// usually for the kind of lock that the first of them wants. A
+    /// [survey](crate::LockClient::survey) counts the callers.
     #[must_use]
     pub fn waiting(&self) -> &[LockOwner] {
         &self.waiting
     }
 
-    /// The length of the queue, which may include dead processes. `None` if the store does not
-    /// report it: on a quorum, for locks in files, in MariaDB and MySQL, and in the Redisson
-    /// format.
+    /// The length of the queue, which may include dead processes. `None` if the store [does not
+    /// report waiters](crate::guide::stores#features).
     #[must_use]
     pub fn waiting_total(&self) -> Option<usize> {
         self.waiting_total

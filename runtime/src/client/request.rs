@@ -18,7 +18,7 @@ use crate::options::{Capacity, LockOptions, OnLost, Release, Settings};
 use crate::scope::held::HeldLock;
 use crate::state::ClientState;
 
-/// A request for a lock: set what differs, then [`acquire`](Self::acquire),
+/// A request for a lock. Set its options, then call [`acquire`](Self::acquire),
 /// [`try_acquire`](Self::try_acquire) or [`run`](Self::run).
 #[derive(Clone)]
 #[must_use = "a request does nothing until it is acquired or run"]
@@ -111,7 +111,7 @@ impl LockRequest {
         self.options(LockOptions::new().max_waiters(max_waiters))
     }
 
-    /// See [`LockOptions::shared`]. Defaults to off. For several keys: shares all of them.
+    /// See [`LockOptions::shared`]. Defaults to off. Applies to all keys of the request.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -178,7 +178,7 @@ impl LockRequest {
         self.options(LockOptions::new().name(name))
     }
 
-    /// Sets everything that is set in `options`.
+    /// Applies every option that is set in `options`.
     pub fn options(mut self, options: LockOptions) -> Self {
         if let Some(name) = self.settings.take(options) {
             self.keys.rename(name.into());
@@ -186,9 +186,9 @@ impl LockRequest {
         self
     }
 
-    /// Acquires the lock, within `wait`.
+    /// Acquires the lock, waiting for at most `wait`.
     ///
-    /// Inside a body that holds the same key already it enters that hold, without a command.
+    /// If the calling body already holds the key, it re-enters the lock without asking the store.
     ///
     /// # Cancel safety
     ///
@@ -197,12 +197,11 @@ impl LockRequest {
     ///
     /// # Errors
     ///
-    /// - `Timeout`: another owner held the lock for the whole `wait`, or that ended before the store
-    ///   could answer.
-    /// - `QueueFull`: `max_waiters` are waiting already.
+    /// - `Timeout`: `wait` expired before the lock was granted.
+    /// - `QueueFull`: `max_waiters` callers of this client are already waiting.
     /// - `Backend`: the store [did not answer](crate::guide::waiting#a-timeout-or-an-outage), or refused.
-    /// - `ForeignValue`, `InvalidKey`, `Config`: the key or a setting cannot work.
-    /// - `Reentrant`, `ShutDown`, and inside a lock of one's own `Lost` or `HoldLimit`.
+    /// - `ForeignValue`, `InvalidKey`, `Config`: the key or a setting is unusable.
+    /// - `ShutDown`, and in a nested call also `Reentrant`, `Lost` or `HoldLimit`.
     ///
     /// # Examples
     ///
@@ -225,18 +224,18 @@ impl LockRequest {
         async move { (&mut acquire).await.map(LockGuard::new) }
     }
 
-    /// Tries once: `None` if another owner has the lock.
+    /// Tries to acquire the lock without waiting. Returns `None` if another owner holds it.
     ///
     /// The next try succeeds as soon as the holder is done, so this alone does not make a job run
     /// only once. See [the guide](crate::guide::jobs).
     ///
     /// # Cancel safety
     ///
-    /// As [`acquire`](Self::acquire), without a queue.
+    /// If the call is dropped, a lock that it obtains is released in the background.
     ///
     /// # Errors
     ///
-    /// As [`acquire`](Self::acquire), without `Timeout` and `QueueFull`.
+    /// The errors of [`acquire`](Self::acquire), except `Timeout` and `QueueFull`.
     ///
     /// # Examples
     ///
@@ -263,7 +262,7 @@ impl LockRequest {
         }
     }
 
-    /// Runs `body` under the lock and releases it, whatever the body does.
+    /// Runs `body` under the lock, and releases it when the body returns, panics or is dropped.
     ///
     /// If the lock is lost while the body runs, the body is dropped and the call returns `Lost`
     /// (unless [`OnLost::Signal`] is set). With [`Release::Background`] the call does not wait for the
@@ -275,8 +274,8 @@ impl LockRequest {
     ///
     /// # Errors
     ///
-    /// As [`acquire`](Self::acquire); and once the body has begun `Lost`, `HoldLimit` or `ShutDown`.
-    /// With `strict` also `Lost { completed: true }`, in place of the body's value.
+    /// The errors of [`acquire`](Self::acquire), or `Lost`, `HoldLimit` or `ShutDown` if the body
+    /// was stopped. With `strict`, `Lost { completed: true }` can replace the body's value.
     ///
     /// # Examples
     ///

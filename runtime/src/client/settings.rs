@@ -13,7 +13,8 @@ use crate::options::{OnLost, Release};
 /// The URL and the options of a client, as plain data. With the feature `serde` it implements
 /// `Deserialize`: see [settings from a file](crate::guide::options#from-a-file-or-the-environment).
 ///
-/// Each field is the [builder's](LockClientBuilder) method of that name; `None` leaves its default.
+/// Each field sets the [builder](LockClientBuilder) option of that name; `None` keeps the default.
+/// For options without a field, such as `read_only`, continue with [`builder`](Self::builder).
 ///
 /// ```
 /// let mut settings = distlock::ClientSettings::new("redis://app:secret@redis.example/");

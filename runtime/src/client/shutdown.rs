@@ -19,8 +19,8 @@ impl LockClient {
     /// Guards and bodies with [`OnLost::Signal`](crate::OnLost::Signal) are not cancelled, so their
     /// locks only stop being renewed.
     ///
-    /// It begins with [`drain`](Self::drain). If a job has claimed a tick and does not have its lock
-    /// yet, the rest waits for that, for at most half of `deadline`.
+    /// It first calls [`drain`](Self::drain), and waits up to half of `deadline` for jobs that have
+    /// claimed a tick to acquire their locks.
     ///
     /// Returns when the store has confirmed all releases, or at most one second after the deadline.
     /// Calling it again is harmless. If an abandoned acquire may still reach the store, the client

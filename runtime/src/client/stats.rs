@@ -11,7 +11,7 @@ use crate::observe::by_name::Snapshot;
 pub struct ClientStats {
     /// The locks that callers have requested, sorted by name.
     pub locks: Vec<LockStats>,
-    /// How many releases got no reply and were repeated, or found their lock gone.
+    /// How many releases got no reply and were retried, or found their lock gone.
     pub failed_releases: u64,
 }
 
@@ -39,18 +39,18 @@ pub struct LockStats {
     pub failed: u64,
     /// How many locks were lost before their work finished.
     pub lost: u64,
-    /// How many bodies their callers dropped half-way. [`finish`](crate::finish) prevents that.
+    /// How many bodies were cancelled by their callers. [`finish`](crate::finish) prevents that.
     pub dropped_bodies: u64,
     /// How many renewals the store confirmed.
     pub renewed: u64,
     /// How many renewals got no reply. They are retried as long as the lease lasts.
     pub failed_renewals: u64,
-    /// How long the calls that got their lock waited for it, in all.
+    /// The total waiting time of the calls that got their lock.
     pub total_wait: Duration,
-    /// How long the holds that have ended lasted, in all.
+    /// The total duration of the holds that have ended.
     pub total_hold: Duration,
-    /// For how long timeouts on one key have named the same holder, less than a minute apart: the
-    /// longest such time among the keys. If it keeps growing, that key is stuck.
+    /// The longest time for which callers of one key have kept timing out behind the same holder,
+    /// less than a minute apart. If it keeps growing, that key is stuck.
     pub timing_out_for: Option<Duration>,
 }
 

@@ -54,9 +54,9 @@ impl HeldLock {
         Self { frame, keys }
     }
 
-    /// Whether the lock (with several keys: one of them) can no longer be relied on: not confirmed by its
-    /// local deadline, taken over, past `max_hold`, or released. Once true it stays true. Looks at the
-    /// clock, so it is right even if the process was frozen until now.
+    /// Whether the lock, or any of several keys, has expired, was taken over, has reached
+    /// `max_hold`, or was released. Once true, it stays true. It checks the local deadline, so it
+    /// is correct even if the process was frozen until now.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.frames().any(|frame| frame.over().is_some())
@@ -125,27 +125,26 @@ impl HeldLock {
         }
     }
 
-    /// How long the lock is ours without another renewal, by our clock's conservative view. Zero
-    /// once it is lost. The watchdog renews it, so this goes up again while the body runs.
+    /// A conservative estimate of how long the lock stays valid without another renewal, or zero if
+    /// it is lost. It increases each time the watchdog renews the lease.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.frames().map(|frame| frame.remaining()).min().unwrap_or_default()
     }
 
-    /// Renews the lock now for `lease`, which also replaces the original lease in later renewals.
-    /// It never lasts beyond `max_hold`. A shorter lease takes nothing from the time that the lock has
-    /// already.
+    /// Renews the lock now for `lease`, which later renewals also use. The lock never lasts beyond
+    /// `max_hold`, and a shorter lease does not reduce the time that it already has.
     ///
     /// # Cancel safety
     ///
-    /// A dropped call may or may not have set the TTL in the store; the lock stays ours either way,
-    /// until the deadline known before.
+    /// A dropped call may or may not have set the TTL in the store. Either way, the lock stays
+    /// valid until its previous deadline.
     ///
     /// # Errors
     ///
-    /// - `Lost`: the lock is not ours any more.
+    /// - `Lost`: the lock is no longer held.
     /// - `Config`: `lease` is below 100 ms.
-    /// - `Backend`: the store did not answer; the watchdog goes on trying.
+    /// - `Backend`: the store did not reply; the watchdog keeps retrying.
     pub async fn extend(&self, lease: Duration) -> Result<(), LockError> {
         LockOptions::new().lease(lease).resolve()?;
         for frame in self.frames() {
@@ -154,10 +153,10 @@ impl HeldLock {
         Ok(())
     }
 
-    /// Gives up what is left of [`min_hold`](crate::LockOptions::min_hold): the lock is free as soon as the body has
-    /// ended, as if no minimum were set. For a job that could not do its work, so that another process can.
+    /// Cancels [`min_hold`](crate::LockOptions::min_hold), so that the lock is free as soon as the
+    /// body ends. Call it if the work has failed, and another process should retry it.
     ///
-    /// It does nothing once the body has ended, and inside a nested call it counts for the whole hold.
+    /// It has no effect once the body has ended. In a nested call, it applies to the whole hold.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -192,8 +191,8 @@ impl HeldLock {
     ///
     /// # Errors
     ///
-    /// - `Lost`, `HoldLimit`, `ShutDown`: the lock is not ours any more, and so gets no token.
-    /// - `Config`: several may hold the lock at once.
+    /// - `Lost`, `HoldLimit`, `ShutDown`: the lock is no longer held.
+    /// - `Config`: the lock is shared or limited.
     /// - `Backend`: the store did not answer.
     pub async fn fencing_token(&self) -> Result<FencingToken, LockError> {
         self.first().fencing_token().await.map(FencingToken::new)
@@ -208,7 +207,7 @@ impl HeldLock {
     ///
     /// # Errors
     ///
-    /// As [`fencing_token`](Self::fencing_token), and `InvalidKey` if the call did not lock `key`.
+    /// Those of [`fencing_token`](Self::fencing_token), or `InvalidKey` if `key` was not locked.
     ///
     /// # Examples
     ///
@@ -245,7 +244,7 @@ impl HeldLock {
     ///
     /// # Errors
     ///
-    /// `Lost`, `HoldLimit` or `ShutDown`, as the lock ended.
+    /// `Lost`, `HoldLimit` or `ShutDown`, depending on why the lock ended.
     pub fn check(&self) -> Result<(), LockError> {
         first_over(self.frames()).map_or(Ok(()), Err)
     }
@@ -254,7 +253,7 @@ impl HeldLock {
     ///
     /// # Errors
     ///
-    /// As [`fencing_token`](Self::fencing_token).
+    /// The errors of [`fencing_token`](Self::fencing_token).
     #[cfg(feature = "blocking")]
     pub fn blocking_fencing_token(&self) -> Result<FencingToken, LockError> {
         self.block_on(|held| async move { held.fencing_token().await })
@@ -264,7 +263,7 @@ impl HeldLock {
     ///
     /// # Errors
     ///
-    /// As [`fencing_token_of`](Self::fencing_token_of).
+    /// The errors of [`fencing_token_of`](Self::fencing_token_of).
     #[cfg(feature = "blocking")]
     pub fn blocking_fencing_token_of(
         &self,
@@ -278,7 +277,7 @@ impl HeldLock {
     ///
     /// # Errors
     ///
-    /// As [`extend`](Self::extend).
+    /// The errors of [`extend`](Self::extend).
     #[cfg(feature = "blocking")]
     pub fn blocking_extend(&self, lease: Duration) -> Result<(), LockError> {
         self.block_on(move |held| async move { held.extend(lease).await })

@@ -12,7 +12,7 @@ use crate::client::LockClient;
 use crate::error::LockError;
 use crate::key::IntoLockKey;
 
-/// A look at locks that judges their states: see [`LockClient::survey`].
+/// A diagnosis of the locks under a prefix: see [`LockClient::survey`].
 #[derive(Debug)]
 #[must_use = "a survey does nothing until `once` or `follow`"]
 pub struct Survey {
@@ -42,9 +42,8 @@ impl LockClient {
         Survey { source, observed: Duration::ZERO }
     }
 
-    /// Judges the state of one lock, held or free. This is [`inspect`](Self::inspect), and what
-    /// its holders and waiters tell. It watches the lock for the time `observed`, like
-    /// [`Survey::observe`].
+    /// Diagnoses one lock, by combining [`inspect`](Self::inspect) with the reports of its holders
+    /// and waiters. It watches the lock for the time `observed`, like [`Survey::observe`].
     ///
     /// # Cancel safety
     ///
@@ -82,8 +81,8 @@ impl LockClient {
 }
 
 impl Survey {
-    /// Makes [`once`](Self::once) look a second time, after `time`, to see which locks are not
-    /// renewed. Half a lease is enough. Only Redis shows a dead holder without this.
+    /// Makes [`once`](Self::once) check again after `time`, to find locks that are not renewed. Use
+    /// a little more than half a lease. Only Redis shows a dead holder without this.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -96,8 +95,8 @@ impl Survey {
         Self { observed: time, ..self }
     }
 
-    /// Lists the locks at full speed, like [`LockClient::locks`], and judges them. On Redis this
-    /// takes a tenth of a second more, and two seconds if a holder does not answer.
+    /// Lists the locks at full speed, like [`LockClient::locks`], and diagnoses them. On Redis the
+    /// diagnosis adds 100 ms, or two seconds if a holder does not reply.
     ///
     /// # Cancel safety
     ///
@@ -106,7 +105,7 @@ impl Survey {
     /// # Errors
     ///
     /// - `Config`: the store cannot list its locks (a quorum, or locks in files).
-    /// - `Backend`: the store did not answer, or refused.
+    /// - `Backend`: the store did not reply, or rejected the request.
     ///
     /// # Examples
     ///
@@ -123,9 +122,9 @@ impl Survey {
         once(&self.source, self.observed, None).await
     }
 
-    /// Like [`once`](Self::once), but leaves a busy Redis nine tenths of its time. Beside a million
-    /// other keys that takes half a minute or more, so after each page of the search `on_page` is
-    /// told how many locks were found so far.
+    /// Like [`once`](Self::once), but uses only 10 % of a busy Redis server's time. Scanning a
+    /// million keys then takes half a minute or more, so `on_page` is called after each page with
+    /// the number of locks found so far.
     ///
     /// # Cancel safety
     ///
@@ -133,7 +132,7 @@ impl Survey {
     ///
     /// # Errors
     ///
-    /// Those of [`once`](Self::once).
+    /// The errors of [`once`](Self::once).
     ///
     /// # Examples
     ///
@@ -151,7 +150,7 @@ impl Survey {
         once(&self.source, self.observed, Some(&mut on_page)).await
     }
 
-    /// Follows the locks for a view that refreshes, at a pace that does not slow down the store.
+    /// Monitors the locks for a live view, throttled so that it does not slow down the store.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() {

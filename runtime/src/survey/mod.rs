@@ -1,9 +1,8 @@
-//! Finding the lock that is stuck: one judgement of each lock's state, which the page for operators
-//! and the command `distlock` show.
+//! Diagnoses stuck locks. The web page and the command `distlock` show these results.
 //!
-//! [`LockClient::survey`](crate::LockClient::survey) begins a [`Survey`], to be made once or followed
-//! by a [`Monitor`]. Both give an [`Overview`] with a [`LockReport`] for each lock. See
-//! [operating](crate::guide::operating) for the states, and for what each store can tell.
+//! [`LockClient::survey`](crate::LockClient::survey) starts a [`Survey`], which runs once, or
+//! continuously in a [`Monitor`]. Both give an [`Overview`] with a [`LockReport`] for each lock.
+//! [The guide](crate::guide::operating) explains the states, and what each store can report.
 
 mod begin;
 mod claim;

@@ -17,9 +17,9 @@ use crate::client::{LockClient, LockHolder};
 use crate::error::{LockError, LockErrorKind};
 use crate::util::clock::Timestamp;
 
-/// Follows locks for a view that refreshes: see [`Survey::follow`](super::Survey::follow).
+/// Monitors locks for a live view: see [`Survey::follow`](super::Survey::follow).
 ///
-/// It asks the store from the first [`overview`](Self::overview) until ten seconds after the last.
+/// It polls the store from the first [`overview`](Self::overview) until ten seconds after the last.
 /// Clones share that work.
 #[derive(Clone)]
 pub struct Monitor(Arc<Shared>);
@@ -100,7 +100,7 @@ impl Monitor {
         }
     }
 
-    /// Names the keys that are on a screen. For five seconds they are refreshed before others.
+    /// Refreshes these keys first for the next five seconds. Pass the keys that are on screen.
     ///
     /// ```
     /// # let monitor = distlock::LockClient::in_memory().survey("").follow();
@@ -111,7 +111,8 @@ impl Monitor {
         self.0.progress().in_focus.extend(keys.into_iter().map(|key| (key.into(), now)));
     }
 
-    /// Stops showing a holder at once, after [`force_unlock`](LockClient::force_unlock).
+    /// Removes a holder from the view immediately, after a [forced
+    /// unlock](LockClient::force_unlock).
     ///
     /// ```
     /// # use distlock::{LockClient, LockError, LockHolder, survey::Monitor};

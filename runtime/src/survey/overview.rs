@@ -11,11 +11,11 @@ use super::report::{Count, LockReport};
 pub struct Overview {
     /// The locks that are held: problems first, then those with waiters, then by key.
     pub locks: Vec<LockReport>,
-    /// Whether the whole store has been searched.
+    /// Whether the whole store has been scanned.
     pub is_complete: bool,
     /// Set while the store cannot be read. The locks are then shown as they were last seen.
     pub trouble: Option<Trouble>,
-    /// Sentences on what this survey cannot see, and why.
+    /// Explanations of what this survey cannot see.
     pub notes: Vec<String>,
 }
 
@@ -29,8 +29,7 @@ pub struct Trouble {
     pub stale_for: Duration,
 }
 
-/// The order of locks. Problems come first in each, the worst at the top, and then the locks that
-/// callers wait for.
+/// A sort order. Problems always come first, worst at the top, followed by locks with waiters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Order {
@@ -73,7 +72,7 @@ impl Overview {
         });
     }
 
-    /// Keeps the locks that have `text` in their key, name, state, holders or waiters, in any case.
+    /// Keeps the locks with `text` in their key, name, state, holders or waiters, ignoring case.
     ///
     /// ```
     /// distlock::survey::Overview::default().filter("web-3");

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::client::{LockHolder, LockOwner};
 use crate::options::LockKind;
 
-/// The state of a lock, or of one of its holders. The worst state is the least.
+/// The state of a lock, or of one of its holders. Worse states sort first.
 ///
 /// Its `Display` is the word that the page and the command show. These words are stable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -40,7 +40,7 @@ pub enum LockState {
 pub enum Count {
     /// All of them are known.
     Exactly(usize),
-    /// There may be more: some processes did not say how many of their callers wait, or a list was cut.
+    /// A lower bound: some processes did not report their callers, or a list was truncated.
     AtLeast(usize),
 }
 
@@ -50,7 +50,7 @@ pub enum Count {
 pub struct LockReport {
     /// The full key, namespace included.
     pub key: String,
-    /// The name of the lock, if a holder told it.
+    /// The name of the lock, if a holder reported it.
     pub name: Option<String>,
     /// The worst of the holders' states, unless callers have waited long.
     pub state: LockState,
@@ -64,7 +64,7 @@ pub struct LockReport {
     pub waiters: Vec<WaiterReport>,
     /// How many callers wait, apart from those who are known to [stand by](WaiterReport::stands_by).
     pub callers: Count,
-    /// For how long timeouts have named one of its present holders, less than a minute apart.
+    /// How long callers have kept timing out behind a current holder, less than a minute apart.
     pub timing_out_for: Option<Duration>,
     /// The entries of the store's queue: see [`LockStatus::waiting`](crate::LockStatus::waiting).
     pub queue: Vec<LockOwner>,
@@ -76,11 +76,11 @@ pub struct LockReport {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct HolderReport {
-    /// Who it is, and the time that is left. It has an age if the holder told it.
+    /// The owner and its remaining lease, and its age if the holder reported it.
     pub holder: LockHolder,
     /// The state of this hold.
     pub state: LockState,
-    /// An estimate of its lease: the most time that was seen to be left.
+    /// An estimate of its lease: the longest remaining time that was observed.
     pub lease: Duration,
     /// How long its process usually holds locks of this name.
     pub usual_hold: Option<Duration>,
@@ -103,9 +103,9 @@ pub struct WaiterReport {
     pub kind: Option<LockKind>,
     /// How many callers wait.
     pub callers: Count,
-    /// How long the first of them has waited, if the client told it.
+    /// How long the first of them has waited, if the client reported it.
     pub waited: Option<Duration>,
-    /// Whether they only stand by to become the leader, so that a long wait is as it should be.
+    /// Whether they are all standbys in a leader election, for which a long wait is normal.
     pub stands_by: bool,
 }
 
@@ -122,7 +122,7 @@ impl LockState {
         self <= Self::LongWait
     }
 
-    /// Whether the holder seems to be gone, so that waiting for it is in vain.
+    /// Whether the holder appears to be dead or unreachable.
     ///
     /// ```
     /// use distlock::survey::LockState;
@@ -136,7 +136,7 @@ impl LockState {
 }
 
 impl Count {
-    /// The number that is known.
+    /// The exact count, or its lower bound.
     ///
     /// ```
     /// assert_eq!(distlock::survey::Count::AtLeast(3).known(), 3);

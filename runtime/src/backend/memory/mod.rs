@@ -34,7 +34,7 @@ pub(crate) mod state;
 #[cfg(test)]
 mod tests;
 
-/// A store of locks in this process, for tests and for programs that run once.
+/// An in-memory lock store, for tests and for programs with a single instance.
 ///
 /// A clone is the same store, so several clients on one `MemoryStore` behave like several instances
 /// on one Redis. It uses tokio's clock: in a test with paused time, leases expire as the test
@@ -121,8 +121,8 @@ impl MemoryStore {
         self.lock().remove(key);
     }
 
-    /// Loses the lock of `key`, as a server does in a failover. Its holders learn of it at once, and
-    /// the next waiter gets the lock. See [testing](crate::guide::testing#simulating-failures).
+    /// Drops the lock of `key`, as a server can in a failover. Holders are notified immediately,
+    /// and the next waiter gets it. See [testing](crate::guide::testing#simulating-failures).
     pub fn lose(&self, key: &str) {
         let mut state = self.lock();
         state.remove(key);
@@ -131,13 +131,13 @@ impl MemoryStore {
         self.0.faults.clients().iter().for_each(|client| client.replaced(key));
     }
 
-    /// Fails every request from now on, as a server that cannot be reached. The store keeps its
-    /// locks, and their leases go on running. See [testing](crate::guide::testing#simulating-failures).
+    /// Simulates an outage: every request fails from now on. The store keeps its locks until their
+    /// leases expire. See [testing](crate::guide::testing#simulating-failures).
     pub fn go_down(&self) {
         self.0.faults.go_down();
     }
 
-    /// Answers again after [`go_down`](Self::go_down).
+    /// Ends the outage that [`go_down`](Self::go_down) began.
     pub fn come_up(&self) {
         self.0.faults.come_up();
         self.0.faults.clients().iter().for_each(|client| client.interrupted());

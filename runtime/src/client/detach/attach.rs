@@ -47,12 +47,11 @@ impl LockClient {
     /// the caller's runtime. Until then only this client can attach. If the outage begins during the
     /// call and outlasts a lease, the lock can expire, as that of any holder does.
     ///
-    /// - `Lost`: the detached lock has expired, another caller has attached to it, its text was cut
-    ///   short, or it is from another store.
-    /// - `Config`: the store does not support this (a quorum, files, ZooKeeper, the Redisson
-    ///   format).
-    /// - `Backend`: the store did not answer within `wait`, or refused.
-    /// - `ShutDown`.
+    /// - `Lost`: the detached lock has expired, another caller has attached to it, its string was
+    ///   truncated, or it is from another store.
+    /// - `Config`: the store [does not support this](crate::guide::stores#features).
+    /// - `Backend`: the store did not reply within `wait`, or rejected the request.
+    /// - `ShutDown`: the client was shut down.
     ///
     /// # Examples
     ///

@@ -8,7 +8,7 @@ use crate::backend::Lock;
 use crate::error::{LockError, LockErrorKind};
 use crate::util::instance::is_owner;
 
-/// A lock that a process has left to another one: see [`LockGuard::detach`](crate::LockGuard::detach).
+/// A lock in transfer to another process: see [`LockGuard::detach`](crate::LockGuard::detach).
 ///
 /// Its text (`Display`, `FromStr`) has only letters, digits and punctuation, so it fits into a
 /// message, a header or a column. In a URL, percent-encode it. Parsing ignores white space around

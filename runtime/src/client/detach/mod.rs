@@ -23,8 +23,7 @@ impl LockGuard {
     /// `within` that time, in this process or another. Nobody else gets the lock meanwhile. If no
     /// caller attaches in time, the lock becomes free.
     ///
-    /// The lock is not ours any more once this is polled: every [`HeldLock`](crate::HeldLock) of it says that it is
-    /// lost.
+    /// From the first poll on, every [`HeldLock`](crate::HeldLock) of this lock reports it as lost.
     ///
     /// # Cancel safety
     ///
@@ -34,10 +33,9 @@ impl LockGuard {
     ///
     /// On an error the lock is released, as soon as no nested call or task uses it any more.
     ///
-    /// - `Config`: nested calls or tasks with the scope of this lock are still inside, the guard
-    ///   has several keys, the store does not support this (a quorum, files, ZooKeeper, the
-    ///   Redisson format), or `within` is below 100 ms.
-    /// - `Lost`, `HoldLimit`, `ShutDown`: the lock was not ours any more.
+    /// - `Config`: nested calls or tasks still use the lock, the guard has several keys, the store
+    ///   [does not support this](crate::guide::stores#features), or `within` is below 100 ms.
+    /// - `Lost`, `HoldLimit`, `ShutDown`: the lock was no longer held.
     /// - `Backend`: the store did not answer.
     ///
     /// # Examples
@@ -78,8 +76,8 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// As [`detach`](Self::detach), and `Config` if `detached` has another key, or is of another
-    /// kind: exclusive, shared or limited.
+    /// The errors of [`detach`](Self::detach), and `Config` if `detached` differs from this guard
+    /// in its key or its kind (exclusive, shared or limited).
     ///
     /// # Examples
     ///

@@ -44,8 +44,8 @@ pub struct Job {
 }
 
 impl LockClient {
-    /// Prepares a job that runs at most once at each tick, and never on two instances at once. See
-    /// [the guide](crate::guide::jobs).
+    /// Prepares a [scheduled job](crate::guide::jobs) that runs at most once per tick, and never
+    /// concurrently on two instances.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -77,13 +77,13 @@ impl LockClient {
 }
 
 impl Job {
-    /// Puts a tick at each multiple of `period` since the Unix epoch, so that all instances agree
-    /// whenever they started. Whole milliseconds, from 100 ms to 365 days.
+    /// Schedules a tick at each multiple of `period` since the Unix epoch, so that all instances
+    /// agree on the ticks. `period` must be whole milliseconds, from 100 ms to 365 days.
     pub fn every(self, period: Duration) -> Self {
         Self { schedule: Schedule::every(period), ..self }
     }
 
-    /// Puts a tick at each time that matches a cron `expression` in a time `zone`, such as
+    /// Schedules a tick at each time that matches a cron `expression` in a time `zone`, such as
     /// `Europe/Berlin` or `UTC`. The expression has five fields, or six with seconds first. See
     /// [the dialect](crate::guide::jobs#cron-expressions).
     ///
@@ -98,14 +98,14 @@ impl Job {
         Self { schedule: cron.map(|cron| Schedule::Cron(Box::new(cron))), ..self }
     }
 
-    /// Gives the job a single tick, at `instant` rounded down to a millisecond. All instances must
-    /// name the same instant. If its `max_lateness` is over, [`run`](Self::run) logs that and returns
+    /// Schedules a single tick at `instant`, rounded down to a millisecond. All instances must pass
+    /// the same instant. If its `max_lateness` has passed, [`run`](Self::run) logs that and returns
     /// `Ok`.
     pub fn at(self, instant: SystemTime) -> Self {
         Self { schedule: Schedule::at(instant), ..self }
     }
 
-    /// The ticks that are later than `instant`, in order. For a test of what a schedule means.
+    /// Returns the ticks after `instant`, in order. Use it to test a schedule.
     ///
     /// ```
     /// use std::time::{Duration, UNIX_EPOCH};
@@ -130,10 +130,10 @@ impl Job {
         Ok(ticks.map_while(|tick| UNIX_EPOCH.checked_add(tick)))
     }
 
-    /// Sets how long after its tick a run may still begin. Within this time an instance retries a
-    /// store that is down, and waits for the run before. From 10 ms to 30 days.
+    /// Sets how long after its tick a run may still start, from 10 ms to 30 days. Until then, an
+    /// instance retries during an outage, and waits for the previous run to finish.
     ///
-    /// If it spans several ticks, an instance that starts runs all of them that have no claim.
+    /// If it spans several ticks, a starting instance runs all of them that are unclaimed.
     ///
     /// Raise it by less than five minutes in one deploy, or while no tick lies within the new bound:
     /// a tick whose claim has expired would run again.
@@ -143,7 +143,7 @@ impl Job {
         Self { max_lateness: Some(max_lateness), ..self }
     }
 
-    /// Sets for how long an instance that dies or freezes during a run holds up the next run. See
+    /// Sets how long an instance that dies or freezes during a run delays the next run. See
     /// [`LockOptions::lease`](crate::LockOptions::lease).
     ///
     /// Defaults to the lease of the key or the client.
@@ -151,16 +151,16 @@ impl Job {
         Self { request: self.request.lease(lease), ..self }
     }
 
-    /// Sets after how long a run is dropped, so that one that hangs does not stop all later ones. See
+    /// Limits the duration of a run, so that one that hangs does not block all later ones. See
     /// [`LockOptions::max_hold`](crate::LockOptions::max_hold).
     ///
-    /// Defaults to that of the key or the client. The client's is usually meant for requests, so a job
-    /// that has it logs a warning.
+    /// Defaults to the `max_hold` of the key or the client. The client's is usually meant for
+    /// requests, so a job that inherits it logs a warning.
     pub fn max_hold(self, max_hold: Duration) -> Self {
         Self { request: self.request.max_hold(max_hold), has_own_max_hold: true, ..self }
     }
 
-    /// Lets a run take any time, whatever `max_hold` the key or the client has.
+    /// Removes the time limit that a run would inherit from the key or the client.
     pub fn without_max_hold(self) -> Self {
         Self { request: self.request.without_max_hold(), ..self }
     }
@@ -182,24 +182,23 @@ impl Job {
     /// client [drains](LockClient::drain) or is [shut down](LockClient::shutdown), or the schedule has
     /// no more ticks.
     ///
-    /// Work that returns an error or panics is logged and counted, and so is a tick that is skipped.
-    /// The job goes on with the next tick.
+    /// Errors, panics and skipped ticks are logged and counted, and the job continues.
     ///
-    /// At its start it logs the next tick, and reads the job's key. If the store refuses that, as for
-    /// a wrong password, it logs an error and goes on.
+    /// When it starts, the job logs its next tick and checks that it can read its key. If the store
+    /// rejects that, for example for a wrong password, it logs an error and continues.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the call drops a run that is under way. No other instance repeats its tick.
+    /// Dropping the call cancels a run in progress. No other instance repeats its tick.
     ///
     /// # Errors
     ///
-    /// Only those that waiting cannot mend. An outage is not among them.
+    /// Only permanent errors are returned; outages are retried.
     ///
-    /// - `Config`, `InvalidKey`, before the first tick: the schedule, a setting or the key cannot
-    ///   work, or the store has no `min_hold`.
-    /// - `Backend`: the store refuses this client, as for a wrong password. If it has accepted the
-    ///   client before, only after two minutes of nothing but refusals.
+    /// - `Config`, `InvalidKey`, before the first tick: the schedule, a setting or the key is
+    ///   invalid, or the store does not support `min_hold`.
+    /// - `Backend`: the store rejects this client, for example for a wrong password. A client that
+    ///   was accepted before first retries for two minutes.
     /// - `ForeignValue`, `Reentrant`: the key is in use for something else.
     ///
     /// # Examples
@@ -227,20 +226,20 @@ impl Job {
         }
     }
 
-    /// Runs `work` for the tick that is due now, unless another instance has claimed it. For a job
-    /// that another scheduler starts on every instance; give both the same schedule.
+    /// Runs `work` for the tick that is due now, unless another instance has claimed it. Use it if
+    /// another scheduler starts the job on every instance, and give both the same schedule.
     ///
     /// A tick is due from a second before its instant until its
-    /// [`max_lateness`](Self::max_lateness) is over. Of several, the nearest counts. If none is due,
-    /// the outcome is [`Late`](TickOutcome::Late).
+    /// [`max_lateness`](Self::max_lateness) has passed. If several are due, the nearest runs. If
+    /// none is, the outcome is [`Late`](TickOutcome::Late).
     ///
     /// # Cancel safety
     ///
-    /// As [`run`](Self::run).
+    /// The same as for [`run`](Self::run).
     ///
     /// # Errors
     ///
-    /// As [`run`](Self::run). A refusal is also returned if it lasts until `max_lateness` is over.
+    /// The errors of [`run`](Self::run), and a rejection that outlasts `max_lateness`.
     ///
     /// # Examples
     ///

@@ -13,23 +13,23 @@ pub struct Tick {
     pub(super) instant: SystemTime,
 }
 
-/// What became of a tick on this instance.
+/// The outcome of a tick on this instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum TickOutcome {
-    /// The work ran here, to its end.
+    /// The work ran to completion on this instance.
     Done,
     /// Another instance, or an earlier call, has claimed the tick.
     Elsewhere,
-    /// The work began here. It returned an error, panicked, or was dropped when its lock ended.
+    /// The work started, but returned an error, panicked, or was dropped when its lock ended.
     Failed,
-    /// Skipped: this instance came to the tick after its `max_lateness`.
+    /// Skipped: this instance reached the tick after its `max_lateness`.
     Late,
     /// Skipped: an earlier run lasted beyond the tick's `max_lateness`.
     Overlap,
-    /// Skipped: the client drains, or was shut down.
+    /// Skipped: the client is draining, or was shut down.
     ShutDown,
-    /// Skipped: the store was down, or refused, until the tick's `max_lateness` was over.
+    /// Skipped: the store was down or rejected requests until `max_lateness` had passed.
     Unreachable,
 }
 

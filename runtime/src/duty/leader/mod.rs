@@ -22,8 +22,7 @@ mod election;
 mod state;
 mod term;
 
-/// This instance's candidacy for the leader of a key, from [`LockClient::leader`]. See [the
-/// guide](crate::guide::leader).
+/// A candidate in a [leader election](crate::guide::leader), from [`LockClient::leader`].
 #[must_use = "a leader does nothing until it is run"]
 pub struct Leader {
     locks: LockClient,
@@ -34,8 +33,7 @@ pub struct Leader {
 }
 
 impl LockClient {
-    /// Prepares work that one instance does while the others stand by. See [the
-    /// guide](crate::guide::leader).
+    /// Prepares a [leader election](crate::guide::leader): one instance works, the others stand by.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -55,7 +53,7 @@ impl LockClient {
 }
 
 impl Leader {
-    /// Sets for how long a leader that has died or is frozen keeps the others waiting. See
+    /// Sets how long a dead or frozen leader delays the next election. See
     /// [`LockOptions::lease`](crate::LockOptions::lease).
     ///
     /// Defaults to the lease of the key or the client.
@@ -87,14 +85,14 @@ impl Leader {
         self.announcer.watch()
     }
 
-    /// Waits without limit until this instance leads, and then runs `work`, anew in each term.
+    /// Waits indefinitely until this instance is elected, and runs `work` once in each term.
     ///
     /// | when | then |
     /// |---|---|
-    /// | the lock is lost | the work is dropped, and this instance is a candidate again after a pause |
-    /// | the work returns an error, or panics | that is logged, the lock is released, and this instance is a candidate again after a pause |
+    /// | the lock is lost | the work is dropped, and this instance rejoins the election after a backoff |
+    /// | the work returns an error, or panics | that is logged, the lock is released, and this instance rejoins the election after a backoff |
     /// | the work returns otherwise | the lock is released, and the call returns `Ok` |
-    /// | the client [drains](LockClient::drain) | a term goes on, but no new one begins: the call then returns `Ok` |
+    /// | the client [drains](LockClient::drain) | the current term continues, and the call returns `Ok` when it ends |
     /// | the client is [shut down](LockClient::shutdown) | [`stopping`](crate::HeldLock::stopping) tells the work, which has until the deadline to end. Then the lock is released, and the call returns `Ok` |
     ///
     /// # Cancel safety
@@ -103,11 +101,11 @@ impl Leader {
     ///
     /// # Errors
     ///
-    /// Only those that waiting cannot mend. An outage is not among them.
+    /// Only permanent errors are returned; outages are retried.
     ///
-    /// - `Backend`: the store refuses this client, as for a wrong password. If it has accepted the
-    ///   client before, only after two minutes of nothing but refusals.
-    /// - `Config`, `ForeignValue`, `InvalidKey`, `Reentrant`: the key or a setting cannot work.
+    /// - `Backend`: the store rejects this client, for example for a wrong password. A client that
+    ///   was accepted before first retries for two minutes.
+    /// - `Config`, `ForeignValue`, `InvalidKey`, `Reentrant`: the key or a setting is unusable.
     ///
     /// # Examples
     ///

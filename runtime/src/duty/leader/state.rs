@@ -7,11 +7,11 @@ use tokio::sync::watch;
 use crate::fencing::FencingToken;
 use crate::scope::held::HeldLock;
 
-/// Where this instance stands in the election of a [`Leader`](crate::Leader).
+/// This instance's state in the election of a [`Leader`](crate::Leader).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LeaderState {
-    /// It knows of no leader: at the start, between two leaders, and in the pause after a term.
+    /// No leader is known: at the start, between two leaders, and in the backoff after a term.
     Candidate,
     /// Another instance leads.
     Following {
@@ -25,7 +25,7 @@ pub enum LeaderState {
     },
     /// [`run`](crate::Leader::run) has returned, or was dropped.
     Stopped,
-    /// The store does not answer, refuses this client, or grants no locks. This instance keeps trying.
+    /// The store is down, rejects this client, or grants no locks. This instance keeps retrying.
     Unreachable,
 }
 
@@ -68,8 +68,8 @@ impl fmt::Display for LeaderState {
 }
 
 impl LeaderWatch {
-    /// Waits for a change since the last call, and returns the latest state. States in between are
-    /// left out. Returns `None` after [`Stopped`](LeaderState::Stopped).
+    /// Waits for a change since the last call, and returns the latest state. Intermediate states
+    /// are skipped. Returns `None` after [`Stopped`](LeaderState::Stopped).
     ///
     /// # Cancel safety
     ///
@@ -79,8 +79,8 @@ impl LeaderWatch {
         Some(self.0.borrow_and_update().current())
     }
 
-    /// The state now. It looks at the clock, so it is not `Leading` after the lock's deadline, even
-    /// if the process was frozen until now.
+    /// Returns the current state. It is never `Leading` after the lock's deadline, even if the
+    /// process was frozen until now.
     #[must_use]
     pub fn state(&self) -> LeaderState {
         self.0.borrow().current()
