@@ -145,6 +145,7 @@ pub mod mysql {}
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/nesting.md")]
+#[doc(alias("reentrant", "reentrancy"))]
 pub mod nesting {}
 
 /// Inspecting and freeing locks: [`inspect`](crate::LockClient::inspect) and

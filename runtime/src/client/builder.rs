@@ -254,6 +254,7 @@ impl LockClientBuilder {
     /// Locks keep working while fewer than half of the nodes are down. See
     /// [`topologies`](crate::topologies) for the guarantees; notably, waiting processes are not
     /// served in order.
+    #[doc(alias = "redlock")]
     pub fn quorum<N>(self, nodes: impl IntoIterator<Item = N>) -> Self
     where
         N: Into<QuorumNode>,

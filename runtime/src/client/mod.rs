@@ -84,6 +84,7 @@ impl LockClient {
     // Not in `request.rs`: the compiler would name that module to users who pass a wrong key.
     /// Starts a request for the lock of `key`, with the settings of the client and of the key.
     #[inline]
+    #[doc(alias = "mutex")]
     pub fn lock(&self, key: impl IntoLockKey) -> LockRequest {
         LockRequest::one(self, key.into_lock_key())
     }
@@ -101,6 +102,7 @@ impl LockClient {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "multilock")]
     pub fn lock_all(&self, keys: impl IntoIterator<Item = LockKey>) -> LockRequest {
         LockRequest::all(self, keys.into_iter().collect())
     }

@@ -251,6 +251,7 @@ impl LockRequest {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "try_lock")]
     pub fn try_acquire(self) -> impl Future<Output = Result<Option<LockGuard>, LockError>> + Send {
         let mut acquire = self.wait(Duration::ZERO).start();
         async move {

@@ -89,6 +89,7 @@ impl LockOptions {
     /// third of the lease. At least 100 milliseconds.
     ///
     /// Defaults to 10 seconds.
+    #[doc(alias("watchdog", "ttl"))]
     pub const fn lease(mut self, lease: Duration) -> Self {
         self.lease = Some(lease);
         self
@@ -161,6 +162,7 @@ impl LockOptions {
     /// holder, like the read side of a read-write lock. See [the guide](crate::guide::kinds).
     ///
     /// Defaults to off: one caller holds it.
+    #[doc(alias("rwlock", "read-write lock"))]
     pub const fn shared(mut self) -> Self {
         self.shared = Some(true);
         self
@@ -170,6 +172,7 @@ impl LockOptions {
     /// 10 000. See [the guide](crate::guide::kinds).
     ///
     /// Defaults to 1.
+    #[doc(alias = "semaphore")]
     pub const fn max_holders(mut self, max_holders: u32) -> Self {
         self.max_holders = Some(max_holders);
         self

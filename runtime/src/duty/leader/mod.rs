@@ -24,6 +24,7 @@ mod term;
 
 /// A candidate in a [leader election](crate::guide::leader), from [`LockClient::leader`].
 #[must_use = "a leader does nothing until it is run"]
+#[doc(alias("election", "leader election"))]
 pub struct Leader {
     locks: LockClient,
     key: LockKey,
