@@ -224,7 +224,7 @@ fn argument(
             text,
             placeholder.span(),
             format!("`{written}` is not a name"),
-            "name what `key(..)` is called with, as in `<sku_id>`; for a route, give its type as \
+            "name a parameter of `key(..)`, as in `<sku_id>`; for a route, give its type as \
              well: `<sku_id as u64>`",
         ));
     };

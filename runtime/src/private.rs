@@ -158,10 +158,10 @@ impl<T, E: From<LockError>> FromLockError for Result<T, E> {
 
 /// A return type that can report a lost lock, which `fallback` does not cover.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` cannot carry a `LockError`, and `fallback` has no answer for a lock that is lost while the body runs",
-    label = "needs an answer for a lost lock",
-    note = "make one of the error: `fallback_with = |error| …`,",
-    note = "or have the value returned all the same: `on_lost = \"signal\"`, without `strict`"
+    message = "`{Self}` cannot carry a `LockError`, and `fallback` does not cover a lock that is lost while the body runs",
+    label = "needs a return value for a lost lock",
+    note = "compute one from the error: `fallback_with = |error| …`,",
+    note = "or let the body finish and return its value: `on_lost = \"signal\"`, without `strict`"
 )]
 pub trait FromLostLock: Sized {
     fn from_lost_lock(error: LockError) -> Self;

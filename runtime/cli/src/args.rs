@@ -13,7 +13,7 @@ use crate::{duration, exit};
 #[command(
     name = "distlock",
     version,
-    about = "Locks that hold across machines, for scripts and operators",
+    about = "Distributed locks for scripts and operators",
     after_help = "The store comes from DISTLOCK_URL, such as redis://127.0.0.1/, postgres://db.example/shop or \
                   file:///run/locks. \"distlock help run\" shows examples.",
     max_term_width = 80
@@ -64,7 +64,7 @@ pub(crate) struct RunArguments {
     #[arg(short, long, aliases = ["nb", "nonblocking"], conflicts_with = "wait")]
     pub(crate) nonblock: bool,
 
-    /// Wait at most TIME, such as 5s or 2m, connecting and the token included; by default, wait until the lock is free
+    /// Wait at most TIME, such as 5s or 2m, including connecting and the fencing token; by default, wait until the lock is free
     #[arg(short, long, visible_alias = "timeout", value_name = "TIME", value_parser = duration::parse)]
     pub(crate) wait: Option<Duration>,
 
@@ -76,11 +76,11 @@ pub(crate) struct RunArguments {
     #[arg(short, long, conflicts_with = "max_holders")]
     pub(crate) shared: bool,
 
-    /// Hold the lock alone, which is the default
+    /// Take an exclusive lock, which is the default
     #[arg(short = 'x', short_alias = 'e', long, conflicts_with_all = ["shared", "max_holders"])]
     exclusive: bool,
 
-    /// Allow at most N holders at once
+    /// Allow at most N concurrent holders
     #[arg(long, value_name = "N")]
     pub(crate) max_holders: Option<u32>,
 
@@ -123,8 +123,8 @@ impl RunArguments {
 
 /// List the locks that are held, problems first
 ///
-/// On Redis this scans all keys of the server, which needs the right +scan. A "?" stands for what
-/// neither the store nor the holder has told.
+/// On Redis this scans all keys of the server, which needs the +scan permission. A "?" stands for
+/// an unknown value.
 #[derive(Args, Debug)]
 pub(crate) struct ListArguments {
     /// Only keys that begin with PREFIX, or match it as a pattern, such as 'stock:*:eu'
@@ -190,7 +190,7 @@ pub(crate) struct WatchArguments {
 Exit codes:
   0    the lock was taken, or was free
   1    nothing was changed, or somebody else holds it by now
-  125  the store could not be asked")]
+  125  the request to the store failed")]
 pub(crate) struct UnlockArguments {
     /// The key of the lock, exactly as it is stored
     pub(crate) key: String,
@@ -204,15 +204,15 @@ pub(crate) struct UnlockArguments {
     pub(crate) owner: Option<String>,
 }
 
-/// Check the store: version, rights, eviction, replicas, messages, clock, round trip
+/// Check the store: version, permissions, eviction, replicas, messages, clock, round trip
 ///
 /// Shows the result of each check, and how to fix each problem. The checks take a lock of their
 /// own, and try commands that change nothing.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
 Exit codes:
-  0    all is well
-  1    something is wrong
+  0    all checks passed
+  1    a check found a problem
   125  there is no store to check")]
 pub(crate) struct DoctorArguments {
     /// Print one line of JSON for each check
@@ -231,13 +231,13 @@ Examples:
 
 The command finds the key in DISTLOCK_KEY, its owner in DISTLOCK_OWNER, and the
 fencing token in DISTLOCK_TOKEN. A \"distlock run\" of the same key inside of it
-joins: it does not wait for itself.
+re-enters the lock.
 
 Exit codes:
   that of the command, or 128+N if signal N ended it
   123  the lock was lost, and the command was stopped
   124  somebody else has the lock (-E sets another code)
-  125  the store could not be asked, or the arguments are wrong
+  125  the request to the store failed, or the arguments are wrong
   126  the command cannot be run
   127  there is no such command
 

@@ -135,12 +135,13 @@ impl Turn {
         }
         let mut source = "";
         if self.sign_in.has_closure() {
-            source = "; the `credentials` closure gave this login";
+            source = "; the `credentials` closure returned this login";
             if refusal.paused < CLOSURE_CATCHES_UP_WITHIN {
                 error.kind = StoreErrorKind::Unavailable;
             }
         }
-        let text = format!("{error}{source} (sign-ins now pause for up to {LONGEST_PAUSE:?})");
+        let text =
+            format!("{error}{source} (authentication backs off for up to {LONGEST_PAUSE:?})");
         error.message = text.into();
         refusal.error = error.clone();
         Err(error)

@@ -31,7 +31,7 @@ use crate::scope::held::HeldLock;
 /// # Ok(())
 /// # }
 /// ```
-#[must_use = "a guard that is dropped at once releases at once: give it a name, as in `let guard = ..` (`let _ = ..` \
+#[must_use = "an unused guard releases its lock immediately: give it a name, as in `let guard = ..` (`let _ = ..` \
               drops it, too)"]
 pub struct LockGuard {
     entries: Entries,

@@ -83,11 +83,11 @@ impl LockClient {
         let fault = match self.frame_of(key).map(|frame| frame.kind()) {
             Some(LockKind::Exclusive) => return,
             Some(LockKind::Limited(limit)) => format!(
-                " alone, but has only one of {limit} places: take it without max_holders, or check \
+                " exclusively, but has only one of {limit} permits: take it without max_holders, or check \
                  holds_shared"
             ),
             Some(LockKind::Shared) => {
-                " alone, but it is only shared: take it without shared, or check holds_shared"
+                " exclusively, but it is only shared: take it without shared, or check holds_shared"
                     .to_owned()
             }
             None => ", and does not: call it from a function that is locked by this key, or by \

@@ -148,7 +148,7 @@ impl BlockingRequest {
 }
 
 /// A lock held by synchronous code. Dropping the guard releases the lock in the background.
-#[must_use = "a guard that is dropped at once releases at once"]
+#[must_use = "an unused guard releases its lock immediately"]
 pub struct BlockingGuard {
     entries: Entries,
     held: HeldLock,

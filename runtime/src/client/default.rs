@@ -27,7 +27,7 @@ impl LockClient {
         Err(LockError::new(
             LockErrorKind::Config,
             "another default client is installed already: name this one by `client = ...`, or use \
-             scope_default for a call chain of its own",
+             scope_default to override the default",
         ))
     }
 

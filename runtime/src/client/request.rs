@@ -139,7 +139,7 @@ impl LockRequest {
     /// let locks = LockClient::in_memory();
     /// let provider = || locks.lock(LockKey::literal("payments")).max_holders(2);
     /// let (first, second) = (provider().acquire().await?, provider().acquire().await?);
-    /// assert!(provider().try_acquire().await?.is_none(), "two calls are under way");
+    /// assert!(provider().try_acquire().await?.is_none(), "two calls are in flight");
     /// # first.release().await?;
     /// # second.release().await?;
     /// # Ok(())

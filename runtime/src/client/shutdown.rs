@@ -84,8 +84,7 @@ fn not_released(table: &LockTable) -> LockError {
     let mut texts = Vec::new();
     if !held.is_empty() {
         texts.push(format!(
-            "a guard, or code that cannot be stopped, still holds {}: release or drop guards before the \
-             shut-down",
+            "a guard, or code that cannot be stopped, still holds {}: release or drop guards before the shutdown",
             named(&held)
         ));
     }

@@ -111,8 +111,7 @@ impl Monitor {
         self.0.progress().in_focus.extend(keys.into_iter().map(|key| (key.into(), now)));
     }
 
-    /// Removes a holder from the view immediately, after a [forced
-    /// unlock](LockClient::force_unlock).
+    /// Removes a holder from the view after a [forced unlock](LockClient::force_unlock).
     ///
     /// ```
     /// # use distlock::{LockClient, LockError, LockHolder, survey::Monitor};

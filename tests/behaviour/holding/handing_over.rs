@@ -77,7 +77,7 @@ async fn detached_lock_that_nobody_takes_is_free_after_its_time(store: Store) {
 
     let error = client.attach(&detached).await.unwrap_err();
     assert_eq!((error.kind(), error.key()), (LOST, Some(&*key)));
-    for cause in ["too late", "cut short", "another server"] {
+    for cause in ["too late", "truncated", "another server"] {
         assert!(error.to_string().contains(cause), "{error}");
     }
     let _next = client.on(&key).try_acquire().await.unwrap().expect("it is free");

@@ -55,7 +55,7 @@ async fn stricter_lock_is_advised_only_to_a_call_that_wants_one() {
 #[tokio::test(start_paused = true)]
 async fn assert_holds_says_that_the_lock_is_held_with_others() {
     let (client, key) = (LockClient::in_memory(), literal("report"));
-    for (options, fault) in [(SHARED, "it is only shared"), (TWO, "only one of 2 places")] {
+    for (options, fault) in [(SHARED, "it is only shared"), (TWO, "only one of 2 permits")] {
         let asserts = async |_| catch_unwind(AssertUnwindSafe(|| client.assert_holds(&key)));
 
         let panic = client.lock(&key).options(options).run(asserts).await.unwrap().unwrap_err();

@@ -69,7 +69,7 @@ async fn hand_over(
     tokio::select! {
         early = &mut waiting => {
             drop(early?);
-            return Err("two clients got one lock at once: they do not reach the same store".into());
+            return Err("two clients held one lock concurrently: they do not reach the same store".into());
         }
         queued = until_queued(locks, key) => queued?,
     }
@@ -107,7 +107,7 @@ fn messages(locks: &LockClient, took: Duration) -> Finding {
     }
     Finding::wrong("messages", format!("{text}: waiters get no notification, and poll instead"))
         .remedy(
-            "grant the rights that the \"rights\" check names, or see the manual's page for \
+            "grant the permissions that the \"rights\" check names, or see the manual's page for \
                  this store",
         )
 }

@@ -29,7 +29,7 @@ pub(super) async fn check(locks: &LockClient, key: String) -> Option<Finding> {
          writes are refused for that long",
         time(ahead)
     );
-    let remedy = "set the clocks right; if the counter is lost before they catch up, reset the \
+    let remedy = "correct the clocks; if the counter is lost before they catch up, reset the \
                   fence columns";
     Some(Finding::wrong("tokens", text).remedy(remedy))
 }

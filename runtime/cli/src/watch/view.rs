@@ -84,7 +84,7 @@ impl View {
         match (std::mem::take(&mut self.mode), key) {
             (_, Key::Quit) | (Mode::Choosing, Key::Letter('q')) => return Action::Quit,
             (Mode::Asking(holder), Key::Letter('y')) => {
-                "telling the holder ...".clone_into(&mut self.message);
+                "notifying the holder ...".clone_into(&mut self.message);
                 return Action::Unlock(holder);
             }
             (Mode::Asking(_), _) => "nothing was changed".clone_into(&mut self.message),

@@ -82,7 +82,7 @@ impl EtcdChannel {
                 });
                 let reply = match turn.await {
                     Err(_) => Err(StoreError::unavailable(format!(
-                        "etcd at {address} is too slow for this many requests at once"
+                        "etcd at {address} is too slow for this many concurrent requests"
                     ))),
                     Ok(_) if kind != Kind::Release && sender.is_closed() => Err(closed(address)),
                     // An unanswered request may still take effect, so no other request may follow

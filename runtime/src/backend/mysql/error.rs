@@ -43,7 +43,7 @@ pub(super) fn explain(error: &Error, config: &MysqlConfig) -> StoreError {
         )),
         Error::Driver(DriverError::UnknownAuthPlugin { name: plugin }) => {
             StoreError::refused(format!(
-                "the database at {name} requires this user to sign in with {plugin}, which \
+                "the database at {name} requires this user to authenticate with {plugin}, which \
                  distlock does not support: give the user a password (IDENTIFIED BY)"
             ))
         }
@@ -106,7 +106,7 @@ fn explain_reply(error: &ServerError, config: &MysqlConfig) -> StoreError {
 pub(super) fn not_primary(config: &MysqlConfig, reason: &str) -> StoreError {
     let name = &config.name;
     StoreError::unavailable(format!(
-        "the database at {name} is not the primary ({reason}): unless a failover is under way, \
+        "the database at {name} is not the primary ({reason}): unless a failover is in progress, \
          point the URL at the primary"
     ))
 }

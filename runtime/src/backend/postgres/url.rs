@@ -219,7 +219,7 @@ const UNSUPPORTED: [(&[&str], &str); 8] = [
     ),
     (
         &["oauth_client_id", "oauth_issuer", "scram_client_key", "scram_server_key"],
-        "sign in with a password or a client certificate",
+        "authenticate with a password or a client certificate",
     ),
     (
         &["channel_binding", "channelbinding", "require_auth"],

@@ -234,7 +234,7 @@ fn too_late(owner: Option<Arc<str>>) -> LockError {
     let found = if owner.is_some() { "held by another owner" } else { "gone" };
     let text = format!(
         "the detached lock is {found}: it is too late to attach (it has expired, or another \
-         caller has attached), its text was cut short, or it is from another server or database"
+         caller has attached), its string was truncated, or it is from another server or database"
     );
     LockError::new(LockErrorKind::Lost { completed: false }, text).with_owner(owner).refused()
 }

@@ -217,11 +217,13 @@ impl Runner {
     pub(super) fn report_skip(&self, slot: Slot, skip: Skip) -> Result<TickOutcome, LockError> {
         let error = match skip {
             Skip::Draining => {
-                return Ok(self.report(slot, TickOutcome::ShutDown, "the client drains"));
+                return Ok(self.report(slot, TickOutcome::ShutDown, "the client is draining"));
             }
             Skip::Elsewhere => return Ok(self.report(slot, TickOutcome::Elsewhere, "")),
             Skip::Error(error) => error,
-            Skip::Late => return Ok(self.report(slot, TickOutcome::Late, "max_lateness is over")),
+            Skip::Late => {
+                return Ok(self.report(slot, TickOutcome::Late, "max_lateness has passed"));
+            }
         };
         let outcome = match error.kind() {
             LockErrorKind::Backend if error.is_retryable() => TickOutcome::Unreachable,

@@ -65,7 +65,7 @@ impl Rights {
             return Ok(rights);
         }
         let text =
-            format!("redis at {address} does not let this user look at locks: grant{missing}");
+            format!("redis at {address} does not let this user inspect locks: grant{missing}");
         Err(StoreError::refused(text))
     }
 

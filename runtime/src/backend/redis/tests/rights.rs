@@ -11,7 +11,7 @@ async fn a_wrong_password_is_refused_at_once_and_not_repeated_in_the_message() {
     let error = backend_at(&url).open().await.unwrap_err();
     assert_eq!(error.kind, StoreErrorKind::Refused);
     let expected = format!(
-        "wrong password for redis at {}: check the user and password in the URL (sign-ins now pause for up to 30s)",
+        "wrong password for redis at {}: check the user and password in the URL (authentication backs off for up to 30s)",
         server.address()
     );
     assert_eq!(&*error.message, expected);
