@@ -6,7 +6,7 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering, fence};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -16,6 +16,7 @@ use crate::backend::{Lock, StoreError};
 use crate::error::{LockError, LockErrorKind};
 use crate::protocol::hold::{End, HoldState};
 use crate::util::clock::{Clock, Timestamp};
+use crate::util::mutex::Mutex;
 
 /// The shared state of one hold: its lock, how long it is valid, and how it ended.
 pub(crate) struct Lease {
@@ -86,11 +87,11 @@ impl Lease {
 
     /// Why the last renewal failed, if it did.
     pub(crate) fn renewal_failure(&self) -> Option<Arc<StoreError>> {
-        self.failure().clone()
+        self.renewal_failure.lock().clone()
     }
 
     pub(crate) fn set_renewal_failure(&self, error: Option<StoreError>) {
-        *self.failure() = error.map(Arc::new);
+        *self.renewal_failure.lock() = error.map(Arc::new);
     }
 
     /// Ends the hold, unless it has ended.
@@ -229,11 +230,6 @@ impl Lease {
 
     pub(crate) fn key(&self) -> &Arc<str> {
         &self.lock.key
-    }
-
-    fn failure(&self) -> MutexGuard<'_, Option<Arc<StoreError>>> {
-        // Poisoning is harmless: each change is one assignment.
-        self.renewal_failure.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn finish(&self, state: u8) -> bool {

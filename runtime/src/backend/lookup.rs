@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::net::lookup_host;
 
+use crate::util::mutex::Mutex;
 use crate::util::slow_step::SlowStep;
 
 /// The addresses of `host`. The lookup is a [`SlowStep`], with the connect timeout `limit`.
@@ -19,13 +19,7 @@ pub(super) async fn lookup(host: &str, port: u16, limit: Duration) -> io::Result
         return Ok(vec![SocketAddr::new(address, port)]);
     }
     let name = (host.to_owned(), port);
-    // Poisoning is harmless: each change is a single insertion.
-    let step = LOOKUPS
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .entry(name.clone())
-        .or_default()
-        .clone();
+    let step = LOOKUPS.lock().entry(name.clone()).or_default().clone();
     let found = async { Ok(lookup_host(name).await.map_err(|error| error.to_string())?.collect()) };
     let found = step.run(limit, found).await;
     found.map_err(|reason| io::Error::other(format!("looking up its name in DNS failed: {reason}")))

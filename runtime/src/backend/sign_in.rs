@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::mem;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::credentials::{AskCredentials, Credentials};
 use super::{StoreError, StoreErrorKind, StoreResult};
+use crate::util::mutex::Mutex;
 use crate::util::slow_step::SlowStep;
 
 /// The sign-ins of one client. Clones share what they learn.
@@ -62,7 +63,7 @@ impl SignIn {
     /// Gets the credentials for `server`. During a pause, fails at once with the last refusal.
     /// `limit` is the connect timeout.
     pub(super) async fn begin(&self, server: &str, limit: Duration) -> StoreResult<Turn> {
-        if let Some(refusal) = self.refusals().get_mut(server) {
+        if let Some(refusal) = self.refusals.lock().get_mut(server) {
             if refusal.is_pausing() && refusal.asked_at.elapsed() < ASK_EVERY {
                 return Err(refusal.error.clone());
             }
@@ -72,7 +73,7 @@ impl SignIn {
             StoreError::unavailable(format!("the `credentials` closure failed: {reason}"))
         })?;
         let mut is_retry = false;
-        if let Some(refusal) = self.refusals().get_mut(server) {
+        if let Some(refusal) = self.refusals.lock().get_mut(server) {
             // The next attempt asks the closure, however slow it is.
             self.asking.forget();
             let password = credentials.as_ref().map(|it| it.password.clone());
@@ -96,11 +97,6 @@ impl SignIn {
             asking.catch_unwind().map(|it| it.unwrap_or_else(|_| Err("it panicked".into())));
         self.asking.run(limit, asking).await.map(Some)
     }
-
-    fn refusals(&self) -> MutexGuard<'_, HashMap<String, Refusal>> {
-        // Poisoning is harmless: each field is valid by itself.
-        self.refusals.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl fmt::Debug for SignIn {
@@ -116,12 +112,12 @@ impl Turn {
             Err(error) if error.is_about_login => error,
             Err(error) => return Err(error),
             Ok(output) => {
-                self.sign_in.refusals().remove(&self.server);
+                self.sign_in.refusals.lock().remove(&self.server);
                 return Ok(output);
             }
         };
         self.sign_in.asking.forget();
-        let (mut refusals, now) = (self.sign_in.refusals(), Instant::now());
+        let (mut refusals, now) = (self.sign_in.refusals.lock(), Instant::now());
         let refusal = refusals.entry(self.server.clone()).or_insert_with(|| Refusal {
             error: error.clone(),
             password: self.credentials.take().map(|it| it.password),
@@ -152,7 +148,7 @@ impl Drop for Turn {
     fn drop(&mut self) {
         // The server has failed or is silent, so the last refusal is no longer what is wrong.
         if self.is_retry
-            && let Some(refusal) = self.sign_in.refusals().get_mut(&self.server)
+            && let Some(refusal) = self.sign_in.refusals.lock().get_mut(&self.server)
         {
             refusal.until = Instant::now();
         }

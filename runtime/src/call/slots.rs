@@ -1,10 +1,11 @@
 //! Slots that pass the outcome of an acquire to a body, which is created before the acquire.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use super::entries::Entries;
 use crate::error::LockError;
 use crate::scope::held::HeldLock;
+use crate::util::mutex::Mutex;
 
 /// Passes the acquired lock to the body.
 #[derive(Debug)]
@@ -44,7 +45,7 @@ impl RefusalSlot {
     /// The error, if the lock was refused. The body must then only call its fallback.
     #[must_use]
     pub fn take(self) -> Option<LockError> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.lock().take()
     }
 }
 
@@ -70,7 +71,7 @@ impl Slots {
     /// Passes the error to the body, or returns it if the body has no slot for it.
     pub(crate) fn refuse(&self, error: LockError) -> Result<(), LockError> {
         let Some(refusal) = &self.refusal else { return Err(error) };
-        *refusal.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+        *refusal.lock() = Some(error);
         Ok(())
     }
 }

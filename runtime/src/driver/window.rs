@@ -2,7 +2,8 @@
 //! own limit.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::util::mutex::Mutex;
 
 /// The items queued for each shard, and the number of jobs that send them.
 ///
@@ -30,7 +31,7 @@ impl<T> Window<T> {
     /// [`next`](Self::next) items until there are none.
     #[must_use]
     pub(super) fn add(&self, shard: usize, item: T) -> bool {
-        let mut parts = self.parts();
+        let mut parts = self.parts.lock();
         let part = parts.entry(shard).or_insert_with(|| Part { waiting: VecDeque::new(), jobs: 0 });
         part.waiting.push_back(item);
         let begins = part.jobs < (self.jobs_for)(part.waiting.len());
@@ -40,7 +41,7 @@ impl<T> Window<T> {
 
     /// Takes the next items for a job, `most` at most. If there are none, the job must end.
     pub(super) fn next(&self, shard: usize, most: usize) -> Vec<T> {
-        let mut parts = self.parts();
+        let mut parts = self.parts.lock();
         let Some(part) = parts.get_mut(&shard) else { return Vec::new() };
         let next: Vec<_> = part.waiting.drain(..most.min(part.waiting.len())).collect();
         if next.is_empty() {
@@ -50,11 +51,6 @@ impl<T> Window<T> {
             }
         }
         next
-    }
-
-    fn parts(&self) -> MutexGuard<'_, HashMap<usize, Part<T>>> {
-        // Nothing in here panics.
-        self.parts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -73,7 +69,7 @@ mod tests {
         assert_eq!(window.next(0, 30), Vec::from_iter(0..30));
         assert_eq!(window.next(0, 100), Vec::from_iter(30..100));
         assert!((0..jobs).all(|_| window.next(0, 1).is_empty()));
-        assert_eq!(window.parts().len(), 1, "what is over leaves nothing behind");
+        assert_eq!(window.parts.lock().len(), 1, "what is over leaves nothing behind");
         assert!(window.add(0, 101));
     }
 

@@ -3,13 +3,13 @@
 //! A password that rotates, or a right that is missing for a moment, must not end a loop that
 //! nobody starts again. But a client that was never accepted is set up wrongly, and should say so.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::client::LockClient;
 use crate::error::{LockError, LockErrorKind};
+use crate::util::mutex::Mutex;
 
 /// What one leader or job has heard from the store.
 #[derive(Default)]
@@ -25,7 +25,7 @@ struct Heard {
 impl Refusals {
     /// Notes `error`, and returns whether to try again.
     pub(super) fn may_pass(&self, locks: &LockClient, error: &LockError) -> bool {
-        let mut heard = self.heard();
+        let mut heard = self.0.lock();
         if error.kind() != LockErrorKind::Backend || error.is_retryable() {
             heard.was_served |= error.kind() == LockErrorKind::Timeout;
             heard.since = None;
@@ -37,17 +37,12 @@ impl Refusals {
 
     /// Notes that the store has served a call for a lock.
     pub(super) fn served(&self) {
-        *self.heard() = Heard { was_served: true, since: None };
+        *self.0.lock() = Heard { was_served: true, since: None };
     }
 
     /// Whether the last that was heard is a refusal.
     pub(super) fn go_on(&self) -> bool {
-        self.heard().since.is_some()
-    }
-
-    fn heard(&self) -> MutexGuard<'_, Heard> {
-        // Nothing panics under this mutex.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().since.is_some()
     }
 }
 

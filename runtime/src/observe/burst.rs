@@ -1,11 +1,11 @@
 //! Rate-limits the log messages that a failing store causes: the first few are logged, the rest
 //! counted.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
 use crate::util::clock::{Clock, Timestamp};
+use crate::util::mutex::Mutex;
 
 /// The rate limiter for one kind of message.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ impl Burst {
     /// Whether to log a message. Suppressed messages are counted, and `log_summary` is called with their
     /// number when the window ends.
     pub(super) fn allows(&'static self, log_summary: fn(usize)) -> bool {
-        let verdict = self.window().message(Clock::Boot.now());
+        let verdict = self.0.lock().message(Clock::Boot.now());
         if verdict == Verdict::CountFirst {
             // No further message may come, so a thread logs the summary.
             let spawned =
@@ -54,12 +54,7 @@ impl Burst {
 
     /// Returns the number of messages that the window has suppressed.
     fn end_window(&self) -> usize {
-        std::mem::replace(&mut *self.window(), Window::NONE).suppressed
-    }
-
-    fn window(&self) -> MutexGuard<'_, Window> {
-        // Each change is one assignment, so a poisoned window is still consistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        std::mem::replace(&mut *self.0.lock(), Window::NONE).suppressed
     }
 }
 

@@ -2,11 +2,12 @@
 
 use std::collections::HashMap;
 use std::mem;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 
 use super::name::Name;
 use super::recorders::{count, describe_count, describe_gauge, describe_time_gauge, set};
+use crate::util::mutex::Mutex;
 
 /// Records the metrics of one leader or job. As long as it lives, [`report`] keeps its series alive.
 pub(crate) struct DutyMeter(Arc<Duty>);
@@ -40,7 +41,7 @@ impl DutyMeter {
         describe_time_gauge(LAST_SUCCESS, "The last tick of a job that succeeded in this process");
         describe_time_gauge(LAST_DUE, "The last tick of a job's schedule, whoever ran it");
         describe_time_gauge(NEXT_DUE, "The next tick of a job's schedule");
-        lock(&TIMES).entry((LAST_SUCCESS, name.clone())).or_default();
+        TIMES.lock().entry((LAST_SUCCESS, name.clone())).or_default();
         Self::register(Duty { name, counter: &TICKS, state: Mutex::new(None) })
     }
 
@@ -51,7 +52,7 @@ impl DutyMeter {
     }
 
     pub(crate) fn set_state(&self, state: &'static str) {
-        *lock(&self.0.state) = Some(state);
+        *self.0.state.lock() = Some(state);
     }
 
     /// Ticks are counted from the Unix epoch. A gauge without such a tick stays as it is.
@@ -66,14 +67,14 @@ impl DutyMeter {
 
     fn set_time(&self, metric: &'static str, time: Option<Duration>) {
         let Some(seconds) = time.map(|time| time.as_secs_f64()) else { return };
-        lock(&TIMES).insert((metric, self.0.name.clone()), seconds);
+        TIMES.lock().insert((metric, self.0.name.clone()), seconds);
         set(metric, &[("lock", self.0.name.clone())], seconds);
     }
 
     fn register(duty: Duty) -> Self {
         let duty = Arc::new(duty);
         duty.touch();
-        let mut duties = lock(&DUTIES);
+        let mut duties = DUTIES.lock();
         duties.retain(|duty| duty.strong_count() > 0);
         duties.push(Arc::downgrade(&duty));
         Self(duty)
@@ -95,15 +96,15 @@ impl Duty {
 /// Records the times of all jobs and the state of all candidates. `states` holds the previous round;
 /// names that have since disappeared get their gauges set to zero.
 pub(super) fn report(states: &mut States) {
-    let times = lock(&TIMES).clone();
+    let times = TIMES.lock().clone();
     for ((metric, name), seconds) in times {
         set(metric, &[("lock", name)], seconds);
     }
-    let duties: Vec<_> = lock(&DUTIES).iter().filter_map(Weak::upgrade).collect();
+    let duties: Vec<_> = DUTIES.lock().iter().filter_map(Weak::upgrade).collect();
     let before = mem::take(states);
     for duty in duties {
         duty.touch();
-        let state = *lock(&duty.state);
+        let state = *duty.state.lock();
         if let Some(index) = STATES.iter().position(|known| Some(*known) == state) {
             states.entry(duty.name.clone()).or_default()[index] += 1;
         }
@@ -115,11 +116,6 @@ pub(super) fn report(states: &mut States) {
             set(STATE, &[("lock", name.clone()), ("state", Name::Static(state))], count.into());
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing panics under these mutexes.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 static DUTIES: Mutex<Vec<Weak<Duty>>> = Mutex::new(Vec::new());

@@ -3,11 +3,11 @@
 
 use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use super::telemetry;
 use crate::util::clock::{Clock, Timestamp};
+use crate::util::mutex::Mutex;
 
 /// The current outage of a client's store, if any.
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ struct Outage {
 impl StoreHealth {
     /// Records that a call failed because of the store.
     pub(crate) fn failed(&self, now: Timestamp, error: &dyn Display) {
-        let mut outage = self.outage.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut outage = self.outage.lock();
         if let Some(outage) = &mut *outage {
             outage.last_failure_at = now;
             outage.failures += 1;
@@ -55,7 +55,7 @@ impl StoreHealth {
         now: Timestamp,
         is_connected: bool,
     ) -> bool {
-        let mut silence = self.silence.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut silence = self.silence.lock();
         let goes_on = self.is_silent.swap(true, Ordering::Relaxed);
         // A connection that has opened since is an answer too.
         let before =
@@ -88,7 +88,7 @@ impl StoreHealth {
         if !self.is_down.load(Ordering::Relaxed) {
             return;
         }
-        let mut outage = self.outage.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut outage = self.outage.lock();
         // The outage continues while some calls still fail.
         let Some(over) =
             outage.take_if(|outage| clock.now().since(outage.last_failure_at) >= RECOVERY_TIME)

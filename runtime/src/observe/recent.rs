@@ -1,7 +1,7 @@
 //! The last locks that a client lost, and the last calls that timed out: for the page for operators.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend::Lock;
@@ -9,6 +9,7 @@ use crate::error::{LockError, LockErrorKind};
 use crate::options::Settings;
 use crate::protocol::hold::End;
 use crate::util::clock::{Clock, Timestamp};
+use crate::util::mutex::Mutex;
 
 /// The last failures of a client.
 #[derive(Debug)]
@@ -51,7 +52,7 @@ impl Recent {
             return;
         }
         let failure = self.failure(Arc::clone(&lock.key), Cause::Lost(end));
-        note(&mut self.failures().lost, failure);
+        note(&mut self.failures.lock().lost, failure);
     }
 
     /// Records a timeout. A single try or a standby that finds the lock held is not a failure.
@@ -63,13 +64,13 @@ impl Recent {
         let waited = error.waited().unwrap_or_else(|| settings.wait());
         let cause = Cause::TimedOut { waited, holder: error.owner().map(Arc::from) };
         let failure = self.failure(key.into(), cause);
-        note(&mut self.failures().timed_out, failure);
+        note(&mut self.failures.lock().timed_out, failure);
     }
 
     /// All recorded failures with their ages, newest first.
     pub(crate) fn all(&self) -> Vec<(Failure, Duration)> {
         let mut all: Vec<_> = {
-            let failures = self.failures();
+            let failures = self.failures.lock();
             failures.lost.iter().chain(&failures.timed_out).cloned().collect()
         };
         all.sort_by_key(|failure| std::cmp::Reverse(failure.last_at));
@@ -79,11 +80,6 @@ impl Recent {
 
     fn failure(&self, key: Arc<str>, cause: Cause) -> Failure {
         Failure { key, cause, times: 1, last_at: self.clock.now() }
-    }
-
-    fn failures(&self) -> MutexGuard<'_, Failures> {
-        // Poisoning is harmless: the data is only displayed.
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

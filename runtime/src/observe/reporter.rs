@@ -7,7 +7,7 @@
 //! increase to alert on, and exporters with an idle timeout drop series that are not updated.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{MutexGuard, Weak};
 use std::time::Duration;
 use std::{mem, process, thread};
 
@@ -15,6 +15,7 @@ use super::by_name::Snapshot;
 use super::duty;
 use super::metrics::{self, Gauges};
 use super::name::Name;
+use crate::util::mutex::Mutex;
 
 /// A client, as the reporter sees it.
 pub(crate) trait Reported: Send + Sync {
@@ -120,8 +121,7 @@ impl Gauges {
 
 fn registry() -> MutexGuard<'static, Registry> {
     static REGISTRY: Mutex<Registry> = Mutex::new(Registry { new_clients: Vec::new(), process: 0 });
-    // Nothing panics under this mutex.
-    REGISTRY.lock().unwrap_or_else(PoisonError::into_inner)
+    REGISTRY.lock()
 }
 
 /// The time between reports. Shorter than any idle timeout, and than the time between two scrapes.

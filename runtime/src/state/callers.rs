@@ -1,11 +1,12 @@
 //! The runtimes that have called a client, whose channels renewals can borrow.
 
 use std::future::pending;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use tokio::runtime::Handle;
 
 use crate::backend::{Backend, Channel};
+use crate::util::mutex::Mutex;
 
 #[derive(Debug, Default)]
 pub(crate) struct Callers(Mutex<Vec<Handle>>);
@@ -14,7 +15,7 @@ impl Callers {
     /// Adds the calling runtime. Forgets those that have ended, since a handle keeps files open.
     pub(crate) fn add_current(&self) {
         let Ok(here) = Handle::try_current() else { return };
-        let mut runtimes = self.runtimes();
+        let mut runtimes = self.0.lock();
         if runtimes.iter().all(|known| known.id() != here.id()) {
             runtimes.retain(is_alive);
             runtimes.push(here);
@@ -23,17 +24,12 @@ impl Callers {
 
     /// The open channels of these runtimes. Each answers only while its runtime is polled.
     pub(crate) fn channels(&self, backend: &dyn Backend) -> Vec<Arc<dyn Channel>> {
-        let runtimes = self.runtimes().clone();
+        let runtimes = self.0.lock().clone();
         let channel_of = |runtime: &Handle| {
             let _context = runtime.enter();
             backend.channel()
         };
         runtimes.iter().filter_map(channel_of).collect()
-    }
-
-    fn runtimes(&self) -> MutexGuard<'_, Vec<Handle>> {
-        // Poisoning is harmless: every update leaves the list valid.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -60,7 +56,7 @@ mod tests {
             lasting.block_on(async { callers.add_current() });
             runtime().block_on(async { callers.add_current() });
         }
-        let runtimes = callers.runtimes();
+        let runtimes = callers.0.lock();
         assert_eq!((runtimes.len(), runtimes[0].id()), (2, lasting.handle().id()));
     }
 }

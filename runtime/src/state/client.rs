@@ -1,7 +1,7 @@
 //! What all parts of one client share.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, MutexGuard, Weak};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -30,6 +30,7 @@ use crate::protocol::waiters::{Process, Waiters};
 use crate::util::backoff::Chance;
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::instance::Instance;
+use crate::util::mutex::Mutex;
 
 /// The shared state of a client.
 pub(crate) struct ClientState {
@@ -121,9 +122,7 @@ impl ClientState {
     /// Locks the table. To make a change that may cause work for the driver or for a waiter, use
     /// [`update`](Self::update).
     pub(crate) fn table(&self) -> MutexGuard<'_, LockTable> {
-        // A panic under the mutex would be a bug in this library. Carrying on is better than taking
-        // the user's process down.
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     /// Changes the table. Then wakes the driver if work is due before its next wake-up, and starts

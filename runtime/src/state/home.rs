@@ -3,9 +3,10 @@
 
 use std::process;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::runtime::Handle;
+
+use crate::util::mutex::Mutex;
 
 #[derive(Debug, Default)]
 pub(crate) struct Home {
@@ -21,14 +22,14 @@ impl Home {
     /// Records that the calling runtime has connected.
     pub(crate) fn note_connected(&self) {
         if let Ok(here) = Handle::try_current() {
-            *self.connected() = Some((here, process::id()));
+            *self.connected.lock() = Some((here, process::id()));
         }
     }
 
     /// The runtime that connected last. `None` after a fork: the child must not write to its
     /// parent's connections.
     pub(crate) fn connected_runtime(&self) -> Option<Handle> {
-        let connected = self.connected().clone();
+        let connected = self.connected.lock().clone();
         connected.filter(|(_, process)| *process == process::id()).map(|(runtime, _)| runtime)
     }
 
@@ -47,11 +48,6 @@ impl Home {
             driver if driver == process::id() => Ok(()),
             _ => Err(FORKED),
         }
-    }
-
-    fn connected(&self) -> MutexGuard<'_, Option<(Handle, u32)>> {
-        // Each change is one assignment.
-        self.connected.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

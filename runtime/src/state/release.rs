@@ -12,7 +12,7 @@
 //! request is still pending after the wake-up, or if the reply must be logged.
 
 use std::mem;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
@@ -27,6 +27,7 @@ use crate::observe::telemetry;
 use crate::protocol::hold::End;
 use crate::protocol::releases::{Release, ReleaseId, SettledBy};
 use crate::util::clock::{Clock, Timestamp};
+use crate::util::mutex::Mutex;
 use crate::util::owner_id::{Mark, marked};
 use crate::util::task;
 
@@ -256,7 +257,7 @@ enum WakerState {
 impl ReplyWaker {
     /// Stores the request until the waker is called, or polls it now if that has already happened.
     fn wait_for(&self, sent: SentRelease, request: BoxFuture<StoreResult<Released>>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if matches!(*state, WakerState::Sending) {
             *state = WakerState::Waiting(sent, request);
         } else {
@@ -280,11 +281,6 @@ impl ReplyWaker {
             }
         }
     }
-
-    fn state(&self) -> MutexGuard<'_, WakerState> {
-        // Each change is one assignment, so a poisoned state is still consistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Wake for ReplyWaker {
@@ -293,7 +289,7 @@ impl Wake for ReplyWaker {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        let state = mem::replace(&mut *self.state(), WakerState::Woken);
+        let state = mem::replace(&mut *self.state.lock(), WakerState::Woken);
         if let WakerState::Waiting(sent, request) = state {
             self.take_reply(sent, request);
         }

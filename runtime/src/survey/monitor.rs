@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -16,6 +16,7 @@ use crate::client::pace::Lister;
 use crate::client::{LockClient, LockHolder};
 use crate::error::{LockError, LockErrorKind};
 use crate::util::clock::Timestamp;
+use crate::util::mutex::Mutex;
 
 /// Monitors locks for a live view: see [`Survey::follow`](super::Survey::follow).
 ///
@@ -76,7 +77,7 @@ impl Monitor {
     #[must_use]
     pub fn overview(&self) -> Overview {
         self.keep_running();
-        let (source, mut progress) = (&self.0.source, self.0.progress());
+        let (source, mut progress) = (&self.0.source, self.0.progress.lock());
         let now = source.now();
         let stale_for = now.since(progress.fresh_at);
         let reason = progress.search_error.clone().or_else(|| progress.look_error.clone());
@@ -108,7 +109,7 @@ impl Monitor {
     /// ```
     pub fn focus<'a>(&self, keys: impl IntoIterator<Item = &'a str>) {
         let now = self.0.source.now();
-        self.0.progress().in_focus.extend(keys.into_iter().map(|key| (key.into(), now)));
+        self.0.progress.lock().in_focus.extend(keys.into_iter().map(|key| (key.into(), now)));
     }
 
     /// Removes a holder from the view after a [forced unlock](LockClient::force_unlock).
@@ -126,7 +127,7 @@ impl Monitor {
     }
 
     pub(crate) fn forget_owner(&self, key: &str, owner: &str) {
-        self.0.progress().known.remove(key, owner);
+        self.0.progress.lock().known.remove(key, owner);
     }
 
     pub(crate) fn client(&self) -> &LockClient {
@@ -134,7 +135,7 @@ impl Monitor {
     }
 
     fn keep_running(&self) {
-        let mut progress = self.0.progress();
+        let mut progress = self.0.progress.lock();
         progress.viewed_at = self.0.source.now();
         if std::mem::replace(&mut progress.is_running, true) {
             return;
@@ -157,15 +158,10 @@ impl Monitor {
 }
 
 impl Shared {
-    fn progress(&self) -> MutexGuard<'_, Progress> {
-        // Poisoning is harmless: the data is only displayed, and the next search replaces it.
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Reads the answers to `call`, and returns how many clients gave one.
     async fn end_roll_call(&self, call: &OpenRollCall) -> Result<usize, LockError> {
         let reports = self.source.answers(call, MAX_LINES).await?;
-        let mut progress = self.progress();
+        let mut progress = self.progress.lock();
         progress.cannot_call = None;
         let Some(reports) = reports else {
             return Ok(0);
@@ -179,10 +175,10 @@ impl Shared {
     /// Looks at the next keys.
     async fn look(&self) -> Result<(), LockError> {
         let awaited = self.source.own_waits().into_iter().map(|wait| wait.key).collect();
-        let keys = self.progress().next_keys(awaited, self.source.now());
+        let keys = self.progress.lock().next_keys(awaited, self.source.now());
         for keys in keys.chunks(LOOKS_AT_ONCE) {
             let statuses = self.source.look(keys).await;
-            let (mut progress, now) = (self.progress(), self.source.now());
+            let (mut progress, now) = (self.progress.lock(), self.source.now());
             for (key, status) in keys.iter().zip(statuses) {
                 match status {
                     Ok(status) => progress.known.note_status(&status, now),
@@ -240,7 +236,7 @@ impl Running {
     /// The shared state, if the monitor still exists and was viewed recently.
     fn viewed(&self) -> Option<Arc<Shared>> {
         let shared = self.0.upgrade()?;
-        let viewed_at = shared.progress().viewed_at;
+        let viewed_at = shared.progress.lock().viewed_at;
         (shared.source.now().since(viewed_at) < RUNS_FOR).then_some(shared)
     }
 
@@ -254,7 +250,7 @@ impl Running {
             let begin = || shared.source.client.locks_under(prefix).paced_for(Lister::Monitor);
             let page = pages.get_or_insert_with(begin).next().await;
             {
-                let (mut progress, now) = (shared.progress(), shared.source.now());
+                let (mut progress, now) = (shared.progress.lock(), shared.source.now());
                 (progress.search_error, progress.cannot_list) = (None, None);
                 match page {
                     Ok(Some(page)) => {
@@ -304,7 +300,7 @@ impl Running {
                 called = source.start_roll_call(most).await.map(|made| call = made);
             }
             {
-                let mut progress = shared.progress();
+                let mut progress = shared.progress.lock();
                 progress.look_error = looked.err().map(|error| error.to_string());
                 progress.can_call |= call.is_some();
                 if let Err(error) = called {
@@ -330,7 +326,7 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         if let Some(shared) = self.0.upgrade() {
-            *shared.progress() = Progress::default();
+            *shared.progress.lock() = Progress::default();
         }
     }
 }

@@ -1,13 +1,14 @@
 //! The name of a client instance, and the owner strings that it makes.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use super::clock::{Clock, Timestamp};
 use super::owner_id::{ClientId, LENGTH, Mark, OwnerId};
 use super::random;
+use crate::util::mutex::Mutex;
 
 /// Makes owner strings, `<instance>/<id>`, which show an operator who holds a lock. For locks with
 /// several holders, the [limit](limit_of) follows: `<instance>/<id>+<limit>`.
@@ -114,8 +115,7 @@ impl Ids {
     /// moments count on from one draw.
     fn next_number(&self) -> u64 {
         let now = Clock::Boot.now();
-        // Poisoning is harmless: the change is one assignment.
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         *last = match *last {
             (number, until) if now < until => (number.wrapping_add(1), until),
             _ => (random::draw(), now + DRAW_LASTS),

@@ -4,6 +4,7 @@ pub(crate) mod attempt;
 pub(crate) mod backoff;
 pub(crate) mod clock;
 pub(crate) mod instance;
+pub(crate) mod mutex;
 pub(crate) mod owner_id;
 #[cfg(feature = "tower")]
 pub(crate) mod percent;

@@ -6,7 +6,7 @@
 
 use std::fmt;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use foldhash::HashMap;
 use futures_util::FutureExt;
@@ -14,6 +14,7 @@ use futures_util::future::BoxFuture;
 
 use super::attempt::{Attempt, Report};
 use super::task;
+use crate::util::mutex::Mutex;
 
 /// Something that takes time to open, and may close by itself.
 pub(crate) trait Pooled: Clone + Send + Sync + 'static {
@@ -38,7 +39,7 @@ where
 {
     /// The connection, if it is open.
     pub(crate) fn get(&self, key: &K) -> Option<C> {
-        match self.slots().get(key)? {
+        match self.0.lock().get(key)? {
             Slot::Open(connection) if connection.is_open() => Some(connection.clone()),
             _ => None,
         }
@@ -71,7 +72,7 @@ where
     /// The caller drops the connection, because its `Drop` may lock this pool.
     #[must_use]
     pub(crate) fn remove(&self, key: &K, is_target: impl FnOnce(&C) -> bool) -> Option<C> {
-        let mut slots = self.slots();
+        let mut slots = self.0.lock();
         match slots.get(key)? {
             Slot::Open(connection) if is_target(connection) => {}
             _ => return None,
@@ -85,7 +86,7 @@ where
     /// All connections that were opened and not removed.
     #[cfg(feature = "cluster")]
     pub(crate) fn opened(&self) -> Vec<(K, C)> {
-        let slots = self.slots();
+        let slots = self.0.lock();
         let opened = slots.iter().filter_map(|(key, slot)| match slot {
             Slot::Open(connection) => Some((key.clone(), connection.clone())),
             Slot::Opening(_) => None,
@@ -96,11 +97,11 @@ where
     /// How many connections there are, with those that are being opened.
     #[cfg(any(test, feature = "cluster"))]
     pub(crate) fn len(&self) -> usize {
-        self.slots().len()
+        self.0.lock().len()
     }
 
     fn join(self: &Arc<Self>, key: K, open: impl FnOnce() -> Opening<C, E>) -> Lookup<C, E> {
-        let mut slots = self.slots();
+        let mut slots = self.0.lock();
         match slots.get(&key) {
             Some(Slot::Open(connection)) if connection.is_open() => {
                 return Lookup::Open(connection.clone());
@@ -119,12 +120,6 @@ where
             drop(closed);
         });
         Lookup::First(attempt, work)
-    }
-
-    fn slots(&self) -> MutexGuard<'_, HashMap<K, Slot<C, E>>> {
-        // Each change is one insertion or removal, so the map is consistent even if the mutex is
-        // poisoned.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -155,7 +150,7 @@ where
 {
     fn fill(self, outcome: Result<C, E>, report: Report<Result<C, E>>) {
         if let Some(pool) = self.pool.upgrade() {
-            let mut slots = pool.slots();
+            let mut slots = pool.0.lock();
             // Free the slot before waking the callers, so that a retry starts a new attempt.
             slots.remove(&self.key);
             if let Ok(connection) = &outcome
@@ -177,7 +172,7 @@ where
 {
     fn drop(&mut self) {
         let Some(pool) = self.pool.upgrade() else { return };
-        let mut slots = pool.slots();
+        let mut slots = pool.0.lock();
         if let Some(Slot::Opening(attempt)) = slots.get(&self.key)
             && attempt.is_same_as(&self.attempt)
         {
@@ -194,7 +189,7 @@ impl<K, C, E> Default for Pool<K, C, E> {
 
 impl<K: fmt::Debug, C, E> fmt::Debug for Pool<K, C, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let slots = self.0.lock();
         f.debug_set().entries(slots.keys()).finish()
     }
 }

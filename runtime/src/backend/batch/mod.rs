@@ -10,7 +10,7 @@
 //! wakes threads: that pays only for many requests.
 
 use std::future::{Future, poll_fn, ready};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use tokio::task::yield_now;
 use tokio::time::sleep;
 
 use crate::backend::{BoxFuture, StoreError, StoreResult};
+use crate::util::mutex::Mutex;
 use crate::util::task;
 
 #[cfg(test)]
@@ -171,7 +172,7 @@ impl<R: Batched> Batcher<R> {
     }
 
     fn join(&self, request: R, may_join: bool) -> Joined<R> {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let joins = match state.waiting.first() {
             None => may_join && (state.under_way >= state.many || state.crowded_for > 0),
             Some((first, _)) => may_join && first.fits(&request),
@@ -190,19 +191,14 @@ impl<R: Batched> Batcher<R> {
 
     /// Whether the next batch is small, while tasks on other workers may be about to join it.
     fn expects_more(&self) -> bool {
-        let state = self.state();
+        let state = self.0.lock();
         state.many > 1 && state.waiting.len() < state.many
     }
 
     /// Returns a backup to spawn, unless one is running.
     fn backup(self: &Arc<Self>) -> Option<BackupSender<R>> {
-        let has_backup = std::mem::replace(&mut self.state().has_backup, true);
+        let has_backup = std::mem::replace(&mut self.0.lock().has_backup, true);
         (!has_backup).then(|| BackupSender { batcher: Arc::clone(self), done: false })
-    }
-
-    fn state(&self) -> MutexGuard<'_, State<R>> {
-        // Poisoning is harmless: no update leaves the data inconsistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -246,7 +242,7 @@ impl<R: Batched> BatchSender<R> {
         context: &mut Context<'_>,
     ) -> (Option<SentBatch<R>>, bool) {
         self.taken = true;
-        let mut state = self.batcher.state();
+        let mut state = self.batcher.0.lock();
         let count = state.waiting.len();
         let is_idle = connection.is_idle();
         let share = if count >= 2 * SMALLEST_SHARE && is_idle { count / 2 } else { count };
@@ -278,10 +274,10 @@ impl<R: Batched> BatchSender<R> {
 
 impl<R: Batched> BackupSender<R> {
     async fn run(mut self, connection: Arc<R::Link>) {
-        let mut batches_sent = self.batcher.state().batches_sent;
+        let mut batches_sent = self.batcher.0.lock().batches_sent;
         while !self.done {
             sleep(BLOCKED_AFTER).await;
-            let mut state = self.batcher.state();
+            let mut state = self.batcher.0.lock();
             if std::mem::replace(&mut batches_sent, state.batches_sent) != batches_sent {
                 continue;
             }
@@ -300,7 +296,7 @@ impl<R: Batched> Drop for BatchSender<R> {
     fn drop(&mut self) {
         // Once this batch was sent, any waiting requests belong to another sender.
         if !self.taken {
-            let given_up = std::mem::take(&mut self.batcher.state().waiting);
+            let given_up = std::mem::take(&mut self.batcher.0.lock().waiting);
             // Not under the mutex: it wakes the callers.
             drop(given_up);
         }
@@ -311,21 +307,21 @@ impl<R: Batched> Drop for BackupSender<R> {
     fn drop(&mut self) {
         // A finished backup may already have a successor.
         if !self.done {
-            self.batcher.state().has_backup = false;
+            self.batcher.0.lock().has_backup = false;
         }
     }
 }
 
 impl<R: Batched> Drop for UnderWay<R> {
     fn drop(&mut self) {
-        self.0.state().under_way -= self.1;
+        self.0.0.lock().under_way -= self.1;
     }
 }
 
 impl<R: Batched> Drop for Leaving<'_, R> {
     fn drop(&mut self) {
         // Waits for the mutex, under which batches are sent.
-        drop(self.0.state());
+        drop(self.0.0.lock());
     }
 }
 

@@ -7,12 +7,12 @@ use std::collections::HashMap;
 use std::mem;
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::backend::Lock;
+use crate::util::mutex::Mutex;
 
 #[derive(Debug, Default)]
 pub(super) struct Grants {
@@ -81,12 +81,12 @@ pub(super) struct QueuePlace {
 impl Grants {
     /// Returns the lease of the owner's lock or queue place, if this client knows it.
     pub(super) fn lease_of(&self, lock: &Lock) -> Option<Lease> {
-        self.state().lease(lock).copied()
+        self.state.lock().lease(lock).copied()
     }
 
     /// Like `lease_of`. From now on, that lease runs out if it is longer than `seconds`.
     pub(super) fn lease_for(&self, lock: &Lock, seconds: i64) -> Option<Lease> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let lease = state.lease(lock)?;
         lease.runs_out |= lease.seconds > seconds;
         Some(*lease)
@@ -94,12 +94,12 @@ impl Grants {
 
     /// Lets the owner's lease run out. Returns whether it got keep-alives until now.
     pub(super) fn let_run_out(&self, lock: &Lock) -> bool {
-        self.state().lease(lock).is_some_and(|lease| !mem::replace(&mut lease.runs_out, true))
+        self.state.lock().lease(lock).is_some_and(|lease| !mem::replace(&mut lease.runs_out, true))
     }
 
     /// Records that the owner holds the lock.
     pub(super) fn hold(&self, lock: &Lock, mut grant: Grant) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         // Another channel may have decided so since the caller has read it.
         grant.lease.runs_out |=
             state.lease(lock).is_some_and(|it| it.id == grant.lease.id && it.runs_out);
@@ -111,7 +111,7 @@ impl Grants {
 
     /// Forgets the owner's lock or queue place, because it is lost or being released.
     pub(super) fn forget(&self, lock: &Lock) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let (held, waiting) = (state.held.remove(lock), state.waiting.remove(lock));
         if held.is_some() || waiting.is_some() {
             state.tell(Command::Forget(lock.clone()));
@@ -120,7 +120,7 @@ impl Grants {
 
     /// Records that the owner has a place in the queue.
     pub(super) fn wait(&self, lock: &Lock, place: QueuePlace) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.held.remove(lock);
         state.waiting.insert(lock.clone(), place.lease);
         state.tell(Command::Wait(lock.clone(), place));
@@ -128,7 +128,7 @@ impl Grants {
 
     /// Registers a new listener, and tells it to watch all locks that are already held.
     pub(super) fn listen(&self, listener: UnboundedSender<Command>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         for (lock, grant) in &state.held {
             // Cannot fail: the caller has just created the receiver.
             let _ = listener.send(Command::Hold(lock.clone(), grant.clone()));
@@ -137,17 +137,17 @@ impl Grants {
     }
 
     pub(super) fn begin_move(&self) {
-        self.state().moves_begun += 1;
+        self.state.lock().moves_begun += 1;
     }
 
     pub(super) fn end_move(&self) {
-        self.state().moves_ended += 1;
+        self.state.lock().moves_ended += 1;
     }
 
     /// Returns a function that tells whether an entry may have moved to another lease since now.
     pub(super) fn watch_moves(&self) -> impl Fn() -> bool {
-        let ended = self.state().moves_ended;
-        move || self.state().moves_begun != ended
+        let ended = self.state.lock().moves_ended;
+        move || self.state.lock().moves_begun != ended
     }
 
     /// Returns the TTL to request for `lease`. Rounds up: a lease in etcd may be longer than the
@@ -163,11 +163,6 @@ impl Grants {
         if given > asked {
             self.shortest.fetch_max(given, Relaxed);
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        // Poisoning is harmless: each change is a single insertion or removal.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

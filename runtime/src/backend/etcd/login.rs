@@ -4,7 +4,7 @@
 //! the connections to all members share one token until it expires. A sign-in also continues after
 //! its caller is gone, so that the next attempt can use the token.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use tokio::sync;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -14,6 +14,7 @@ use super::config::EtcdConfig;
 use super::rpc::messages::{AuthenticateRequest, AuthenticateResponse};
 use super::status::{explain, explained};
 use super::wire::Wire;
+use crate::util::mutex::Mutex;
 
 /// The auth token that etcd returns for a login.
 pub(super) type Token = MetadataValue<Ascii>;
@@ -28,7 +29,7 @@ pub(super) struct LoggedIn {
 
 impl LoggedIn {
     pub(super) fn token(&self) -> Option<Token> {
-        self.lock().clone()
+        self.token.lock().clone()
     }
 
     /// Signs in over `wire` to the member at `address`, unless another caller has already replaced
@@ -41,7 +42,7 @@ impl LoggedIn {
         wire: &Wire,
     ) -> Result<(), Status> {
         let signing_in = Arc::clone(&self.signing_in).lock_owned().await;
-        if self.lock().as_ref() != lapsed {
+        if self.token.lock().as_ref() != lapsed {
             return Ok(());
         }
         // The members share their users, and so one pause.
@@ -60,15 +61,10 @@ impl LoggedIn {
             let _signing_in = signing_in;
             let token = sign_in(&wire, request).await;
             let token = token.map_err(|status| explain(&status, &address, config.names.prefix()));
-            turn.end(token).map(|token| *this.lock() = token).map_err(explained)
+            turn.end(token).map(|token| *this.token.lock() = token).map_err(explained)
         });
         task.await
             .unwrap_or_else(|_| Err(Status::unavailable("the runtime shut down during login")))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<Token>> {
-        // Poisoning is harmless: each change is a single assignment.
-        self.token.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,9 +4,11 @@
 //! the previous request for the same key has its reply.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use tokio::sync::watch;
+
+use crate::util::mutex::Mutex;
 
 /// Maps each key to the `End` of its most recent request.
 #[derive(Debug, Default)]
@@ -29,16 +31,11 @@ impl Sequencer {
         keys.sort_unstable();
         keys.dedup();
         let (end, over) = watch::channel(());
-        let mut last = self.lock();
+        let mut last = self.0.lock();
         let before =
             keys.iter().filter_map(|key| last.insert(Arc::clone(key), over.clone())).collect();
         drop(last);
         Reservation { sequencer: Arc::clone(self), keys, before, end }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Arc<str>, End>> {
-        // Poisoning is harmless: each change is a single insertion or removal.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -55,7 +52,7 @@ impl Reservation {
 impl Drop for Reservation {
     fn drop(&mut self) {
         let over = self.end.subscribe();
-        let mut last = self.sequencer.lock();
+        let mut last = self.sequencer.0.lock();
         for key in &self.keys {
             if last.get(key).is_some_and(|end| end.same_channel(&over)) {
                 last.remove(key);
@@ -89,6 +86,6 @@ mod tests {
         drop((first, other));
         assert!(timeout(Duration::from_secs(1), third.wait()).await.is_ok());
         drop(third);
-        assert!(sequencer.lock().get("a").is_none() && sequencer.lock().get("b").is_none());
+        assert!(sequencer.0.lock().get("a").is_none() && sequencer.0.lock().get("b").is_none());
     }
 }

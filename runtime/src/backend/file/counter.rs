@@ -13,13 +13,14 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use rustix::fs::{FallocateFlags, FlockOperation, fallocate, flock};
 use uuid::Uuid;
 
 use super::rights::share_like;
 use crate::util::clock::{Clock, unix_micros};
+use crate::util::mutex::Mutex;
 
 /// The counter of one folder.
 #[derive(Debug)]
@@ -66,8 +67,7 @@ impl Counter {
 
     /// The open file, unless that is the one which other processes have `left`.
     fn open(&self, left: Option<&Arc<Opened>>) -> io::Result<Arc<Opened>> {
-        // Poisoning is harmless: each change is a single assignment.
-        let mut opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut opened = self.opened.lock();
         let floor = match &*opened {
             Some(current) if left.is_none_or(|left| !Arc::ptr_eq(left, current)) => {
                 return Ok(Arc::clone(current));
@@ -266,7 +266,7 @@ mod tests {
         let path = folder.path().join("counter");
         fs::write(&path, format!("{}\n", unix_micros())).unwrap();
         let running = Counter::new(path.clone());
-        *running.opened.lock().unwrap() = Some(Arc::new(Opened::open(&path).unwrap()));
+        *running.opened.lock() = Some(Arc::new(Opened::open(&path).unwrap()));
         // A backup made of hard links keeps the file alive.
         fs::hard_link(&path, folder.path().join("backup")).unwrap();
         let (start, before) = (by_clock(), running.issue_token().unwrap());

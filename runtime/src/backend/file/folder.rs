@@ -11,8 +11,8 @@ use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rustix::fs::{FlockOperation, flock, fstatfs};
@@ -25,6 +25,7 @@ use super::{mount, rights};
 use crate::backend::{
     Acquired, Contended, Issued, Lock, Released, Renewed, StoreError, StoreResult,
 };
+use crate::util::mutex::Mutex;
 
 #[derive(Debug)]
 pub(super) struct Folder {
@@ -102,7 +103,7 @@ impl Folder {
         }
         let holder = self.take(lock)?;
         if holder.is_none() {
-            let next = self.state().next.remove(&lock.key);
+            let next = self.state.lock().next.remove(&lock.key);
             drop(next);
         }
         Ok(holder.map_or(Contended::Granted, held))
@@ -138,7 +139,7 @@ impl Folder {
     /// hold.
     pub(super) fn renew(&self, lock: &Lock) -> StoreResult<Renewed> {
         let lost = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             match state.held.get(&lock.key) {
                 Some(held) if held.owner != lock.owner => return Ok(Renewed::Taken),
                 Some(held) if held.file.is_in_place() => return Ok(Renewed::Renewed),
@@ -153,7 +154,7 @@ impl Folder {
 
     pub(super) fn release(&self, lock: &Lock) -> StoreResult<Released> {
         let (held, next) = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             (take_own(&mut state.held, lock), take_own(&mut state.next, lock))
         };
         drop(next);
@@ -182,7 +183,7 @@ impl Folder {
     pub(super) async fn wait_until_used(&self) {
         self.is_watched.store(false, Ordering::SeqCst);
         // A lock taken before `is_watched` was cleared is seen here; a later lock notifies `held`.
-        if self.state().held.is_empty() {
+        if self.state.lock().held.is_empty() {
             self.held.notified().await;
         }
         self.is_watched.store(true, Ordering::SeqCst);
@@ -192,12 +193,13 @@ impl Folder {
     /// held.
     pub(super) fn has_lost_a_lock(&self) -> Option<bool> {
         // Retry, in case `systemd-tmpfiles` had the folder locked when it was opened.
-        protect(&self.guard.lock().unwrap_or_else(PoisonError::into_inner));
-        let places: Vec<_> = self.state().held.values().map(|held| held.file.place()).collect();
+        protect(&self.guard.lock());
+        let places: Vec<_> =
+            self.state.lock().held.values().map(|held| held.file.place()).collect();
         let is_lost = |(path, file): &(PathBuf, _)| !lock_file::is_at(*file, path);
         // A lock that was released since the snapshot is not lost.
         let is_still_held = |(_, file): &(PathBuf, _)| {
-            self.state().held.values().any(|held| held.file.place().1 == *file)
+            self.state.lock().held.values().any(|held| held.file.place().1 == *file)
         };
         let lost = places.iter().filter(|place| is_lost(place)).any(is_still_held);
         (!places.is_empty()).then_some(lost)
@@ -205,7 +207,7 @@ impl Folder {
 
     /// Returns the owner if this client holds the lock.
     fn owner_here(&self, key: &Arc<str>) -> Option<Arc<str>> {
-        let state = self.state();
+        let state = self.state.lock();
         let held = state.held.get(key).filter(|held| held.file.is_of_this_process());
         held.map(|held| Arc::clone(&held.owner))
     }
@@ -216,7 +218,7 @@ impl Folder {
             Attempt::HeldBy(holder) => Ok(Some(holder.owner())),
             Attempt::Locked(file) => {
                 let owned = Owned { owner: Arc::clone(&lock.owner), file };
-                let replaced = self.state().held.insert(Arc::clone(&lock.key), owned);
+                let replaced = self.state.lock().held.insert(Arc::clone(&lock.key), owned);
                 // Any previous entry is stale: its file was removed, or locking would have failed.
                 drop(replaced);
                 if !self.is_watched.load(Ordering::SeqCst) {
@@ -230,7 +232,7 @@ impl Folder {
     /// Tries to become next in line. Returns `None` on success, otherwise the process that is next.
     fn become_next(&self, lock: &Lock) -> StoreResult<Option<Occupant>> {
         let path = self.next_file(&lock.key);
-        if let Some(next) = self.state().next.get_mut(&lock.key)
+        if let Some(next) = self.state.lock().next.get_mut(&lock.key)
             && next.file.is_in_place()
         {
             next.owner = Arc::clone(&lock.owner);
@@ -241,7 +243,7 @@ impl Folder {
             Attempt::HeldBy(next) => Ok(Some(next)),
             Attempt::Locked(file) => {
                 let owned = Owned { owner: Arc::clone(&lock.owner), file };
-                let replaced = self.state().next.insert(Arc::clone(&lock.key), owned);
+                let replaced = self.state.lock().next.insert(Arc::clone(&lock.key), owned);
                 drop(replaced);
                 Ok(None)
             }
@@ -254,7 +256,7 @@ impl Folder {
         if attempt.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
             // Somebody removed the whole folder.
             attempt = open_guard(&self.path).and_then(|guard| {
-                *self.guard.lock().unwrap_or_else(PoisonError::into_inner) = guard;
+                *self.guard.lock() = guard;
                 LockFile::lock(path, &text)
             });
         }
@@ -271,11 +273,6 @@ impl Folder {
 
     fn next_file(&self, key: &str) -> PathBuf {
         self.path.join(format!("{}.next", hash(key)))
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        // Poisoning is harmless: each change is a single insertion or removal.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -8,7 +8,6 @@ use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use rustix::io::Errno;
@@ -16,6 +15,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 use crate::backend::Lock;
+use crate::util::mutex::Mutex;
 
 #[derive(Debug)]
 pub(super) struct Watch {
@@ -41,7 +41,7 @@ impl Watch {
         let changes = WatchFlags::ATTRIB | WatchFlags::CLOSE_WRITE;
         // Ignore errors: a deleted file needs no watch, and at the watch limit waiters still poll.
         if let Ok(id) = inotify::add_watch(self.inotify.get_ref(), path, changes) {
-            self.waiting().insert(id, lock.clone());
+            self.waiting.lock().insert(id, lock.clone());
         }
     }
 
@@ -61,7 +61,7 @@ impl Watch {
     fn read(&self) -> io::Result<Vec<Lock>> {
         let mut buffer = [MaybeUninit::uninit(); 4096];
         let mut reports = inotify::Reader::new(self.inotify.get_ref(), &mut buffer);
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         let mut changed: Vec<Lock> = Vec::new();
         loop {
             let report = match reports.next() {
@@ -81,10 +81,5 @@ impl Watch {
                 changed.push(lock.clone());
             }
         }
-    }
-
-    fn waiting(&self) -> MutexGuard<'_, HashMap<i32, Lock>> {
-        // Poisoning is harmless: each change is a single insertion or removal.
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

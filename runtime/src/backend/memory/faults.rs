@@ -1,12 +1,13 @@
 //! Failures that a test injects, to see how the code under a lock handles them.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use futures_util::FutureExt;
 use tokio::task::yield_now;
 
 use crate::backend::{BoxFuture, Events, StoreError, StoreResult};
+use crate::util::mutex::Mutex;
 
 /// Whether a store is down, and the clients to tell of its failures.
 #[derive(Default)]
@@ -19,13 +20,13 @@ pub(super) struct Faults {
 
 impl Faults {
     pub(super) fn add_client(&self, client: Weak<dyn Events>) {
-        let mut clients = self.lock();
+        let mut clients = self.clients.lock();
         clients.retain(|client| client.strong_count() > 0);
         clients.push(client);
     }
 
     pub(super) fn clients(&self) -> Vec<Arc<dyn Events>> {
-        self.lock().iter().filter_map(Weak::upgrade).collect()
+        self.clients.lock().iter().filter_map(Weak::upgrade).collect()
     }
 
     pub(super) fn go_down(&self) {
@@ -55,10 +56,5 @@ impl Faults {
             return Err(StoreError::unavailable("the memory store is down"));
         }
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Weak<dyn Events>>> {
-        // No outside code runs under this mutex.
-        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -5,7 +5,7 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, MutexGuard, Weak};
 use std::time::Duration;
 
 use uuid::Uuid;
@@ -19,6 +19,7 @@ use super::{
     Renewed, Replaced, StoreError, StoreResult,
 };
 use crate::util::clock::{Clock, Timestamp, unix_micros};
+use crate::util::mutex::Mutex;
 
 mod admin;
 pub(crate) mod entry;
@@ -176,8 +177,7 @@ impl MemoryStore {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // No outside code runs under this mutex, so the state is consistent even if poisoned.
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 }
 

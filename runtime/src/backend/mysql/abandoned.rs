@@ -3,11 +3,10 @@
 //! A commit that waits for a replica or for the disk has no time limit, and does not end with its
 //! connection. If each timeout led to a new session, a few clients would fill `max_connections`.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use mysql_async::{Conn, Error};
 
 use super::row::query;
+use crate::util::mutex::Mutex;
 
 /// The server's ids of these sessions.
 #[derive(Debug, Default)]
@@ -15,7 +14,7 @@ pub(super) struct Abandoned(Mutex<Vec<u64>>);
 
 impl Abandoned {
     pub(super) fn add(&self, session: Option<u64>) {
-        self.sessions().extend(session);
+        self.0.lock().extend(session);
     }
 
     /// Asks which of the sessions still work, and forgets the others. If they are too many for
@@ -23,7 +22,7 @@ impl Abandoned {
     ///
     /// They are not killed: that would publish a commit that no replica has.
     pub(super) async fn in_the_way(&self, conn: &mut Conn) -> Result<Option<String>, Error> {
-        let asked = self.sessions().clone();
+        let asked = self.0.lock().clone();
         if asked.len() <= TOLERATED {
             return Ok(None);
         }
@@ -39,14 +38,9 @@ impl Abandoned {
             result => result?,
         };
         let works = |id: &u64| working.iter().any(|row| row.number(0) == Some(*id));
-        self.sessions().retain(|id| works(id) || !asked.contains(id));
+        self.0.lock().retain(|id| works(id) || !asked.contains(id));
         let one_too_many = working.get(TOLERATED);
         Ok(one_too_many.map(|row| row.text(1).as_deref().unwrap_or("state unknown").to_owned()))
-    }
-
-    fn sessions(&self) -> MutexGuard<'_, Vec<u64>> {
-        // Poisoning is harmless: the list is valid after each change.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

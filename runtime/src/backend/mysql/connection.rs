@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::fmt;
 use std::io;
 use std::mem;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -29,6 +29,7 @@ use super::row::TextRow;
 use super::step::{Step, Tables};
 use crate::backend::reporter::Reporter;
 use crate::backend::{BoxFuture, StoreError, StoreResult};
+use crate::util::mutex::Mutex;
 use crate::util::timeout::each_trip_within;
 
 pub(super) struct Connection {
@@ -120,7 +121,7 @@ impl Connection {
 
     /// A connection that has long been idle counts as closed: a firewall may have dropped it.
     pub(super) fn is_open(&self) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         match state.session {
             Session::Idle(_) => state.heard_at.elapsed() < IDLE_AT_MOST,
             Session::Busy => true,
@@ -137,7 +138,7 @@ impl Connection {
     }
 
     fn end_session(&self) -> Session {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let session = mem::replace(&mut state.session, Session::Closed);
         let unanswered = mem::take(&mut state.unanswered);
         state.waiting = Queue::default();
@@ -184,7 +185,7 @@ impl Connection {
     /// Writes a step, or queues it behind the steps in flight.
     fn send(self: &Arc<Self>, step: &Arc<Step>, asked_at: Instant) -> oneshot::Receiver<Reply> {
         let (responder, reply) = Responder::new(asked_at);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if matches!(state.session, Session::Closed) {
             return reply;
         }
@@ -232,7 +233,7 @@ impl Connection {
     /// Fails overdue steps. Returns when to check again, or `None` after two idle checks in a row.
     fn fail_overdue(&self, was_idle: &mut bool) -> Option<Instant> {
         let limit = self.config.answers_within();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         // Keep steps whose callers are gone: their timeout can still reveal a dead connection.
         state.unanswered.retain(|responder| !responder.has_responded());
         let is_late = |responder: &&Arc<Responder>| responder.asked_at.elapsed() >= limit;
@@ -260,7 +261,7 @@ impl Connection {
     async fn send_queued(&self, mut conn: Box<Conn>) {
         loop {
             let Plan { mut batch, given_up, pause_until } = {
-                let mut state = self.state();
+                let mut state = self.state.lock();
                 let plan = state.waiting.plan(Instant::now());
                 if plan.batch.is_empty() && plan.given_up.is_empty() && plan.pause_until.is_none() {
                     if matches!(state.session, Session::Busy) {
@@ -281,7 +282,8 @@ impl Connection {
                 continue;
             }
             let sent_at = Instant::now();
-            let message = self.state().probes.message(batch.iter().map(|it| &*it.step), sent_at);
+            let message =
+                self.state.lock().probes.message(batch.iter().map(|it| &*it.step), sent_at);
             let outcome = exchange(&mut conn, message, &mut batch, |queued, rows| {
                 self.deliver(&queued, rows);
             });
@@ -303,7 +305,7 @@ impl Connection {
     }
 
     fn deliver(&self, queued: &QueuedStep, rows: Vec<TextRow>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.heard_at = Instant::now();
         state.probes.succeeded(&queued.step);
         drop(state);
@@ -313,7 +315,7 @@ impl Connection {
     /// Handles the `error` of the first step of `batch`, and queues the steps behind it again.
     fn step_failed(&self, mut batch: VecDeque<QueuedStep>, error: ServerError, sent_at: Instant) {
         let (now, is_conflict) = (Instant::now(), is_conflict(&error));
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.heard_at = now;
         if let Some(failed) = batch.front() {
             state.probes.failed(&failed.step, &error, sent_at);
@@ -334,11 +336,6 @@ impl Connection {
     fn closed_error(&self) -> StoreError {
         let text = format!("the connection to the database at {} is closed", self.config.name);
         StoreError::unavailable(text)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        // Poisoning is harmless: each change leaves the state consistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,12 +1,13 @@
 //! Where the reply to a step goes.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::row::TextRow;
 use crate::backend::StoreResult;
+use crate::util::mutex::Mutex;
 
 /// Delivers the reply of one step to its caller.
 ///
@@ -30,7 +31,7 @@ impl Responder {
 
     /// Sends `reply` to the caller. Later calls do nothing.
     pub(super) fn respond(&self, reply: Reply) {
-        let sender = self.sender().take();
+        let sender = self.sender.lock().take();
         if let Some(sender) = sender {
             // The caller may be gone.
             let _ = sender.send(reply);
@@ -38,11 +39,6 @@ impl Responder {
     }
 
     pub(super) fn has_responded(&self) -> bool {
-        self.sender().is_none()
-    }
-
-    fn sender(&self) -> MutexGuard<'_, Option<Sender>> {
-        // Poisoning is harmless: each change is a single assignment.
-        self.sender.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sender.lock().is_none()
     }
 }

@@ -5,12 +5,13 @@
 //! others.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::backend::Lock;
 use crate::util::clock::{Clock, Timestamp};
+use crate::util::mutex::Mutex;
 
 /// The keys whose latest call gave up waiting for its row. Further calls for them hardly wait, so
 /// that even many of them do not hold up the calls for other keys.
@@ -51,13 +52,13 @@ impl BlockedKeys {
     }
 
     pub(super) fn contains(&self, key: &str) -> bool {
-        locked(&self.state).keys.contains(key)
+        self.state.lock().keys.contains(key)
     }
 
     /// Whether a call for `key` must not wait. One call in each period does wait: a key that is
     /// only very busy might never get through otherwise.
     pub(super) fn must_hurry(&self, key: &str) -> bool {
-        let Blocked { keys, next_wait } = &mut *locked(&self.state);
+        let Blocked { keys, next_wait } = &mut *self.state.lock();
         if !keys.contains(key) {
             return false;
         }
@@ -70,7 +71,7 @@ impl BlockedKeys {
     }
 
     pub(super) fn insert(&self, key: &Arc<str>) {
-        let Blocked { keys, next_wait } = &mut *locked(&self.state);
+        let Blocked { keys, next_wait } = &mut *self.state.lock();
         // Keys that are never used again would stay. Forgetting one only costs a wait.
         if keys.len() >= MOST_KEYS {
             keys.clear();
@@ -82,14 +83,14 @@ impl BlockedKeys {
     }
 
     pub(super) fn remove(&self, key: &str) {
-        locked(&self.state).keys.remove(key);
+        self.state.lock().keys.remove(key);
     }
 }
 
 impl LatestCalls {
     pub(super) fn enter<'a>(&'a self, lock: &'a Lock) -> Ticket<'a> {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        locked(&self.latest).insert(lock.clone(), number);
+        self.latest.lock().insert(lock.clone(), number);
         Ticket { calls: self, lock, number }
     }
 }
@@ -98,22 +99,17 @@ impl Ticket<'_> {
     /// Whether no call for this lock has been sent since. Otherwise this one must not be sent
     /// again: an acquire would take effect after the release that was meant to undo it.
     pub(super) fn is_latest(&self) -> bool {
-        locked(&self.calls.latest).get(self.lock) == Some(&self.number)
+        self.calls.latest.lock().get(self.lock) == Some(&self.number)
     }
 }
 
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
-        let mut latest = locked(&self.calls.latest);
+        let mut latest = self.calls.latest.lock();
         if latest.get(self.lock) == Some(&self.number) {
             latest.remove(self.lock);
         }
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Each change leaves the data consistent, so a poisoned mutex can be used.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 const MOST_KEYS: usize = 10_000;

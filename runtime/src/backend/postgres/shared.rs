@@ -3,11 +3,11 @@
 use std::collections::HashSet;
 use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use super::config::PostgresConfig;
 use super::conflicts::BlockedKeys;
 use crate::backend::StoreWarning;
+use crate::util::mutex::Mutex;
 
 #[derive(Debug)]
 pub(super) struct Shared {
@@ -61,7 +61,7 @@ impl Shared {
 
     /// Has the client log `text`, unless it has done so before.
     pub(super) fn warn(&self, text: String) {
-        let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warnings = self.warnings.lock();
         if warnings.seen.insert(text.clone()) {
             let address = self.config.name.as_str().into();
             warnings.untaken.push(StoreWarning::Setting { address, text });
@@ -69,6 +69,6 @@ impl Shared {
     }
 
     pub(super) fn take_warnings(&self) -> Vec<StoreWarning> {
-        mem::take(&mut self.warnings.lock().unwrap_or_else(PoisonError::into_inner).untaken)
+        mem::take(&mut self.warnings.lock().untaken)
     }
 }

@@ -9,11 +9,12 @@
 //!    proves that the value is gone and cannot be set again, or until its lease has expired.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use crate::backend::{Lock, Renewal};
 use crate::util::clock::Timestamp;
+use crate::util::mutex::Mutex;
 
 /// The value that a round writes to all nodes.
 pub(super) struct Ballot {
@@ -131,9 +132,7 @@ impl Ballot {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        // Each method leaves the state consistent and runs no outside code, so poisoning can be
-        // ignored.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -1,6 +1,6 @@
 //! The connection of one channel to one node, which is replaced when it is lost.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -9,6 +9,7 @@ use super::node::{Node, as_node};
 use crate::backend::{
     BoxFuture, Channel, Events, NodeChannel, StoreError, StoreErrorKind, StoreResult,
 };
+use crate::util::mutex::Mutex;
 
 /// The connection of one channel to one node.
 pub(super) struct NodeConnection {
@@ -70,7 +71,7 @@ impl NodeConnection {
     }
 
     pub(super) fn channel(&self) -> Option<Arc<dyn NodeChannel>> {
-        self.state().channel.clone().filter(|channel| channel.is_open())
+        self.state.lock().channel.clone().filter(|channel| channel.is_open())
     }
 
     /// The open channel, or a new one.
@@ -90,7 +91,7 @@ impl NodeConnection {
         let opened = as_node(opened)?;
         self.node.reached();
         // Drop the old channel after unlocking: closing it may call back into this connection.
-        let closed = self.state().channel.replace(Arc::clone(&opened));
+        let closed = self.state.lock().channel.replace(Arc::clone(&opened));
         drop(closed);
         Ok(opened)
     }
@@ -102,10 +103,10 @@ impl NodeConnection {
     ) -> BoxFuture<StoreResult<T>> {
         let connection = Arc::clone(self);
         Box::pin(async move {
-            connection.state().unanswered += 1;
+            connection.state.lock().unanswered += 1;
             let reply = connection.node.within(request).await;
             if !matches!(&reply, Err(StoreError { kind: StoreErrorKind::Unavailable, .. })) {
-                connection.state().unanswered = 0;
+                connection.state.lock().unanswered = 0;
             }
             reply
         })
@@ -114,17 +115,12 @@ impl NodeConnection {
     /// Closes the connection if the node has not answered its last requests.
     pub(super) fn retire(&self, key: &str) {
         let silent = {
-            let state = self.state();
+            let state = self.state.lock();
             if state.unanswered > 0 { state.channel.clone() } else { None }
         };
         if let Some(channel) = silent {
             channel.retire(key);
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, ConnectionState> {
-        // Each change is one assignment, so poisoning can be ignored.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -133,7 +129,7 @@ struct Opening<'a>(&'a NodeConnection);
 
 impl<'a> Opening<'a> {
     fn begin(connection: &'a NodeConnection) -> StoreResult<Self> {
-        if std::mem::replace(&mut connection.state().opening, true) {
+        if std::mem::replace(&mut connection.state.lock().opening, true) {
             return Err(connection.node.down());
         }
         Ok(Self(connection))
@@ -142,7 +138,7 @@ impl<'a> Opening<'a> {
 
 impl Drop for Opening<'_> {
     fn drop(&mut self) {
-        self.0.state().opening = false;
+        self.0.state.lock().opening = false;
     }
 }
 

@@ -1,6 +1,6 @@
 //! One node of a quorum: when to connect to it again, and what is still to be deleted there.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -12,6 +12,7 @@ use super::owed_deletes::{OwedDelete, OwedDeletes};
 use crate::backend::{Backend, Channel, NodeChannel, StoreError, StoreResult};
 use crate::util::backoff::{self, Chance};
 use crate::util::clock::{Clock, Timestamp};
+use crate::util::mutex::Mutex;
 
 /// One node, shared by all channels of a client.
 pub(super) struct Node {
@@ -81,7 +82,7 @@ impl Node {
     /// Whether to try to connect again now: a few times a second at most.
     pub(super) fn may_try(&self) -> bool {
         let now = self.clock.now();
-        let mut pace = self.pace();
+        let mut pace = self.pace.lock();
         if now < pace.not_before {
             return false;
         }
@@ -92,12 +93,12 @@ impl Node {
     }
 
     pub(super) fn reached(&self) {
-        *self.pace() = Pace { failures: 0, not_before: Timestamp::ZERO };
+        *self.pace.lock() = Pace { failures: 0, not_before: Timestamp::ZERO };
     }
 
     /// Schedules a background delete of an ended ballot's value on this node.
     pub(super) fn owe(self: &Arc<Self>, ballot: Arc<Ballot>) {
-        self.owed_deletes().add(ballot, self.clock.now());
+        self.owed_deletes.lock().add(ballot, self.clock.now());
         self.start_deleting();
     }
 
@@ -106,7 +107,7 @@ impl Node {
         // Without a runtime, the deletes wait for the next caller that has one.
         let Ok(runtime) = Handle::try_current() else { return };
         {
-            let mut owed_deletes = self.owed_deletes();
+            let mut owed_deletes = self.owed_deletes.lock();
             if owed_deletes.has_task || owed_deletes.next_due().is_none() {
                 return;
             }
@@ -120,7 +121,7 @@ impl Node {
 
     #[cfg(test)]
     pub(super) fn owes(&self) -> usize {
-        self.owed_deletes().len()
+        self.owed_deletes.lock().len()
     }
 
     async fn command_channel(&self) -> StoreResult<Arc<dyn NodeChannel>> {
@@ -133,16 +134,6 @@ impl Node {
         let channel = as_node(self.backend.open().await?)?;
         self.reached();
         Ok(channel)
-    }
-
-    fn pace(&self) -> MutexGuard<'_, Pace> {
-        // Both fields are set together, so poisoning can be ignored.
-        self.pace.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn owed_deletes(&self) -> MutexGuard<'_, OwedDeletes> {
-        // Each method leaves the list consistent, so poisoning can be ignored.
-        self.owed_deletes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -159,7 +150,7 @@ impl DeleteTask {
         loop {
             let now = self.node.clock.now();
             let next = {
-                let mut owed_deletes = self.node.owed_deletes();
+                let mut owed_deletes = self.node.owed_deletes.lock();
                 self.taken = owed_deletes.take_due(self.node.index, now);
                 if self.taken.is_empty() { owed_deletes.next_due() } else { Some(now) }
             };
@@ -186,7 +177,7 @@ impl DeleteTask {
             Err(error) => vec![Err(error); self.taken.len()],
         };
         let now = self.node.clock.now();
-        let mut owed_deletes = self.node.owed_deletes();
+        let mut owed_deletes = self.node.owed_deletes.lock();
         for (mut owed, reply) in self.taken.drain(..).zip(replies) {
             if !owed.answered(self.node.index, reply.is_ok(), now, Chance::roll()) {
                 owed_deletes.put_back(owed);
@@ -197,7 +188,7 @@ impl DeleteTask {
     /// Whether nothing is left to do. Decided under the mutex under which deletes are added, so that none is
     /// forgotten.
     fn ends(&mut self) -> bool {
-        let mut owed_deletes = self.node.owed_deletes();
+        let mut owed_deletes = self.node.owed_deletes.lock();
         self.ended = owed_deletes.next_due().is_none();
         owed_deletes.has_task = !self.ended;
         self.ended
@@ -209,7 +200,7 @@ impl Drop for DeleteTask {
         if self.ended {
             return;
         }
-        let mut owed_deletes = self.node.owed_deletes();
+        let mut owed_deletes = self.node.owed_deletes.lock();
         for owed in self.taken.drain(..) {
             owed_deletes.put_back(owed);
         }

@@ -1,7 +1,7 @@
 //! The state shared by all requests to a quorum: its nodes, and the ballots of its owners.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, MutexGuard, Weak};
 use std::time::Duration;
 
 use super::ballot::Ballots;
@@ -12,6 +12,7 @@ use super::requests::{Requests, return_early};
 use super::tally::majority;
 use crate::backend::{BoxFuture, DriverHome, Events, NodeChannel, StoreResult};
 use crate::util::clock::{Clock, Timestamp};
+use crate::util::mutex::Mutex;
 
 /// The state shared by all channels of a client.
 pub(super) struct Quorum {
@@ -107,8 +108,7 @@ impl Quorum {
     }
 
     pub(super) fn ballots(&self) -> MutexGuard<'_, Ballots> {
-        // Each method leaves the ballots consistent, so poisoning can be ignored.
-        self.ballots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ballots.lock()
     }
 }
 

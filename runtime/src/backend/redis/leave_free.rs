@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use crate::backend::{
@@ -14,6 +14,7 @@ use crate::backend::{
     Issued, Lock, Released, Renewal, Renewed, StoreResult, StoreWarning,
 };
 use crate::util::clock::{Clock, Timestamp};
+use crate::util::mutex::Mutex;
 
 /// A store whose locks stay free for a moment after each release.
 #[derive(Debug)]
@@ -217,7 +218,7 @@ impl Pauses {
             return;
         }
         let now = self.clock.now();
-        let mut by_key = self.by_key();
+        let mut by_key = self.by_key.lock();
         if by_key.len() == by_key.capacity() {
             by_key.retain(|_, pause| pause.until > now);
             // Amortizes the sweep: at least `left` inserts pass before the next sweep.
@@ -230,7 +231,7 @@ impl Pauses {
 
     /// Ends the owner's pause, because its release failed or freed nothing.
     fn cancel(&self, lock: &Lock) {
-        let mut by_key = self.by_key();
+        let mut by_key = self.by_key.lock();
         if by_key.get(&lock.key).is_some_and(|pause| pause.owner == lock.owner) {
             by_key.remove(&lock.key);
         }
@@ -238,15 +239,10 @@ impl Pauses {
 
     /// The other owner that counts as the holder of the key during its pause.
     fn holder(&self, lock: &Lock) -> Option<Holder> {
-        let by_key = self.by_key();
+        let by_key = self.by_key.lock();
         let pause = by_key.get(&lock.key).filter(|pause| pause.owner != lock.owner)?;
         let remaining = pause.until.since(self.clock.now());
         (!remaining.is_zero()).then(|| Holder { owner: Arc::clone(&pause.owner), remaining })
-    }
-
-    fn by_key(&self) -> MutexGuard<'_, HashMap<Arc<str>, Pause>> {
-        // Poisoning is harmless: no update leaves the data inconsistent.
-        self.by_key.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,8 +1,8 @@
 //! Facts about a server, shared by all connections of a client.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::command::group::Admission;
 use super::command::request::AcquireMode;
@@ -16,6 +16,7 @@ use super::other_holders::OtherHolders;
 #[cfg(feature = "sentinel")]
 use super::sentinel::{MasterWatch, RecentReleases};
 use crate::backend::{StoreResult, StoreWarning};
+use crate::util::mutex::Mutex;
 
 pub(crate) struct Server {
     pub(crate) config: RedisConfig,
@@ -121,8 +122,7 @@ impl Server {
 
     /// Records the version from a `HELLO` reply.
     pub(crate) fn greeted(&self, greeting: &Greeting) {
-        // Poisoning is harmless: no update leaves the data inconsistent.
-        let mut version = self.version.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut version = self.version.lock();
         // An unchanged version must not undo `mark_old`: a proxy may claim too new a version.
         if *version != greeting.version {
             version.clone_from(&greeting.version);
@@ -194,16 +194,11 @@ impl Server {
     /// Whether a new connection to `address` must check the user's rights. Always true if the
     /// server hides its role, since the check also detects a replica.
     pub(crate) fn wants_rights(&self, address: &Arc<str>) -> bool {
-        self.is(Fact::HidesRole) || self.rights_at().as_ref() != Some(address)
+        self.is(Fact::HidesRole) || self.rights_at.lock().as_ref() != Some(address)
     }
 
     pub(crate) fn note_rights(&self, address: &Arc<str>) {
-        *self.rights_at() = Some(Arc::clone(address));
-    }
-
-    fn rights_at(&self) -> MutexGuard<'_, Option<Arc<str>>> {
-        // Poisoning is harmless: no update leaves the data inconsistent.
-        self.rights_at.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.rights_at.lock() = Some(Arc::clone(address));
     }
 
     pub(crate) fn note_publishing(&self, ordinary: bool, sharded: bool) {
@@ -219,23 +214,18 @@ impl Server {
     /// Records the first answer. `None` means a harmless policy, or that `INFO` was refused.
     pub(crate) fn note_eviction(&self, evicting_policy: Option<String>) {
         if self.learn(Fact::AskedForEviction) {
-            *self.evicting_policy() = evicting_policy;
+            *self.evicting_policy.lock() = evicting_policy;
         }
     }
 
     /// Returns a warning if the server may evict locks. Later calls return `None`.
     pub(crate) fn take_warning(&self) -> Option<StoreWarning> {
-        let policy = self.evicting_policy().take()?;
+        let policy = self.evicting_policy.lock().take()?;
         Some(StoreWarning::Evicts { address: Arc::clone(&self.name), policy })
     }
 
     pub(crate) fn take_warnings(&self) -> Vec<StoreWarning> {
         self.take_warning().into_iter().collect()
-    }
-
-    fn evicting_policy(&self) -> MutexGuard<'_, Option<String>> {
-        // Poisoning is harmless: no update leaves the data inconsistent.
-        self.evicting_policy.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

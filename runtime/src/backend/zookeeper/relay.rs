@@ -8,8 +8,8 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, split};
@@ -21,6 +21,7 @@ use zookeeper_client::Connector;
 use super::config::ZookeeperConfig;
 use crate::backend::servers::{Server, Stream};
 use crate::backend::{StoreError, StoreResult};
+use crate::util::mutex::Mutex;
 
 pub(super) struct Relay {
     listener: TcpListener,
@@ -67,7 +68,7 @@ impl Relay {
     pub(super) async fn start(self) -> StoreResult<()> {
         let Self { listener, route, .. } = self;
         let first = route.connect().await?;
-        *route.first.lock().unwrap_or_else(PoisonError::into_inner) = Some(first);
+        *route.first.lock() = Some(first);
         tokio::spawn(async move {
             loop {
                 let Ok((local, _)) = listener.accept().await else {
@@ -89,7 +90,7 @@ impl Route {
         local.set_nodelay(true)?;
         let mut greeting = Vec::new();
         timeout(self.config.session, self.await_secret(&mut local, &mut greeting)).await??;
-        let first = self.first.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let first = self.first.lock().take();
         let server = match first {
             Some(server) => server,
             None => tokio::select! {

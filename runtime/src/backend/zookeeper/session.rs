@@ -7,7 +7,7 @@
 use std::fmt;
 use std::process;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::thread;
 
 use tokio::runtime::{Builder, Handle};
@@ -19,6 +19,7 @@ use super::nodes::Nodes;
 use crate::backend::reporter::Reporter;
 use crate::backend::{StoreError, StoreResult};
 use crate::util::attempt::{Attempt, Report};
+use crate::util::mutex::Mutex;
 
 /// The session of one client.
 pub(super) struct Session {
@@ -56,7 +57,7 @@ impl Sessions {
 
     /// The session, if it has not ended.
     pub(super) fn current(&self) -> Option<Arc<Session>> {
-        match &*self.slot() {
+        match &*self.slot.lock() {
             SessionSlot::Open(session) if session.is_open() => Some(Arc::clone(session)),
             _ => None,
         }
@@ -66,7 +67,7 @@ impl Sessions {
     /// runs on the session's thread, because callers may be cancelled or their runtimes blocked.
     pub(super) async fn open(self: Arc<Self>) -> StoreResult<Arc<Session>> {
         let attempt = {
-            let mut slot = self.slot();
+            let mut slot = self.slot.lock();
             match &*slot {
                 SessionSlot::Open(session) if session.is_open() => return Ok(Arc::clone(session)),
                 SessionSlot::Opening(attempt, by) if *by == process::id() => attempt.clone(),
@@ -87,7 +88,7 @@ impl Sessions {
         if let Some(opened) = attempt.clone().outcome().await {
             return opened;
         }
-        let mut slot = self.slot();
+        let mut slot = self.slot.lock();
         if matches!(&*slot, SessionSlot::Opening(other, _) if other.is_same_as(&attempt)) {
             *slot = SessionSlot::None;
         }
@@ -113,7 +114,7 @@ impl Sessions {
                     let slot = opened
                         .as_ref()
                         .map_or(SessionSlot::None, |it| SessionSlot::Open(Arc::clone(it)));
-                    let opening = std::mem::replace(&mut *sessions.slot(), slot);
+                    let opening = std::mem::replace(&mut *sessions.slot.lock(), slot);
                     drop(opening);
                 }
                 report.tell(opened);
@@ -133,11 +134,6 @@ impl Sessions {
         };
         // If the spawn fails, `report` is dropped, which ends the attempt.
         drop(thread::Builder::new().name("distlock-zk".to_owned()).spawn(live));
-    }
-
-    fn slot(&self) -> MutexGuard<'_, SessionSlot> {
-        // Poisoning is harmless: each change is a single assignment.
-        self.slot.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -163,8 +159,7 @@ impl Session {
     }
 
     pub(super) fn nodes(&self) -> MutexGuard<'_, Nodes> {
-        // Poisoning is harmless: each change is a single insertion or removal.
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.nodes.lock()
     }
 }
 

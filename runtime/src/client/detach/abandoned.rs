@@ -1,6 +1,6 @@
 //! Gives a lock back to its detached owner after an `attach` has failed or was dropped.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -10,6 +10,7 @@ use crate::backend::{Holder, Lock, StoreResult};
 use crate::client::takeover::{admin, pause_after};
 use crate::state::ClientState;
 use crate::util::clock::Timestamp;
+use crate::util::mutex::Mutex;
 use crate::util::task;
 
 /// The failed attempts of a client whose locks may not be back yet. Its next `attach` takes the lock
@@ -43,12 +44,7 @@ pub(super) struct Attaching(Arc<ClientState>, Arc<str>);
 
 impl Abandoned {
     pub(super) fn of(&self, detached: &Lock) -> Vec<Arc<Attempt>> {
-        self.attempts().iter().filter(|attempt| attempt.detached == *detached).cloned().collect()
-    }
-
-    fn attempts(&self) -> MutexGuard<'_, Vec<Arc<Attempt>>> {
-        // Poisoning is harmless: no update leaves the list inconsistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().iter().filter(|attempt| attempt.detached == *detached).cloned().collect()
     }
 }
 
@@ -106,11 +102,11 @@ impl Drop for Unsettled<'_> {
     fn drop(&mut self) {
         let Some(attempt) = self.attempt.take() else { return };
         let (abandoned, uncertain_until) = (Arc::clone(self.abandoned), self.uncertain_until);
-        abandoned.attempts().push(Arc::clone(&attempt));
+        abandoned.0.lock().push(Arc::clone(&attempt));
         let attaching = self.attaching.take();
         self.runtime.spawn(task::adopted(async move {
             attempt.keep_giving_back(uncertain_until, attaching).await;
-            abandoned.attempts().retain(|other| !Arc::ptr_eq(other, &attempt));
+            abandoned.0.lock().retain(|other| !Arc::ptr_eq(other, &attempt));
         }));
     }
 }

@@ -1,13 +1,13 @@
 //! The log messages of leaders and jobs.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::error::LockError;
 use crate::fencing::FencingToken;
 use crate::key::LockKey;
 use crate::observe::name::Name;
+use crate::util::mutex::Mutex;
 
 /// This instance has become the leader.
 pub(crate) fn leading(key: &LockKey, term: FencingToken) {
@@ -183,7 +183,7 @@ pub(crate) fn cron_in_doubt(
 /// Whether this process has not warned of `subject` yet. `run_once` meets it at each call.
 fn is_first(subject: String) -> bool {
     static TOLD: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    TOLD.lock().unwrap_or_else(PoisonError::into_inner).insert(subject)
+    TOLD.lock().insert(subject)
 }
 
 /// Another scheduler has started a job between its ticks.

@@ -5,11 +5,12 @@
 //! is not replaced, since that would break the order.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use super::batch::NodeBatches;
 use super::topology::{Address, Topology};
 use crate::backend::redis::connection::Connection;
+use crate::util::mutex::Mutex;
 
 #[derive(Debug)]
 pub(super) struct ConnectionSet {
@@ -48,7 +49,7 @@ impl ConnectionSet {
     pub(super) fn get(&self, address: &Address) -> Option<Arc<Connection>> {
         match self.index(address) {
             Some(index) => self.primary(index).cloned(),
-            None => self.others().get(address).cloned(),
+            None => self.others.lock().get(address).cloned(),
         }
     }
 
@@ -67,7 +68,7 @@ impl ConnectionSet {
     pub(super) fn bind(&self, address: &Address, connection: Arc<Connection>) -> Arc<Connection> {
         match self.index(address) {
             Some(index) => Arc::clone(self.primaries[index].get_or_init(|| connection)),
-            None => Arc::clone(self.others().entry(address.clone()).or_insert(connection)),
+            None => Arc::clone(self.others.lock().entry(address.clone()).or_insert(connection)),
         }
     }
 
@@ -77,15 +78,10 @@ impl ConnectionSet {
         if let Some(connection) = self.primaries.iter().filter_map(OnceLock::get).find(is_it) {
             return Some(Arc::clone(connection));
         }
-        self.others().values().find(is_it).cloned()
+        self.others.lock().values().find(is_it).cloned()
     }
 
     fn index(&self, address: &Address) -> Option<usize> {
         self.topology.primaries().iter().position(|primary| primary == address)
-    }
-
-    fn others(&self) -> MutexGuard<'_, HashMap<Address, Arc<Connection>>> {
-        // Poisoning is harmless: each update is a single insertion.
-        self.others.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

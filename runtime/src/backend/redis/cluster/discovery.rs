@@ -5,7 +5,7 @@
 //! topology is still right for the slots of the other nodes.
 
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use redis::Value;
@@ -21,6 +21,7 @@ use crate::backend::redis::command::error;
 use crate::backend::{StoreError, StoreResult};
 use crate::util::attempt::Attempt;
 use crate::util::clock::{Clock, Timestamp};
+use crate::util::mutex::Mutex;
 use crate::util::timeout::within;
 
 #[derive(Debug)]
@@ -109,7 +110,7 @@ impl Discovery {
         // Without a runtime there are no requests that need the topology.
         if Handle::try_current().is_ok() {
             let urgency = if hint.is_some() { Urgency::Soon } else { Urgency::AfterBackoff };
-            self.state().failed_at = CLOCK.now();
+            self.state.lock().failed_at = CLOCK.now();
             drop(self.begin(hint, urgency));
         }
     }
@@ -120,7 +121,7 @@ impl Discovery {
         if Handle::try_current().is_err() {
             return;
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.subscribed_at = CLOCK.now();
         if state.timer.as_ref().is_some_and(|timer| !timer.is_finished()) {
             return;
@@ -130,7 +131,7 @@ impl Discovery {
             loop {
                 sleep(SUBSCRIBED_INTERVAL).await;
                 let Some(discovery) = discovery.upgrade() else { return };
-                if CLOCK.now().since(discovery.state().subscribed_at) > SUBSCRIBED_FOR {
+                if CLOCK.now().since(discovery.state.lock().subscribed_at) > SUBSCRIBED_FOR {
                     return;
                 }
                 drop(discovery.begin(None, Urgency::AfterBackoff));
@@ -145,7 +146,7 @@ impl Discovery {
         hint: Option<Address>,
         urgency: Urgency,
     ) -> Attempt<StoreResult<()>> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Some(attempt) = state.under_way.as_ref().filter(|attempt| attempt.is_running()) {
             return attempt.clone();
         }
@@ -167,7 +168,7 @@ impl Discovery {
             sleep(begin_at.since(CLOCK.now())).await;
             let Some(discovery) = discovery.upgrade() else { return };
             let found = discovery.ask_nodes(hint, count).await;
-            let again = discovery.state().ended(&found);
+            let again = discovery.state.lock().ended(&found);
             report.tell(found.map(drop));
             // Keep polling, so that waiting requests see the change as soon as possible.
             if again {
@@ -203,11 +204,6 @@ impl Discovery {
             }
         }
         candidates
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        // Poisoning is harmless: each update is a single assignment.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

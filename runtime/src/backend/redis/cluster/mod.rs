@@ -10,7 +10,7 @@
 //! channel takes over the remaining connections. A node that is down therefore fails only its own
 //! requests.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use uuid::Uuid;
 
@@ -22,6 +22,7 @@ use crate::backend::per_runtime::current_runtime;
 use crate::backend::{
     Backend, BoxFuture, Capabilities, Channel, Events, StoreError, StoreResult, StoreWarning,
 };
+use crate::util::mutex::Mutex;
 
 mod admin;
 mod batch;
@@ -70,8 +71,7 @@ impl ClusterBackend {
     /// channel until the next is open.
     fn driver(&self, events: Weak<dyn Events>) -> StoreResult<Arc<Nodes>> {
         let runtime = current_runtime()?;
-        // Poisoning is harmless: each update is a single assignment.
-        let mut driver = self.driver.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut driver = self.driver.lock();
         if let Some(nodes) = driver.upgrade().filter(|nodes| nodes.belong_to(&events, runtime)) {
             return Ok(nodes);
         }

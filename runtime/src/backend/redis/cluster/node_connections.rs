@@ -7,7 +7,7 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use redis::Value;
 
@@ -22,6 +22,7 @@ use crate::backend::redis::connection::open::open;
 use crate::backend::redis::connection::state::{ConnectionState, Owner};
 use crate::backend::redis::format::LockFormat;
 use crate::backend::{Events, StoreError, StoreResult};
+use crate::util::mutex::Mutex;
 use crate::util::pool::{Pool, Pooled};
 
 pub(super) struct NodeConnections {
@@ -126,7 +127,7 @@ impl NodeConnections {
 
     /// The connection set for a new channel. `None` until the topology is known.
     pub(super) fn current_set(&self) -> Option<Arc<ConnectionSet>> {
-        let mut current = self.set();
+        let mut current = self.set.lock();
         if let Some(set) = current.as_ref().filter(|set| set.is_open()) {
             return Some(Arc::clone(set));
         }
@@ -149,11 +150,6 @@ impl NodeConnections {
             Some(events) => events.interrupted(),
             None => self.cluster.interrupted(),
         }
-    }
-
-    fn set(&self) -> MutexGuard<'_, Option<Arc<ConnectionSet>>> {
-        // Poisoning is harmless: each update is a single assignment.
-        self.set.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -198,7 +194,7 @@ impl Owner for NodeOwner {
         let is_it = |it: &Arc<Connection>| std::ptr::eq(&**it.state(), connection);
         let Some(closed) = connections.pool.remove(&self.node, is_it) else { return };
         if self.node.purpose == Purpose::Requests {
-            let set = connections.set().clone();
+            let set = connections.set.lock().clone();
             set.iter().for_each(|set| set.close());
             // Nothing is sent on the other connection, so its death would go unnoticed.
             let other = Node { purpose: Purpose::Subscriptions, ..self.node.clone() };

@@ -1,6 +1,6 @@
 //! The nodes and the channel of each calling runtime.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use foldhash::HashMap;
 use tokio::runtime::{self, Handle};
@@ -13,6 +13,7 @@ use crate::backend::per_runtime::current_runtime;
 use crate::backend::redis::format::LockFormat;
 use crate::backend::redis::redisson::channel::RedissonChannel;
 use crate::backend::{Channel, StoreResult};
+use crate::util::mutex::Mutex;
 
 /// The nodes of each runtime.
 #[derive(Debug, Default)]
@@ -29,7 +30,7 @@ impl RuntimeNodes {
     /// The channel of the calling runtime, if it has joined and the topology is known.
     pub(super) fn channel(&self) -> Option<Arc<dyn Channel>> {
         let runtime = Handle::try_current().ok()?.id();
-        let nodes = match self.runtimes().get(&runtime)? {
+        let nodes = match self.0.lock().get(&runtime)? {
             OfRuntime { channel: Some(channel), .. } if channel.is_open() => {
                 return Some(Arc::clone(channel));
             }
@@ -39,7 +40,7 @@ impl RuntimeNodes {
         // callbacks.
         let channel = channel_of(nodes)?;
         let replace = |it: &mut OfRuntime| it.channel.replace(Arc::clone(&channel));
-        let before = self.runtimes().get_mut(&runtime).map(replace);
+        let before = self.0.lock().get_mut(&runtime).map(replace);
         drop(before);
         Some(channel)
     }
@@ -47,7 +48,7 @@ impl RuntimeNodes {
     /// The nodes of the calling runtime.
     pub(super) fn join(&self, cluster: &Arc<ClusterState>) -> StoreResult<Arc<Nodes>> {
         let runtime = current_runtime()?;
-        let mut runtimes = self.runtimes();
+        let mut runtimes = self.0.lock();
         if let Some(known) = runtimes.get(&runtime) {
             return Ok(Arc::clone(&known.nodes));
         }
@@ -59,15 +60,10 @@ impl RuntimeNodes {
         Ok(nodes)
     }
 
-    fn runtimes(&self) -> MutexGuard<'_, HashMap<runtime::Id, OfRuntime>> {
-        // Poisoning is harmless: every update leaves the map valid.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// How many runtimes have connections.
     #[cfg(test)]
     pub(super) fn connected(&self) -> usize {
-        self.runtimes().values().filter(|it| it.nodes.connections.len() > 0).count()
+        self.0.lock().values().filter(|it| it.nodes.connections.len() > 0).count()
     }
 }
 

@@ -7,12 +7,12 @@
 use std::future::{Future, poll_fn};
 use std::hash::BuildHasher;
 use std::pin::pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 
 use foldhash::fast::RandomState;
 
 use crate::backend::redis::command::role::Role;
+use crate::util::mutex::Mutex;
 
 /// Counts the `Role::Ends` requests of each owner. Owners may share a counter: at worst, a delayed
 /// acquire fails because of another owner's release.
@@ -43,11 +43,11 @@ impl SendOrder {
         let counter = &self.counters[index];
         let noted = match role {
             Role::Ends => {
-                *count(counter) += 1;
+                *counter.lock() += 1;
                 None
             }
             Role::Harmless => None,
-            Role::Takes => Some(*count(counter)),
+            Role::Takes => Some(*counter.lock()),
         };
         SendPosition { counter, noted, is_first_poll: true }
     }
@@ -67,7 +67,7 @@ impl SendPosition<'_> {
         let mut request = pin!(request);
         // The mutex keeps releases out until the request is sent.
         let first_poll = poll_fn(|context| {
-            let count = self.noted.map(|noted| (noted, count(self.counter)));
+            let count = self.noted.map(|noted| (noted, self.counter.lock()));
             let overtaken = count.as_ref().is_some_and(|(noted, count)| *noted != **count);
             Poll::Ready((!overtaken).then(|| request.as_mut().poll(context)))
         });
@@ -76,11 +76,6 @@ impl SendPosition<'_> {
             Poll::Pending => Some(request.await),
         }
     }
-}
-
-fn count(counter: &Mutex<u64>) -> MutexGuard<'_, u64> {
-    // Poisoning is harmless: a counter is always valid.
-    counter.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 const COUNTERS: usize = 256;

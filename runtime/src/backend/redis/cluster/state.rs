@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use super::config::ClusterConfig;
 use super::topology::{Address, Layout, Topology};
@@ -11,6 +11,7 @@ use crate::backend::redis::redisson::contenders::Contenders;
 use crate::backend::redis::server::{Fact, Server};
 use crate::backend::reporter::Reporter;
 use crate::backend::{Events, StoreWarning};
+use crate::util::mutex::Mutex;
 
 pub(super) struct ClusterState {
     config: ClusterConfig,
@@ -107,19 +108,19 @@ impl ClusterState {
 
     /// The newest topology, if there is one.
     pub(super) fn topology(&self) -> Option<Arc<Topology>> {
-        self.known().topology.clone()
+        self.known.lock().topology.clone()
     }
 
     /// From now on `reader` is told of every new topology.
     pub(super) fn add_reader(&self, reader: Weak<dyn TopologyReader>) {
-        let mut readers = self.readers();
+        let mut readers = self.readers.lock();
         readers.retain(|reader| reader.strong_count() > 0);
         readers.push(reader);
     }
 
     /// Adopts the layout that a node reported. Returns whether it changed.
     pub(super) fn update(&self, layout: Layout) -> bool {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         if known.topology.as_ref().is_some_and(|current| *current.layout() == layout) {
             return false;
         }
@@ -134,7 +135,7 @@ impl ClusterState {
             before.supersede();
         }
         // Notify outside the mutexes: readers close connections, which runs callbacks.
-        let readers: Vec<_> = self.readers().iter().filter_map(Weak::upgrade).collect();
+        let readers: Vec<_> = self.readers.lock().iter().filter_map(Weak::upgrade).collect();
         for reader in readers {
             reader.topology_changed(&topology, has_new_primary);
         }
@@ -143,39 +144,39 @@ impl ClusterState {
 
     /// Returns the `Server` for `address`, creating it on first use.
     pub(super) fn server(&self, address: &Address) -> Arc<Server> {
-        if let Some(server) = self.known().servers.get(address) {
+        if let Some(server) = self.known.lock().servers.get(address) {
             return Arc::clone(server);
         }
         let mut server = Server::new(self.config.at(address));
         server.is_routed = true;
         server.learn(Fact::Clustered);
-        let mut known = self.known();
+        let mut known = self.known.lock();
         let server = known.servers.entry(address.clone()).or_insert_with(|| Arc::new(server));
         Arc::clone(server)
     }
 
     /// Takes the warnings about nodes that may evict locks. Each is returned only once.
     pub(super) fn take_warnings(&self) -> Vec<StoreWarning> {
-        self.known().servers.values().filter_map(|server| server.take_warning()).collect()
+        self.known.lock().servers.values().filter_map(|server| server.take_warning()).collect()
     }
 
     pub(super) fn messages(&self) -> Messages {
-        self.known().messages
+        self.known.lock().messages
     }
 
     /// Whether `messages` is settled: a subscription succeeded, or all kinds were refused.
     pub(super) fn messages_tried(&self) -> bool {
-        let known = self.known();
+        let known = self.known.lock();
         known.messages_tried || known.messages == Messages::None
     }
 
     pub(super) fn note_subscribed(&self) {
-        self.known().messages_tried = true;
+        self.known.lock().messages_tried = true;
     }
 
     /// Falls back to the next kind of `Messages` after a node has refused this kind.
     pub(super) fn give_up(&self, refused: Messages) {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         let next = match refused {
             Messages::Sharded => Messages::Ordinary,
             Messages::Ordinary | Messages::None => Messages::None,
@@ -184,15 +185,5 @@ impl ClusterState {
             known.messages = next;
             known.messages_tried = false;
         }
-    }
-
-    fn readers(&self) -> MutexGuard<'_, Vec<Weak<dyn TopologyReader>>> {
-        // Poisoning is harmless: every update leaves the list valid.
-        self.readers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn known(&self) -> MutexGuard<'_, Known> {
-        // Poisoning is harmless: each update is a single assignment, insertion or removal.
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -8,7 +8,7 @@
 
 use std::collections::HashMap;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use redis::{PushKind, Value};
@@ -28,6 +28,7 @@ use crate::backend::redis::connection::Connection;
 use crate::backend::redis::format::LockFormat;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::clock::{Clock, Timestamp};
+use crate::util::mutex::Mutex;
 use crate::util::timeout::within;
 
 /// The subscriptions of the driver.
@@ -167,7 +168,7 @@ impl Subscriptions {
     }
 
     fn node(&self, address: &Address, connection: Arc<Connection>) -> Arc<Node> {
-        let mut nodes = self.nodes();
+        let mut nodes = self.nodes.lock();
         if let Some(node) = nodes.get(address).filter(|it| Arc::ptr_eq(&it.connection, &connection))
         {
             return Arc::clone(node);
@@ -186,7 +187,7 @@ impl Subscriptions {
         if Handle::try_current().is_err() {
             return;
         }
-        let mut used = self.used();
+        let mut used = self.used.lock();
         used.at = CLOCK.now();
         if used.timer.as_ref().is_some_and(|timer| !timer.is_finished()) {
             return;
@@ -197,7 +198,7 @@ impl Subscriptions {
             while !rest.is_zero() {
                 sleep(rest).await;
                 let Some(subscriptions) = subscriptions.upgrade() else { return };
-                rest = (subscriptions.used().at + kept_for).since(CLOCK.now());
+                rest = (subscriptions.used.lock().at + kept_for).since(CLOCK.now());
                 if rest.is_zero() {
                     subscriptions.end_all();
                 }
@@ -207,27 +208,16 @@ impl Subscriptions {
     }
 
     fn end_all(&self) {
-        let nodes: Vec<_> = self.nodes().drain().collect();
+        let nodes: Vec<_> = self.nodes.lock().drain().collect();
         for (_, node) in nodes {
             node.connection.state().close("its subscriptions were idle");
         }
-    }
-
-    fn used(&self) -> MutexGuard<'_, Used> {
-        // Poisoning is harmless: each update is a single assignment.
-        self.used.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn nodes(&self) -> MutexGuard<'_, HashMap<Address, Arc<Node>>> {
-        // Poisoning is harmless: each update is a single insertion or removal.
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Node {
     fn subscription(&self, channel: &Arc<str>) -> Arc<OnceCell<()>> {
-        // Poisoning is harmless: each update is a single insertion.
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         let most = match self.connection.server.config.format {
             LockFormat::Distlock => MOST_SUBSCRIPTIONS,
             LockFormat::Redisson => MOST_KEYS,

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use redis::aio::{AsyncPushSender, MultiplexedConnection};
 use redis::{
@@ -15,6 +15,7 @@ use super::io_task::IoTask;
 use super::socket::{Socket, Sockets};
 use super::write_merging::MergingStream;
 use crate::backend::redis::command::error;
+use crate::util::mutex::Mutex;
 
 /// Opens connections. Its clones share what they learn about each address.
 #[derive(Clone, Debug)]
@@ -82,7 +83,7 @@ impl Dialer {
     /// Connects in the best dialect that the address is not known to refuse.
     async fn negotiate(&self, info: &ConnectionInfo, observers: Observers) -> RedisResult<Dialed> {
         let address = info.addr().to_string();
-        let known = self.dialects().get(&address).copied().unwrap_or(Dialect::Resp3);
+        let known = self.dialects.lock().get(&address).copied().unwrap_or(Dialect::Resp3);
         let login = Login::of(info.redis_settings());
         let socket = self.sockets.open(info).await?;
         let error = match begin(socket, known, login, &observers).await {
@@ -106,7 +107,7 @@ impl Dialer {
             }
             dialed => dialed?,
         };
-        self.dialects().insert(address, dialect);
+        self.dialects.lock().insert(address, dialect);
         Ok(dialed)
     }
 
@@ -132,11 +133,6 @@ impl Dialer {
             && ask(&mut dialed.redis, redis::cmd("HELLO").arg(2))
                 .await
                 .is_err_and(|error| error.is_connection_dropped())
-    }
-
-    fn dialects(&self) -> MutexGuard<'_, HashMap<String, Dialect>> {
-        // Poisoning is harmless: each update is a single insertion.
-        self.dialects.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

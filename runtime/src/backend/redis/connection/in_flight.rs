@@ -10,7 +10,7 @@ use std::future::{Future, poll_fn};
 use std::panic::{self, AssertUnwindSafe};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use tokio::time::sleep;
 
 use crate::backend::redis::command::role::Role;
 use crate::util::clock::{Clock, Timestamp};
+use crate::util::mutex::Mutex;
 use crate::util::task;
 use crate::util::timeout::READING_TIME;
 
@@ -163,14 +164,14 @@ impl InFlight {
         request: Pin<&mut F>,
         context: &mut Context<'_>,
     ) -> Option<Poll<F::Output>> {
-        let state = self.state();
+        let state = self.state.lock();
         (state.endings == endings).then(|| request.poll(context))
     }
 
     /// Registers a request that is being sent. The caller must later mark it as
     /// [answered](Self::answered) or [given up](Self::given_up).
     pub(crate) fn begin(self: &Arc<Self>, role: Role) -> Sent {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if role == Role::Ends {
             state.endings += 1;
         }
@@ -207,7 +208,7 @@ impl InFlight {
     }
 
     pub(crate) fn answered(&self, sent: Sent) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.end(sent.number);
         state.unanswered = 0;
         state.silence = Duration::ZERO;
@@ -219,7 +220,7 @@ impl InFlight {
     /// longer than that reply took. If not, the server may still answer, or is answering other
     /// requests at this moment.
     pub(crate) fn is_silent(&self) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         state.unanswered > 0 && state.silence > (state.last_trip * SILENT_TRIPS).max(READING_TIME)
     }
 
@@ -227,7 +228,7 @@ impl InFlight {
     /// silent for so long that it must be dead.
     pub(crate) fn given_up(&self, sent: Sent) -> bool {
         let now = CLOCK.now();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.end(sent.number);
         state.unanswered += 1;
         let begun_at = sent.sent_at.max(state.counted);
@@ -248,12 +249,12 @@ impl InFlight {
 
     /// The number of requests in flight, plus finished requests that were sent after the oldest.
     pub(crate) fn under_way(&self) -> usize {
-        self.state().under_way.len()
+        self.state.lock().under_way.len()
     }
 
     /// Checks whether the unfinished request `number` has timed out. If not, registers `waker`.
     fn check_timeout(&self, number: u64, waker: &Waker) -> Timeout {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let Some(waiting) = state.find(number) else { return Timeout::Expired };
         if let Phase::Waits(known) = &mut waiting.phase
             && !known.as_ref().is_some_and(|known| known.will_wake(waker))
@@ -266,7 +267,7 @@ impl InFlight {
     /// Starts a timer on the current runtime, after the previous timer ended with its runtime.
     fn restart_timer(self: &Arc<Self>) {
         let Ok(here) = Handle::try_current() else { return };
-        let has_timer = std::mem::replace(&mut self.state().has_timer, true);
+        let has_timer = std::mem::replace(&mut self.state.lock().has_timer, true);
         if !has_timer {
             // Outside the mutex: a runtime that shuts down drops the timer at once, which locks it.
             here.spawn(task::adopted(self.timer().run()));
@@ -278,7 +279,7 @@ impl InFlight {
     }
 
     fn next_step(&self) -> TimerStep {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let Some(oldest) = state.under_way.front() else {
             state.has_timer = false;
             return TimerStep::Stop;
@@ -306,7 +307,7 @@ impl InFlight {
     /// Gives up the requests that were overdue at `now`.
     fn expire(&self, now: Timestamp) {
         let mut wakers = Vec::new();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         while let Some(oldest) = state.under_way.front_mut()
             && oldest.sent_at + self.limit <= now
         {
@@ -317,11 +318,6 @@ impl InFlight {
         state.forget_ended();
         drop(state);
         wake_all(wakers);
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        // Poisoning is harmless: no update leaves the data inconsistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -389,7 +385,7 @@ impl Drop for Timer {
         // timer: a runtime that shuts down would drop it at once, recursing once per request. The
         // second pass wakes the requests that still wait, and they start a timer.
         for has_timer in [true, false] {
-            let mut state = self.in_flight.state();
+            let mut state = self.in_flight.state.lock();
             state.has_timer = has_timer;
             let wakers = state.under_way.iter_mut().filter_map(Waiting::take_waker).collect();
             drop(state);

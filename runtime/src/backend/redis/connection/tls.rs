@@ -1,7 +1,7 @@
 //! TLS on a Redis connection: the names that a certificate may have, and what an error means.
 
 use std::error::Error;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::{fmt, io};
 
 use redis::RedisError;
@@ -10,6 +10,7 @@ use tokio_rustls::client::TlsStream;
 
 use crate::backend::StoreError;
 use crate::backend::tls::{self, Tls};
+use crate::util::mutex::Mutex;
 
 /// Encrypts the connections of a client.
 ///
@@ -37,7 +38,7 @@ impl Encryption {
         connect: impl Fn() -> F,
     ) -> io::Result<TlsStream<TcpStream>> {
         let is_announced = !self.names.iter().any(|name| name == host);
-        let last_name = self.last_name().clone().filter(|_| is_announced);
+        let last_name = self.last_name.lock().clone().filter(|_| is_announced);
         let others = self.names.iter().map(String::as_str).filter(|name| *name != host);
         let mut names: Vec<_> = [host].into_iter().chain(others).collect();
         names.sort_by_key(|name| Some(*name) != last_name.as_deref());
@@ -46,7 +47,7 @@ impl Encryption {
             match self.tls.connect(name, connect().await?).await {
                 Ok(stream) => {
                     if is_announced {
-                        *self.last_name() = Some(name.to_owned());
+                        *self.last_name.lock() = Some(name.to_owned());
                     }
                     return Ok(stream);
                 }
@@ -55,11 +56,6 @@ impl Encryption {
             }
         }
         Err(failure.expect("the host is among the names"))
-    }
-
-    fn last_name(&self) -> MutexGuard<'_, Option<String>> {
-        // Poisoning is harmless: each update is a single assignment.
-        self.last_name.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

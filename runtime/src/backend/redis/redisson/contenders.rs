@@ -1,7 +1,6 @@
 //! Tracks the local waiters of each lock, because Redisson's messages name only the lock.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use redis::Value;
@@ -9,6 +8,7 @@ use tokio::time::Instant;
 
 use super::names::channel_of;
 use crate::backend::{Contended, Events, Holder, Lock};
+use crate::util::mutex::Mutex;
 
 /// The contenders that wait for a release, by the pub/sub channel of their lock.
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ impl Contenders {
     /// message may overtake the reply.
     pub(crate) fn add(&self, lock: &Lock, keep: Duration) {
         let now = Instant::now();
-        let mut waiting = self.lock();
+        let mut waiting = self.0.lock();
         if waiting.by_channel.len() >= waiting.tidy_at.max(TIDY_FROM) {
             waiting.by_channel.retain(|_, places| {
                 places.retain(|place| place.until > now);
@@ -71,7 +71,7 @@ impl Contenders {
 
     /// Forgets a contender that has its lock, or gave up.
     pub(crate) fn remove(&self, lock: &Lock) {
-        let mut waiting = self.lock();
+        let mut waiting = self.0.lock();
         let channel = channel_of(&lock.key);
         if let Some(places) = waiting.by_channel.get_mut(&channel) {
             places.retain(|place| place.lock != *lock);
@@ -86,18 +86,13 @@ impl Contenders {
     pub(crate) fn wake(&self, push: &[Value], events: &dyn Events) {
         let [.., Value::BulkString(channel), _text] = push else { return };
         let Ok(channel) = str::from_utf8(channel) else { return };
-        let locks: Vec<_> = match self.lock().by_channel.get(channel) {
+        let locks: Vec<_> = match self.0.lock().by_channel.get(channel) {
             Some(places) => places.iter().map(|place| place.lock.clone()).collect(),
             None => return,
         };
         for lock in &locks {
             events.next_in_line(&lock.key, &lock.owner, Duration::ZERO);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
-        // Poisoning is harmless: no update leaves the data inconsistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

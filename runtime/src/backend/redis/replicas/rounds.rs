@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::{self, Handle};
@@ -17,6 +17,7 @@ use crate::backend::{
     Backend, BoxFuture, Lock, PrimaryChannel, Renewal, Renewed, StoreError, StoreErrorKind,
     StoreResult,
 };
+use crate::util::mutex::Mutex;
 
 /// The connections for `WAIT`: one for each runtime.
 pub(crate) struct WaitConnections {
@@ -38,7 +39,7 @@ impl WaitConnections {
 
     /// The open connection of the calling runtime.
     pub(crate) fn current(&self) -> Option<Arc<WaitConnection>> {
-        find(&self.connections(), Handle::try_current().ok()?.id())
+        find(&self.connections.lock(), Handle::try_current().ok()?.id())
     }
 
     /// The connection of the calling runtime, opened if need be. Fails at once if the server refuses `WAIT`.
@@ -49,7 +50,7 @@ impl WaitConnections {
         }
         let channel = self.backend.open().await?.into_primary().ok_or_else(no_replicas)?;
         channel.renew_on_replicas(&[], 0, Duration::from_millis(1)).await.map_err(forbidden)?;
-        let mut connections = self.connections();
+        let mut connections = self.connections.lock();
         if let Some(connection) = find(&connections, runtime) {
             return Ok(connection);
         }
@@ -64,11 +65,6 @@ impl WaitConnections {
         drop(connections);
         drop(closed);
         Ok(connection)
-    }
-
-    fn connections(&self) -> MutexGuard<'_, HashMap<runtime::Id, Arc<WaitConnection>>> {
-        // Poisoning is harmless: no update leaves the data inconsistent.
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -162,7 +158,7 @@ impl WaitConnection {
 
     /// Adds a caller to the next round. Returns whether it must start the shard's `Rounds` task.
     fn wait_for_round(&self, shard: usize, waiter: Waiter) -> bool {
-        let mut rounds = self.rounds();
+        let mut rounds = self.rounds.lock();
         let is_first = !rounds.contains_key(&shard);
         rounds.entry(shard).or_default().push(waiter);
         is_first
@@ -170,7 +166,7 @@ impl WaitConnection {
 
     /// Takes the callers for the next round. If there are none, removes the shard's entry.
     fn take_round(&self, shard: usize) -> Vec<Waiter> {
-        let mut rounds = self.rounds();
+        let mut rounds = self.rounds.lock();
         let Entry::Occupied(mut entry) = rounds.entry(shard) else { return Vec::new() };
         let next = entry.get_mut();
         if next.is_empty() {
@@ -182,11 +178,6 @@ impl WaitConnection {
             count += 1;
         }
         next.drain(..count).collect()
-    }
-
-    fn rounds(&self) -> MutexGuard<'_, HashMap<usize, Vec<Waiter>>> {
-        // Poisoning is harmless: no update leaves the data inconsistent.
-        self.rounds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -231,7 +222,7 @@ impl Drop for Rounds {
         if self.ended {
             return;
         }
-        let stranded = self.connection.rounds().remove(&self.shard);
+        let stranded = self.connection.rounds.lock().remove(&self.shard);
         // Not under the mutex: it wakes the callers.
         drop(stranded);
     }

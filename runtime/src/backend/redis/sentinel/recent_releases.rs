@@ -6,11 +6,11 @@
 //! master again. This cannot end a live hold, since an owner is never used after its release.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::backend::Lock;
 use crate::util::clock::{Clock, Timestamp};
+use crate::util::mutex::Mutex;
 
 /// The releases of the last seconds.
 #[derive(Debug, Default)]
@@ -76,8 +76,7 @@ impl RecentReleases {
     }
 
     fn change<R>(&self, now: Timestamp, change: impl FnOnce(&mut State) -> R) -> R {
-        // Poisoning is harmless: the list stays valid if a panic loses an entry.
-        let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.0.lock();
         let is_old = |confirmed: &&Confirmed| now.since(confirmed.answered_at) > KEPT_FOR;
         let old = recent.confirmed.iter().take_while(is_old).count();
         recent.confirmed.drain(..old);

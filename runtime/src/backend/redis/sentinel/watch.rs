@@ -10,7 +10,7 @@
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use redis::{ConnectionInfo, PushInfo, RedisError};
@@ -25,6 +25,7 @@ use crate::backend::redis::connection::dial::{Dialect, Dialed, Dialer, Observers
 use crate::backend::redis::connection::state::ConnectionState;
 use crate::backend::redis::found::FoundServer;
 use crate::util::clock::Clock;
+use crate::util::mutex::Mutex;
 use crate::util::timeout::{each_trip_within, within};
 
 /// Tracks the master of a client's service.
@@ -71,16 +72,16 @@ impl MasterWatch {
 
     /// Asks the sentinels for the master.
     pub(crate) async fn find(&self) -> StoreResult<FoundServer> {
-        let latest = self.epochs().latest_of_sentinels();
+        let latest = self.epochs.lock().latest_of_sentinels();
         let mut found = self.sentinels.find(&self.dialer, self.connect_timeout, latest).await?;
-        self.epochs().agree(&mut found, Clock::Boot.now());
+        self.epochs.lock().agree(&mut found, Clock::Boot.now());
         Ok(found)
     }
 
     /// Watches over `connection` from now on. Must be called on its runtime.
     pub(crate) fn add(self: &Arc<Self>, connection: &Arc<ConnectionState>, by_driver: bool) {
         {
-            let mut connections = self.connections();
+            let mut connections = self.connections.lock();
             let is_open = |connection: &Weak<ConnectionState>| {
                 connection.upgrade().is_some_and(|connection| connection.is_open())
             };
@@ -100,23 +101,13 @@ impl MasterWatch {
         }
     }
 
-    fn epochs(&self) -> MutexGuard<'_, Epochs> {
-        // Poisoning is harmless: the next answer corrects stale epochs.
-        self.epochs.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn flag(&self, by_driver: bool) -> &AtomicBool {
         if by_driver { &self.by_driver } else { &self.by_caller }
     }
 
     fn open_connections(&self) -> Vec<Arc<ConnectionState>> {
-        let connections = self.connections();
+        let connections = self.connections.lock();
         connections.iter().filter_map(Weak::upgrade).filter(|state| state.is_open()).collect()
-    }
-
-    fn connections(&self) -> MutexGuard<'_, Vec<Weak<ConnectionState>>> {
-        // Poisoning is harmless: every update leaves the list valid.
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -159,7 +150,7 @@ impl Asking {
             let master = within(watch.response_timeout, pin!(asking)).await?.ok()??;
             let mut found = watch.sentinels.found(&master);
             // Record the epoch before closing, so that a reconnect does not go to the old master.
-            watch.epochs().hear(&mut found);
+            watch.epochs.lock().hear(&mut found);
             for connection in watch.open_connections() {
                 connection.close_if_replaced_by(&found);
             }

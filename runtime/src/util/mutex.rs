@@ -1,0 +1,20 @@
+//! A mutex that ignores poisoning.
+
+use std::sync::{self, MutexGuard, PoisonError};
+
+/// The mutex of `std`, which stays usable after a thread has panicked while holding it.
+///
+/// Such a panic would be a bug in this library. Passing it on would take down every later call, and
+/// the renewals of all locks with them. So each update must leave the data consistent.
+#[derive(Debug, Default)]
+pub(crate) struct Mutex<T>(sync::Mutex<T>);
+
+impl<T> Mutex<T> {
+    pub(crate) const fn new(value: T) -> Self {
+        Self(sync::Mutex::new(value))
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
