@@ -136,6 +136,15 @@ impl StoreUrl {
 
     /// The hosts, at least one.
     pub(crate) fn hosts(&self, default_port: u16) -> Result<Vec<Host>, String> {
+        let hosts = self.hosts_or_ports(default_port)?;
+        if hosts.iter().any(|host| host.name.is_empty()) {
+            return Err("a host is missing".to_owned());
+        }
+        Ok(hosts)
+    }
+
+    /// Like [`hosts`](Self::hosts), but a name may be empty, as in `:5432`.
+    pub(crate) fn hosts_or_ports(&self, default_port: u16) -> Result<Vec<Host>, String> {
         if !self.has_slashes() {
             return Err(format!("there is no // after \"{}:\"", self.scheme));
         }
@@ -247,16 +256,13 @@ impl fmt::Debug for StoreUrl {
 }
 
 impl Host {
-    fn parse(text: &str, default_port: u16) -> Result<Self, String> {
+    pub(super) fn parse(text: &str, default_port: u16) -> Result<Self, String> {
         let (name, port) = match text.rsplit_once(':') {
             // The colons in brackets are those of an IPv6 address.
             Some((name, port)) if !port.ends_with(']') => (name, port),
             _ => (text, ""),
         };
         let name = name.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(name);
-        if name.is_empty() {
-            return Err("a host is missing".to_owned());
-        }
         if name.contains(|sign: char| sign.is_whitespace() || matches!(sign, '=' | '@')) {
             return Err("a host name contains a space, = or @".to_owned());
         }

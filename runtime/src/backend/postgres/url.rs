@@ -72,7 +72,7 @@ fn hosts(url: &mut StoreUrl) -> Result<Vec<(Host, Option<IpAddr>)>, String> {
     if names.is_empty() {
         names = written.iter().map(|host| host.name.clone()).collect();
     }
-    if names.is_empty() {
+    if names.iter().all(String::is_empty) {
         names = addresses.iter().map(ToString::to_string).collect();
     }
     if names.is_empty() || names.iter().any(String::is_empty) {
@@ -105,9 +105,14 @@ fn list<T: std::str::FromStr>(url: &mut StoreUrl, name: &str) -> Result<Vec<T>, 
 }
 
 fn direct(url: &mut StoreUrl) -> Result<Vec<Host>, String> {
-    let Some(hosts) = url.take_encoded("direct") else { return Ok(Vec::new()) };
-    let hosts = StoreUrl::parse(&format!("postgres://{hosts}")).ok_or("direct names no host")?;
-    decoded_hosts(&hosts).map_err(|reason| format!("in direct, {reason}"))
+    let Some(hosts) = url.take("direct")? else { return Ok(Vec::new()) };
+    let parse = |text: &str| match Host::parse(text, PORT) {
+        Ok(host) if host.name.is_empty() => Err("direct names no host".to_owned()),
+        // The folder of a socket may contain colons and spaces.
+        Err(_) if text.starts_with('/') => Ok(Host { name: text.to_owned(), port: PORT }),
+        host => host.map_err(|reason| format!("in direct, {reason}")),
+    };
+    hosts.split(',').map(str::trim).map(parse).collect()
 }
 
 /// The hosts before the path. The folder of a socket is percent-encoded there.
@@ -116,7 +121,7 @@ fn decoded_hosts(url: &StoreUrl) -> Result<Vec<Host>, String> {
         let name = percent_decode_str(&host.name).decode_utf8_lossy().into_owned();
         Host { name, port: host.port }
     };
-    Ok(url.hosts(PORT)?.into_iter().map(decode).collect())
+    Ok(url.hosts_or_ports(PORT)?.into_iter().map(decode).collect())
 }
 
 /// What all hosts have in common: login, database, and the parameters that tokio-postgres reads.

@@ -57,6 +57,9 @@ async fn urls_that_psql_and_frameworks_take_work() {
         // Cloud SQL: by an address that the certificate does not name, and through its proxy's socket
         "known@127.0.0.1:PORT/postgres?sslmode=verify-ca&CA&sslcert=FOLDER/client.crt&sslkey=FOLDER/client.key",
         "app@localhost:PORT/postgres?host=FOLDER&sslmode=require&CA",
+        // SQLAlchemy, and whatever encodes the values of parameters
+        "app@:PORT/postgres?host=FOLDER",
+        "APP?CA&direct=localhost%3APORT",
         "plain:secret@127.0.0.1:PORT/postgres?sslmode=disable&CA&sslrootcert=",
     ] {
         let locked = async {

@@ -25,6 +25,8 @@ fn a_url_names_hosts_and_database() {
         ("postgres://app@one", &["one/app"]),
         ("postgres://%2Frun/shop", &["/run/shop"]),
         ("postgres:///shop?host=/run/postgresql", &["/run/postgresql/shop"]),
+        ("postgres://app@:7/shop?host=/run/postgresql", &["/run/postgresql:7/shop"]),
+        ("postgres://:1,:2/shop?hostaddr=127.0.0.1,::1", &["127.0.0.1:1/shop", "::1:2/shop"]),
         ("postgres://localhost:7/shop?host=/cloudsql/a:b:c", &["/cloudsql/a:b:c:7/shop"]),
         ("postgres:///shop?host=one,two&port=1,2", &["one:1/shop", "two:2/shop"]),
         ("postgres://one,two/shop?port=7&dbname=other", &["one:7/other", "two:7/other"]),
@@ -44,6 +46,8 @@ fn a_url_names_the_servers_behind_a_pooler() {
         assert_eq!(names(url), ["pooler:6432/shop", "db/shop"], "{url}");
     }
     assert_eq!(names("postgres://p/shop?direct=one,two:2"), ["p/shop", "one/shop", "two:2/shop"]);
+    let encoded = "postgres://p/shop?direct=one%3A1%2C%5B%3A%3A1%5D%3A2,%2Frun,%2Fsql%2Fa%3Ab";
+    assert_eq!(names(encoded)[1..], ["one:1/shop", "::1:2/shop", "/run/shop", "/sql/a:b/shop"]);
 }
 
 #[test]
@@ -158,6 +162,7 @@ fn a_url_that_cannot_be_used_is_refused_without_its_password() {
     for url in [
         "postgres://",
         "postgres:///shop",
+        "postgres://app:secret@:5432/shop",
         "postgres://app:secret@host:port/shop",
         "postgres://app:secret@host,/shop",
         "postgres://app:secret@host/shop?port=secret",
