@@ -69,7 +69,8 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
     if *code == SqlState::INSUFFICIENT_PRIVILEGE {
         return StoreError::refused(format!(
             "postgres at {name} denies this user a privilege: locks need GRANT USAGE ON SCHEMA \
-             distlock, and migrate() needs GRANT CREATE ON DATABASE ({message})"
+             distlock, and migrate() needs GRANT CREATE ON DATABASE or to own that schema \
+             ({message})"
         ));
     }
     if *code == SqlState::PROGRAM_LIMIT_EXCEEDED && message.contains("index") {

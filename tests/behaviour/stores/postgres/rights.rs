@@ -66,3 +66,17 @@ async fn role_that_may_read_all_data_takes_locks_once_it_is_given_the_right() {
         locks.on("k").wait(LONG).acquire().await.expect(grant).release().await.unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn owner_of_an_empty_schema_migrates_without_a_privilege_on_the_database() {
+    let server = PostgresServer::shared();
+    let admin = server.url(&new_database(&server).await);
+    let prepare = "DROP SCHEMA distlock CASCADE; CREATE ROLE tenant LOGIN; \
+                   CREATE SCHEMA distlock AUTHORIZATION tenant";
+    postgres_query(&admin, prepare);
+    let locks = patient(admin.replace("postgres@", "tenant@")).wait(LONG).build().unwrap();
+
+    locks.migrate().await.unwrap();
+
+    locks.check().await.unwrap();
+}

@@ -1,7 +1,10 @@
 -- The tables of distlock. `LockClient::migrate` runs the files of this folder in the order of their names, in one
 -- transaction. They may run again at any time, also while clients are at work.
 
-CREATE SCHEMA IF NOT EXISTS distlock;
+-- Not IF NOT EXISTS, which needs the privilege CREATE on the database even if the schema exists.
+DO $$ BEGIN
+  IF NOT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname = 'distlock') THEN CREATE SCHEMA distlock; END IF;
+END $$;
 
 -- The functions run as their owner, so what an update adds must belong to that role, whoever runs the update.
 DO $$ BEGIN
