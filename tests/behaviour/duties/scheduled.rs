@@ -513,6 +513,35 @@ async fn clients_max_hold_cuts_off_a_run_unless_the_job_lifts_it() {
     assert_eq!([limited.unwrap(), lifted.unwrap()], [TickOutcome::Failed, TickOutcome::Done]);
 }
 
+/// On Saturday, 29 March 2025, the clocks of Nuuk went from 23:00 to midnight.
+#[test]
+fn time_in_a_gap_that_ends_at_midnight_runs_on_the_next_day() {
+    let gap = UNIX_EPOCH + seconds(1_743_296_400);
+    for expression in ["30 23 * * 6", "0,30 23 29 * *", "0 30 23 29 3 ? 2025"] {
+        let job = LockClient::in_memory().job(literal("job")).cron(expression, "America/Nuuk");
+
+        let ticks = job.ticks_after(gap - seconds(86_400)).unwrap();
+
+        let ticks: Vec<_> = ticks.take_while(|tick| *tick < gap + seconds(86_400)).collect();
+        assert_eq!(ticks, [gap], "{expression}");
+    }
+}
+
+#[test]
+fn zone_that_the_machine_lacks_comes_from_the_built_in_copy() {
+    let zones = testkit::server_folder();
+    // With no file at all, the folder would be ignored.
+    std::fs::write(zones.path().join("Other"), "TZif").unwrap();
+    let test = "duties::scheduled::time_in_a_gap_that_ends_at_midnight_runs_on_the_next_day";
+    let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+
+    let output = child.args(["--exact", test]).env("TZDIR", zones.path()).output().unwrap();
+
+    // Indented, so that the summary of the run does not count these lines.
+    let said = String::from_utf8_lossy(&output.stdout).replace('\n', "\n  ");
+    assert!(said.contains(" 1 passed;"), "{said}");
+}
+
 /// The rows of the guide's table, as days of January 2025, which begins on a Wednesday.
 #[test]
 fn ticks_show_what_an_expression_means() {

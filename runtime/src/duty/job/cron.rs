@@ -3,9 +3,10 @@
 use std::iter;
 use std::time::Duration;
 
+use croner::JobType;
 use croner::parser::{CronParser, FixedTimeRule};
 use jiff::Timestamp;
-use jiff::tz::TimeZone;
+use jiff::tz::{AmbiguousOffset, TimeZone, TimeZoneDatabase};
 
 /// A valid expression, and the zone in which it is read.
 #[derive(Clone, Debug)]
@@ -27,7 +28,9 @@ impl Cron {
                  \"30 2 * * *\" ({error})"
             )
         })?;
-        let zone = TimeZone::get(zone).ok().filter(|zone| !zone.is_unknown()).ok_or_else(|| {
+        // By itself, jiff uses the built-in copy only if the machine has no zones at all.
+        let found = TimeZone::get(zone).or_else(|_| TimeZoneDatabase::bundled().get(zone));
+        let zone = found.ok().filter(|zone| !zone.is_unknown()).ok_or_else(|| {
             format!(
                 "{zone:?} is not a time zone: write a name such as \"Europe/Berlin\" or \"UTC\""
             )
@@ -42,10 +45,12 @@ impl Cron {
     /// The first match that is later than `time`. Both are counted from the Unix epoch.
     pub(super) fn after(&self, time: Duration) -> Option<Duration> {
         let second = Timestamp::from_second(i64::try_from(time.as_secs()).ok()?).ok()?;
-        // The search fails when it reaches the year 5000.
-        let next =
-            self.pattern.find_next_occurrence(&second.to_zoned_datetime(self.zone.clone()), false);
-        u64::try_from(next.ok()?.timestamp().as_second()).ok().map(Duration::from_secs)
+        let next = self.end_of_gap_after(second).or_else(|| {
+            let start = second.to_zoned_datetime(self.zone.clone());
+            // The search fails when it reaches the year 5000.
+            Some(self.pattern.find_next_occurrence(&start, false).ok()?.timestamp())
+        })?;
+        u64::try_from(next.as_second()).ok().map(Duration::from_secs)
     }
 
     /// What other schedulers read differently in this expression, if anything.
@@ -93,6 +98,18 @@ impl Cron {
         });
         let days: Vec<_> = days.take(7).map(|tick| tick.strftime("%a %F").to_string()).collect();
         days.join(", ")
+    }
+
+    /// The end of the gap, if clocks skip the next time of day that the expression names. croner
+    /// drops that run if the gap ends on another day, which does not match.
+    fn end_of_gap_after(&self, time: Timestamp) -> Option<Timestamp> {
+        let next = self.pattern.find_next_occurrence(&self.zone.to_datetime(time), false).ok()?;
+        let next = self.zone.to_ambiguous_timestamp(next);
+        let is_skipped = matches!(next.offset(), AmbiguousOffset::Gap { .. });
+        if !is_skipped || self.pattern.determine_job_type() != JobType::FixedTime {
+            return None;
+        }
+        Some(self.zone.following(next.earlier().ok()?).next()?.timestamp())
     }
 }
 
