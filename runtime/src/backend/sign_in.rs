@@ -26,6 +26,8 @@ pub(crate) struct SignIn {
     asking: SlowStep<Credentials>,
     /// By server, until that server accepts the client.
     refusals: Arc<Mutex<HashMap<String, Refusal>>>,
+    /// The first and the latest of a run of [denials](Self::should_reconnect).
+    denials: Arc<Mutex<Option<(Instant, Instant)>>>,
 }
 
 /// The leave to sign in once.
@@ -84,10 +86,23 @@ impl SignIn {
                 refusal.new_passwords -= 1;
             }
             // Before the outcome is known, so that only one connection tries.
-            (refusal.password, refusal.until) = (password, Instant::now() + refusal.next_pause());
+            (refusal.password, refusal.until) =
+                (password, Instant::now() + pause_after(refusal.paused));
             is_retry = true;
         }
         Ok(Turn { sign_in: self.clone(), server: server.to_owned(), credentials, is_retry })
+    }
+
+    /// Notes that a session was denied a privilege, and returns whether to replace it. A database
+    /// keeps the sessions of a dropped user open, and the closure may have another user by now.
+    /// If new sessions are denied too, they are replaced only as often as a refused login is retried.
+    pub(super) fn should_reconnect(&self, opened_at: Instant) -> bool {
+        let (mut denials, now) = (self.denials.lock(), Instant::now());
+        let run = denials.filter(|(_, latest)| now - *latest < LONGEST_PAUSE);
+        let first = run.map_or(now, |(first, _)| first);
+        *denials = Some((first, now));
+        self.has_closure()
+            && (opened_at < first || now >= opened_at + pause_after(opened_at - first))
     }
 
     async fn credentials(&self, limit: Duration) -> Result<Option<Credentials>, String> {
@@ -127,7 +142,7 @@ impl Turn {
             until: now + SHORTEST_PAUSE,
         });
         if mem::take(&mut self.is_retry) {
-            refusal.paused += refusal.next_pause();
+            refusal.paused += pause_after(refusal.paused);
         }
         let mut source = "";
         if self.sign_in.has_closure() {
@@ -156,15 +171,15 @@ impl Drop for Turn {
 }
 
 impl Refusal {
-    /// A third of the time so far. Doubling would let a lease end that had outlasted the trouble by
-    /// seconds.
-    fn next_pause(&self) -> Duration {
-        (self.paused / 3).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
-    }
-
     fn is_pausing(&self) -> bool {
         Instant::now() < self.until
     }
+}
+
+/// A third of the time so far. Doubling would let a lease end that had outlasted the trouble by
+/// seconds.
+fn pause_after(so_far: Duration) -> Duration {
+    (so_far / 3).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
 }
 
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);

@@ -105,6 +105,49 @@ impl Account {
         .await;
     }
 
+    /// Adds a user who may take locks, with the password `first`.
+    async fn add_user(&self, name: &str) {
+        match &self.server {
+            Server::Etcd(etcd) => {
+                let user = format!(r#"{{"name":"{name}","password":"first"}}"#);
+                etcd.request_as("root", "r", "auth/user/add", &user).await;
+                let role = format!(r#"{{"user":"{name}","role":"locks"}}"#);
+                etcd.request_as("root", "r", "auth/user/grant", &role).await;
+            }
+            Server::Mysql(server) => {
+                let add = format!(
+                    "CREATE USER {name}@localhost IDENTIFIED BY 'first'; \
+                     GRANT ALL ON shop.distlock_locks TO {name}@localhost; \
+                     GRANT ALL ON shop.distlock_tokens TO {name}@localhost"
+                );
+                mysql_query(&server.url("mysql"), &add);
+            }
+            Server::Postgres(_, url) => {
+                postgres_query(url, &format!("CREATE ROLE {name} LOGIN PASSWORD 'first'"));
+                postgres_query(url, &format!("GRANT USAGE ON SCHEMA distlock TO {name}"));
+            }
+            Server::Redis(server) => {
+                server.run::<()>(&["ACL", "SETUSER", name, "on", ">first", "~*", "&*", "+@all"]);
+            }
+        }
+    }
+
+    async fn drop_user(&self, name: &str) {
+        match &self.server {
+            Server::Etcd(etcd) => {
+                let user = format!(r#"{{"name":"{name}"}}"#);
+                etcd.request_as("root", "r", "auth/user/delete", &user).await;
+            }
+            Server::Mysql(server) => {
+                mysql_query(&server.url("mysql"), &format!("DROP USER {name}@localhost"));
+            }
+            Server::Postgres(_, url) => {
+                postgres_query(url, &format!("DROP OWNED BY {name}; DROP ROLE {name}"));
+            }
+            Server::Redis(server) => server.run::<()>(&["ACL", "DELUSER", name]),
+        }
+    }
+
     async fn sign_ins(&self) -> u64 {
         let Server::Etcd(etcd) = &self.server else { return self.proxy.connections() as u64 };
         let labels =
@@ -165,7 +208,58 @@ async fn refused_password_is_tried_once_a_second_until_it_is_right(account: &Acc
     guard.release().await.unwrap();
 }
 
+/// As Vault rotates credentials. A database leaves the sessions of the dropped user open.
+async fn dropped_user_is_replaced_by_the_closures_new_one(account: &Account) {
+    account.add_user("earlier").await;
+    account.add_user("later").await;
+    let user = Arc::new(Mutex::new("earlier"));
+    let given = Arc::clone(&user);
+    let builder = account.client("").credentials(move || {
+        let user = *given.lock().unwrap();
+        async move { Ok(Credentials::new(user, "first")) }
+    });
+    let locks = builder.connect().await.unwrap();
+    let guard = locks.on("held").lease(LONG).acquire().await.unwrap();
+
+    *user.lock().unwrap() = "later";
+    account.drop_user("earlier").await;
+
+    locks.on("free").run(|_| async {}).await.unwrap();
+    guard.extend(LONG).await.unwrap();
+    guard.release().await.unwrap();
+}
+
+/// Such a session fails with another error than one that has lost its privilege.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dropped_user_is_replaced_where_postgres_lets_everybody_take_locks() {
+    let account = Account::in_postgres().await;
+    let Server::Postgres(_, url) = &account.server else { unreachable!() };
+    postgres_query(url, "GRANT USAGE ON SCHEMA distlock TO PUBLIC");
+
+    dropped_user_is_replaced_by_the_closures_new_one(&account).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn closures_user_without_the_privilege_in_postgres_is_refused_and_seldom_reconnects() {
+    let account = Account::in_postgres().await;
+    let Server::Postgres(_, url) = &account.server else { unreachable!() };
+    postgres_query(url, "CREATE ROLE guest LOGIN PASSWORD 'first'");
+    let (start, before) = (Instant::now(), account.sign_ins().await);
+    let guest = || async { Ok(Credentials::new("guest", "first")) };
+    let locks = account.client("").credentials(guest).connect().await.unwrap();
+
+    for _ in 0..50 {
+        let error = locks.on("k").acquire().await.unwrap_err();
+        assert!(!error.is_retryable() && error.to_string().contains("GRANT USAGE"), "{error}");
+    }
+
+    // The caller and the driver connect, replace that connection, and then do so once a second.
+    let sign_ins = account.sign_ins().await - before;
+    assert!(sign_ins <= 2 * (2 + start.elapsed().as_secs()), "{sign_ins} in {:?}", start.elapsed());
+}
+
 async fn password_changes(account: Account) {
+    dropped_user_is_replaced_by_the_closures_new_one(&account).await;
     refused_password_is_tried_once_a_second_until_it_is_right(&account).await;
     closure_is_asked_until_it_has_the_new_token(&account).await;
 }

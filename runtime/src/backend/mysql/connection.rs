@@ -19,7 +19,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::config::MysqlConfig;
-use super::error::{explain, is_conflict, is_demoted, row_stays_locked};
+use super::error::{explain, is_conflict, is_demoted, is_denied, row_stays_locked};
 use super::greeting::NewSession;
 use super::message::exchange;
 use super::probes::Probes;
@@ -38,6 +38,7 @@ pub(super) struct Connection {
     home: Handle,
     /// The server's id of the session.
     id: Option<u64>,
+    opened_at: Instant,
     tables: Tables,
     state: Mutex<State>,
     /// Ends the pause of a sender whose steps all wait for locked rows.
@@ -96,6 +97,7 @@ impl Connection {
             config: Arc::clone(config),
             home: Handle::current(),
             id,
+            opened_at: Instant::now(),
             tables,
             state: Mutex::new(state),
             queued: Notify::new(),
@@ -288,6 +290,13 @@ impl Connection {
                 self.deliver(&queued, rows);
             });
             let outcome = match outcome.await {
+                Err(Error::Server(error))
+                    if is_denied(&error)
+                        && self.config.sign_in.should_reconnect(self.opened_at) =>
+                {
+                    let text = explain(&error.into(), &self.config).message;
+                    return self.fail(&batch, &StoreError::unavailable(text).about_login());
+                }
                 // After a failover, a new connection may reach the new primary.
                 Err(Error::Server(error)) if !is_demoted(&error) => {
                     let is_open = batch.front().is_some_and(|failed| failed.step.has_transaction);
@@ -297,11 +306,15 @@ impl Connection {
                 outcome => outcome,
             };
             if let Err(error) = outcome {
-                let error = explain(&error, &self.config);
-                batch.iter().for_each(|queued| queued.responder.respond(Err(error.clone())));
-                return self.close();
+                return self.fail(&batch, &explain(&error, &self.config));
             }
         }
+    }
+
+    /// Fails the steps of `batch`, and closes the connection.
+    fn fail(&self, batch: &VecDeque<QueuedStep>, error: &StoreError) {
+        batch.iter().for_each(|queued| queued.responder.respond(Err(error.clone())));
+        self.close();
     }
 
     fn deliver(&self, queued: &QueuedStep, rows: Vec<TextRow>) {

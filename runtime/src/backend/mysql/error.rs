@@ -60,8 +60,7 @@ fn explain_reply(error: &ServerError, config: &MysqlConfig) -> StoreError {
             "the database {name} has no distlock tables, or incompatible ones: call the client's \
              migrate() once, or run its statements ({message})"
         )),
-        // A right on a table, on a column, or on the database is missing.
-        1142 | 1143 | 1044 => StoreError::refused(format!(
+        _ if is_denied(error) => StoreError::refused(format!(
             "the database at {name} denies this user a privilege: GRANT SELECT, INSERT, UPDATE, \
              DELETE on distlock_locks and distlock_tokens, and CREATE for migrate() ({message})"
         )),
@@ -130,6 +129,11 @@ pub(super) fn is_conflict(error: &ServerError) -> bool {
 /// Whether a statement has reached its time limit, which only a probe has.
 pub(super) fn is_out_of_time(error: &ServerError) -> bool {
     matches!(error.code, 1969 | 3024)
+}
+
+/// Whether a privilege on a table, on a column, or on the database is missing.
+pub(super) fn is_denied(error: &ServerError) -> bool {
+    matches!(error.code, 1142 | 1143 | 1044)
 }
 
 pub(super) fn is_no_table(error: &ServerError) -> bool {

@@ -10,12 +10,15 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
+use tokio::time::Instant;
 use tokio_postgres::{AsyncMessage, Client, Error, SimpleQueryRow};
 
 use super::call::{Call, Patience, Rows, last_rows};
 use super::config::PostgresConfig;
 use super::conflicts::{LatestCalls, Ticket};
-use super::error::{blocked, explain, is_conflict, is_read_only, is_unprepared, is_unreplicated};
+use super::error::{
+    blocked, explain, is_conflict, is_denied, is_read_only, is_unprepared, is_unreplicated,
+};
 use super::greeting::Reader;
 use super::settings::{self, ReadOnlyDefault, timeout_millis};
 use super::shared::Shared;
@@ -31,6 +34,7 @@ pub(super) struct Connection {
     pub(super) shared: Arc<Shared>,
     /// The name of the server.
     name: String,
+    opened_at: Instant,
     /// The `LISTEN` channel on which grants arrive. Empty if this connection does not listen.
     listens_to: Arc<str>,
     read_only: ReadOnlyDefault,
@@ -70,6 +74,7 @@ impl Connection {
             client: link.client,
             shared: Arc::clone(shared),
             name: link.name,
+            opened_at: Instant::now(),
             listens_to: channel.filter(|_| link.listens).unwrap_or_default(),
             read_only,
             stall: link.stall.map(|stall| (stall, Clock::Boot.now() + STALL_LASTS)),
@@ -165,6 +170,14 @@ impl Connection {
                     return Ok(Some(rows));
                 }
                 Err(error) if is_conflict(&error) => {}
+                Err(error)
+                    if is_denied(&error)
+                        && self.config().sign_in.should_reconnect(self.opened_at) =>
+                {
+                    self.close();
+                    let text = explain(&error, &self.name).message;
+                    return Err(StoreError::unavailable(text).about_login());
+                }
                 Err(error) => {
                     if is_read_only(&error) {
                         // The next connection looks for the primary.

@@ -66,7 +66,7 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
              migrate() once ({message})"
         ));
     }
-    if *code == SqlState::INSUFFICIENT_PRIVILEGE {
+    if is_denied(error) {
         return StoreError::refused(format!(
             "postgres at {name} denies this user a privilege: locks need GRANT USAGE ON SCHEMA \
              distlock, and migrate() needs GRANT CREATE ON DATABASE or to own that schema \
@@ -116,6 +116,12 @@ pub(super) fn is_conflict(error: &Error) -> bool {
         SqlState::QUERY_CANCELED,
     ];
     error.code().is_some_and(|code| conflicts.contains(code))
+}
+
+/// Whether the session's user lacks a privilege, or has been dropped ("invalid role OID").
+pub(super) fn is_denied(error: &Error) -> bool {
+    let denials = [SqlState::INSUFFICIENT_PRIVILEGE, SqlState::UNDEFINED_OBJECT];
+    error.code().is_some_and(|code| denials.contains(code))
 }
 
 /// Whether the session does not know a prepared call, and so did nothing.
