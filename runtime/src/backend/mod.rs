@@ -160,6 +160,9 @@ pub(crate) enum StoreWarning {
     /// When its memory is full, the store at `address` deletes keys that are held.
     #[cfg_attr(not(feature = "redis"), expect(dead_code))]
     Evicts { address: Arc<str>, policy: String },
+    /// The URL names a single server, but `address` serves only some slots of a cluster.
+    #[cfg_attr(not(feature = "redis"), expect(dead_code))]
+    PartOfCluster { address: Arc<str> },
     /// Anything else. `text` says what it is, and what to do.
     #[cfg_attr(not(feature = "postgres"), allow(dead_code))]
     Setting { address: Arc<str>, text: String },

@@ -13,6 +13,7 @@ use super::batch::release::{self, Release};
 use super::batch::renew;
 use super::command::group::Admission;
 use super::command::request::{AcquireMode, Request};
+use super::command::slot::slot;
 use super::command::{admin_reply, messages, reply};
 use super::connection::Connection;
 use super::connection::open::{Opened, open};
@@ -20,7 +21,7 @@ use super::connection::state::Owner;
 use super::list;
 #[cfg(feature = "sentinel")]
 use super::re_release;
-use super::server::Server;
+use super::server::{Fact, Server};
 use super::token;
 use crate::backend::batch::{Batcher, SENT_WITHIN};
 use crate::backend::roll_call::{Line, RollCall, RollCallChannel, Traffic};
@@ -152,6 +153,11 @@ impl Channel for RedisChannel {
 
     fn retire(&self, _key: &str) {
         self.connection.close_if_silent();
+    }
+
+    fn shard(&self, key: &str) -> usize {
+        // Any slot may then be on another node.
+        if self.connection.server.is(Fact::Redirects) { slot(key.as_bytes()).into() } else { 0 }
     }
 
     fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {

@@ -1,6 +1,7 @@
 //! Facts about a server, shared by all connections of a client.
 
 use std::fmt;
+use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
@@ -42,8 +43,8 @@ pub(crate) struct Server {
     /// first connection has checked.
     publishes: AtomicBool,
     publishes_sharded: AtomicBool,
-    /// The eviction policy, if it puts locks at risk. Cleared when the user is warned.
-    evicting_policy: Mutex<Option<String>>,
+    /// What the user has not been told yet.
+    warnings: Mutex<Vec<StoreWarning>>,
     /// Finds the master and watches over it, if sentinels monitor the server.
     #[cfg(feature = "sentinel")]
     pub(crate) master: Option<Arc<MasterWatch>>,
@@ -64,6 +65,8 @@ pub(crate) enum Fact {
     HidesRole,
     /// It has refused RESP3, as proxies do.
     Proxied,
+    /// It is named as a single server, but has redirected keys to other nodes of its cluster.
+    Redirects,
     /// It is a proxy that was seen to spread the keys over several servers.
     Sharded,
     /// It would go on granting locks after it was made a replica.
@@ -101,7 +104,7 @@ impl Server {
             rights_at: Mutex::default(),
             publishes: AtomicBool::new(true),
             publishes_sharded: AtomicBool::new(true),
-            evicting_policy: Mutex::default(),
+            warnings: Mutex::default(),
             #[cfg(feature = "sentinel")]
             master,
             #[cfg(feature = "sentinel")]
@@ -213,19 +216,19 @@ impl Server {
 
     /// Records the first answer. `None` means a harmless policy, or that `INFO` was refused.
     pub(crate) fn note_eviction(&self, evicting_policy: Option<String>) {
-        if self.learn(Fact::AskedForEviction) {
-            *self.evicting_policy.lock() = evicting_policy;
+        if self.learn(Fact::AskedForEviction)
+            && let Some(policy) = evicting_policy
+        {
+            self.warn(StoreWarning::Evicts { address: Arc::clone(&self.name), policy });
         }
     }
 
-    /// Returns a warning if the server may evict locks. Later calls return `None`.
-    pub(crate) fn take_warning(&self) -> Option<StoreWarning> {
-        let policy = self.evicting_policy.lock().take()?;
-        Some(StoreWarning::Evicts { address: Arc::clone(&self.name), policy })
+    pub(crate) fn warn(&self, warning: StoreWarning) {
+        self.warnings.lock().push(warning);
     }
 
     pub(crate) fn take_warnings(&self) -> Vec<StoreWarning> {
-        self.take_warning().into_iter().collect()
+        mem::take(&mut self.warnings.lock())
     }
 }
 

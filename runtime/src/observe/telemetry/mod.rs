@@ -254,6 +254,14 @@ pub(crate) fn store_warning(warning: &StoreWarning) {
                 "distlock.policy" = policy
             );
         }
+        StoreWarning::PartOfCluster { address } => {
+            event!(
+                ERROR,
+                "the server is one node of a Redis Cluster, so locks whose keys belong to other \
+                 nodes will fail: write redis-cluster:// in the URL",
+                "distlock.address" = address
+            );
+        }
         StoreWarning::Setting { address, text } => {
             event!(
                 WARN,

@@ -1,9 +1,11 @@
 //! Each part of a URL is used, or the user is told.
 
 use distlock::LockClient;
-use testkit::{RedisServer, patient};
+use testkit::{Cluster, RedisServer, patient};
 
 use super::{assert_locks_at, fault_in, refusal_of, sentinel_of, serve_all_slots, while_held};
+use crate::common::LONG;
+use crate::logged;
 
 fn is_in_database(server: &RedisServer, database: u8, key: &str) -> bool {
     let mut client = redis::Client::open(format!("{}{database}", server.url())).unwrap();
@@ -166,4 +168,32 @@ async fn database_of_a_cluster_is_used_or_refused_as_the_server_says() {
     assert!(while_held(patient(url(has)), |key| is_in_database(&node, has, key)).await);
     let text = refusal_of(&url(lacks)).await;
     assert!(text.contains(&format!("has no database {lacks}")), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_of_a_cluster_named_as_a_single_server_is_reported_unless_it_has_all_slots() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    logged::listen();
+    let errors =
+        || logged::about("redis-cluster://").iter().filter(|it| it.starts_with("ERROR")).count();
+    let only = RedisServer::with_arguments(&["--cluster-enabled", "yes"]);
+    serve_all_slots(&only).await;
+    let cluster = Cluster::start();
+
+    patient(only.url()).wait(LONG).connect().await.unwrap().check().await.unwrap();
+    assert_eq!(errors(), 0);
+
+    // One of the three serves the key with which a check begins.
+    for node in cluster.primaries() {
+        for url in [node.url(), format!("redisson+{}", node.url())] {
+            let before = errors();
+            let locks = patient(&url).wait(LONG).connect().await.unwrap();
+            assert_eq!(errors(), before + 1, "{url}");
+
+            let error = locks.check().await.expect_err(&url);
+            assert!(error.to_string().contains("redis-cluster://"), "{error}");
+        }
+    }
 }

@@ -157,7 +157,7 @@ impl ClusterState {
 
     /// Takes the warnings about nodes that may evict locks. Each is returned only once.
     pub(super) fn take_warnings(&self) -> Vec<StoreWarning> {
-        self.known.lock().servers.values().filter_map(|server| server.take_warning()).collect()
+        self.known.lock().servers.values().flat_map(|server| server.take_warnings()).collect()
     }
 
     pub(super) fn messages(&self) -> Messages {

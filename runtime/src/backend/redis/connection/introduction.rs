@@ -5,6 +5,7 @@
 //! are asked again; any other refusal of a question that locks can do without is passed over.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use redis::{Cmd, Pipeline, RedisError, Value};
 
@@ -15,7 +16,7 @@ use super::sharding;
 use crate::backend::redis::command::{error, script};
 use crate::backend::redis::found::FoundServer;
 use crate::backend::redis::server::{Fact, Server};
-use crate::backend::{StoreError, StoreResult};
+use crate::backend::{StoreError, StoreResult, StoreWarning};
 
 /// The role of a server in replication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,6 +85,10 @@ pub(super) async fn introduce(
     }
     if sharding::is_sharded(to(&asked.sharding)) {
         server.learn(Fact::Sharded);
+    }
+    // The keys of that question are spread over the slots, so a cluster of one shard passes.
+    if refusals.iter().any(|it| error::code(it) == "MOVED") && server.learn(Fact::Redirects) {
+        server.warn(StoreWarning::PartOfCluster { address: Arc::clone(address) });
     }
     if let [memory] = to(&asked.eviction) {
         server.note_eviction(evicting_policy(memory));
