@@ -29,49 +29,9 @@ local FREED, GONE, TAKEN, FOREIGN, FREED_UNTOLD, TAKEN_BY_GROUP = 1, 2, 3, 4, 5,
 
 -- Fast paths come first: just defining the functions of release_one.lua takes as long as they do.
 if #ARGV == 2 then
-  local lock, queue, waiters, claim_ms, owner = KEYS[1], KEYS[2], KEYS[3], ARGV[1], ARGV[2]
-  local contended = redis.call('EXISTS', queue) == 1
-  if redis.pcall('GET', lock) == owner then
-    if not contended then
-      redis.call('DEL', lock)
-      return FREED
-    end
-    -- Grant the lock to the first contender if it is alive and reachable, the second (if any) is
-    -- alive, and the owner is not queued itself. All other cases fall through to release_one.lua.
-    local line = redis.call('ZRANGE', queue, 0, 1)
-    local heir, after = line[1], line[2]
-    local has_place = heir == owner or after and redis.call('HGET', waiters, owner)
-    if claim_ms ~= '0' and not has_place and not string.find(owner, '~', 1, true) then
-      local place = '^(%d+) (.+)$'
-      local until_ms, channel = string.match(redis.call('HGET', waiters, heir) or '', place)
-      local after_until_ms, after_channel = until_ms, nil
-      if after then
-        after_until_ms, after_channel = string.match(redis.call('HGET', waiters, after) or '', place)
-      end
-      local now = now_ms(lock)
-      if tonumber(until_ms or 0) > now and tonumber(after_until_ms or 0) > now then
-        -- Contenders in a cluster may listen on shard channels, which need SPUBLISH.
-        local sharded = string.sub(channel, 1, 15) == 'distlock:shard:'
-        local publish = sharded and 'SPUBLISH' or 'PUBLISH'
-        local receivers = redis.pcall(publish, channel, 'grant\n' .. heir .. '\n' .. lock)
-        if type(receivers) == 'number' and receivers > 0 then
-          -- Dequeue first: a server that is out of memory allows SET only after the script has
-          -- written.
-          if after then
-            redis.call('ZREM', queue, heir)
-            redis.call('HDEL', waiters, heir)
-          else
-            redis.call('DEL', queue, waiters)
-          end
-          redis.call('SET', lock, heir, 'PX', claim_ms)
-          if after then
-            local news = 'next\n' .. claim_ms .. '\n' .. after .. '\n' .. lock
-            redis.pcall(publish, after_channel, news)
-          end
-          return heir
-        end
-      end
-    end
+  if redis.call('EXISTS', KEYS[2]) == 0 and redis.pcall('GET', KEYS[1]) == ARGV[2] then
+    redis.call('DEL', KEYS[1])
+    return FREED
   end
 else
   -- If no contender queues and all locks are still their owners', three commands free them all.
