@@ -8,10 +8,11 @@ macro_rules! text {
     };
 }
 
-pub const CONTEND: &str = text!("now.lua" "contend.lua" "queue.lua");
+pub const CONTEND: &str = text!("now.lua" "owner.lua" "contend.lua" "queue.lua");
 pub const ISSUE_TOKEN: &str = text!("issue_token.lua");
-pub const RELEASE: &str = text!("now.lua" "release.lua" "release_one.lua" "release_each.lua");
-pub const REPLACE: &str = text!("now.lua" "replace.lua");
+pub const RELEASE: &str =
+    text!("release.lua" "now.lua" "owner.lua" "release_one.lua" "release_each.lua");
+pub const REPLACE: &str = text!("now.lua" "owner.lua" "replace.lua");
 pub const RENEW: &str = text!("renew.lua");
 pub const RENEW_TOGETHER: &str = text!("renew_together.lua");
 

@@ -33,26 +33,27 @@ macro_rules! scripts {
 
 scripts! { OF_DISTLOCK:
     ACQUIRE = "../lua/acquire.lua";
-    CONTEND = "../lua/now.lua" "../lua/contend.lua" "../lua/queue.lua";
+    CONTEND = "../lua/now.lua" "../lua/owner.lua" "../lua/contend.lua" "../lua/queue.lua";
     ISSUE_TOKEN = "../lua/issue_token.lua";
     INSPECT = "../lua/inspect.lua";
     RAISE = "../lua/raise.lua";
-    RELEASE = "../lua/now.lua" "../lua/release.lua" "../lua/release_one.lua" "../lua/release_each.lua";
+    RELEASE = "../lua/release.lua" "../lua/now.lua" "../lua/owner.lua" "../lua/release_one.lua"
+        "../lua/release_each.lua";
     RENEW = "../lua/renew.lua";
-    REPLACE = "../lua/now.lua" "../lua/replace.lua";
+    REPLACE = "../lua/now.lua" "../lua/owner.lua" "../lua/replace.lua";
     WAKE = "../lua/now.lua" "../lua/wake.lua";
 
     // For shared and limited locks.
     BRING_ALONG = "../lua/now.lua" "../lua/group/members.lua" "../lua/group/admit.lua"
         "../lua/group/renewed.lua" "../lua/group/bring_along.lua";
     CONTEND_IN_GROUP = "../lua/now.lua" "../lua/group/members.lua" "../lua/group/admit.lua"
-        "../lua/group/refusal.lua" "../lua/group/contend.lua" "../lua/queue.lua";
+        "../lua/owner.lua" "../lua/group/refusal.lua" "../lua/group/contend.lua" "../lua/queue.lua";
     ENTER = "../lua/group/batch.lua" "../lua/group/enter_free.lua" "../lua/now.lua"
-        "../lua/group/members.lua" "../lua/group/admit.lua" "../lua/group/refusal.lua"
-        "../lua/group/each.lua" "../lua/group/enter.lua";
+        "../lua/group/members.lua" "../lua/group/admit.lua" "../lua/owner.lua"
+        "../lua/group/refusal.lua" "../lua/group/each.lua" "../lua/group/enter.lua";
     LEAVE = "../lua/group/batch.lua" "../lua/group/leave_alone.lua" "../lua/now.lua"
-        "../lua/release_one.lua" "../lua/group/members.lua" "../lua/group/admit.lua"
-        "../lua/group/each.lua" "../lua/group/leave.lua";
+        "../lua/owner.lua" "../lua/release_one.lua" "../lua/group/members.lua"
+        "../lua/group/admit.lua" "../lua/group/each.lua" "../lua/group/leave.lua";
     RENEW_IN_GROUP = "../lua/group/batch.lua" "../lua/now.lua" "../lua/group/members.lua"
         "../lua/group/admit.lua" "../lua/group/renewed.lua" "../lua/group/each.lua"
         "../lua/group/renew.lua";
@@ -68,8 +69,8 @@ scripts! { OF_REDISSON:
 }
 
 // Not preloaded: these may be resent out of order, and some are rarely needed.
-script! { HELD = "../lua/held.lua" }
-script! { LOOK = "../lua/now.lua" "../lua/look.lua" }
+script! { HELD = "../lua/owner.lua" "../lua/held.lua" }
+script! { LOOK = "../lua/now.lua" "../lua/owner.lua" "../lua/look.lua" }
 script! { REDISSON_HELD = "../lua/redisson/holder.lua" "../lua/redisson/held.lua" }
 script! { RIGHTS = "../lua/rights.lua" }
 script! { ROUTE = "../lua/route.lua" }
@@ -79,10 +80,10 @@ script! {
     MOVING_MEMBER = "../lua/now.lua" "../lua/group/members.lua" "../lua/group/renewed.lua" "../lua/group/moving.lua"
 }
 #[cfg(feature = "cluster")]
-script! { RELEASE_ALONE = "../lua/release_alone.lua" }
+script! { RELEASE_ALONE = "../lua/owner.lua" "../lua/release_alone.lua" }
 #[cfg(feature = "cluster")]
 script! {
-    RELEASE_TOGETHER = "../lua/now.lua" "../lua/release_together.lua" "../lua/release_one.lua" "../lua/release_rest.lua"
+    RELEASE_TOGETHER = "../lua/now.lua" "../lua/release_together.lua" "../lua/owner.lua" "../lua/release_one.lua" "../lua/release_rest.lua"
 }
 #[cfg(feature = "cluster")]
 script! { RENEW_TOGETHER = "../lua/renew_together.lua" }

@@ -51,11 +51,6 @@ local remaining_ms = redis.call('PTTL', lock)
 if string.sub(holder, 1, 7) == 'shared+' then
   holder = redis.call('ZREVRANGE', KEYS[4], 0, 0)[1] or holder
 end
-if remaining_ms == -1 then
-  -- An owner string, "<instance>/<32 hexadecimal digits>", still counts as a lock: its next renewal
-  -- restores the TTL.
-  local id = string.match(string.match(holder, '^(.*)~%d+$') or holder, '^.+/(%x+)%+?%d*$')
-  if not id or #id ~= 32 then
-    return #holder == 32 and holder or FOREIGN
-  end
+if is_foreign(holder, remaining_ms) then
+  return #holder == 32 and holder or FOREIGN
 end

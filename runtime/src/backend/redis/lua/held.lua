@@ -7,20 +7,13 @@
 --         remaining_ms is -1 without TTL. Unreadable keys are skipped: the user has no right to
 --         them, or their slot is moving to another node.
 
--- Long enough for "/<32 hexadecimal digits>", optionally followed by "+<limit>" or "~<round>".
-local ID_BYTES = 64
-
 local found = {}
 for i, key in ipairs(ARGV) do
   local value = redis.pcall('GET', key)
-  if type(value) == 'string' then
-    -- Match only the end, since the value may be very long.
-    local id = string.match(string.sub(value, -ID_BYTES), '/(%x+)%+?%d*~?%d*$')
-    if id and #id == 32 then
-      found[#found + 1] = i
-      found[#found + 1] = value
-      found[#found + 1] = redis.call('PTTL', key)
-    end
+  if type(value) == 'string' and is_owner(value) then
+    found[#found + 1] = i
+    found[#found + 1] = value
+    found[#found + 1] = redis.call('PTTL', key)
   end
 end
 return found

@@ -34,14 +34,9 @@ if value then
         held[#held + 1] = remaining_ms
       end
     end
+  elseif is_foreign(value, ttl_ms) then
+    return FOREIGN
   else
-    if ttl_ms == -1 then
-      -- An owner string without TTL is a lock whose next renewal brings the TTL back.
-      local id = string.match(string.match(value, '^(.*)~%d+$') or value, '^.+/(%x+)%+?%d*$')
-      if not id or #id ~= 32 then
-        return FOREIGN
-      end
-    end
     held = {value, ttl_ms}
   end
 end

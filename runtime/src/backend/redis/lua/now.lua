@@ -1,4 +1,4 @@
--- Prepended to the scripts that need the time.
+-- Part of the scripts that need the time.
 
 -- The server's time in milliseconds. Some providers forbid TIME in scripts: the fallback is
 -- PEXPIRETIME minus PTTL, so `key` must have a TTL.

@@ -24,12 +24,7 @@ if type(holder) == 'table' then
   return holder
 end
 if holder ~= owner then
-  if redis.call('PTTL', lock) ~= -1 then
-    return TAKEN
-  end
-  -- An owner string without TTL is a lock whose next renewal brings the TTL back.
-  local id = string.match(string.match(holder, '^(.*)~%d+$') or holder, '^.+/(%x+)%+?%d*$')
-  return id and #id == 32 and TAKEN or FOREIGN
+  return is_foreign(holder, redis.call('PTTL', lock)) and FOREIGN or TAKEN
 end
 redis.call('DEL', lock)
 return FREED

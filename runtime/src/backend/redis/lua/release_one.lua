@@ -110,12 +110,7 @@ local function release(lock, queue, waiters, owner)
     if contended and (string.sub(holder, 1, 7) == 'shared+' or string.find(holder, '/%x+%+%d+$')) then
       return TAKEN_BY_GROUP
     end
-    if redis.call('PTTL', lock) ~= -1 then
-      return TAKEN
-    end
-    -- An owner string without TTL is a lock whose next renewal brings the TTL back.
-    local id = string.match(string.match(holder, '^(.*)~%d+$') or holder, '^.+/(%x+)%+?%d*$')
-    return id and #id == 32 and TAKEN or FOREIGN
+    return is_foreign(holder, redis.call('PTTL', lock)) and FOREIGN or TAKEN
   end
   -- WRONGTYPE concerns only this key. Any other error would fail the other reads too.
   return string.sub(holder.err, 1, 9) == 'WRONGTYPE' and FOREIGN or holder

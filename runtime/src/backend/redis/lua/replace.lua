@@ -50,12 +50,8 @@ if not string.match(value, '^shared%+%d+/%x+$') or redis.call('EXISTS', holders)
     redis.call('PEXPIRE', lock, math.max(ttl_ms, lease_ms))
     return {'', -1}
   end
-  if ttl_ms == -1 then
-    -- An owner string without TTL is a lock whose next renewal brings the TTL back.
-    local id = string.match(string.match(value, '^(.*)~%d+$') or value, '^.+/(%x+)%+?%d*$')
-    if not id or #id ~= 32 then
-      return FOREIGN
-    end
+  if is_foreign(value, ttl_ms) then
+    return FOREIGN
   end
   if former ~= '' and value ~= former then
     return {value}

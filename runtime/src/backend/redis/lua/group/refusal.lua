@@ -11,12 +11,8 @@ local function refusal(group, holder)
     return {(outermost('ZREVRANGE')), wait_ms(group, 0), 0}
   end
   local remaining_ms = redis.call('PTTL', lock)
-  if remaining_ms == -1 then
-    -- As in contend.lua.
-    local id = string.match(string.match(holder, '^(.*)~%d+$') or holder, '^.+/(%x+)%+?%d*$')
-    if not id or #id ~= 32 then
-      return #holder == 32 and holder or FOREIGN
-    end
+  if is_foreign(holder, remaining_ms) then
+    return #holder == 32 and holder or FOREIGN
   end
   return {holder, remaining_ms < -1 and 0 or remaining_ms, 0}
 end
