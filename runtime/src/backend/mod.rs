@@ -90,7 +90,6 @@ mod per_runtime;
 #[cfg(feature = "postgres")]
 pub(crate) mod postgres;
 pub(crate) mod quorum;
-#[cfg(any(feature = "etcd", feature = "mysql", feature = "zookeeper"))]
 mod race;
 #[cfg(feature = "redis")]
 pub(crate) mod redis;

@@ -1,5 +1,7 @@
 //! Reaches the first of several servers or addresses that answers.
 
+#![allow(dead_code, reason = "each store needs other parts, and all stores are optional")]
+
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -8,40 +10,65 @@ use tokio::time::sleep;
 
 use super::{StoreError, StoreErrorKind, StoreResult};
 
-/// Starts the attempts one by one: the next after a failure or after `NEXT_ATTEMPT_DELAY`, while
-/// earlier ones go on. A refused login ends them all, since each would count against the account.
-pub(super) async fn race<T>(
-    attempts: Vec<impl Future<Output = StoreResult<T>>>,
-) -> Result<T, Vec<StoreError>> {
+/// Starts the attempts one by one: the next after a failure or after a head start, while earlier
+/// ones go on. `limit` is the connect timeout. A failure that `is_final` ends them all.
+pub(super) async fn race<T, E>(
+    attempts: Vec<impl Future<Output = Result<T, E>>>,
+    limit: Duration,
+    is_final: fn(&E) -> bool,
+) -> Result<T, Vec<E>> {
+    let head_start = LONGEST_HEAD_START.min(limit / 5);
     let (mut waiting, mut running) = (attempts.into_iter(), FuturesUnordered::new());
     let mut failures = Vec::new();
     loop {
         running.extend(waiting.next());
         tokio::select! {
+            biased;
             done = running.next() => match done {
                 Some(Ok(output)) => return Ok(output),
-                Some(Err(error)) if error.is_about_login => return Err(vec![error]),
+                Some(Err(error)) if is_final(&error) => return Err(vec![error]),
                 Some(Err(error)) => failures.push(error),
                 None => return Err(failures),
             },
-            () = sleep(NEXT_ATTEMPT_DELAY), if waiting.len() > 0 => {}
+            () = sleep(head_start), if waiting.len() > 0 => {}
         }
     }
 }
 
-/// A [`race`] of the addresses of one host. Its error is a refusal if there was one: a server often
-/// listens on only some of its addresses.
+/// A [`race`] of the addresses of one host. A refused login ends it, since each attempt would count
+/// against the account. Its error is a refusal if there was one: a server often listens on only some
+/// of its addresses.
 pub(super) async fn first_address<T>(
     attempts: Vec<impl Future<Output = StoreResult<T>>>,
+    limit: Duration,
 ) -> StoreResult<T> {
-    race(attempts).await.map_err(|failures| {
-        let failure = failures.into_iter().max_by_key(|it| it.kind == StoreErrorKind::Refused);
-        failure.unwrap_or_else(|| StoreError::unavailable("a host name resolves to no address"))
+    race(attempts, limit, |error| error.is_about_login).await.map_err(most_telling)
+}
+
+/// A [`race`] of the nodes of a cluster, each of which has users of its own. A refusal is permanent
+/// only if all nodes refuse, or if it is of the login.
+pub(super) async fn first_node<T>(
+    attempts: Vec<impl Future<Output = StoreResult<T>>>,
+    limit: Duration,
+) -> StoreResult<T> {
+    race(attempts, limit, |_| false).await.map_err(|failures| {
+        let may_pass = failures.iter().any(|it| it.kind == StoreErrorKind::Unavailable);
+        let mut error = most_telling(failures);
+        if may_pass && !error.is_about_login {
+            error.kind = StoreErrorKind::Unavailable;
+        }
+        error
     })
 }
 
+fn most_telling(failures: Vec<StoreError>) -> StoreError {
+    let telling = |it: &StoreError| (it.is_about_login, it.kind == StoreErrorKind::Refused);
+    let failure = failures.into_iter().max_by_key(telling);
+    failure.unwrap_or_else(|| StoreError::unavailable("a host name resolves to no address"))
+}
+
 /// How long to wait for a server before the next one is asked, too.
-const NEXT_ATTEMPT_DELAY: Duration = Duration::from_millis(200);
+const LONGEST_HEAD_START: Duration = Duration::from_millis(200);
 
 #[cfg(test)]
 mod tests {
@@ -52,6 +79,8 @@ mod tests {
     use super::*;
     use crate::backend::BoxFuture;
 
+    const LIMIT: Duration = Duration::from_secs(5);
+
     fn ends(outcome: StoreResult<u8>) -> BoxFuture<StoreResult<u8>> {
         Box::pin(ready(outcome))
     }
@@ -61,13 +90,30 @@ mod tests {
         let start = Instant::now();
         let (down, refusing) = (StoreError::unavailable("no"), StoreError::refused("no"));
         let attempts = vec![ends(Err(down)), ends(Err(refusing)), Box::pin(pending()), ends(Ok(3))];
-        assert_eq!(race(attempts).await.unwrap(), 3);
-        assert_eq!(start.elapsed(), NEXT_ATTEMPT_DELAY);
+        assert_eq!(first_address(attempts, LIMIT).await.unwrap(), 3);
+        assert_eq!(start.elapsed(), LONGEST_HEAD_START);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_refused_login_ends_the_search() {
         let attempts = vec![ends(Err(StoreError::refused("no").about_login())), ends(Ok(2))];
-        assert!(first_address(attempts).await.unwrap_err().is_about_login);
+        assert!(first_address(attempts, LIMIT).await.unwrap_err().is_about_login);
+    }
+
+    #[tokio::test]
+    async fn refusal_is_final_only_if_all_nodes_refuse_or_it_is_of_the_login() {
+        let (down, expired) = (StoreError::unavailable("down"), StoreError::refused("expired"));
+        for (errors, kind) in [
+            ([&down, &expired], StoreErrorKind::Unavailable),
+            ([&expired, &down], StoreErrorKind::Unavailable),
+            ([&expired, &expired], StoreErrorKind::Refused),
+            ([&down, &expired.clone().about_login()], StoreErrorKind::Refused),
+        ] {
+            let attempts = errors.map(|error| ends(Err(error.clone())));
+
+            let error = first_node(attempts.into(), LIMIT).await.unwrap_err();
+
+            assert_eq!((error.kind, &*error.message), (kind, "expired"));
+        }
     }
 }

@@ -95,9 +95,10 @@ impl Servers {
             let addresses = addresses.map_err(|error| unreachable(self.store, host, &error))?;
             let servers =
                 addresses.into_iter().map(|address| Server { host: host.clone(), address });
-            first_address(servers.map(attempt).collect()).await
+            first_address(servers.map(attempt).collect(), limit).await
         };
-        race((0..count).map(try_host).collect()).await.map_err(|all| StoreError::of_all(&all))
+        let first = race((0..count).map(try_host).collect(), limit, |error| error.is_about_login);
+        first.await.map_err(|all| StoreError::of_all(&all))
     }
 
     pub(super) async fn connect(&self, server: &Server) -> StoreResult<Stream> {

@@ -109,7 +109,7 @@ async fn sign_in_at_any_address(server: OptsBuilder, config: &MysqlConfig) -> St
     let addresses = addresses.map_err(|error| explain(&error.into(), config))?;
     let at =
         |it: &SocketAddr| sign_in_at(server.clone().resolved_ips(Some([it.ip()])).into(), config);
-    first_address(addresses.iter().map(at).collect()).await
+    first_address(addresses.iter().map(at).collect(), config.connect_timeout).await
 }
 
 async fn sign_in_at(server: Opts, config: &MysqlConfig) -> StoreResult<Conn> {

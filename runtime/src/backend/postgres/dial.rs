@@ -14,6 +14,7 @@ use super::encryption::FORGOES_TLS;
 use super::greeting::{Link, Scope, greet};
 use super::shared::Shared;
 use crate::backend::lookup::lookup;
+use crate::backend::race::race;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::timeout::each_trip_within;
 
@@ -78,8 +79,7 @@ async fn try_all(
     found
 }
 
-/// Tries the addresses of a host one by one, since one name may stand for a primary and its
-/// standbys.
+/// Tries each address of a host, since one name may stand for a primary and its standbys.
 async fn try_server(
     config: &PostgresConfig,
     server: &Server,
@@ -88,18 +88,19 @@ async fn try_server(
     let addresses = addresses(server, config.connect_timeout).await?;
     let turn = config.sign_in.begin(&server.name, config.connect_timeout).await?;
     let server = &server.with(turn.credentials.as_ref());
-    let mut found = Vec::new();
-    for address in addresses {
-        found.push(match in_time(config, server, greet(config, server, address, channel)).await {
+    let attempt = |address| async move {
+        let found = match in_time(config, server, greet(config, server, address, channel)).await {
             Ok(Some(link)) => Found::Link(Box::new(link)),
             Ok(None) => Found::Standby(server.name.clone()),
             Err(error) => Found::Failure(error),
-        });
-        if found.last().is_some_and(Found::is_ready) {
-            break;
-        }
-    }
-    turn.end(match found.into_iter().min_by_key(Found::rank) {
+        };
+        if found.is_ready() { Ok(found) } else { Err(found) }
+    };
+    // No failure is final: a standby may not have a new password yet.
+    let first =
+        race(addresses.into_iter().map(attempt).collect(), config.connect_timeout, |_| false);
+    let best = first.await.map_or_else(|all| all.into_iter().min_by_key(Found::rank), Some);
+    turn.end(match best {
         Some(Found::Failure(error)) => Err(error),
         Some(found) => Ok(found),
         None => Err(StoreError::unavailable(format!(

@@ -1,6 +1,6 @@
 //! Passes pub/sub messages and disconnects from the driver's connection to the driver.
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 
 use redis::Value;
 
@@ -13,26 +13,17 @@ pub(crate) struct Listener {
     events: Weak<dyn Events>,
     /// The local waiters, if the locks and messages are in Redisson's format.
     redisson: Option<Arc<Contenders>>,
-    /// Set once the connection is open. From then on a disconnect may lose messages.
-    opened: OnceLock<()>,
 }
 
 impl Listener {
     pub(crate) fn new(events: Weak<dyn Events>, redisson: Option<Arc<Contenders>>) -> Self {
-        Self { events, redisson, opened: OnceLock::new() }
+        Self { events, redisson }
     }
 }
 
 impl Owner for Listener {
-    fn opened(&self) {
-        let _ = self.opened.set(());
-    }
-
     fn closed(&self, _connection: &ConnectionState) {
-        // If the connection never opened, the caller of `open` gets an error instead.
-        if self.opened.get().is_some()
-            && let Some(events) = self.events.upgrade()
-        {
+        if let Some(events) = self.events.upgrade() {
             events.interrupted();
         }
     }

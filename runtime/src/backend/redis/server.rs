@@ -78,9 +78,8 @@ impl Server {
         let dialer = Dialer::new(Sockets {
             #[cfg(feature = "rustls")]
             encryption: config.encryption.clone(),
-            avoided: Vec::new(),
+            address: None,
             connect_timeout: config.connect_timeout,
-            timeouts: Arc::default(),
         });
         #[cfg(feature = "sentinel")]
         let master = match &config.endpoint {

@@ -13,7 +13,6 @@ use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
-use super::first_success::first_success;
 use super::node_connections::{NodeConnections, Purpose};
 use super::topology::{Address, Layout};
 use crate::backend::per_runtime::{current_runtime, given_up};
@@ -182,7 +181,7 @@ impl Discovery {
         let cluster = self.connections.cluster();
         let ask = |address| ask_node(&self.connections, address);
         // Each question ends by its own timeouts.
-        let layout = first_success(self.candidates(hint, count), ask).await?;
+        let layout = cluster.ask_any(self.candidates(hint, count), ask).await?;
         Ok(if cluster.update(layout) { Found::Changes } else { Found::Nothing })
     }
 

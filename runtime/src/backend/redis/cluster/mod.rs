@@ -31,7 +31,6 @@ pub(crate) mod config;
 mod connection_set;
 mod discovery;
 mod examined;
-mod first_success;
 mod groups;
 mod node_connections;
 mod nodes;

@@ -12,7 +12,6 @@ use std::sync::{Arc, Weak};
 use redis::Value;
 
 use super::connection_set::ConnectionSet;
-use super::first_success::first_success;
 use super::state::{ClusterState, TopologyReader};
 use super::topology::{Address, Topology};
 use crate::backend::per_runtime::{current_runtime, given_up};
@@ -116,7 +115,7 @@ impl NodeConnections {
         }
         let connections = &self;
         let open = |address| async move { connections.get(&address, Purpose::Requests).await };
-        drop(first_success(topology.primaries().to_vec(), open).await);
+        drop(self.cluster.ask_any(topology.primaries().to_vec(), open).await);
     }
 
     /// Whether a connection for requests to the node is open.

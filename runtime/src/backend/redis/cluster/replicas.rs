@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::first_success::first_success;
 use super::node_connections::Purpose;
 use super::renew::renew_on_node;
 use super::router::{ClusterRouter, Outcome, RouteError};
@@ -44,7 +43,7 @@ pub(super) async fn try_to_wait(router: &ClusterRouter) -> StoreResult<()> {
         let request = Request::wait(0, Duration::from_millis(1));
         connection.request(request, reply::acknowledged).await.map(drop)
     };
-    first_success(primaries, ask).await
+    router.nodes.cluster().ask_any(primaries, ask).await
 }
 
 async fn wait(

@@ -6,11 +6,12 @@ use std::sync::{Arc, Weak};
 
 use super::config::ClusterConfig;
 use super::topology::{Address, Layout, Topology};
+use crate::backend::race::first_node;
 use crate::backend::redis::format::LockFormat;
 use crate::backend::redis::redisson::contenders::Contenders;
 use crate::backend::redis::server::{Fact, Server};
 use crate::backend::reporter::Reporter;
-use crate::backend::{Events, StoreWarning};
+use crate::backend::{Events, StoreResult, StoreWarning};
 use crate::util::mutex::Mutex;
 
 pub(super) struct ClusterState {
@@ -158,6 +159,15 @@ impl ClusterState {
     /// Takes the warnings about nodes that may evict locks. Each is returned only once.
     pub(super) fn take_warnings(&self) -> Vec<StoreWarning> {
         self.known.lock().servers.values().flat_map(|server| server.take_warnings()).collect()
+    }
+
+    /// Asks `nodes` in their order, until one succeeds. A silent node does not block the others.
+    pub(super) async fn ask_any<T, F: Future<Output = StoreResult<T>>>(
+        &self,
+        nodes: Vec<Address>,
+        ask: impl Fn(Address) -> F,
+    ) -> StoreResult<T> {
+        first_node(nodes.into_iter().map(ask).collect(), self.config().node.connect_timeout).await
     }
 
     pub(super) fn messages(&self) -> Messages {

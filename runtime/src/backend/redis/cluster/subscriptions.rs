@@ -18,7 +18,6 @@ use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
 use super::discovery::Discovery;
-use super::first_success::first_success;
 use super::node_connections::{NodeConnections, Purpose};
 use super::state::Messages;
 use super::topology::Address;
@@ -106,7 +105,7 @@ impl Subscriptions {
             let slot = index.and_then(|index| topology.slot_of(index)).unwrap_or_default();
             async move { self.subscribe(&address, slot, None).await }
         };
-        drop(first_success(topology.primaries().to_vec(), attempt).await);
+        drop(self.connections.cluster().ask_any(topology.primaries().to_vec(), attempt).await);
     }
 
     /// Subscribes at `address`, which serves `slot`, to the channel `named` or else to the grants

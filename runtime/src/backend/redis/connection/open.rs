@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -16,11 +15,12 @@ use super::in_flight::InFlight;
 use super::introduction::{ServerRole, introduce};
 use super::state::{ConnectionState, Owner, PushReceiver};
 use super::{Connection, silence};
+use crate::backend::race::first_address;
 use crate::backend::redis::command::error;
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::found::FoundServer;
 use crate::backend::redis::server::Server;
-use crate::backend::{StoreError, StoreResult};
+use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::timeout::each_trip_within;
 
 /// A new connection, and whether it receives grant notifications.
@@ -30,74 +30,65 @@ pub(crate) struct Opened {
     pub(crate) is_subscribed: bool,
 }
 
-/// Where an attempt has led.
-enum Reached {
-    Master(Opened),
-    /// With the host's address that leads there.
-    Replica(Option<SocketAddr>),
-}
-
 /// Finds the server, connects, signs in, checks the user's rights, loads the scripts, and
 /// subscribes to `channels` if there are any: each round trip within the connect timeout.
 ///
-/// A host name, such as a Kubernetes service, may lead to the master or to a replica. So after
-/// reaching a replica this retries for up to the connect timeout, at another address if there is one.
+/// A host name, such as a Kubernetes service, may lead to the master or to a replica. So if it
+/// has led to a replica and to no master, this retries for up to the connect timeout.
 pub(crate) async fn open(
     server: &Arc<Server>,
     owner: Arc<dyn Owner>,
     channels: &[&str],
 ) -> StoreResult<Opened> {
     let limit = server.config.connect_timeout;
-    let (mut known, mut last) = (None, None);
+    let mut known = None;
+    // When a replica was first reached, and the error for that.
+    let replica = &OnceLock::new();
     let opening = async {
-        let (mut replicas, mut first_replica_at) = (Vec::new(), None);
         loop {
             let found = server.find().await?;
             let turn = server.config.sign_in.begin(&found.address, limit).await?;
-            let found = found.with(turn.credentials.as_ref());
-            known = Some(found.clone());
-            let replica =
-                match turn.end(attempt(server, &found, &owner, channels, &replicas).await)? {
-                    Reached::Master(opened) => return Ok(opened),
-                    Reached::Replica(replica) => replica,
-                };
-            let text = format!("redis at {} is a replica: there is no master yet", found.address);
-            let error = StoreError::unavailable(text);
+            let (found, owner) = (&*known.insert(found.with(turn.credentials.as_ref())), &owner);
+            let addresses = server.dialer.sockets.addresses(&found.info).await;
+            let addresses = addresses.map_err(|error| explain(&error, server, found))?;
+            let at = |address| async move {
+                let opened = attempt(server, found, owner, channels, address).await?;
+                opened.ok_or_else(|| {
+                    replica.get_or_init(|| (Instant::now(), no_master(found))).1.clone()
+                })
+            };
+            let outcome = first_address(addresses.into_iter().map(at).collect(), limit).await;
+            let may_pass = outcome.as_ref().is_err_and(|it| it.kind == StoreErrorKind::Unavailable);
+            let outcome = turn.end(outcome);
+            let Some((since, error)) = replica.get().filter(|_| may_pass) else { return outcome };
             // The sentinels name a new master soon, and the caller tries again.
-            if server.follows_sentinels() {
-                return Err(error);
+            if server.follows_sentinels() || since.elapsed() >= limit {
+                return Err(error.clone());
             }
-            if first_replica_at.get_or_insert_with(Instant::now).elapsed() >= limit {
-                return Err(error);
-            }
-            last = Some(error);
-            replicas.extend(replica);
             sleep(NEXT_TRY).await;
         }
     };
-    let timeouts = &server.dialer.sockets.timeouts;
-    let before = timeouts.load(Ordering::Relaxed);
     let Some(opened) = each_trip_within(limit, pin!(opening)).await else {
-        // Connections that were opened together count once.
-        timeouts.fetch_max(before + 1, Ordering::Relaxed);
-        return Err(last.unwrap_or_else(|| timed_out(server, known.as_ref())));
+        let error = replica.get().map(|(_, error)| error.clone());
+        return Err(error.unwrap_or_else(|| timed_out(server, known.as_ref())));
     };
     let opened = opened?;
     opened.connection.state().open()?;
     Ok(opened)
 }
 
+/// Connects to one address. `None` if the server there is a replica.
 async fn attempt(
     server: &Arc<Server>,
     found: &FoundServer,
     owner: &Arc<dyn Owner>,
     channels: &[&str],
-    replicas: &[SocketAddr],
-) -> StoreResult<Reached> {
+    address: Option<SocketAddr>,
+) -> StoreResult<Option<Opened>> {
     let in_flight = InFlight::new(server.config.response_timeout);
     let state = Arc::new(ConnectionState::new(found, Arc::clone(owner), in_flight));
     let mut dialer = server.dialer.clone();
-    dialer.sockets.avoided = replicas.to_vec();
+    dialer.sockets.address = address;
     let observers = Observers {
         pushes: Some(Arc::new(PushReceiver::new(&state))),
         in_flight: Some(Arc::clone(&state.in_flight)),
@@ -110,7 +101,7 @@ async fn attempt(
     state.in_flight.answered(sent);
     let Dialed { mut redis, io_task, peer, dialect } = dialed;
     if role? == ServerRole::Replica {
-        return Ok(Reached::Replica(peer));
+        return Ok(None);
     }
     let is_subscribed = !channels.is_empty()
         && dialect == Dialect::Resp3
@@ -121,7 +112,7 @@ async fn attempt(
     if peer.is_some() {
         silence::watch(&connection, found.clone());
     }
-    Ok(Reached::Master(Opened { connection, is_subscribed }))
+    Ok(Some(Opened { connection, is_subscribed }))
 }
 
 /// Subscribes, and returns whether the server allowed it. A name that ends in `*` is a pattern.
@@ -141,6 +132,11 @@ async fn subscribe(
         Err(error) if error::is_forbidden(&error) || error::is_unknown_command(&error) => Ok(false),
         Err(error) => Err(error::explain(&error, address)),
     }
+}
+
+fn no_master(found: &FoundServer) -> StoreError {
+    let text = format!("redis at {} is a replica: there is no master yet", found.address);
+    StoreError::unavailable(text)
 }
 
 fn timed_out(server: &Server, found: Option<&FoundServer>) -> StoreError {

@@ -3,8 +3,6 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::select_ok;
@@ -15,7 +13,6 @@ use redis::{ConnectionAddr, ConnectionInfo, ErrorKind, RedisError, RedisResult};
 use tokio::net::TcpStream;
 #[cfg(unix)]
 use tokio::net::UnixStream;
-use tokio::time::timeout;
 
 #[cfg(feature = "rustls")]
 use super::tls::Encryption;
@@ -26,14 +23,9 @@ use crate::backend::lookup::lookup;
 pub(crate) struct Sockets {
     #[cfg(feature = "rustls")]
     pub(crate) encryption: Option<Encryption>,
-    /// Addresses to use only if the host has no others.
-    pub(crate) avoided: Vec<SocketAddr>,
+    /// The one address of the host to connect to. `None` for any.
+    pub(crate) address: Option<SocketAddr>,
     pub(crate) connect_timeout: Duration,
-    /// How often connecting has timed out. The fastest address of a host may accept connections and
-    /// stay silent, so each time another one gets a head start.
-    ///
-    /// Relaxed: any address will do.
-    pub(crate) timeouts: Arc<AtomicUsize>,
 }
 
 /// An open socket of any kind.
@@ -44,6 +36,21 @@ pub(super) struct Socket {
 }
 
 impl Sockets {
+    /// The addresses of a server. `None` stands for a socket that has none.
+    pub(super) async fn addresses(
+        &self,
+        info: &ConnectionInfo,
+    ) -> RedisResult<Vec<Option<SocketAddr>>> {
+        Ok(match info.addr() {
+            #[cfg(feature = "__simulator")]
+            _ if crate::util::simulated::world().is_some() => vec![None],
+            ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {
+                lookup(host, *port, self.connect_timeout).await?.into_iter().map(Some).collect()
+            }
+            _ => vec![None],
+        })
+    }
+
     pub(super) async fn open(&self, info: &ConnectionInfo) -> RedisResult<Socket> {
         #[cfg(feature = "__simulator")]
         if let Some(opening) = crate::util::simulated::world().map(|world| world.open_socket()) {
@@ -76,7 +83,7 @@ impl Sockets {
         }
     }
 
-    /// Connects to all addresses of the host at once and keeps the first connection that succeeds,
+    /// Unless one is chosen, connects to all addresses of the host and keeps the first connection,
     /// since some addresses may never respond.
     async fn connect(
         &self,
@@ -84,25 +91,15 @@ impl Sockets {
         port: u16,
         settings: &TcpSettings,
     ) -> io::Result<TcpStream> {
-        let found = lookup(host, port, self.connect_timeout).await?;
-        let (avoided, wanted): (Vec<_>, Vec<_>) =
-            found.into_iter().partition(|address| self.avoided.contains(address));
-        let addresses = if wanted.is_empty() { avoided } else { wanted };
+        let addresses = match self.address {
+            Some(address) => vec![address],
+            None => lookup(host, port, self.connect_timeout).await?,
+        };
         if addresses.is_empty() {
             return Err(io::Error::new(io::ErrorKind::NotFound, "the host has no address"));
         }
-        let mut first = None;
-        if let (timeouts @ 1.., 2..) = (self.timeouts.load(Ordering::Relaxed), addresses.len()) {
-            let connecting = TcpStream::connect(addresses[timeouts % addresses.len()]);
-            first = timeout(self.connect_timeout / 4, connecting).await.ok();
-            // An address that does not even accept must not hold up each later connection.
-            self.timeouts.fetch_max(timeouts + usize::from(first.is_none()), Ordering::Relaxed);
-        }
         let attempts = addresses.into_iter().map(|address| Box::pin(TcpStream::connect(address)));
-        let stream = match first {
-            Some(Ok(stream)) => stream,
-            _ => select_ok(attempts).await?.0,
-        };
+        let stream = select_ok(attempts).await?.0;
         stream.set_nodelay(settings.nodelay())?;
         if let Some(keepalive) = settings.keepalive() {
             SockRef::from(&stream).set_tcp_keepalive(keepalive)?;

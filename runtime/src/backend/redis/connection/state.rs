@@ -20,6 +20,8 @@ pub(crate) struct ConnectionState {
     #[cfg_attr(not(feature = "sentinel"), expect(dead_code))]
     epoch: u64,
     owner: Arc<dyn Owner>,
+    /// Set once it serves requests. Attempts at other addresses have the same owner, and end unreported.
+    opened: OnceLock<()>,
     /// The reason why the connection was closed.
     closed: OnceLock<String>,
     pub(crate) in_flight: Arc<InFlight>,
@@ -28,10 +30,7 @@ pub(crate) struct ConnectionState {
 /// Receives the events of a connection. The connection's own code calls these methods, so they must
 /// not block.
 pub(crate) trait Owner: Send + Sync {
-    /// The connection serves requests from now on.
-    fn opened(&self) {}
-
-    /// The connection was closed. Called once, even if `opened` was never called.
+    /// The connection was closed. Called once, and only if it had been opened.
     fn closed(&self, connection: &ConnectionState);
 
     /// The server published something on a channel that was subscribed to.
@@ -45,7 +44,7 @@ impl ConnectionState {
         in_flight: Arc<InFlight>,
     ) -> Self {
         let (address, epoch) = (Arc::clone(&found.address), found.epoch);
-        Self { address, epoch, owner, closed: OnceLock::new(), in_flight }
+        Self { address, epoch, owner, opened: OnceLock::new(), closed: OnceLock::new(), in_flight }
     }
 
     pub(crate) fn address(&self) -> &str {
@@ -77,15 +76,15 @@ impl ConnectionState {
         Ok(UnderWay { state: self, sent, answered: false })
     }
 
-    /// Tells the owner that the connection is open. Fails if it has already closed.
+    /// Marks the connection as open. Fails if it has already closed.
     pub(crate) fn open(&self) -> StoreResult<()> {
-        self.owner.opened();
-        // The owner ignores a close before `opened`, so report it here.
+        self.opened.get_or_init(|| ());
+        // The owner was not told of an earlier close, so report it here.
         self.check()
     }
 
     pub(crate) fn close(&self, reason: &str) {
-        if self.closed.set(reason.to_owned()).is_ok() {
+        if self.closed.set(reason.to_owned()).is_ok() && self.opened.get().is_some() {
             self.owner.closed(self);
         }
     }
