@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind};
 use futures_util::future::join_all;
-use testkit::scripts::{RENEW_TOGETHER, call_of};
+use testkit::scripts::{RENEW, call_of};
 use testkit::{Proxy, RedisServer, eventually, patient, unique_key};
 use tokio::time::sleep;
 
@@ -127,7 +127,7 @@ async fn locks_of_several_slots_are_renewed_where_scripts_must_declare_their_key
         run::<String>(&server, &["CLUSTER", "INFO"]).await.contains("cluster_state:ok")
     })
     .await;
-    let without_keys = format!("{} 0", call_of(RENEW_TOGETHER));
+    let without_keys = format!("{} 0", call_of(RENEW));
     proxy.answer_next(&without_keys, "-ERR this script uses keys that it does not declare");
     let url = proxy.url().replace("redis://", "redis-cluster://");
     let locks = patient(&url).connect().await.unwrap();

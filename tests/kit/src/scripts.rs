@@ -14,7 +14,6 @@ pub const RELEASE: &str =
     text!("release.lua" "now.lua" "owner.lua" "release_one.lua" "release_each.lua");
 pub const REPLACE: &str = text!("now.lua" "owner.lua" "replace.lua");
 pub const RENEW: &str = text!("renew.lua");
-pub const RENEW_TOGETHER: &str = text!("renew_together.lua");
 
 /// The first words of a request that runs `script`.
 pub fn call_of(script: &str) -> String {

@@ -8,9 +8,8 @@ use tokio::time::Instant;
 
 use super::batch::acquire::Acquire;
 use super::batch::fenced_acquire::FencedAcquire;
-use super::batch::group::{self, GroupBatches};
 use super::batch::release::{self, Release};
-use super::batch::renew;
+use super::batch::{Batches, group, renew, served};
 use super::command::group::Admission;
 use super::command::request::{AcquireMode, Request};
 use super::command::slot::slot;
@@ -35,10 +34,8 @@ use crate::util::timeout::READING_TIME;
 pub(crate) struct RedisChannel {
     connection: Arc<Connection>,
     subscription: Subscription,
-    acquires: Arc<Batcher<Acquire>>,
+    batches: Batches,
     fenced_acquires: Arc<Batcher<FencedAcquire>>,
-    releases: Arc<Batcher<Release>>,
-    groups: Arc<GroupBatches>,
 }
 
 /// Whether a channel receives grant notifications.
@@ -70,10 +67,8 @@ impl RedisChannel {
                 Some(name) if is_subscribed => Subscription::Subscribed(Arc::clone(name)),
                 Some(_) => Subscription::Denied,
             },
-            acquires: Arc::default(),
+            batches: Batches::default(),
             fenced_acquires: Arc::default(),
-            releases: Arc::default(),
-            groups: Arc::default(),
         };
         #[cfg(feature = "sentinel")]
         if let Some(master) = &server.master {
@@ -89,7 +84,7 @@ impl RedisChannel {
 
     /// Tries to acquire a shared or limited lock.
     fn enter(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
-        let (groups, connection) = (Arc::clone(&self.groups), Arc::clone(&self.connection));
+        let (groups, connection) = (Arc::clone(&self.batches.groups), Arc::clone(&self.connection));
         let lock = lock.clone();
         Box::pin(async move {
             let began = Instant::now();
@@ -104,7 +99,7 @@ impl RedisChannel {
 
     /// Releases a shared or limited lock.
     fn leave(&self, lock: &Lock, claim: Duration) -> BoxFuture<StoreResult<Released>> {
-        let (groups, connection) = (Arc::clone(&self.groups), Arc::clone(&self.connection));
+        let (groups, connection) = (Arc::clone(&self.batches.groups), Arc::clone(&self.connection));
         let lock = lock.clone();
         Box::pin(async move {
             let began = Instant::now();
@@ -164,9 +159,10 @@ impl Channel for RedisChannel {
         if !lock.kind.is_exclusive() {
             return self.enter(lock, lease);
         }
-        let (acquires, connection) = (Arc::clone(&self.acquires), Arc::clone(&self.connection));
+        let (acquires, connection) =
+            (Arc::clone(&self.batches.acquires), Arc::clone(&self.connection));
         let acquire = Acquire { lock: lock.clone(), lease };
-        Box::pin(async move { acquires.submit(&connection, acquire).await })
+        Box::pin(async move { served(acquires.submit(&connection, acquire).await?) })
     }
 
     fn contend(
@@ -229,10 +225,13 @@ impl Channel for RedisChannel {
         if !lock.kind.is_exclusive() {
             return self.remembered(lock, claim, self.leave(lock, claim), |released| released);
         }
-        let (releases, connection) = (Arc::clone(&self.releases), Arc::clone(&self.connection));
+        let (releases, connection) =
+            (Arc::clone(&self.batches.releases), Arc::clone(&self.connection));
         let release = Release { lock: lock.clone(), claim };
         let releasing =
-            Box::pin(async move { Ok(releases.submit(&connection, release).await?.released) });
+            Box::pin(
+                async move { Ok(served(releases.submit(&connection, release).await?)?.released) },
+            );
         self.remembered(lock, claim, releasing, |released| released)
     }
 
@@ -326,9 +325,10 @@ impl RollCallChannel for RedisChannel {
 
 impl NodeChannel for RedisChannel {
     fn free(&self, lock: &Lock) -> BoxFuture<StoreResult<Freed>> {
-        let (releases, connection) = (Arc::clone(&self.releases), Arc::clone(&self.connection));
+        let (releases, connection) =
+            (Arc::clone(&self.batches.releases), Arc::clone(&self.connection));
         let release = Release { lock: lock.clone(), claim: Duration::ZERO };
-        let freeing = Box::pin(async move { releases.submit(&connection, release).await });
+        let freeing = Box::pin(async move { served(releases.submit(&connection, release).await?) });
         self.remembered(lock, Duration::ZERO, freeing, |freed| &freed.released)
     }
 

@@ -4,9 +4,11 @@ use std::time::Instant;
 
 use distlock::{LockClient, LockGuard};
 use futures_util::future::{join_all, try_join_all};
-use testkit::{Cluster, eventually, patient, unique_key};
+use testkit::scripts::{RELEASE, call_of};
+use testkit::{Cluster, Plan, eventually, patient, unique_key};
+use tokio::time::timeout;
 
-use crate::common::{LONG, LockText, SOON, WOKEN, unpolled};
+use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, WOKEN, unpolled};
 
 const LOCKS: usize = 90;
 
@@ -72,17 +74,35 @@ async fn slots_that_move_spoil_no_batch() {
 
 #[tokio::test]
 async fn node_that_refuses_the_script_for_many_slots_gets_pipelines() {
-    let (cluster, keys) = (Cluster::start(), keys());
-    let client = client(&cluster);
-    let guards = take(&client, &keys).await;
-    // Forbid `EVAL`: only the multi-slot script is not loaded yet.
-    for server in cluster.primaries() {
-        let mut connection = server.connection().await;
-        let rules = ["SETUSER", "default", "-eval"];
-        redis::cmd("ACL").arg(&rules).exec_async(&mut connection).await.unwrap();
-    }
-
-    try_join_all(guards.into_iter().map(LockGuard::release)).await.unwrap();
+    let cluster = Cluster::planned(Plan { proxies: true, ..Plan::default() });
+    let (client, keys) = (client(&cluster), keys());
+    let without_keys = format!("{} 0", call_of(RELEASE));
+    let proxy = cluster.proxy(0);
+    proxy.answer_next(&without_keys, "-ERR this script uses keys that it does not declare");
+    let tries = || proxy.requests().iter().filter(|it| it.starts_with(&without_keys)).count();
+    take_and_release(&cluster, &client, &keys).await;
+    let before = tries();
 
     take_and_release(&cluster, &client, &keys).await;
+
+    assert!(before > 0);
+    assert_eq!(tries(), before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_with_one_hash_tag_are_renewed_while_their_slot_is_half_moved() {
+    let cluster = Cluster::start();
+    let (client, tag) = (client(&cluster), cluster.key_at(0, "tag"));
+    let keys = ["moves", "stays"].map(|name| format!("{{{tag}}}:{name}"));
+    // Acquired together, so that they are renewed together.
+    let calls = keys.iter().map(|key| client.on(key).lease(RENEWED).acquire());
+    let guards = try_join_all(calls).await.unwrap();
+
+    let migration = cluster.begin_to_move(&tag, 0, 1);
+    let port = cluster.server(1).port().to_string();
+    cluster.server(0).run::<()>(&["MIGRATE", "127.0.0.1", &port, &keys[0], "0", "30000"]);
+
+    assert!(timeout(PAST_ONE_LEASE, guards[0].lost()).await.is_err(), "lost");
+    migration.finish();
+    try_join_all(guards.into_iter().map(LockGuard::release)).await.unwrap();
 }

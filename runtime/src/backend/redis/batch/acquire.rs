@@ -20,29 +20,39 @@ pub(crate) struct Acquire {
 
 impl Batched for Acquire {
     type Link = Connection;
-    type Reply = Acquired;
+    type Reply = Option<Acquired>;
 
     const OUTLIVES_ITS_CALLER: bool = false;
 
     fn may_join(&self, connection: &Connection) -> bool {
-        connection.server.acquire_mode() == AcquireMode::Together
+        let mode = connection.server.acquire_mode();
+        // The router falls back to a script if a pipelined command is rejected.
+        mode == AcquireMode::Together || mode == AcquireMode::Command && connection.server.is_routed
     }
 
-    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Acquired> {
+    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Reply> {
         let request = Request::acquire(&self.lock, self.lease, connection.server.acquire_mode());
-        reply::acquired(connection.send(&request).await?, connection.address())
+        let reply = connection.send_if_served(&request).await?;
+        reply.map(|reply| reply::acquired(reply, connection.address())).transpose()
     }
 
     async fn together(
         acquires: Vec<Self>,
         connection: Arc<Connection>,
-    ) -> Vec<StoreResult<Acquired>> {
+    ) -> Vec<StoreResult<Self::Reply>> {
         let mut pipeline = Pipeline::with_capacity(acquires.len());
         for Self { lock, lease } in &acquires {
             pipeline.add_command(Request::set(lock, *lease));
         }
+        let is_for_router = |it| error::redirect(&it).is_some() || error::is_syntax_error(&it);
+        let read = |reply| {
+            if connection.server.is_routed && error::in_reply(&reply).is_some_and(is_for_router) {
+                return Ok(None);
+            }
+            read_set(reply, &connection).map(Some)
+        };
         match connection.send_all(&pipeline, Role::Takes).await {
-            Ok(replies) => replies.into_iter().map(|reply| read_set(reply, &connection)).collect(),
+            Ok(replies) => replies.into_iter().map(read).collect(),
             Err(error) => fail_all(&error, acquires.len()),
         }
     }

@@ -3,20 +3,19 @@
 //! A reply of `None` means that the request has not taken effect, and that its caller must send the
 //! script for it alone. That joins other holders, or gets the request's own error or redirect.
 
-use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
-use redis::{Pipeline, Value};
+use redis::Value;
 use tokio::time::{Instant, timeout_at};
 
+use super::scripted;
 use crate::backend::batch::{Batched, Batcher, fail_all};
 use crate::backend::redis::command::group::{Admission, GroupStep};
 use crate::backend::redis::command::reply;
-use crate::backend::redis::command::request::{AcquireMode, Declared, Request};
+use crate::backend::redis::command::request::{AcquireMode, Request};
 use crate::backend::redis::connection::Connection;
-use crate::backend::redis::server::Fact;
-use crate::backend::{Acquired, Lock, Released, Renewal, Renewed, StoreErrorKind, StoreResult};
+use crate::backend::{Acquired, Lock, Released, Renewal, Renewed, StoreResult};
 use crate::options::LockKind;
 use crate::util::instance::is_owner;
 use crate::util::timeout::READING_TIME;
@@ -166,49 +165,13 @@ pub(crate) fn may_have_room(holder: &str, lock: &Lock) -> bool {
     holder != &*lock.owner && !(is_owner(holder) && LockKind::of(holder).is_exclusive())
 }
 
-/// Sends a batch at the first poll: in one script if the server takes that, or else in a pipeline.
 async fn send_batch(
     connection: &Connection,
     step: GroupStep,
     holds: &[Renewal],
     admission: Admission,
 ) -> StoreResult<Vec<Option<Value>>> {
-    let request = |holds, declared| Request::in_groups(step, holds, admission, declared);
-    if holds.len() == 1 {
-        return Ok(vec![connection.send_if_served(&request(holds, Declared::All)).await?]);
-    }
-    let is_one_key = holds.windows(2).all(|pair| pair[0].lock.key == pair[1].lock.key);
-    if is_one_key || connection.server.takes_several_locks() {
-        return match connection.send(&request(holds, Declared::All)).await {
-            Ok(reply) => reply::of_batch(reply, holds.len(), connection.address()),
-            // A refusal may be about one of the keys, and comes before the script runs.
-            Err(failure)
-                if failure.error.kind == StoreErrorKind::Refused
-                    || connection.is_misrouted(&failure) =>
-            {
-                Ok(vec![None; holds.len()])
-            }
-            Err(failure) => Err(failure.error),
-        };
-    }
-    if connection.server.is_routed && !connection.server.is(Fact::DeclaresKeys) {
-        return match connection.send(&request(holds, Declared::None)).await {
-            Ok(reply) => reply::of_batch(reply, holds.len(), connection.address()),
-            Err(failure) if failure.is_refusal => {
-                // Some providers refuse scripts that do not declare their keys.
-                if connection.state().is_open() {
-                    connection.server.learn(Fact::DeclaresKeys);
-                }
-                Ok(vec![None; holds.len()])
-            }
-            Err(failure) => Err(failure.error),
-        };
-    }
-    let mut pipeline = Pipeline::with_capacity(holds.len());
-    for hold in holds {
-        pipeline.add_command(request(slice::from_ref(hold), Declared::All).command);
-    }
-    let replies = connection.send_all(&pipeline, step.role()).await?;
-    let is_executed = |reply: &Value| !matches!(reply, Value::ServerError(_));
-    Ok(replies.into_iter().map(|reply| Some(reply).filter(is_executed)).collect())
+    let request =
+        |holds: &[Renewal], declared| Request::in_groups(step, holds, admission, declared);
+    scripted::send(connection, holds, |hold| &hold.lock, step.role(), request).await
 }

@@ -1,7 +1,14 @@
 //! The requests that are batched with concurrent ones.
+//!
+//! A batch does not follow redirects. If a node of a cluster did not execute a request, for example
+//! because its slot has moved, the reply is `None`, and the router sends it again by itself.
+
+use std::fmt;
+use std::sync::Arc;
 
 use super::connection::Connection;
-use crate::backend::batch::Link;
+use crate::backend::batch::{Batcher, Link};
+use crate::backend::{StoreError, StoreResult};
 
 pub(crate) mod acquire;
 pub(crate) mod fenced_acquire;
@@ -9,6 +16,26 @@ pub(crate) mod group;
 pub(crate) mod parts;
 pub(crate) mod release;
 pub(crate) mod renew;
+pub(crate) mod scripted;
+
+/// The pending batches of one connection.
+#[derive(Default)]
+pub(crate) struct Batches {
+    pub(crate) acquires: Arc<Batcher<acquire::Acquire>>,
+    pub(crate) releases: Arc<Batcher<release::Release>>,
+    pub(crate) groups: Arc<group::GroupBatches>,
+}
+
+impl fmt::Debug for Batches {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Batches").finish_non_exhaustive()
+    }
+}
+
+/// The reply of a single server to an exclusive request. Its redirects are errors, so it has one.
+pub(crate) fn served<T>(reply: Option<T>) -> StoreResult<T> {
+    reply.ok_or_else(|| StoreError::unavailable("redis did not execute the request"))
+}
 
 impl Link for Connection {
     fn is_idle(&self) -> bool {

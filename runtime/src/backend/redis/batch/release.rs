@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
+use super::{scripted, served};
 use crate::backend::batch::{Batched, fail_all};
 use crate::backend::redis::command::group::Admission;
 use crate::backend::redis::command::reply;
-use crate::backend::redis::command::request::Request;
+use crate::backend::redis::command::request::{Declared, Request};
+use crate::backend::redis::command::role::Role;
 use crate::backend::redis::connection::Connection;
 use crate::backend::{BoxFuture, Freed, Lock, Released, StoreErrorKind, StoreResult};
 
@@ -21,35 +23,41 @@ pub(crate) struct Release {
 
 impl Batched for Release {
     type Link = Connection;
-    type Reply = Freed;
+    type Reply = Option<Freed>;
 
     const OUTLIVES_ITS_CALLER: bool = true;
 
     fn may_join(&self, connection: &Connection) -> bool {
-        connection.server.takes_several_locks()
+        connection.server.takes_several_locks() || connection.server.is_routed
     }
 
     fn fits(&self, other: &Self) -> bool {
         self.claim == other.claim
     }
 
-    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Freed> {
+    async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Reply> {
         let Self { lock, claim } = &self;
-        let request = Request::release(slice::from_ref(lock), *claim);
-        let freed = reply::released_one(&connection.send(&request).await?, connection.address())?;
+        let request = Request::release(slice::from_ref(lock), *claim, Declared::All);
+        let Some(reply) = connection.send_if_served(&request).await? else { return Ok(None) };
+        let freed = reply::released_one(&reply, connection.address())?;
         let_others_in(connection, lock, &freed).await;
-        Ok(freed)
+        Ok(Some(freed))
     }
 
     /// Sends one script call. If the server refuses it, sends each release separately.
-    async fn together(releases: Vec<Self>, connection: Arc<Connection>) -> Vec<StoreResult<Freed>> {
+    async fn together(
+        releases: Vec<Self>,
+        connection: Arc<Connection>,
+    ) -> Vec<StoreResult<Self::Reply>> {
         // `fits` ensures that all have the same claim.
         let claim = releases.first().map_or(Duration::ZERO, |release| release.claim);
         let locks: Vec<_> = releases.into_iter().map(|release| release.lock).collect();
         let refused = match several(&connection, &locks, claim).await {
             Ok(replies) => {
                 for (lock, freed) in locks.iter().zip(&replies) {
-                    let_others_in(&connection, lock, freed).await;
+                    if let Some(freed) = freed {
+                        let_others_in(&connection, lock, freed).await;
+                    }
                 }
                 return replies.into_iter().map(Ok).collect();
             }
@@ -60,7 +68,7 @@ impl Batched for Release {
         let unless_in_doubt = |freed: Freed| match freed.released {
             // Perhaps the refused script had released it.
             Released::Foreign | Released::Gone | Released::Taken => Err(refused.clone()),
-            Released::Freed | Released::Granted { .. } => Ok(freed),
+            Released::Freed | Released::Granted { .. } => Ok(Some(freed)),
         };
         results.into_iter().map(|result| result.and_then(unless_in_doubt)).collect()
     }
@@ -76,7 +84,7 @@ pub(crate) fn one(
         return leave(connection, lock, Admission { claim, ..connection.server.admission() });
     }
     let (connection, lock) = (Arc::clone(connection), lock.clone());
-    Box::pin(async move { Release { lock, claim }.alone(&connection).await })
+    Box::pin(async move { served(Release { lock, claim }.alone(&connection).await?) })
 }
 
 fn leave(
@@ -102,7 +110,18 @@ pub(crate) async fn several(
     connection: &Connection,
     locks: &[Lock],
     claim: Duration,
-) -> StoreResult<Vec<Freed>> {
-    let reply = connection.send(&Request::release(locks, claim)).await?;
-    reply::released(&reply, locks.len(), connection.address())
+) -> StoreResult<Vec<Option<Freed>>> {
+    let request = |locks: &[Lock], declared| Request::release(locks, claim, declared);
+    let replies = if connection.server.is_routed {
+        scripted::send(connection, locks, |lock| lock, Role::Ends, request).await?
+    } else {
+        let reply = connection.send(&request(locks, Declared::All)).await?;
+        if locks.len() == 1 {
+            vec![Some(reply)]
+        } else {
+            reply::of_batch(reply, locks.len(), connection.address())?
+        }
+    };
+    let read = |reply| reply::released_one(&reply, connection.address());
+    replies.into_iter().map(|reply| reply.map(read).transpose()).collect()
 }

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use super::group;
 use super::parts::{renew_parts, split};
 use crate::backend::redis::command::reply;
-use crate::backend::redis::command::request::Request;
+use crate::backend::redis::command::request::{Declared, Request};
 use crate::backend::redis::command::slot::slot;
 use crate::backend::redis::connection::Connection;
 use crate::backend::redis::server::Fact;
@@ -66,6 +66,6 @@ async fn exclusive(connection: &Connection, batch: &[Renewal]) -> StoreResult<Ve
 }
 
 async fn by_one_script(connection: &Connection, batch: &[Renewal]) -> StoreResult<Vec<Renewed>> {
-    let request = Request::renew(batch, connection.server.config.format);
+    let request = Request::renew(batch, connection.server.config.format, Declared::All);
     reply::renewed(&connection.send(&request).await?, batch.len(), connection.address())
 }

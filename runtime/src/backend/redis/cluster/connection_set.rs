@@ -7,8 +7,8 @@
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
-use super::batch::NodeBatches;
 use super::topology::{Address, Topology};
+use crate::backend::redis::batch::Batches;
 use crate::backend::redis::connection::Connection;
 use crate::util::mutex::Mutex;
 
@@ -20,7 +20,7 @@ pub(super) struct ConnectionSet {
     /// The connections to the primaries, in the order of the topology.
     primaries: Vec<OnceLock<Arc<Connection>>>,
     /// The pending batches of each primary.
-    batches: Vec<NodeBatches>,
+    batches: Vec<Batches>,
     /// The connections to nodes that are not in the topology, but that a primary redirected to.
     others: Mutex<HashMap<Address, Arc<Connection>>>,
 }
@@ -28,7 +28,7 @@ pub(super) struct ConnectionSet {
 impl ConnectionSet {
     pub(super) fn new(topology: Arc<Topology>) -> Self {
         let primaries = topology.primaries().iter().map(|_| OnceLock::new()).collect();
-        let batches = topology.primaries().iter().map(|_| NodeBatches::default()).collect();
+        let batches = topology.primaries().iter().map(|_| Batches::default()).collect();
         Self { topology, closed: OnceLock::new(), primaries, batches, others: Mutex::default() }
     }
 
@@ -59,7 +59,7 @@ impl ConnectionSet {
     }
 
     /// The connection and the batches for the node of `slot`, if a connection is bound.
-    pub(super) fn of_slot(&self, slot: u16) -> Option<(&Arc<Connection>, &NodeBatches)> {
+    pub(super) fn of_slot(&self, slot: u16) -> Option<(&Arc<Connection>, &Batches)> {
         let index = self.topology.owner(slot)?;
         Some((self.primary(index)?, &self.batches[index]))
     }

@@ -3,11 +3,7 @@
 //! While a slot is moving, a script can use only keys that exist on one node. A lone holder is then
 //! served as an exclusive one is, and a member without the queue. Nobody joins.
 
-use std::slice;
-use std::sync::Arc;
 use std::time::Duration;
-
-use futures_util::future::join_all;
 
 use super::router::{ClusterRouter, RouteError};
 use super::send_order::SendPosition;
@@ -17,8 +13,7 @@ use crate::backend::redis::command::reply;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::slot::slot;
-use crate::backend::redis::format::LockFormat;
-use crate::backend::{Acquired, Lock, Released, Renewal, Renewed};
+use crate::backend::{Acquired, Lock, Released, Renewed};
 
 impl ClusterRouter {
     /// Tries to acquire a lock, batched with concurrent acquires for the same node.
@@ -79,48 +74,6 @@ impl ClusterRouter {
         }
     }
 
-    /// Renews holds that the topology assigns to one node. Each answer names the node that gave it.
-    pub(super) async fn renew_in_groups(&self, batch: &[Renewal]) -> Vec<RenewedOnNode> {
-        let Some(first) = batch.first() else { return Vec::new() };
-        let mut together = vec![None; batch.len()];
-        if let Some((connection, _)) = self.connections.of_slot(slot(first.lock.key.as_bytes())) {
-            match group::renew(connection, batch).await {
-                Ok(answers) => {
-                    let named = |renewed| (renewed, Arc::clone(&connection.server.name));
-                    together = answers.into_iter().map(|answer| answer.map(named)).collect();
-                }
-                Err(error) => {
-                    self.note_failure(&error);
-                    return batch.iter().map(|_| Err(error.clone().into())).collect();
-                }
-            }
-        }
-        let results = batch.iter().zip(together).map(|(renewal, renewed)| async move {
-            match renewed {
-                Some(renewed) => Ok(renewed),
-                None => Box::pin(self.renew_in_group(renewal)).await,
-            }
-        });
-        join_all(results).await
-    }
-
-    async fn renew_in_group(&self, renewal: &Renewal) -> RenewedOnNode {
-        let (lock, request) = (&renewal.lock, Request::renew_in_group(renewal, self.admission()));
-        let (reply, address) = match self.route_harmless(&lock.key, &request).await {
-            Err(RouteError::Split(_)) => {
-                let request = Request::renew(slice::from_ref(renewal), LockFormat::Distlock);
-                let (reply, address) = self.route_harmless(&lock.key, &request).await?;
-                match reply::renewed(&reply, 1, &address)?[0] {
-                    Renewed::Taken => {}
-                    renewed => return Ok((renewed, address)),
-                }
-                self.route_harmless(&lock.key, &Request::moving_member(lock, Some(renewal))).await?
-            }
-            answer => answer?,
-        };
-        Ok((reply::renewed_one(&reply, &address)?, address))
-    }
-
     pub(super) async fn bring_along(
         &self,
         holder: &Lock,
@@ -131,5 +84,3 @@ impl ClusterRouter {
         Ok(reply::brought(&reply, &address)?)
     }
 }
-
-type RenewedOnNode = Result<(Renewed, Arc<str>), RouteError>;

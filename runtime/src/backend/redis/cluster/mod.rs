@@ -25,7 +25,6 @@ use crate::backend::{
 use crate::util::mutex::Mutex;
 
 mod admin;
-mod batch;
 mod channel;
 pub(crate) mod config;
 mod connection_set;

@@ -1,25 +1,22 @@
 //! Renewals of many locks: one script for each node, whatever slots their keys are in.
-//!
-//! A node lets a script use keys of any slots that it serves, if none of them is declared. Some
-//! providers refuse such scripts: there each slot gets a script that declares its keys. Per-slot
-//! scripts are also used for keys that the node does not serve, for moving slots, and for
-//! Redisson's locks.
 
 use std::pin::pin;
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use redis::Value;
 
 use super::router::{ClusterRouter, RouteError};
 use crate::backend::redis::batch::parts::{is_unanswered, renew_parts, split};
 use crate::backend::redis::batch::renew::is_shared;
+use crate::backend::redis::batch::scripted;
+use crate::backend::redis::command::group::GroupStep;
 use crate::backend::redis::command::reply;
-use crate::backend::redis::command::request::Request;
+use crate::backend::redis::command::request::{Declared, Request};
+use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::slot::slot;
-use crate::backend::redis::format::LockFormat;
-use crate::backend::redis::server::Fact;
+use crate::backend::redis::connection::Connection;
 use crate::backend::{Renewal, Renewed, StoreError, StoreResult};
 use crate::util::timeout::within;
 
@@ -41,95 +38,82 @@ pub(super) async fn renew_on_node(
     router: &ClusterRouter,
     batch: &[Renewal],
 ) -> StoreResult<(Vec<Renewed>, Vec<Arc<str>>)> {
-    let Some(first) = batch.first() else { return Ok(Default::default()) };
-    if batch.iter().any(is_shared) {
-        return Box::pin(renew_each_kind(router, batch)).await;
+    let connection = match batch {
+        [] => return Ok(Default::default()),
+        [renewal] => {
+            let (renewed, node) = renew_alone(router, renewal).await?;
+            return Ok((vec![renewed], vec![node]));
+        }
+        [first, ..] => router.connection_for(slot_of(first)).await?,
+    };
+    let kinds = split(batch, batch.iter().map(is_shared));
+    let renewed = renew_parts(&kinds, |_, part| renew_together(&connection, part)).await;
+    let mut renewed = renewed.inspect_err(|error| router.note_failure(error))?;
+    let mut nodes = Vec::new();
+    if !is_unanswered(&renewed) {
+        nodes.push(Arc::clone(&connection.server.name));
     }
 
-    if batch.iter().all(|renewal| slot_of(renewal) == slot_of(first)) {
-        let (renewed, node) = renew_in_slot(router, batch).await?;
-        return Ok((renewed, vec![node]));
-    }
-    let server = router.server(slot_of(first))?;
-    let (mut renewed, mut nodes) = (vec![Renewed::Unanswered; batch.len()], Vec::new());
-    let mut refusal = None;
-    if !server.is(Fact::DeclaresKeys) && server.config.format == LockFormat::Distlock {
-        match renew_together(router, batch).await {
-            Ok((answers, node)) => {
-                renewed = answers;
-                nodes.push(node);
-            }
-            Err(RouteError::Refused(error)) => refusal = Some(error),
-            Err(error) => return Err(error.into()),
-        }
-    }
-    let slot_if_left = |(renewal, renewed): (_, &Renewed)| {
-        (*renewed == Renewed::Unanswered).then(|| slot_of(renewal))
-    };
-    let mut slots = split(batch, batch.iter().zip(&renewed).map(slot_if_left));
-    slots.remove(&None);
     let patience = patience(batch);
-    let scripts = slots.values().map(|part| async move {
-        within(patience, pin!(renew_in_slot(router, &part.renewals))).await
-    });
-    let results = join_all(scripts).await;
+    let left: Vec<_> = (0..batch.len()).filter(|at| renewed[*at] == Renewed::Unanswered).collect();
+    let again = |at: usize| async move {
+        Some((at, within(patience, pin!(renew_alone(router, &batch[at]))).await?))
+    };
     let mut failure = None;
-    for (part, result) in slots.values().zip(results) {
+    for (at, result) in join_all(left.into_iter().map(again)).await.into_iter().flatten() {
         match result {
-            Some(Ok((results, node))) => {
-                part.put_back(results, &mut renewed);
+            Ok((result, node)) => {
+                renewed[at] = result;
                 if !nodes.contains(&node) {
                     nodes.push(node);
                 }
             }
-            Some(Err(error)) => failure = Some(error),
-            None => {}
+            Err(error) => failure = Some(error),
         }
     }
-    match (refusal, failure) {
-        // The per-slot scripts failed too, so undeclared keys were not the cause of the refusal.
-        (Some(error), _) if nodes.is_empty() => return Err(error),
-        (None, Some(error)) if nodes.is_empty() => return Err(error.into()),
-        (Some(_), _) => _ = server.learn(Fact::DeclaresKeys),
-        _ => {}
+    match failure {
+        Some(error) if nodes.is_empty() => Err(error.into()),
+        _ => Ok((renewed, nodes)),
     }
-    Ok((renewed, nodes))
 }
 
-/// Renews all shared holds together, and all exclusive holds together.
-async fn renew_each_kind(
+/// Renews holds of one kind. `Unanswered` for those that the node does not serve, or not wholly.
+async fn renew_together(connection: &Connection, batch: &[Renewal]) -> StoreResult<Vec<Renewed>> {
+    let server = &connection.server;
+    let request = |part: &[Renewal], declared| {
+        if part.iter().any(is_shared) {
+            Request::in_groups(GroupStep::Renew, part, server.admission(), declared)
+        } else {
+            Request::renew(part, server.config.format, declared)
+        }
+    };
+    let replies = scripted::send(connection, batch, |it| &it.lock, Role::Harmless, request).await?;
+    let read = |reply| reply::renewed_one(&reply, connection.address());
+    replies.into_iter().map(|reply| reply.map_or(Ok(Renewed::Unanswered), read)).collect()
+}
+
+/// Renews one hold, following redirects. Also returns the node that answered.
+async fn renew_alone(
     router: &ClusterRouter,
-    batch: &[Renewal],
-) -> StoreResult<(Vec<Renewed>, Vec<Arc<str>>)> {
-    let mut kinds = split(batch, batch.iter().map(is_shared));
-    let [shared, exclusive] = [true, false].map(|kind| kinds.remove(&kind).unwrap_or_default());
-    let (of_shared, of_exclusive) = tokio::join!(
-        router.renew_in_groups(&shared.renewals),
-        renew_on_node(router, &exclusive.renewals)
-    );
-    let (mut renewed, mut nodes) = (vec![Renewed::Unanswered; batch.len()], Vec::new());
-    let mut failure = None;
-    for (position, result) in shared.positions.into_iter().zip(of_shared) {
-        match result {
-            Ok((result, node)) => {
-                renewed[position] = result;
-                nodes.push(node);
-            }
-            Err(error) => failure = Some(error.into()),
+    renewal: &Renewal,
+) -> Result<(Renewed, Arc<str>), RouteError> {
+    let send = |request: Request| async move {
+        let (reply, node) = router.route_harmless(&renewal.lock.key, &request).await?;
+        Ok::<_, RouteError>((reply::renewed_one(&reply, &node)?, node))
+    };
+    if is_shared(renewal) {
+        match send(Request::renew_in_group(renewal, router.admission())).await {
+            // The slot is moving. A lone holder is then renewed as an exclusive one is.
+            Err(RouteError::Split(_)) => {}
+            answer => return answer,
         }
     }
-    match of_exclusive {
-        Ok((results, more)) => {
-            exclusive.put_back(results, &mut renewed);
-            nodes.extend(more);
+    let format = router.nodes.cluster().format();
+    match send(Request::renew(slice::from_ref(renewal), format, Declared::All)).await? {
+        (Renewed::Taken, _) if is_shared(renewal) => {
+            send(Request::moving_member(&renewal.lock, Some(renewal))).await
         }
-        Err(error) => failure = Some(error),
-    }
-    nodes.sort_unstable();
-    nodes.dedup();
-    match failure {
-        Some(error) if nodes.is_empty() => Err(error),
-        _ => Ok((renewed, nodes)),
+        answer => Ok(answer),
     }
 }
 
@@ -137,45 +121,11 @@ fn slot_of(renewal: &Renewal) -> u16 {
     slot(renewal.lock.key.as_bytes())
 }
 
-/// Renews with one script that declares no keys. `Unanswered` for the keys that the node could not
-/// read.
-async fn renew_together(
-    router: &ClusterRouter,
-    batch: &[Renewal],
-) -> Result<(Vec<Renewed>, Arc<str>), RouteError> {
-    let request = Request::renew_together(batch);
-    let (reply, address) = router.route_harmless(&batch[0].lock.key, &request).await?;
-    let Value::Array(codes) = reply else { return Err(unreadable(&address).into()) };
-    let codes = codes.into_iter().map(|code| match code {
-        Value::Int(5) => Some(Renewed::Unanswered),
-        code => reply::renewed_one(&code, &address).ok(),
-    });
-    // Require exactly one code per lock: a missing code would shift the others.
-    let codes: Option<Vec<_>> = codes.collect();
-    let codes = codes.filter(|codes| codes.len() == batch.len());
-    Ok((codes.ok_or_else(|| unreadable(&address))?, address))
-}
-
-/// Renews locks of a single slot with one script that declares its keys.
-async fn renew_in_slot(
-    router: &ClusterRouter,
-    batch: &[Renewal],
-) -> Result<(Vec<Renewed>, Arc<str>), RouteError> {
-    let request = Request::renew(batch, router.nodes.cluster().format());
-    let (reply, address) = router.route_harmless(&batch[0].lock.key, &request).await?;
-    Ok((reply::renewed(&reply, batch.len(), &address)?, address))
-}
-
 /// How long to wait for one slot, so that it cannot delay the answers for the other locks.
 fn patience(batch: &[Renewal]) -> Duration {
     // A renewal for no time only asks whether replicas have a token.
     let leases = batch.iter().map(|renewal| renewal.lease).filter(|lease| !lease.is_zero());
     leases.min().map_or(Duration::MAX, |lease| (lease / 8).max(SHORTEST_PATIENCE))
-}
-
-fn unreadable(address: &Arc<str>) -> StoreError {
-    let text = format!("redis at {address} did not return one valid result per renewal");
-    StoreError::unavailable(text)
 }
 
 /// The last renewal of a `min_hold` or a `max_hold` may be for less time than a round trip takes.

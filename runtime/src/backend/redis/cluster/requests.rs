@@ -4,12 +4,14 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::batch::{NodeAcquire, NodeBatches, NodeRelease};
 use super::router::{ClusterRouter, RouteError};
 use super::send_order::SendPosition;
+use crate::backend::redis::batch::Batches;
+use crate::backend::redis::batch::acquire::Acquire;
+use crate::backend::redis::batch::release::Release;
 use crate::backend::redis::command::fence::FenceKey;
 use crate::backend::redis::command::reply;
-use crate::backend::redis::command::request::Request;
+use crate::backend::redis::command::request::{Declared, Request};
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::slot::slot;
 use crate::backend::redis::connection::Connection;
@@ -25,7 +27,7 @@ impl ClusterRouter {
     ) -> Result<Acquired, RouteError> {
         let mut position = self.nodes.order.position(&lock.owner, Role::Takes);
         if let Some((connection, batches)) = self.batches_for(lock) {
-            let acquire = NodeAcquire { lock: lock.clone(), lease };
+            let acquire = Acquire { lock: lock.clone(), lease };
             let answer = batches.acquires.submit(connection, acquire).await;
             if let Some(acquired) = answer.inspect_err(|error| self.note_failure(error))? {
                 return Ok(acquired);
@@ -43,11 +45,11 @@ impl ClusterRouter {
         claim: Duration,
     ) -> Result<Freed, RouteError> {
         if let Some((connection, batches)) = self.batches_for(lock) {
-            let position = self.nodes.order.position(&lock.owner, Role::Ends);
-            let release = NodeRelease { lock: lock.clone(), claim };
+            // Keeps a delayed acquire of this owner from being sent.
+            self.nodes.order.position(&lock.owner, Role::Ends);
+            let release = Release { lock: lock.clone(), claim };
             let answer = batches.releases.submit(connection, release).await;
             if let Some(freed) = answer.inspect_err(|error| self.note_failure(error))? {
-                self.let_others_in(lock, &freed, position).await;
                 return Ok(freed);
             }
         }
@@ -55,7 +57,7 @@ impl ClusterRouter {
     }
 
     /// `None` before there is a connection to the node.
-    fn batches_for(&self, lock: &Lock) -> Option<(&Arc<Connection>, &NodeBatches)> {
+    fn batches_for(&self, lock: &Lock) -> Option<(&Arc<Connection>, &Batches)> {
         self.connections.of_slot(slot(lock.key.as_bytes()))
     }
 
@@ -179,7 +181,7 @@ impl ClusterRouter {
                 is_awaited: false,
             });
         }
-        let request = Request::release(std::slice::from_ref(lock), claim);
+        let request = Request::release(std::slice::from_ref(lock), claim, Declared::All);
         match self.route(slot, &request, position).await {
             Ok((reply, address)) => {
                 let freed = reply::released_one(&reply, &address)?;

@@ -204,6 +204,12 @@ impl ClusterRouter {
         })
     }
 
+    /// Returns this channel's connection to the node of `slot`, and opens it if necessary.
+    pub(super) async fn connection_for(&self, slot: u16) -> Result<Arc<Connection>, RouteError> {
+        let address = &self.connections.topology().primaries()[self.primary_of(slot)?];
+        self.in_time(self.connection(address)).await
+    }
+
     /// Returns this channel's connection to a node, and opens it if necessary.
     pub(super) async fn connection(
         &self,

@@ -63,7 +63,7 @@ pub(crate) fn brought(reply: &Value, address: &str) -> StoreResult<(Renewed, usi
     Err(unexpected(reply, address))
 }
 
-/// Splits the reply to `Request::in_groups` for several holds. `None` for a request that has failed.
+/// Splits the reply of a script for several holds. `None` for a request that has failed.
 pub(crate) fn of_batch(
     reply: Value,
     count: usize,
@@ -101,13 +101,17 @@ pub(crate) fn next_token(reply: &Value, address: &str) -> StoreResult<u64> {
     }
 }
 
+/// Parses exactly `count` answers or fails, since a missing answer would shift the others.
 pub(crate) fn renewed(reply: &Value, count: usize, address: &str) -> StoreResult<Vec<Renewed>> {
-    each(reply, count, address, renewal_found)
+    let codes = reply.as_sequence().filter(|codes| codes.len() == count);
+    let all = codes.and_then(|codes| codes.iter().map(renewal_found).collect());
+    all.ok_or_else(|| unexpected(reply, address))
 }
 
-/// Parses the reply to a single renewal, which is not wrapped in an array.
+/// Parses the reply to a single renewal. The scripts for exclusive holds wrap it in an array.
 pub(crate) fn renewed_one(reply: &Value, address: &str) -> StoreResult<Renewed> {
-    renewal_found(reply).ok_or_else(|| unexpected(reply, address))
+    let code = if let Some([code]) = reply.as_sequence() { code } else { reply };
+    renewal_found(code).ok_or_else(|| unexpected(reply, address))
 }
 
 fn renewal_found(code: &Value) -> Option<Renewed> {
@@ -125,13 +129,6 @@ pub(crate) fn released_one(reply: &Value, address: &str) -> StoreResult<Freed> {
     release_found(reply).ok_or_else(|| unexpected(reply, address))
 }
 
-pub(crate) fn released(reply: &Value, count: usize, address: &str) -> StoreResult<Vec<Freed>> {
-    if count == 1 || matches!(reply, Value::Int(1)) {
-        return Ok(vec![released_one(reply, address)?; count]);
-    }
-    each(reply, count, address, release_found)
-}
-
 fn release_found(answer: &Value) -> Option<Freed> {
     let released = match answer {
         Value::Int(1 | 5) => Released::Freed,
@@ -142,20 +139,6 @@ fn release_found(answer: &Value) -> Option<Freed> {
         _ => return None,
     };
     Some(Freed { released, is_awaited: matches!(answer, Value::Int(5 | 7)) })
-}
-
-/// Parses exactly `count` answers or fails, since a missing answer would shift the others.
-fn each<T>(
-    reply: &Value,
-    count: usize,
-    address: &str,
-    read: impl Fn(&Value) -> Option<T>,
-) -> StoreResult<Vec<T>> {
-    let all = match reply {
-        Value::Array(answers) if answers.len() == count => answers.iter().map(read).collect(),
-        _ => None,
-    };
-    all.ok_or_else(|| unexpected(reply, address))
 }
 
 /// Parses the reply to `WAIT`: the number of replicas that acknowledged.

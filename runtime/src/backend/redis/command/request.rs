@@ -101,39 +101,45 @@ impl Request {
         Self::script(&script::ISSUE_TOKEN, command, role)
     }
 
-    pub(crate) fn renew(batch: &[Renewal], format: LockFormat) -> Self {
+    pub(crate) fn renew(batch: &[Renewal], format: LockFormat, declared: Declared) -> Self {
         let script = match format {
             LockFormat::Distlock => &script::RENEW,
             LockFormat::Redisson => &script::REDISSON_RENEW,
         };
-        let mut command = script.call(batch.len());
-        for renewal in batch {
-            command.arg(&*renewal.lock.key);
-        }
-        for renewal in batch {
-            command.arg(&*renewal.lock.owner).arg(renewal_millis(renewal));
-        }
+        let keys = |command: &mut Cmd| {
+            for renewal in batch {
+                command.arg(&*renewal.lock.key);
+            }
+        };
+        let command = declared.call(script, batch.len(), keys, |command| {
+            for renewal in batch {
+                command.arg(&*renewal.lock.owner).arg(renewal_millis(renewal));
+            }
+        });
         Self::script(script, command, Role::Harmless)
     }
 
     /// Releases locks. With a `claim` of zero, no waiter is granted a lock or notified.
-    pub(crate) fn release(locks: &[Lock], claim: Duration) -> Self {
-        let mut command = script::RELEASE.call_for(locks.len(), 3 * locks.len());
+    pub(crate) fn release(locks: &[Lock], claim: Duration, declared: Declared) -> Self {
         // The script expects the keys grouped by kind.
-        for lock in locks {
-            command.arg(&*lock.key);
-        }
-        for lock in locks {
-            command.arg(SideKey::queue(&lock.key));
-        }
-        for lock in locks {
-            let [_, waiters] = SideKey::both(&lock.key);
-            command.arg(waiters);
-        }
-        command.arg(if claim.is_zero() { 0 } else { millis(claim) });
-        for lock in locks {
-            command.arg(&*lock.owner);
-        }
+        let keys = |command: &mut Cmd| {
+            for lock in locks {
+                command.arg(&*lock.key);
+            }
+            for lock in locks {
+                command.arg(SideKey::queue(&lock.key));
+            }
+            for lock in locks {
+                let [_, waiters] = SideKey::both(&lock.key);
+                command.arg(waiters);
+            }
+        };
+        let command = declared.call(&script::RELEASE, 3 * locks.len(), keys, |command| {
+            command.arg(if claim.is_zero() { 0 } else { millis(claim) });
+            for lock in locks {
+                command.arg(&*lock.owner);
+            }
+        });
         Self::script(&script::RELEASE, command, Role::Ends)
     }
 
@@ -156,27 +162,6 @@ impl Request {
         let mut command = redis::cmd("WAIT");
         command.arg(replicas).arg(millis(within));
         Self::plain(command)
-    }
-
-    /// Renews locks in any slots of one node of a cluster.
-    #[cfg(feature = "cluster")]
-    pub(crate) fn renew_together(batch: &[Renewal]) -> Self {
-        let mut command = script::RENEW_TOGETHER.call(0);
-        for renewal in batch {
-            command.arg(&*renewal.lock.key).arg(&*renewal.lock.owner).arg(renewal_millis(renewal));
-        }
-        Self::script(&script::RENEW_TOGETHER, command, Role::Harmless)
-    }
-
-    /// Releases locks in any slots of one node of a cluster.
-    #[cfg(feature = "cluster")]
-    pub(crate) fn release_together(locks: &[Lock], claim: Duration) -> Self {
-        let mut command = script::RELEASE_TOGETHER.call_for(locks.len(), 0);
-        command.arg(if claim.is_zero() { 0 } else { millis(claim) });
-        for lock in locks {
-            command.arg(&*lock.key).arg(SideKey::queue(&lock.key)).arg(&*lock.owner);
-        }
-        Self::script(&script::RELEASE_TOGETHER, command, Role::Ends)
     }
 
     /// Issues a token without checking the lock.
@@ -336,6 +321,29 @@ impl Request {
             }
             _ => None,
         }
+    }
+}
+
+impl Declared {
+    /// A call of `script` with `count` keys. If they are not declared, they follow the arguments.
+    fn call(
+        self,
+        script: &Script,
+        count: usize,
+        keys: impl Fn(&mut Cmd),
+        arguments: impl Fn(&mut Cmd),
+    ) -> Cmd {
+        // The room for one lock holds three keys.
+        let mut command =
+            script.call_for(count.div_ceil(3), if self == Self::All { count } else { 0 });
+        if self == Self::All {
+            keys(&mut command);
+        }
+        arguments(&mut command);
+        if self == Self::None {
+            keys(&mut command);
+        }
+        command
     }
 }
 

@@ -81,12 +81,6 @@ script! {
 }
 #[cfg(feature = "cluster")]
 script! { RELEASE_ALONE = "../lua/owner.lua" "../lua/release_alone.lua" }
-#[cfg(feature = "cluster")]
-script! {
-    RELEASE_TOGETHER = "../lua/now.lua" "../lua/release_together.lua" "../lua/owner.lua" "../lua/release_one.lua" "../lua/release_rest.lua"
-}
-#[cfg(feature = "cluster")]
-script! { RENEW_TOGETHER = "../lua/renew_together.lua" }
 
 /// The scripts that a new connection loads.
 pub(crate) fn loaded_for(format: LockFormat) -> &'static [&'static Script] {
@@ -157,7 +151,7 @@ mod tests {
             &ROUTE,
         ]);
         #[cfg(feature = "cluster")]
-        let all = all.chain([&MOVING_MEMBER, &RELEASE_ALONE, &RELEASE_TOGETHER, &RENEW_TOGETHER]);
+        let all = all.chain([&MOVING_MEMBER, &RELEASE_ALONE]);
         for script in all {
             let header: String =
                 script.text.lines().filter(|line| line.starts_with("--")).collect();

@@ -11,7 +11,10 @@
 -- ARGV[i + 1]   owner     the owner that releases KEYS[i]; on a quorum "<contender>~<round>": the
 --                         lock stores the whole string, the queue only the contender
 --
+-- Declared keys must share a slot of a cluster. So no key may be declared: then they end ARGV.
+--
 -- Returns one answer per lock, in order; a bare answer for a single lock; or 1 if all were freed:
+--         0  its undeclared keys cannot be used: sent by itself, the release gets its error or a redirect
 --         1  the lock was the owner's and is free now
 --         2  nobody held it; it is still granted to the next contender
 --         3  another owner holds it
@@ -28,12 +31,12 @@
 local FREED, GONE, TAKEN, FOREIGN, FREED_UNTOLD, TAKEN_BY_GROUP = 1, 2, 3, 4, 5, 7
 
 -- Fast paths come first: just defining the functions of release_one.lua takes as long as they do.
-if #ARGV == 2 then
+if #KEYS == 3 then
   if redis.call('EXISTS', KEYS[2]) == 0 and redis.pcall('GET', KEYS[1]) == ARGV[2] then
     redis.call('DEL', KEYS[1])
     return FREED
   end
-else
+elseif #KEYS > 0 then
   -- If no contender queues and all locks are still their owners', three commands free them all.
   local count = #ARGV - 1
   if redis.call('EXISTS', unpack(KEYS, count + 1, 2 * count)) == 0 then

@@ -1,7 +1,17 @@
 
 -- The last part of the script that starts in release.lua: releases each lock by the general path.
 
-local answers, count = {}, #ARGV - 1
+local answers = {}
+if #KEYS == 0 then
+  local count = (#ARGV - 1) / 4
+  for i = 1, count do
+    local at = 1 + count + i
+    local is_done, answer = pcall(release, ARGV[at], ARGV[at + count], ARGV[at + 2 * count], ARGV[i + 1])
+    answers[i] = is_done and type(answer) ~= 'table' and answer or 0
+  end
+  return answers
+end
+local count = #ARGV - 1
 for i = 1, count do
   local answer = release(KEYS[i], KEYS[count + i], KEYS[2 * count + i], ARGV[i + 1])
   if type(answer) == 'table' then

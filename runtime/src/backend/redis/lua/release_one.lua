@@ -1,5 +1,5 @@
 
--- The general path for releasing one lock, shared by release.lua, release_together.lua and group/leave.lua.
+-- The general path for releasing one lock, shared by release.lua and group/leave.lua.
 
 -- The maximum number of queue entries read per lock, so that a long queue cannot block the server.
 local PLACES = 64

@@ -6,7 +6,10 @@
 -- ARGV[2i]      lease_ms  the minimum TTL; if negative, the TTL is set to exactly -lease_ms, even
 --                         if that shortens it
 --
+-- Declared keys must share a slot of a cluster. So no key may be declared: then they end ARGV.
+--
 -- Returns one code for each key, in order:
+--         0  the undeclared key cannot be used: sent by itself, the renewal gets its error or a redirect
 --         1  renewed
 --         2  nobody holds it
 --         3  another owner holds it
@@ -14,48 +17,44 @@
 
 local RENEWED, GONE, TAKEN, FOREIGN = 1, 2, 3, 4
 
--- Returns GONE, but only on a master, since a replica may not have received the lock yet. A replica
--- refuses this write; on a master it changes nothing.
-local function gone(lock)
-  local reply = redis.pcall('DEL', lock)
-  return type(reply) == 'table' and reply or GONE
+-- Returns the code for one lock, or an error.
+local function renew(lock, holder, owner, lease_ms)
+  if type(holder) == 'table' then
+    -- Any other error, such as a missing right, says nothing about the holder.
+    return string.sub(holder.err, 1, 9) == 'WRONGTYPE' and FOREIGN or holder
+  elseif not holder then
+    -- Only a master may say so, since a replica may not have received the lock yet. A replica
+    -- refuses this write; on a master it changes nothing.
+    local reply = redis.pcall('DEL', lock)
+    return type(reply) == 'table' and reply or GONE
+  elseif holder ~= owner then
+    return TAKEN
+  end
+  -- The lease stays text here: Redis is slow to turn a number back into text.
+  local reply = redis.pcall('PEXPIRE', lock, lease_ms, 'GT')
+  if reply ~= 1 then
+    -- The TTL is longer or is to be shortened, the server has no GT (before 7.0), or it refuses writes.
+    -- Write even if the TTL is unchanged: a server that refuses writes must not confirm a renewal.
+    local ttl_ms, asked_ms = redis.call('PTTL', lock), tonumber(lease_ms)
+    reply = redis.pcall('PEXPIRE', lock, asked_ms < 0 and -asked_ms or math.max(ttl_ms, asked_ms))
+  end
+  return type(reply) == 'table' and reply or RENEWED
 end
 
 -- Read all holders with one MGET. A key without a result is read again with GET: the lock is free,
 -- the key holds another type, or MGET is forbidden.
 local holders = #KEYS > 1 and redis.pcall('MGET', unpack(KEYS)) or {}
 
-local codes = {}
-for i, lock in ipairs(KEYS) do
-  local owner, lease_ms = ARGV[2 * i - 1], ARGV[2 * i]
-  local holder = holders[i] or redis.pcall('GET', lock)
-  if type(holder) == 'table' then
-    if string.sub(holder.err, 1, 9) ~= 'WRONGTYPE' then
-      -- For example a missing right, which says nothing about the holder.
-      return holder
-    end
-    codes[i] = FOREIGN
-  elseif not holder then
-    codes[i] = gone(lock)
-    if type(codes[i]) == 'table' then
+local codes, count = {}, #KEYS > 0 and #KEYS or #ARGV / 3
+for i = 1, count do
+  local lock = KEYS[i] or ARGV[2 * count + i]
+  codes[i] = renew(lock, holders[i] or redis.pcall('GET', lock), ARGV[2 * i - 1], ARGV[2 * i])
+  if type(codes[i]) == 'table' then
+    if #KEYS > 0 then
+      -- The cause (read-only, no replicas, ...) would fail all other renewals too.
       return codes[i]
     end
-  elseif holder ~= owner then
-    codes[i] = TAKEN
-  else
-    -- The lease stays text here: Redis is slow to turn a number back into text.
-    local reply = redis.pcall('PEXPIRE', lock, lease_ms, 'GT')
-    if reply ~= 1 then
-      -- The TTL is longer or is to be shortened, the server has no GT (before 7.0), or it refuses writes.
-      -- Write even if the TTL is unchanged: a server that refuses writes must not confirm a renewal.
-      local ttl_ms, asked_ms = redis.call('PTTL', lock), tonumber(lease_ms)
-      reply = redis.pcall('PEXPIRE', lock, asked_ms < 0 and -asked_ms or math.max(ttl_ms, asked_ms))
-    end
-    if type(reply) == 'table' then
-      -- The cause (read-only, no replicas, ...) would fail all other writes too.
-      return reply
-    end
-    codes[i] = RENEWED
+    codes[i] = 0
   end
 end
 return codes

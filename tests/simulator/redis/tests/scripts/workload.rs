@@ -59,16 +59,16 @@ impl Workload {
             "REDISSON_INSPECT" | "ROUTE" => (vec![lock], vec![]),
             "REDISSON_ISSUE_TOKEN" => (vec![lock, "counter"], vec![alone, take]),
             "REDISSON_RELEASE" => (vec![lock], vec![alone, CHANNEL, "PUBLISH"]),
+            "RENEW" if self.random.bool() => (vec![], vec![alone, renewal, lock]),
             "REDISSON_RENEW" | "RENEW" => (vec![lock], vec![alone, renewal]),
             "REDISSON_REPLACE" => (vec![lock], vec![self.pick(&["", alone]), other_alone, lease]),
             "RELEASE" if self.random.bool() => (vec![lock, queue, waiters], vec![take, alone]),
+            "RELEASE" if self.random.bool() => (vec![], vec![claim, alone, lock, queue, waiters]),
             "RELEASE" => {
                 let keys = vec![lock, lock, queue, queue, waiters, waiters];
                 (keys, vec![claim, alone, other_alone])
             }
             "RELEASE_ALONE" => (vec![lock], vec![self.pick(&[alone, member])]),
-            "RELEASE_TOGETHER" => (vec![], vec![claim, lock, queue, alone]),
-            "RENEW_TOGETHER" => (vec![], vec![lock, alone, renewal]),
             "REPLACE" => {
                 let limit = &member[member.len() - 2..];
                 let alike = MEMBERS.into_iter().filter(|it| it.ends_with(limit) && *it != member);
