@@ -236,6 +236,13 @@ impl Cluster {
         self.wait_for_primary(replica);
     }
 
+    /// Like [`depose`](Self::depose), but the primary is not asked, and goes on taking writes.
+    pub fn depose_by_force(&self, index: usize) {
+        let replica = peer(index);
+        self.servers[replica].run::<()>(&["CLUSTER", "FAILOVER", "FORCE"]);
+        self.wait_for_primary(replica);
+    }
+
     /// Disconnects the replicas of the primary at `index`. They reconnect at once if they can.
     pub fn cut_off_replicas(&self, index: usize) {
         self.servers[index].run::<()>(&["CLIENT", "KILL", "TYPE", "replica"]);
@@ -250,6 +257,11 @@ impl Cluster {
     /// Restarts a killed primary, and waits until it is an in-sync replica of its successor.
     pub fn revive(&self, index: usize) {
         self.servers[index].restart(Data::Kept);
+        self.wait_for_replica(index);
+    }
+
+    /// Waits until a former primary is an in-sync replica of its successor.
+    pub fn wait_for_replica(&self, index: usize) {
         wait("it is a replica in step", || {
             let info: String = self.servers[index].run(&["INFO", "replication"]);
             info.contains("role:slave") && info.contains("master_link_status:up")
@@ -259,6 +271,17 @@ impl Cluster {
                 .iter()
                 .all(|server| !server.run::<String>(&["CLUSTER", "NODES"]).contains("fail"))
         });
+    }
+
+    /// The index of the primary that serves `key` now.
+    pub fn serving(&self, key: &str) -> usize {
+        let serves = |server: &RedisServer| server.try_run::<()>(&["EXISTS", key]).is_ok();
+        let mut found = None;
+        wait("a node serves the key", || {
+            found = self.servers.iter().position(serves);
+            found.is_some()
+        });
+        found.expect("the wait has ended")
     }
 
     /// The index of the current primary in the shard of the server at `index`.
@@ -300,7 +323,7 @@ impl Migration<'_> {
             self.set(self.to, "NODE", self.to).is_ok()
                 && self.set(self.from, "NODE", self.to).is_ok()
         });
-        for index in 0..PRIMARIES {
+        for index in 0..self.cluster.servers.len() {
             if index != self.from && index != self.to {
                 let _ = self.set(index, "NODE", self.to);
             }

@@ -33,7 +33,7 @@ pub(crate) struct Crew<'a> {
 struct Member {
     number: u32,
     starts: u32,
-    /// One for each server. None for files.
+    /// One for each server. None for files, Sentinel and Cluster.
     proxies: Vec<Proxy>,
     child: Option<Child>,
     frozen: bool,

@@ -34,6 +34,12 @@ pub(crate) enum Kind {
     KillServer,
     /// One of several servers cannot reach the others.
     CutOffServer,
+    /// `SENTINEL FAILOVER` or `CLUSTER FAILOVER`.
+    Failover,
+    /// `CLUSTER FAILOVER FORCE`.
+    ForcedFailover,
+    /// The slot of a lock moves to another primary.
+    MoveSlot,
     /// Redis is killed and comes back empty.
     RestartEmpty,
     /// `FLUSHALL`.
@@ -104,7 +110,13 @@ impl Kind {
 
     /// The fault with this name on the command line.
     pub(crate) fn named(word: &str) -> Option<Self> {
-        let all = Self::OF_REDIS.iter().chain(&[Self::KillServer, Self::CutOffServer]);
+        let all = Self::OF_REDIS.iter().chain(&[
+            Self::KillServer,
+            Self::CutOffServer,
+            Self::Failover,
+            Self::ForcedFailover,
+            Self::MoveSlot,
+        ]);
         all.copied().find(|kind| kind.word() == word)
     }
 
@@ -124,6 +136,9 @@ impl Kind {
             Self::Restart => "restart",
             Self::KillServer => "kill-server",
             Self::CutOffServer => "cut-off-server",
+            Self::Failover => "failover",
+            Self::ForcedFailover => "force-failover",
+            Self::MoveSlot => "move-slot",
             Self::RestartEmpty => "restart-empty",
             Self::Flush => "flush",
             Self::Delete => "delete",
@@ -168,7 +183,7 @@ impl Kind {
 
     /// Whether it concerns one key, and not all.
     pub(crate) fn is_of_one_key(self) -> bool {
-        self.is_by_hand() || matches!(self, Self::HalfQueue | Self::LoseHolders)
+        self.is_by_hand() || matches!(self, Self::HalfQueue | Self::LoseHolders | Self::MoveSlot)
     }
 
     pub(crate) fn is_on_network(self) -> bool {
@@ -194,6 +209,7 @@ impl Kind {
             Self::Delay => (700, 2000),
             Self::Blackhole
             | Self::ForgetIdle
+            | Self::MoveSlot
             | Self::Pause
             | Self::Refuse
             | Self::Replica

@@ -17,7 +17,8 @@
 //! On other stores the drill uses only faults that keep the store's locks intact: process faults,
 //! network faults and server restarts. `etcd-cluster` and `zookeeper-ensemble` have three servers, and
 //! `postgres-standby` a primary with a synchronous standby. There, one server at a time is killed,
-//! paused, or cut off from the others while clients still reach it.
+//! paused, or cut off from the others while clients still reach it. `sentinel` and `cluster` are Redis
+//! with `min_replicas`, under planned and forced failovers and moving slots.
 //!
 //! The seed, which is printed, determines the order and timing of the faults. The drill passes,
 //! with exit code 0, if
@@ -61,6 +62,7 @@ use crate::plan::Plan;
 mod bodies;
 mod clock;
 mod crew;
+mod failovers;
 mod fault;
 mod judge;
 mod peers;

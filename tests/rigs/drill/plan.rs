@@ -98,7 +98,7 @@ pub(crate) const SHORTER_LEASE: Duration = Duration::from_millis(800);
 /// As in the attributes of [`work`](crate::work).
 pub(crate) const WAIT: Duration = Duration::from_secs(3);
 
-const USAGE: &str = "drill [--store redis|quorum|postgres|mysql|etcd|zookeeper|file|etcd-cluster|zookeeper-ensemble|\
-                     postgres-standby] [--seed N] [--minutes M] [--processes N] [--tasks N] [--keys N] \
-                     [--faults kill,freeze,...]";
+const USAGE: &str = "drill [--store redis|sentinel|cluster|quorum|postgres|mysql|etcd|zookeeper|file|\
+                     etcd-cluster|zookeeper-ensemble|postgres-standby] [--seed N] [--minutes M] \
+                     [--processes N] [--tasks N] [--keys N] [--faults kill,freeze,...]";
 const CLOCK: &str = "libfaketime and a Redis that starts under it: `.ci/run drill` has both";

@@ -7,6 +7,7 @@ use distlock::{LockClient, LockErrorKind};
 use testkit::{Proxy, StoreServer};
 
 use crate::crew::Result;
+use crate::failovers::{Clustered, UnderSentinel};
 use crate::fault::{Fault, Kind};
 use crate::plan::{LEASE, SHORTER_LEASE};
 use crate::redis::Redis;
@@ -16,6 +17,8 @@ use crate::replicated::Replicated;
 pub(crate) enum Store {
     /// Redis has the most faults, because the drill knows its commands.
     Redis(Redis),
+    Sentinel(UnderSentinel),
+    Cluster(Clustered),
     Replicated(Box<Replicated>, &'static Profile),
     Other(StoreServer, &'static Profile),
 }
@@ -30,13 +33,29 @@ pub(crate) struct Profile {
     pub(crate) has_groups: bool,
     /// The leases that callers ask for. Most use the first.
     pub(crate) leases: [Duration; 2],
+    /// How many replicas the callers wait for.
+    pub(crate) min_replicas: u32,
     /// The suffix of the URL.
     url_end: &'static str,
 }
 
 impl Profile {
-    pub(crate) const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self { name: "redis", kinds: Kind::OF_REDIS, has_groups: true, ..Self::USUAL },
+        Self {
+            name: "sentinel",
+            kinds: OF_SENTINEL,
+            has_groups: true,
+            min_replicas: 2,
+            ..Self::USUAL
+        },
+        Self {
+            name: "cluster",
+            kinds: OF_CLUSTER,
+            has_groups: true,
+            min_replicas: 1,
+            ..Self::USUAL
+        },
         Self { name: "quorum", ..Self::USUAL },
         Self { name: "postgres", has_groups: true, ..Self::USUAL },
         Self { name: "mysql", ..Self::USUAL },
@@ -57,6 +76,7 @@ impl Profile {
         kinds: OF_SERVERS,
         has_groups: false,
         leases: [LEASE, SHORTER_LEASE],
+        min_replicas: 0,
         url_end: "",
     };
 
@@ -69,8 +89,11 @@ impl Profile {
 
 impl Store {
     pub(crate) fn start(profile: &'static Profile) -> Result<Self> {
-        if profile.name == "redis" {
-            return Ok(Self::Redis(Redis::start()));
+        match profile.name {
+            "redis" => return Ok(Self::Redis(Redis::start())),
+            "sentinel" => return Ok(Self::Sentinel(UnderSentinel::start())),
+            "cluster" => return Ok(Self::Cluster(Clustered::start())),
+            _ => {}
         }
         let store = if let Some(servers) = Replicated::start(profile.name)? {
             Self::Replicated(Box::new(servers), profile)
@@ -97,6 +120,8 @@ impl Store {
     pub(crate) fn url_by(&self, addresses: &[SocketAddr]) -> String {
         match self {
             Self::Redis(_) => format!("redis://app:drill@{}/", addresses[0]),
+            Self::Sentinel(servers) => servers.setup.url(),
+            Self::Cluster(servers) => servers.cluster.url(),
             Self::Replicated(servers, profile) => servers.url_by(addresses) + profile.url_end,
             Self::Other(server, profile) => server.url_by(addresses) + profile.url_end,
         }
@@ -106,6 +131,14 @@ impl Store {
     pub(crate) fn begin(&self, fault: &Fault) -> Result<bool> {
         match self {
             Self::Redis(redis) => redis.begin(fault),
+            Self::Sentinel(servers) => {
+                servers.begin(fault);
+                Ok(false)
+            }
+            Self::Cluster(servers) => {
+                servers.begin(fault);
+                Ok(false)
+            }
             Self::Replicated(servers, _) => servers.begin(fault).map(|()| false),
             Self::Other(server, _) => {
                 assert_eq!(fault.kind, Kind::Restart, "the profile has no other one");
@@ -118,10 +151,13 @@ impl Store {
     /// Ends a fault.
     pub(crate) fn end(&self, fault: &Fault) -> Result<()> {
         match self {
-            Self::Redis(redis) => redis.end(fault),
-            Self::Replicated(servers, _) => servers.end(fault),
-            Self::Other(..) => Ok(()),
+            Self::Redis(redis) => redis.end(fault)?,
+            Self::Sentinel(servers) => servers.end(),
+            Self::Cluster(servers) => servers.end(fault),
+            Self::Replicated(servers, _) => servers.end(fault)?,
+            Self::Other(..) => {}
         }
+        Ok(())
     }
 
     /// The keys left in the store that should be gone, as far as the store can list them.
@@ -146,6 +182,7 @@ impl Store {
     fn addresses(&self) -> Vec<SocketAddr> {
         match self {
             Self::Redis(redis) => vec![redis.server.address()],
+            Self::Sentinel(_) | Self::Cluster(_) => Vec::new(),
             Self::Replicated(servers, _) => servers.addresses(),
             Self::Other(server, _) => server.addresses(),
         }
@@ -178,4 +215,13 @@ const OF_SERVERS: &[Kind] = &[
 /// The faults that a store of several servers survives. The other ones are tried on a single server.
 const OF_REPLICAS: &[Kind] =
     &[Kind::Kill, Kind::Freeze, Kind::Blackhole, Kind::KillServer, Kind::Pause, Kind::CutOffServer];
+const OF_SENTINEL: &[Kind] = &[Kind::Kill, Kind::Freeze, Kind::Failover, Kind::KillServer];
+const OF_CLUSTER: &[Kind] = &[
+    Kind::Kill,
+    Kind::Freeze,
+    Kind::Failover,
+    Kind::ForcedFailover,
+    Kind::KillServer,
+    Kind::MoveSlot,
+];
 const PATIENCE: Duration = Duration::from_secs(30);

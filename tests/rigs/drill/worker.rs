@@ -57,6 +57,7 @@ async fn work(order: Order) -> Result<(), String> {
     let locks = LockClient::builder()
         .url(&order.url)
         .lease(order.store.leases[0])
+        .min_replicas(order.store.min_replicas)
         .wait(WAIT)
         .build()
         .and_then(|locks| locks.install_default().map(|()| locks))
