@@ -11,6 +11,18 @@ use std::time::Duration;
 use crate::sell::{Sale, SellError, sell, sell_conditionally, sell_locked};
 use crate::shop::Shop;
 
+/// A handle to an instance: a process or a thread.
+pub(crate) trait Instance {
+    /// The text that identifies it in the owner of a lock.
+    fn id(&self) -> String;
+
+    /// Lets it begin to sell.
+    fn go(&mut self);
+
+    /// Ends it wherever it is, and waits until it has ended.
+    fn kill(&mut self);
+}
+
 /// How the instances of a run sell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SaleMethod {

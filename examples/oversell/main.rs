@@ -7,13 +7,14 @@
 //! lock.
 //!
 //! ```sh
-//! cargo run --example oversell                                 # in files, on Linux
+//! cargo run --example oversell                                 # needs no server
 //! REDIS_URL=redis://127.0.0.1/ cargo run --example oversell    # on your Redis
 //! ```
 //!
-//! The instances are processes. Without `REDIS_URL`, or with the argument `file:`, they need no
-//! server: their locks are files in a temporary folder. The stock is a SQLite file there. The output
-//! ends with
+//! With `REDIS_URL`, the instances are processes that lock on that server. Without it, on Linux they
+//! are processes whose locks are files in a temporary folder, and on other systems they are threads
+//! that share one `MemoryStore`. The arguments `file:` and `memory:` select these two. The stock is
+//! a temporary SQLite file. The output ends with
 //!
 //! ```text
 //!                      items    sold  too many   refused    time
@@ -46,17 +47,19 @@ mod report;
 mod run;
 mod sell;
 mod shop;
+mod thread;
 
 fn main() -> ExitCode {
     // Instances run this same program, with an order in their arguments.
     if let Some(code) = process::carry_out(env::args().skip(1)) {
         return code;
     }
-    let place = match env::args().nth(1).as_deref() {
+    let place: fn(&Path) -> Result<Place> = match env::args().nth(1).as_deref() {
         None => Place::find,
         Some("file:") => Place::files,
+        Some("memory:") => |_| Ok(Place::memory()),
         Some(other) => {
-            eprintln!("oversell: there is no argument {other:?}, only file: for locks in files");
+            eprintln!("oversell: there is no argument {other:?}, only file: and memory:");
             return ExitCode::from(2);
         }
     };
@@ -77,14 +80,7 @@ fn tell_the_story(place: fn(&Path) -> Result<Place>) -> Result<ExitCode> {
     println!(
         "A shop has {ITEMS} items of each article; {INSTANCES} instances with 2 tills each sell them."
     );
-    match &place {
-        Place::Files(_) => println!(
-            "The instances are processes of this machine, so they need no server for their locks: \
-             those are files,\nin {}",
-            place.url()
-        ),
-        Place::Redis { .. } => println!("The instances are processes over the Redis of REDIS_URL."),
-    }
+    println!("{}", place.describe());
 
     let file = folder.path().join("shop.sqlite");
     let run = |title, sku_id, method| {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use distlock::LockClient;
 use tokio::sync::oneshot;
 
-use crate::instance::{Message, Order, SaleMethod};
+use crate::instance::{Instance, Message, Order, SaleMethod};
 
 /// The parent's handle to an instance.
 pub(crate) struct Process(Child);
@@ -50,20 +50,22 @@ impl Process {
         });
         Ok(Self(child))
     }
+}
 
-    pub(crate) fn go(&mut self) {
+impl Instance for Process {
+    fn id(&self) -> String {
+        self.0.id().to_string()
+    }
+
+    fn go(&mut self) {
         // If the process has exited, the message channel reports it.
         let _ = self.0.stdin.as_mut().expect("piped").write_all(b"go\n");
     }
 
-    pub(crate) fn kill(&mut self) {
-        // This is SIGKILL: the process cannot catch it and releases nothing.
+    fn kill(&mut self) {
+        // On Unix this is SIGKILL: the process cannot catch it and releases nothing.
         let _ = self.0.kill();
         let _ = self.0.wait();
-    }
-
-    pub(crate) fn id(&self) -> u32 {
-        self.0.id()
     }
 }
 

@@ -6,9 +6,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::instance::{Message, Order, SaleMethod};
+use crate::instance::{Instance, Message, Order, SaleMethod};
 use crate::place::Place;
-use crate::process::Process;
 use crate::report::{Progress, Row};
 use crate::shop::Shop;
 
@@ -50,7 +49,7 @@ impl Run<'_> {
                     left -= 1;
                 }
                 (VICTIM, Message::Stopped) => {
-                    let victim = &mut crew[VICTIM as usize - 1];
+                    let victim = &mut *crew[VICTIM as usize - 1];
                     self.kill(victim, &shop, &progress)?;
                     row.killed = Some((VICTIM, VICTIMS_LAST_SALE));
                     left -= 1;
@@ -69,7 +68,7 @@ impl Run<'_> {
         Ok(row)
     }
 
-    fn start(&self, instance: u32, sender: Sender<(u32, Message)>) -> Result<Process> {
+    fn start(&self, instance: u32, sender: Sender<(u32, Message)>) -> Result<Box<dyn Instance>> {
         let is_victim = instance == VICTIM && self.method == SaleMethod::Locked;
         let order = Order {
             file: self.file.to_owned(),
@@ -78,20 +77,19 @@ impl Run<'_> {
             method: self.method,
             stop_in_sale: is_victim.then_some(VICTIMS_LAST_SALE),
         };
-        Ok(Process::start(&order, self.place.url(), sender)?)
+        self.place.start(order, sender)
     }
 
     /// Kills an instance that has stopped between the read and the write of a sale.
-    fn kill(&self, victim: &mut Process, shop: &Shop, progress: &Progress<'_>) -> Result<()> {
+    fn kill(&self, victim: &mut dyn Instance, shop: &Shop, progress: &Progress<'_>) -> Result<()> {
         let sold_before = shop.sold(self.sku_id)?;
         progress
             .say(&format!("instance {VICTIM} has read the stock and stops there, with the lock"));
         thread::sleep(LEASE * 3 / 2);
         let owner = self.owner()?;
-        let process_id = victim.id();
-        if !owner.contains(&process_id.to_string()) {
+        if !owner.contains(&victim.id()) {
             return Err(
-                format!("process {process_id} should hold the lock, but {owner:?} does").into()
+                format!("instance {VICTIM} should hold the lock, but {owner:?} does").into()
             );
         }
         if shop.sold(self.sku_id)? != sold_before {
@@ -100,7 +98,7 @@ impl Run<'_> {
         progress.say(&format!("nobody else has sold: the lock is still held, by {owner}"));
         victim.kill();
         let killed = Instant::now();
-        progress.say(&format!("instance {VICTIM}, process {process_id}, is killed with SIGKILL"));
+        progress.say(&format!("instance {VICTIM} is killed"));
         while shop.sold(self.sku_id)? == sold_before {
             if killed.elapsed() > LIMIT {
                 return Err("nobody got the lock after its holder was killed".into());

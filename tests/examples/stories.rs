@@ -12,11 +12,19 @@ fn oversell_sells_what_it_has_on_redis() {
     assert!(said.ends_with("with lock: sold 100 of 100\n"), "{said}");
 }
 
-#[cfg(target_os = "linux")]
 #[test]
 fn oversell_needs_no_server() {
     let said = told(example("oversell").env_remove("REDIS_URL"));
 
+    assert!(said.ends_with("with lock: sold 100 of 100\n"), "{said}");
+}
+
+/// This is what the example does by default on macOS and Windows.
+#[test]
+fn oversell_sells_what_it_has_with_threads() {
+    let said = told(example("oversell").arg("memory:"));
+
+    assert!(said.contains("threads that share one MemoryStore"), "{said}");
     assert!(said.ends_with("with lock: sold 100 of 100\n"), "{said}");
 }
 
