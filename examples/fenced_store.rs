@@ -33,6 +33,7 @@ use std::{env, thread};
 
 use distlock::{FencingToken, LockClient, distributed_lock};
 use rusqlite::{Connection, OptionalExtension};
+#[cfg(unix)]
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -88,6 +89,11 @@ struct RunResult {
 
 /// Runs the scenario with one kind of write.
 fn tell_the_story(write: Write) -> Result<RunResult> {
+    if !cfg!(unix) {
+        return Err(
+            "this example freezes a process with SIGSTOP: run it on Linux, macOS or WSL".into()
+        );
+    }
     let url = env::var("REDIS_URL").map_err(|_| "set REDIS_URL, such as redis://127.0.0.1/")?;
     println!("\n{write:?} write");
     let folder = TempDir::with_prefix("fenced-store-")?;
@@ -111,6 +117,7 @@ fn tell_the_story(write: Write) -> Result<RunResult> {
         line.ok_or_else(|| format!("the first process never said {word:?}"))
     };
     println!("  {}", hear("first:")?);
+    #[cfg(unix)]
     kill_process(Pid::from_child(&sleeper.0), Signal::STOP)?;
     println!("  the first process is frozen");
 
@@ -126,6 +133,7 @@ fn tell_the_story(write: Write) -> Result<RunResult> {
         return Err(format!("the write with token {token} should have been taken").into());
     }
 
+    #[cfg(unix)]
     kill_process(Pid::from_child(&sleeper.0), Signal::CONT)?;
     println!("  the first process wakes up");
     let answer = hear("write:")?;

@@ -19,6 +19,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use distlock::{LockClient, LockKey, Term};
+#[cfg(unix)]
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
@@ -39,7 +40,10 @@ async fn relay(instance: &str, term: Term) {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    #[cfg(unix)]
     let mut terminate = signal(SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut terminate = tokio::signal::windows::ctrl_shutdown()?;
     let url = env::var("REDIS_URL").unwrap_or_else(|_| "memory:".to_owned());
     // Not `connect`: a standby should start even while the store is down.
     let locks = LockClient::builder().url(url).build()?;

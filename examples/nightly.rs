@@ -19,6 +19,7 @@ use std::error::Error;
 use std::time::{Duration, SystemTimeError, UNIX_EPOCH};
 
 use distlock::{LockClient, LockKey, Tick};
+#[cfg(unix)]
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
@@ -35,7 +36,10 @@ async fn tidy(instance: &str, work: Duration, tick: Tick) -> Result<(), SystemTi
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    #[cfg(unix)]
     let mut terminate = signal(SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut terminate = tokio::signal::windows::ctrl_shutdown()?;
     let url = env::var("REDIS_URL").unwrap_or_else(|_| "memory:".to_owned());
     let work = Duration::from_millis(env::var("WORK_MS").map_or(Ok(500), |text| text.parse())?);
     let locks = LockClient::builder().url(url).build()?;
