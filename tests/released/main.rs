@@ -1,5 +1,6 @@
 //! Clients of the last release and of today share locks, leaders and jobs on every store, as they do
-//! during a rolling upgrade. `older.rs` has the releases before it.
+//! during a rolling upgrade. `DISTLOCK_RELEASE` names the commit of another release of format 3
+//! instead. `older.rs` has the releases of earlier formats.
 //!
 //! Each client is a process of its own. Those of the release are built from its source, see
 //! `old_program`.
@@ -10,10 +11,16 @@ mod every_store;
 mod format_3;
 mod old_program;
 
+use std::env;
+use std::sync::LazyLock;
+
 use testkit::Orders;
 
-/// Version 0.1.1.
-const RELEASE: &str = "a3dbe91";
+/// The release whose clients play.
+fn release() -> &'static str {
+    static NAMED: LazyLock<Option<String>> = LazyLock::new(|| env::var("DISTLOCK_RELEASE").ok());
+    NAMED.as_deref().unwrap_or(old_program::LAST)
+}
 
 /// The whole life of a child of the current version; passes at once where it is run as a test.
 #[test]

@@ -1,8 +1,7 @@
 //! The players, built with the released libraries.
 //!
-//! `042f75a/` has that release's source (`git archive 042f75a macros runtime`); that of the others
-//! comes from the git history. All are built with the lockfile of the last, not with ours, so that they
-//! stay what their users run.
+//! Their source comes from the git history. All are built with the lockfile of the last, not with
+//! ours, so that they stay what their users run.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,6 +12,7 @@ use std::sync::{LazyLock, Mutex};
 /// The player of `release`, built at its first use.
 pub(crate) fn player(release: &'static str) -> PathBuf {
     static BUILT: Mutex<BTreeMap<&str, PathBuf>> = Mutex::new(BTreeMap::new());
+    assert!(RELEASES.contains(&release), "no release {release:?}; there are {RELEASES:?}");
     let mut built = BUILT.lock().expect("the players build: see the first failure");
     built.entry(release).or_insert_with(|| build(release)).clone()
 }
@@ -34,21 +34,16 @@ fn put_together(folder: &Path) {
     let tests = testkit::repository().join("tests");
     let released = tests.join("released");
     fs::create_dir_all(folder.join("src/support")).expect("a folder of our own");
-    fill_once(&folder.join("042f75a"), |into| {
-        untar(&released.join("042f75a/library.tar.gz"), into);
-    });
-    for release in ["f21f01e", LAST] {
+    for release in RELEASES {
         fill_once(&folder.join(release), |into| check_out(release, into));
+        let player = format!("{release}.rs");
+        copy(&released.join("players").join(&player), &folder.join("src").join(&player));
     }
     if !folder.join("Cargo.lock").exists() {
         copy(&folder.join(LAST).join("Cargo.lock"), &folder.join("Cargo.lock"));
     }
     for (from, to) in [
-        (released.join("042f75a/Cargo.toml"), "042f75a/Cargo.toml"),
         (released.join("players/Cargo.toml"), "Cargo.toml"),
-        (released.join("players/042f75a.rs"), "src/042f75a.rs"),
-        (released.join("players/a3dbe91.rs"), "src/a3dbe91.rs"),
-        (released.join("players/f21f01e.rs"), "src/f21f01e.rs"),
         (released.join("players/support.rs"), "src/support.rs"),
         (released.join("player.rs"), "src/player.rs"),
         (released.join("every_store/player.rs"), "src/store_player.rs"),
@@ -88,7 +83,8 @@ fn check_out(commit: &str, into: &Path) {
     // The root package has the tests and examples, which were left out.
     let (workspace, _) = manifest.split_once("\n[package]").expect("the manifest of that commit");
     // 042f75a and f21f01e both say 0.1.0, and a lockfile cannot have two local packages of one name and version.
-    let workspace = workspace.replace("\nversion = \"0.1.0\"", "\nversion = \"0.1.0+f21f01e\"");
+    let workspace =
+        workspace.replace("\nversion = \"0.1.0\"", &format!("\nversion = \"0.1.0+{commit}\""));
     fs::write(into.join("Cargo.toml"), workspace).expect("a folder of our own");
 }
 
@@ -105,4 +101,5 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-const LAST: &str = "a3dbe91";
+const RELEASES: [&str; 4] = ["042f75a", "f21f01e", "a3dbe91", LAST];
+pub(crate) const LAST: &str = "a067422";

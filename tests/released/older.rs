@@ -1,4 +1,4 @@
-//! The releases before the last one, which `.ci/run older_releases` tests.
+//! The releases of formats 1 and 2, which `.ci/run older_releases` tests.
 //!
 //! Clients of 042f75a and of today share one Redis, as they do during a rolling upgrade: they exclude
 //! each other, queue with each other and wake each other, in both directions. Those of f21f01e meet
@@ -20,7 +20,9 @@ use crate::common::wait;
 use crate::player::{LEASE, ROUNDS, TASKS};
 
 /// The release whose clients play in `every_store`.
-const RELEASE: &str = "f21f01e";
+fn release() -> &'static str {
+    "f21f01e"
+}
 
 /// The whole life of a child of the current version; passes at once where it is run as a test.
 #[test]

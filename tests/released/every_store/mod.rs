@@ -1,4 +1,4 @@
-//! Clients of [a release](crate::RELEASE) share locks with today's on every store.
+//! Clients of [a release](crate::release) share locks with today's on every store.
 //!
 //! Each test plays twice: `first` is the release and `second` is today's library, then the other way
 //! round.

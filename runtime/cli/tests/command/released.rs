@@ -216,6 +216,29 @@ mod since_0_1_1 {
     }
 }
 
+/// What version 0.1.2, commit a067422, has added.
+mod since_0_1_2 {
+    use super::*;
+
+    #[test]
+    fn json_has_its_fields() {
+        let place = Place::alone();
+        let _holder = hold(&place, "");
+        let ask = |words: &str| -> Value {
+            serde_json::from_slice(&output(&mut place.distlock(words)).stdout).expect(words)
+        };
+
+        let (status, listed) = (ask("inspect --json K"), ask("ls --json K"));
+        for lock in [&status, &listed] {
+            assert!(lock["holder_count"] == 1 && lock["holder_count_exact"] == true, "{lock}");
+            assert!(lock.get("timing_out_ms").is_some(), "{lock}");
+        }
+        for holder in [&status["holders"][0], &listed] {
+            assert!(holder["judged"].is_boolean() && holder["leader"] == false, "{holder}");
+        }
+    }
+}
+
 fn hold(place: &Place, options: &str) -> Running {
     let holder = Running::start(&mut place.run(options, "echo > held; sleep 600"));
     place.wait_for("held");
