@@ -1,5 +1,5 @@
-# Only calls .ci/run, so that a clone can run the same checks. actionlint accepts this file, but it has
-# not run on GitHub yet.
+# On Linux this only calls .ci/run, so that a clone can run the same checks. actionlint accepts this file,
+# but it has not run on GitHub yet.
 name: CI
 
 on:
@@ -48,3 +48,22 @@ jobs:
           apt-get update
           apt-get install --yes --no-install-recommends default-jdk-headless jq maven npm python3-pip python3-venv
       - run: .ci/run ${{ matrix.stages }}
+
+  # The README's commands. Untried: for macOS, the code has only been type-checked.
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: cargo run --example oversell
+      # With the system's bash 3.2, even if Homebrew has a newer one.
+      - run: /bin/bash tests/run
+
+  # Untried: the example has run only under Wine. The tests need Unix.
+  windows:
+    runs-on: windows-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: cargo run --example oversell
+      - run: cargo build --examples --all-features
