@@ -8,12 +8,13 @@ fn everything_breaks_and_the_lock_holds() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "locks in files need Linux")]
 fn another_store_than_redis_holds_as_well() {
     run(env!("CARGO_BIN_EXE_drill"), &["--store", "file", "--seed", "1", "--minutes", "0.1"]);
 }
 
-#[cfg(target_os = "linux")]
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn everything_returns_to_where_it_was() {
     run(env!("CARGO_BIN_EXE_soak"), &["20_000", "0.1"]);
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind};
-use testkit::{Store, eventually, on_every_store, patient, unique_key};
+use testkit::{Store, eventually, on_every_store, unique_key};
 use tokio::time::{Instant, sleep};
 
 use crate::common::{LONG, LockText, RENEWED, SOON, freed, literal, ms};
@@ -88,7 +88,7 @@ async fn nested_call_that_lacks_another_key_keeps_none() {
 #[tokio::test]
 async fn store_without_a_minimum_refuses_it_in_a_nested_call_too() {
     let folder = tempfile::tempdir().unwrap();
-    let client = patient(format!("file://{}", folder.path().display())).build().unwrap();
+    let client = testkit::patient(format!("file://{}", folder.path().display())).build().unwrap();
 
     let outer = client.on("job").run(|_| client.on("job").min_hold(HOUR).run(|_| async {}));
 

@@ -317,6 +317,7 @@ async fn siblings_take_turns_on_a_limited_place_and_run_side_by_side_on_a_shared
 
 /// A store rejects an unsupported option at once, and gives the reason.
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "locks in files need Linux")]
 async fn stores_without_such_locks_say_so() {
     let folder = tempfile::tempdir().unwrap();
     let url = format!("file://{}", folder.path().display());

@@ -448,7 +448,10 @@ impl<F: Future> Future for Polled<F> {
 
 /// Microseconds of the clock that all processes share.
 fn now() -> u64 {
+    #[cfg(target_os = "linux")]
     let time = clock_gettime(ClockId::Boottime);
+    #[cfg(not(target_os = "linux"))]
+    let time = clock_gettime(ClockId::Monotonic);
     u64::try_from(time.tv_sec).expect("after boot") * 1_000_000
         + u64::try_from(time.tv_nsec).expect("positive") / 1_000
 }
