@@ -22,7 +22,11 @@ async fn a_request_that_is_forgotten_holds_up_no_memory() {
         let number = in_flight.begin(Role::Harmless);
         in_flight.answered(number);
     }
-    assert!(in_flight.state().under_way.is_empty(), "{}", in_flight.state().under_way.len());
+    assert!(
+        in_flight.state.lock().under_way.is_empty(),
+        "{}",
+        in_flight.state.lock().under_way.len()
+    );
 }
 
 #[test]
@@ -114,7 +118,7 @@ impl PollsInPlace {
 
 impl std::task::Wake for PollsInPlace {
     fn wake(self: Arc<Self>) {
-        let Some(sent) = self.sent.lock().unwrap().take() else { return };
+        let Some(sent) = self.sent.lock().take() else { return };
         let [now, most] = &*self.depth;
         most.fetch_max(now.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
         self.poll(sent, Waker::noop());
