@@ -73,7 +73,7 @@ async fn slots_that_move_spoil_no_batch() {
 }
 
 #[tokio::test]
-async fn node_that_refuses_the_script_for_many_slots_gets_pipelines() {
+async fn locks_of_several_slots_are_released_where_scripts_must_declare_their_keys() {
     let cluster = Cluster::planned(Plan { proxies: true, ..Plan::default() });
     let (client, keys) = (client(&cluster), keys());
     let without_keys = format!("{} 0", call_of(RELEASE));
