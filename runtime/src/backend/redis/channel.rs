@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::batch::acquire::Acquire;
 use super::batch::fenced_acquire::FencedAcquire;
 use super::batch::release::{self, Release};
-use super::batch::{Batches, group, renew, served};
+use super::batch::{Batches, group, renew};
 use super::command::group::Admission;
 use super::command::request::{AcquireMode, Request};
 use super::command::slot::slot;
@@ -162,7 +162,7 @@ impl Channel for RedisChannel {
         let (acquires, connection) =
             (Arc::clone(&self.batches.acquires), Arc::clone(&self.connection));
         let acquire = Acquire { lock: lock.clone(), lease };
-        Box::pin(async move { served(acquires.submit(&connection, acquire).await?) })
+        Box::pin(async move { reply::served(acquires.submit(&connection, acquire).await?) })
     }
 
     fn contend(
@@ -228,10 +228,9 @@ impl Channel for RedisChannel {
         let (releases, connection) =
             (Arc::clone(&self.batches.releases), Arc::clone(&self.connection));
         let release = Release { lock: lock.clone(), claim };
-        let releasing =
-            Box::pin(
-                async move { Ok(served(releases.submit(&connection, release).await?)?.released) },
-            );
+        let releasing = Box::pin(async move {
+            Ok(reply::served(releases.submit(&connection, release).await?)?.released)
+        });
         self.remembered(lock, claim, releasing, |released| released)
     }
 
@@ -328,7 +327,8 @@ impl NodeChannel for RedisChannel {
         let (releases, connection) =
             (Arc::clone(&self.batches.releases), Arc::clone(&self.connection));
         let release = Release { lock: lock.clone(), claim: Duration::ZERO };
-        let freeing = Box::pin(async move { served(releases.submit(&connection, release).await?) });
+        let freeing =
+            Box::pin(async move { reply::served(releases.submit(&connection, release).await?) });
         self.remembered(lock, Duration::ZERO, freeing, |freed| &freed.released)
     }
 

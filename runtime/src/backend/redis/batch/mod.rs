@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use super::connection::Connection;
 use crate::backend::batch::{Batcher, Link};
-use crate::backend::{StoreError, StoreResult};
 
 pub(crate) mod acquire;
 pub(crate) mod fenced_acquire;
@@ -30,11 +29,6 @@ impl fmt::Debug for Batches {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Batches").finish_non_exhaustive()
     }
-}
-
-/// The reply of a single server to an exclusive request. Its redirects are errors, so it has one.
-pub(crate) fn served<T>(reply: Option<T>) -> StoreResult<T> {
-    reply.ok_or_else(|| StoreError::unavailable("redis did not execute the request"))
 }
 
 impl Link for Connection {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::{scripted, served};
+use super::scripted;
 use crate::backend::batch::{Batched, fail_all};
 use crate::backend::redis::command::group::Admission;
 use crate::backend::redis::command::reply;
@@ -84,7 +84,7 @@ pub(crate) fn one(
         return leave(connection, lock, Admission { claim, ..connection.server.admission() });
     }
     let (connection, lock) = (Arc::clone(connection), lock.clone());
-    Box::pin(async move { served(Release { lock, claim }.alone(&connection).await?) })
+    Box::pin(async move { reply::served(Release { lock, claim }.alone(&connection).await?) })
 }
 
 fn leave(

@@ -79,6 +79,11 @@ pub(crate) fn of_batch(
     }
 }
 
+/// The reply of a single server to a batched acquire or release. Only cluster nodes give none.
+pub(crate) fn served<T>(reply: Option<T>) -> StoreResult<T> {
+    reply.ok_or_else(|| StoreError::unavailable("redis did not execute the request"))
+}
+
 pub(crate) fn issued(reply: Value, address: &str) -> StoreResult<Issued> {
     match reply {
         Value::BulkString(holder) => Ok(Issued::HeldBy(text(&holder))),
