@@ -122,7 +122,7 @@ on_basic_stores! {
 }
 
 on_basic_stores! {
-    async fn task_reenters_the_lock(store: Store) {
+    async fn handler_reenters_the_lock(store: Store) {
         let (client, key) = (store.client(), unique_key("layer"));
         let nested = (client.clone(), key.clone());
         let handler = move || {
@@ -138,7 +138,7 @@ on_basic_stores! {
 }
 
 on_basic_stores! {
-    async fn task_reenters_the_lock_after_its_client_has_left(store: Store) {
+    async fn handler_reenters_the_lock_after_its_client_has_left(store: Store) {
         let (client, key) = (store.client(), unique_key("layer"));
         let (entered, door) = (Door::open(), Door::closed());
         let nested = (client.clone(), key.clone(), entered.clone(), door.clone());
@@ -165,7 +165,7 @@ on_basic_stores! {
 }
 
 #[tokio::test]
-async fn panic_in_the_task_is_the_caller_s() {
+async fn panic_in_the_handler_is_the_caller_s() {
     let client = LockClient::in_memory();
     let method = on_post(|| async {
         if true {

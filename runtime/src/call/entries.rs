@@ -183,11 +183,6 @@ impl Entries {
         first.for_each(|entry| entry.hold.lease().give_up_min_hold());
     }
 
-    #[cfg(feature = "tower")]
-    pub(crate) fn on_lost(&self) -> OnLost {
-        self.on_lost
-    }
-
     /// The frames of the entries, the innermost one first.
     fn frames(&self) -> Frames<'_> {
         nearest(self.scope.as_ref(), self.entries.len())

@@ -28,7 +28,6 @@ pub(crate) enum Decision {
 }
 
 /// Builds the response for a request that did not get its lock, or lost it.
-#[derive(Clone, Debug)]
 pub(crate) struct Responder {
     settings: Arc<LayerSettings>,
     protocol: Protocol,

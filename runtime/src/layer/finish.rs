@@ -2,30 +2,21 @@
 
 use std::fmt;
 use std::future::Future;
+use std::marker::PhantomData;
 use std::mem;
-use std::panic;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body::Body;
 use pin_project_lite::pin_project;
-use tokio::task::{JoinError, JoinHandle};
 use tower_layer::Layer;
 use tower_service::Service;
 
 use super::body::{BoxError, LockBody};
-use super::decision::Responder;
 use super::ready_call::ReadyCall;
-use super::response::description::Handler;
-use crate::error::LockError;
-use crate::observe::caller_span::CallerSpan;
-use crate::options::OnLost;
 use crate::scope::finish::{Finish, finish};
-use crate::scope::spawned::LockScope;
-use crate::testing::is_racing;
-use crate::util::polling::polled_after_end;
 
 /// Lets a handler that has got a lock run to its end, though its client disconnects or a timeout
 /// further out fires. Mount it on a whole router or tonic server.
@@ -35,8 +26,7 @@ use crate::util::polling::polled_after_end;
 /// to its end, also past the release. A handler that only waits for a lock, or takes none, is
 /// cancelled as usual. A lost lock, `max_hold` and `shutdown` still end a body.
 ///
-/// Inside a `LockLayer`, it runs each locked call in a task of its own, and that lock stays held
-/// until the call ends.
+/// Inside a `LockLayer`, it also keeps that layer's lock held until the handler ends.
 ///
 /// [The module docs](super#clients-that-hang-up) say what is not covered. For code without tower
 /// there is [`finish`](crate::finish).
@@ -94,19 +84,6 @@ impl<S> FinishService<S> {
     }
 }
 
-/// Put into the extensions of a locked request by [`LockService`](super::LockService), for this layer.
-#[derive(Clone, Debug)]
-pub(crate) struct LockedRequest {
-    responder: Responder,
-    on_lost: OnLost,
-}
-
-impl LockedRequest {
-    pub(crate) fn new(responder: Responder, on_lost: OnLost) -> Self {
-        Self { responder, on_lost }
-    }
-}
-
 impl<S, B, R> Service<Request<B>> for FinishService<S>
 where
     S: Service<Request<B>, Response = Response<R>> + Clone + Send + 'static,
@@ -124,15 +101,10 @@ where
         self.inner.poll_ready(cx)
     }
 
-    fn call(&mut self, mut request: Request<B>) -> Self::Future {
+    fn call(&mut self, request: Request<B>) -> Self::Future {
         let clone = self.inner.clone();
         let service = mem::replace(&mut self.inner, clone);
-        // Removed, so that a second `FinishLayer` further in does not start a task of its own.
-        let state = match request.extensions_mut().remove::<LockedRequest>() {
-            Some(lock) if !is_racing() => State::Begin { call: Some((service, request, lock)) },
-            _ => State::InPlace { call: finish(ReadyCall::new(service, request)) },
-        };
-        FinishFuture { state }
+        FinishFuture { call: finish(ReadyCall::new(service, request)), body: PhantomData }
     }
 }
 
@@ -148,71 +120,19 @@ pin_project! {
         S: Service<Request<B>>,
     {
         #[pin]
-        state: State<S, B, R>,
-    }
-}
-
-pin_project! {
-    #[project = StateProj]
-    enum State<S, B, R>
-    where
-        S: Service<Request<B>>,
-    {
-        Begin { call: Option<(S, Request<B>, LockedRequest)> },
-        InPlace { #[pin] call: Finish<ReadyCall<S, Request<B>>> },
-        Running { #[pin] task: JoinHandle<Result<Result<Response<R>, S::Error>, LockError>>, responder: Option<Responder> },
+        call: Finish<ReadyCall<S, Request<B>>>,
+        body: PhantomData<fn() -> R>,
     }
 }
 
 impl<S, B, R> Future for FinishFuture<S, B, R>
 where
-    S: Service<Request<B>, Response = Response<R>> + Send + 'static,
-    S::Future: Send + 'static,
-    S::Error: Send + 'static,
-    B: Send + 'static,
-    R: Send + 'static,
+    S: Service<Request<B>, Response = Response<R>>,
 {
     type Output = Result<Response<LockBody<R>>, S::Error>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let mut state = self.project().state;
-        if let StateProj::Begin { call } = state.as_mut().project() {
-            let Some((service, request, lock)) = call.take() else { polled_after_end() };
-            let LockedRequest { responder, on_lost } = lock;
-            let call = ReadyCall::new(service, request);
-            let scope = LockScope::current();
-            scope.excuse_drop();
-            let call = CallerSpan::current().around(scope.instrument_as(on_lost, call));
-            let task = tokio::spawn(call);
-            state.set(State::Running { task, responder: Some(responder) });
-        }
-        match state.project() {
-            StateProj::Begin { .. } => polled_after_end(),
-            StateProj::InPlace { call } => {
-                call.poll(cx).map_ok(|response| response.map(LockBody::unlocked))
-            }
-            StateProj::Running { task, responder } => match ready!(task.poll(cx)) {
-                Ok(Ok(outcome)) => {
-                    Poll::Ready(outcome.map(|response| response.map(LockBody::unlocked)))
-                }
-                Ok(Err(lost)) => {
-                    let Some(responder) = responder.take() else { polled_after_end() };
-                    Poll::Ready(Ok(responder
-                        .respond(lost, Handler::Begun)
-                        .map(LockBody::rejection)))
-                }
-                Err(error) => stopped(error),
-            },
-        }
-    }
-}
-
-/// Passes a panic of the task on to the caller. Otherwise the runtime is shutting down and has cancelled
-/// the task, as it will the caller.
-fn stopped<T>(error: JoinError) -> Poll<T> {
-    match error.try_into_panic() {
-        Ok(payload) => panic::resume_unwind(payload),
-        Err(_) => Poll::Pending,
+        self.project().call.poll(cx).map_ok(|response| response.map(LockBody::unlocked))
     }
 }
 

@@ -14,7 +14,6 @@ use tower_service::Service;
 
 use super::body::LockBody;
 use super::decision::Responder;
-use super::finish::LockedRequest;
 use super::ready_call::ReadyCall;
 use super::response::description::Handler;
 use super::settings::{Hold, LayerSettings};
@@ -188,7 +187,6 @@ impl<S: Service<Request<B>>, B, R> State<S, B, R> {
         let extensions = request.extensions_mut();
         if let Some(held) = entries.held_if_locked() {
             extensions.insert(held);
-            extensions.insert(LockedRequest::new(responder.clone(), entries.on_lost()));
         } else {
             // Hide the lock of an outer layer: the handler would mistake it for this layer's.
             extensions.remove::<HeldLock>();

@@ -50,8 +50,8 @@ impl BodyScope {
     }
 
     /// The scope of a task that runs beside the body in `frame`, under all its locks.
-    pub(crate) fn of_task(frame: Option<Arc<Frame>>, on_lost: OnLost) -> Self {
-        let mut scope = Self::of_call(frame, usize::MAX, on_lost);
+    pub(crate) fn of_task(frame: Option<Arc<Frame>>) -> Self {
+        let mut scope = Self::of_call(frame, usize::MAX, OnLost::Cancel);
         scope.reporting = 0;
         scope
     }

@@ -13,7 +13,6 @@ use super::{Frame, nearest};
 use crate::error::LockError;
 use crate::hold::Hold;
 use crate::lease::Ended;
-use crate::options::OnLost;
 use crate::scope;
 
 /// The locks around the code that created this.
@@ -52,19 +51,8 @@ impl LockScope {
     /// keys enter, each poll checks that they are still ours, and the holds last until the future
     /// ends or is dropped. It runs **beside** the parent body, not in turn with it.
     pub fn instrument<F: Future>(self, future: F) -> Instrumented<F> {
-        self.instrument_as(OnLost::Cancel, future)
-    }
-
-    /// Like [`instrument`](Self::instrument); `on_lost` decides whether a loss drops the future.
-    pub(crate) fn instrument_as<F: Future>(self, on_lost: OnLost, future: F) -> Instrumented<F> {
-        let body = Checked::new(future, BodyScope::of_task(self.frame.clone(), on_lost));
+        let body = Checked::new(future, BodyScope::of_task(self.frame.clone()));
         Instrumented { body, scope: self, holds: None }
-    }
-
-    /// Notes that a task does the work of the bodies in this scope, so that dropping them is no harm.
-    #[cfg(feature = "tower")]
-    pub(crate) fn excuse_drop(&self) {
-        nearest(self.frame.as_ref(), usize::MAX).for_each(|frame| frame.excuse_drop());
     }
 }
 

@@ -39,7 +39,7 @@ impl<'a, T> Call<'a, T> {
         let store = MemoryStore::for_race();
         let client = LockClient::on(Arc::new(MemoryBackend::new(&store)));
         let call = async move { client.scope_default(async { code(client.clone()).await }).await };
-        let (future, woken) = (maybe_done(RACING.scope((), call).boxed_local()), Arc::default());
+        let (future, woken) = (maybe_done(call.boxed_local()), Arc::default());
         Self { future, store, has_begun: false, steps: 0, slowest: Duration::ZERO, woken }
     }
 
@@ -65,12 +65,6 @@ impl<'a, T> Call<'a, T> {
     }
 }
 
-/// Whether the calling code runs in a race, where work in a spawned task could not be paused.
-#[cfg(feature = "tower")]
-pub(crate) fn is_racing() -> bool {
-    RACING.try_with(|()| ()).is_ok()
-}
-
 #[derive(Default)]
 struct Woken(Notify);
 
@@ -78,8 +72,4 @@ impl Wake for Woken {
     fn wake(self: Arc<Self>) {
         self.0.notify_one();
     }
-}
-
-tokio::task_local! {
-    static RACING: ();
 }

@@ -7,8 +7,6 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::time::timeout;
 
-#[cfg(feature = "tower")]
-pub(crate) use self::call::is_racing;
 use self::call::{Call, Stop};
 use self::case::{Case, MOST_STEPS};
 use crate::client::LockClient;

@@ -19,7 +19,6 @@ use distlock::{
     distributed_lock,
 };
 use http::{Request, StatusCode};
-use tower::util::MapRequestLayer;
 use tower::{Layer, ServiceExt, service_fn};
 use tracing::Subscriber;
 use tracing::span::{Attributes, Id};
@@ -183,6 +182,11 @@ frozen_at_grant! {
         site.assert_answers_lost(site.route().route_layer(layer)).await;
     }
 
+    async fn finish_layer_inside_the_lock(site) {
+        let layers = (site.layer(), FinishLayer::new());
+        site.assert_answers_lost(site.route().route_layer(layers)).await;
+    }
+
     async fn lock_calls_layer(site) {
         let layer = LockCallsLayer::new(&site.locks, |(): &()| key(), |error| Ok(Err(error)));
         let service = service_fn(|()| {
@@ -193,18 +197,6 @@ frozen_at_grant! {
         let Ok(outcome) = service.oneshot(()).await;
         site.assert_refused(outcome);
     }
-}
-
-#[tokio::test]
-async fn task_of_a_finish_layer_inside_the_lock() {
-    let site = Site::new();
-    let frozen = MapRequestLayer::new(|request: Request<Body>| {
-        freeze();
-        request
-    });
-
-    site.assert_answers_lost(site.route().route_layer((site.layer(), frozen, FinishLayer::new())))
-        .await;
 }
 
 #[tokio::test]

@@ -35,7 +35,7 @@ pub struct Rejection {
 }
 
 /// A copy of the request's head. It is made only for [`LockLayer::on_rejected`](crate::layer::LockLayer::on_rejected).
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct HeadCopy {
     pub(crate) method: Method,
     pub(crate) uri: Uri,
