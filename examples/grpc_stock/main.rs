@@ -14,13 +14,13 @@
 //! $ cargo run --features web --example grpc_stock -- count http://127.0.0.1:5000 north
 //! 9999 items, counted under stock:count:north
 //! $ cargo run --features web --example grpc_stock -- count http://127.0.0.1:5000
-//! InvalidArgument: A part of the request that names what to work on is missing, malformed or too long. Nothing was done.
+//! InvalidArgument: An identifier in the request is missing, malformed or too long. Nothing was done.
 //! ```
 //!
 //! While another instance sells the same article for longer than `deduct` waits:
 //!
 //! ```text
-//! Aborted: Another request is working on this. Nothing was done; try again later.
+//! Aborted: Another request is working on this. The outcome is unknown; check before trying again.
 //! ```
 //!
 //! `grpc_stock/stock.rs` is what `tonic-prost-build` makes of `stock.proto` (through `protox`, so that

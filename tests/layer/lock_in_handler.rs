@@ -151,7 +151,7 @@ async fn handler_without_its_second_lock_does_not_claim_that_nothing_was_done() 
     assert!(status.message().contains("check before trying again"), "{status:?}");
     // Only the layer knows that the handler has not begun, so only it can advise a retry.
     let answer = ask(&app, post("/")).await;
-    assert!(answer.text().contains("ask another one"), "{}", answer.text());
+    assert!(answer.text().contains("Nothing was done; try again"), "{}", answer.text());
 }
 
 #[tokio::test]

@@ -208,8 +208,8 @@ on_basic_stores! {
                 assert_eq!(
                     answer.text(),
                     "{\"type\":\"urn:distlock:lost\",\"title\":\"Interrupted\",\"status\":503,\
-                     \"detail\":\"The lock was lost while the request was worked on. Whether it was \
-                     carried out is unknown; check before trying again.\"}"
+                     \"detail\":\"The request lost its lock. The outcome is unknown; \
+                     check before trying again.\"}"
                 );
             }
         }

@@ -18,8 +18,8 @@ use super::body::{BoxError, LockBody};
 use super::ready_call::ReadyCall;
 use crate::scope::finish::{Finish, finish};
 
-/// Lets a handler that has got a lock run to its end, though its client disconnects or a timeout
-/// further out fires. Mount it on a whole router or tonic server.
+/// Lets a handler that has acquired a lock run to completion, even if its client disconnects or an
+/// outer timeout fires. Mount it on a whole router or tonic server.
 ///
 /// It covers every lock that is taken beneath it: by the attribute, by `run`, by a guard or by a
 /// [`LockLayer`](super::LockLayer). Once a body has begun or a guard was returned, the handler runs
@@ -113,7 +113,7 @@ pin_project! {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future does not cancel a call that has got a lock: a task completes it.
+    /// Dropping the future does not cancel a call that has acquired a lock: a task completes it.
     #[must_use = "futures do nothing unless polled"]
     pub struct FinishFuture<S, B, R>
     where

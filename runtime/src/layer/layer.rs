@@ -93,7 +93,7 @@ impl LockLayer {
     }
 
     /// See [`LockOptions::wait`]. Defaults to 3 seconds. The request's own [`Deadline`](super::Deadline)
-    /// cuts it short.
+    /// can shorten it.
     pub fn wait(self, wait: Duration) -> Self {
         self.options(LockOptions::new().wait(wait))
     }
@@ -103,7 +103,7 @@ impl LockLayer {
         self.options(LockOptions::new().lease(lease))
     }
 
-    /// See [`LockOptions::max_hold`]. Defaults to no cap.
+    /// See [`LockOptions::max_hold`]. Defaults to no limit.
     pub fn max_hold(self, max_hold: Duration) -> Self {
         self.options(LockOptions::new().max_hold(max_hold))
     }
@@ -113,7 +113,7 @@ impl LockLayer {
         self.options(LockOptions::new().on_lost(on_lost))
     }
 
-    /// See [`LockOptions::release`]. Defaults to [`Release::Await`]: the response goes out when the
+    /// See [`LockOptions::release`]. Defaults to [`Release::Await`]: the response is sent after the
     /// lock is released.
     pub fn release(self, release: Release) -> Self {
         self.options(LockOptions::new().release(release))
@@ -250,7 +250,7 @@ impl LockLayer {
     /// Builds the responses to rejected requests with `respond`. Start from [`Rejection::response`]
     /// to change only a part of the default response.
     ///
-    /// Defaults to [the layer's own answers](super#responses).
+    /// Defaults to [the layer's own responses](super#responses).
     pub fn on_rejected<F, B>(mut self, respond: F) -> Self
     where
         F: Fn(&Rejection) -> Response<B> + Send + Sync + 'static,

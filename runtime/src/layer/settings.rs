@@ -22,7 +22,8 @@ use crate::options::LockOptions;
 pub enum Hold {
     /// Until the response body has yielded its last frame or its trailers. If the body has already
     /// ended, the lock is released immediately. Use this for handlers that read shared state while
-    /// they stream it. A slow client can hold the lock indefinitely, so set `max_hold`.
+    /// they stream it. A slow client can hold the lock indefinitely, so set `max_hold`. An
+    /// upgraded connection, such as a WebSocket, is not a body and runs without the lock.
     UntilBodyEnd,
     /// Until the handler has returned its response. The body is streamed without the lock.
     #[default]

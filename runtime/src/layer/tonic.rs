@@ -26,7 +26,7 @@ impl From<LockError> for Status {
     fn from(error: LockError) -> Self {
         let description = Description::new(&error, Circumstances::IN_HANDLER);
         description.report(&error);
-        let message = description.detail.to_string();
+        let message = description.detail;
         let details = error.retry_advice().map(|delay| {
             Bytes::from(status_with_retry_info(description.grpc_code, &message, delay))
         });

@@ -31,7 +31,7 @@ pub(crate) fn route(parts: &mut Parts) -> Result<Route, LockError> {
             })
         }
         Some(Err(RawPathParamsRejection::InvalidUtf8InPathParam(_))) => {
-            Err(invalid("a parameter of the path is not UTF-8".to_owned()))
+            Err(invalid("a path parameter is not UTF-8".to_owned()))
         }
         Some(Err(_)) | None => Ok(Route::NoRouter),
     }

@@ -50,8 +50,8 @@ impl<'a> RequestHead<'a> {
         &self.parts.extensions
     }
 
-    /// The error by which a key function rejects the request with `status`, such as 401. A gRPC
-    /// client gets the code that means the same. The error's kind is `InvalidKey`, or `Config` if
+    /// Returns the error with which a key function rejects the request with `status`, such as 401.
+    /// A gRPC client gets the equivalent code. The error's kind is `InvalidKey`, or `Config` if
     /// `status` is below 400.
     ///
     /// See [keys from a function](crate::layer#keys-from-a-function) for an example.
@@ -93,7 +93,7 @@ impl<'a> RequestHead<'a> {
         percent::field(value).map_err(|_| invalid(format!("the query field `{name}` is not UTF-8")))
     }
 
-    /// A parameter of the route's path, decoded.
+    /// Returns a path parameter, decoded. If nested routes repeat the name, this is the innermost.
     ///
     /// # Errors
     ///
@@ -103,16 +103,11 @@ impl<'a> RequestHead<'a> {
         self.route.parameter(name)
     }
 
-    #[cfg(not(feature = "axum"))]
-    pub(crate) fn parameter(&self, name: &str) -> Result<&'a str, LockError> {
-        self.route.parameter(name)
-    }
-
     pub(crate) fn route(&self) -> &'a Route {
         self.route
     }
 
-    /// The full path, normalised: percent-decoded except for `/` and `%` inside a segment.
+    /// The full path, percent-decoded except for `/` and `%` inside a segment.
     pub(crate) fn path(&self) -> Result<Cow<'a, str>, LockError> {
         let uri = self.uri();
         // Nested routers have removed their prefixes from the request's own URI.

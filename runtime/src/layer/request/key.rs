@@ -201,7 +201,7 @@ impl RouteKey {
             if let Piece::Value { source: Source::Parameter(name), .. } = piece
                 && !known.contains(&name.as_str())
             {
-                let reason = format!("the path `{path}` has no such parameter");
+                let reason = format!("the path `{path}` has no `{{{name}}}` (axum 0.8 syntax)");
                 return Err(unknown_parameter(name, &reason, &known));
             }
         }
@@ -251,7 +251,7 @@ impl Piece {
             return Err(TemplateError::new(
                 template,
                 placeholder.span(),
-                format!("`<{name}>` is a parameter of the path, which only a router knows"),
+                format!("`<{name}>` is a path parameter, which only a router knows"),
                 "enable the feature \"axum\" of distlock, or use `LockLayer::with_key`",
             ));
         }
@@ -295,7 +295,7 @@ impl Source {
         match self {
             Self::Header(name) => request.header(name).map(Cow::Borrowed),
             Self::Method => Ok(Cow::Borrowed(request.method().as_str())),
-            Self::Parameter(name) => request.parameter(name).map(Cow::Borrowed),
+            Self::Parameter(name) => request.route().parameter(name).map(Cow::Borrowed),
             Self::Path => request.path(),
             Self::Query(name) => request.query(name),
         }

@@ -69,7 +69,7 @@ impl Route {
                 "the layer wraps a service mounted by `nest_service`, whose routes the router \
                  does not know"
             }
-            Self::NoRouter => "the layer runs before a route is matched",
+            Self::NoRouter => "the layer runs before routing, or the router is not from axum 0.8",
             Self::Unmatched(_) => "no route matches, and the layer locks the fallback, too",
         };
         unknown_parameter(name, place, &self.parameter_names())
@@ -88,8 +88,7 @@ pub(crate) fn unknown_parameter(name: &str, reason: &str, known: &[&str]) -> Loc
         Some(meant) => &format!("did you mean `<{meant}>`?"),
         None => "mount the layer on routes that have it, with MethodRouter::route_layer",
     };
-    let message = format!(
-        "the lock's key is made of the path parameter `{name}`, but {reason}; {names}: {remedy}"
-    );
+    let message =
+        format!("the lock's key uses the path parameter `{name}`, but {reason}; {names}: {remedy}");
     LockError::config(message)
 }

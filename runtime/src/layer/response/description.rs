@@ -1,7 +1,5 @@
 //! How each kind of [`LockError`] is described to a client: one table for HTTP and gRPC.
 
-use std::fmt;
-
 use http::StatusCode;
 
 use crate::error::{LockError, LockErrorKind};
@@ -15,13 +13,9 @@ pub(crate) struct Description {
     /// The last part of the problem's `type`. Clients compare it, so it never changes.
     pub(crate) name: &'static str,
     pub(crate) title: &'static str,
-    pub(crate) detail: Detail,
-    cause: Cause,
+    /// The reason for the rejection, and advice on retrying.
+    pub(crate) detail: String,
 }
-
-/// The reason for a rejection, and advice on retrying. Clients see both as one message.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Detail(&'static str, &'static str);
 
 /// Facts about a rejected request that affect the response.
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +25,7 @@ pub(crate) struct Circumstances {
     pub(crate) wait_limit: WaitLimit,
 }
 
-/// Whether a part of the request may have been carried out.
+/// Whether a part of the request may have been processed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Handler {
     Begun,
@@ -56,15 +50,6 @@ pub(crate) enum WaitLimit {
     Setting,
 }
 
-/// Determines the log level of a rejection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Cause {
-    /// Contention, an outage, bad input: no fault of the program.
-    Expected,
-    /// The lock is mounted or configured wrongly, so every request fails until the code is changed.
-    Misconfigured,
-}
-
 impl Circumstances {
     /// The circumstances of an error that a handler returns, from a lock that it took itself.
     pub(crate) const IN_HANDLER: Self = Self {
@@ -78,170 +63,90 @@ impl Description {
     pub(crate) fn new(error: &LockError, circumstances: Circumstances) -> Self {
         let Circumstances { handler, mount_point, wait_limit } = circumstances;
         let kind = error.kind();
-        let status =
+        let mut status =
             StatusCode::from_u16(error.http_status()).expect("a status of ours, or of `reject`");
-        match kind {
-            _ if error.has_own_status() => Self {
-                status,
-                grpc_code: grpc_code_of(status),
-                name: "rejected",
-                title: status.canonical_reason().unwrap_or("Rejected"),
-                detail: Detail("The request was rejected.", "Nothing was done."),
-                cause: Cause::Expected,
-            },
-            LockErrorKind::Timeout if wait_limit == WaitLimit::RequestDeadline => Self {
-                status: StatusCode::SERVICE_UNAVAILABLE,
-                grpc_code: DEADLINE_EXCEEDED,
-                name: "deadline",
-                title: "No time left",
-                detail: Detail(
-                    "The request's own deadline passed before it got the lock.",
-                    "Nothing was done.",
-                ),
-                cause: Cause::Expected,
-            },
-            LockErrorKind::Timeout => Self {
-                status,
-                grpc_code: ABORTED,
-                name: "busy",
-                title: "Busy",
-                detail: handler.detail(
-                    "Another request is working on this.",
-                    "The request needs something that another one is working on.",
-                ),
-                cause: Cause::Expected,
-            },
-            LockErrorKind::QueueFull => Self {
-                status,
-                grpc_code: RESOURCE_EXHAUSTED,
-                name: "queue-full",
-                title: "Too many requests are waiting",
-                detail: handler.detail(
-                    "Too many requests wait for this already.",
-                    "The request needs something that too many others wait for.",
-                ),
-                cause: Cause::Expected,
-            },
-            LockErrorKind::Backend => Self {
-                status,
-                grpc_code: UNAVAILABLE,
-                name: "unavailable",
-                title: "Locking is unavailable",
-                detail: handler.detail(
-                    "The lock service does not answer.",
-                    "The request was stopped, since the lock service does not answer.",
-                ),
-                cause: Cause::Expected,
-            },
-            LockErrorKind::Lost { completed: false } => Self {
-                status,
-                grpc_code: ABORTED,
-                name: "lost",
-                title: "Interrupted",
-                detail: handler.detail(
-                    "The lock was lost before the request was worked on.",
-                    "The lock was lost while the request was worked on.",
-                ),
-                cause: Cause::Expected,
-            },
-            LockErrorKind::Lost { completed: true } => Self {
-                status,
-                grpc_code: ABORTED,
-                name: "lost-completed",
-                title: "Carried out without the lock",
-                detail: Detail(
-                    "The request was carried out, but its lock was lost before the end, so another \
-                     one may have been worked on at the same time; check before trying again.",
-                    "",
-                ),
-                cause: Cause::Expected,
-            },
-            LockErrorKind::HoldLimit => Self {
-                status,
-                grpc_code: DEADLINE_EXCEEDED,
-                name: "hold-limit",
-                title: "Took too long",
-                detail: handler.detail(
-                    "The time for the request ran out before it was worked on.",
-                    "The request took longer than it may and was stopped.",
-                ),
-                cause: Cause::Expected,
-            },
-            LockErrorKind::ShutDown => Self {
-                status,
-                grpc_code: UNAVAILABLE,
-                name: "shut-down",
-                title: "Shutting down",
-                detail: match handler {
-                    Handler::Begun => Detail(
-                        "This instance is shutting down, and the request was stopped.",
-                        OUTCOME_UNKNOWN,
-                    ),
-                    Handler::NotBegun => {
-                        Detail("This instance is shutting down; ask another one.", "")
-                    }
-                },
-                cause: Cause::Expected,
-            },
-            LockErrorKind::InvalidKey => Self {
-                status,
-                grpc_code: INVALID_ARGUMENT,
-                name: "invalid-key",
-                title: "Invalid request",
-                detail: Detail(
-                    "A part of the request that names what to work on is missing, malformed or too \
-                     long.",
-                    match handler {
-                        Handler::Begun => OUTCOME_UNKNOWN,
-                        Handler::NotBegun => "Nothing was done.",
-                    },
-                ),
-                cause: Cause::Expected,
-            },
+        let advice = match (handler, kind) {
+            (Handler::Begun, _) => "The outcome is unknown; check before trying again.",
+            (Handler::NotBegun, LockErrorKind::InvalidKey) => "Nothing was done.",
+            (Handler::NotBegun, _) => "Nothing was done; try again later.",
+        };
+        let (grpc_code, name, title, detail) = match kind {
+            _ if error.has_own_status() => (
+                grpc_code_of(status),
+                "rejected",
+                status.canonical_reason().unwrap_or("Rejected"),
+                format!("The request was rejected. {advice}"),
+            ),
+            LockErrorKind::Timeout if wait_limit == WaitLimit::RequestDeadline => {
+                status = StatusCode::SERVICE_UNAVAILABLE;
+                let reason = "The request's own deadline passed before it acquired the lock.";
+                (DEADLINE_EXCEEDED, "deadline", "No time left", format!("{reason} {advice}"))
+            }
+            LockErrorKind::Timeout => {
+                (ABORTED, "busy", "Busy", format!("Another request is working on this. {advice}"))
+            }
+            LockErrorKind::QueueFull => (
+                RESOURCE_EXHAUSTED,
+                "queue-full",
+                "Too many requests are waiting",
+                format!("Too many requests are already waiting for this lock. {advice}"),
+            ),
+            LockErrorKind::Backend => (
+                UNAVAILABLE,
+                "unavailable",
+                "Locking is unavailable",
+                format!("The lock service is unavailable. {advice}"),
+            ),
+            LockErrorKind::Lost { completed: false } => {
+                (ABORTED, "lost", "Interrupted", format!("The request lost its lock. {advice}"))
+            }
+            LockErrorKind::Lost { completed: true } => (
+                ABORTED,
+                "lost-completed",
+                "Carried out without the lock",
+                "The request completed, but lost its lock before the end, so another request may \
+                 have run concurrently; check before trying again."
+                    .to_owned(),
+            ),
+            LockErrorKind::HoldLimit => (
+                DEADLINE_EXCEEDED,
+                "hold-limit",
+                "Took too long",
+                format!("The request exceeded its time limit. {advice}"),
+            ),
+            LockErrorKind::ShutDown => (
+                UNAVAILABLE,
+                "shut-down",
+                "Shutting down",
+                format!("This instance is shutting down. {advice}"),
+            ),
+            LockErrorKind::InvalidKey => (
+                INVALID_ARGUMENT,
+                "invalid-key",
+                "Invalid request",
+                format!("An identifier in the request is missing, malformed or too long. {advice}"),
+            ),
+            LockErrorKind::Config if mount_point == MountPoint::Unrouted => {
+                (INTERNAL, "internal", "Internal error", format!("{MISCONFIGURED} {HOW_TO_MOUNT}"))
+            }
             LockErrorKind::Config
             | LockErrorKind::ForeignValue
             | LockErrorKind::NotInstalled
-            | LockErrorKind::Reentrant => Self {
-                status,
-                grpc_code: INTERNAL,
-                name: "internal",
-                title: "Internal error",
-                detail: Detail(
-                    "The lock of this route is not set up correctly.",
-                    match (kind, mount_point) {
-                        (LockErrorKind::Config, MountPoint::Unrouted) => HOW_TO_MOUNT,
-                        _ => "",
-                    },
-                ),
-                cause: Cause::Misconfigured,
-            },
-        }
+            | LockErrorKind::Reentrant => {
+                (INTERNAL, "internal", "Internal error", MISCONFIGURED.to_owned())
+            }
+        };
+        Self { status, grpc_code, name, title, detail }
     }
 
-    /// Logs that a request was rejected because of `error`.
+    /// Logs that a request was rejected because of `error`. Contention, an outage and bad input are
+    /// expected, but a misconfigured lock fails every request until the code is changed.
     pub(crate) fn report(&self, error: &LockError) {
-        match self.cause {
-            Cause::Expected => telemetry::request_rejected(error),
-            Cause::Misconfigured => telemetry::route_misconfigured(error),
+        if self.grpc_code == INTERNAL && !error.has_own_status() {
+            telemetry::route_misconfigured(error);
+        } else {
+            telemetry::request_rejected(error);
         }
-    }
-}
-
-impl Handler {
-    /// Picks the message. It promises that nothing was done only if the handler has not started.
-    fn detail(self, not_begun: &'static str, begun: &'static str) -> Detail {
-        match self {
-            Self::Begun => Detail(begun, OUTCOME_UNKNOWN),
-            Self::NotBegun => Detail(not_begun, "Nothing was done; try again later."),
-        }
-    }
-}
-
-impl fmt::Display for Detail {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self(reason, advice) = self;
-        f.write_str(reason)?;
-        if advice.is_empty() { Ok(()) } else { write!(f, " {advice}") }
     }
 }
 
@@ -261,11 +166,11 @@ fn grpc_code_of(status: StatusCode) -> u8 {
     }
 }
 
-const OUTCOME_UNKNOWN: &str = "Whether it was carried out is unknown; check before trying again.";
+const MISCONFIGURED: &str = "The lock of this route is not set up correctly.";
 
 /// Names neither keys nor owners, so that any client may read it.
-const HOW_TO_MOUNT: &str = "Its key is made of parameters of the path, which are unknown where \
-                            the LockLayer is mounted: mount it on the route with \
+const HOW_TO_MOUNT: &str = "Its key uses path parameters, which are unknown where the LockLayer is \
+                            mounted: mount it on a route of axum 0.8 with \
                             MethodRouter::route_layer.";
 
 // https://grpc.github.io/grpc/core/md_doc_statuscodes.html

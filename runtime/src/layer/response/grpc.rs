@@ -20,7 +20,7 @@ pub(crate) fn response(
     description: &Description,
     content_type: &HeaderValue,
 ) -> Response<Bytes> {
-    let mut message = description.detail.to_string();
+    let mut message = description.detail.clone();
     for (name, value) in rejection.details() {
         // Writing to a String cannot fail.
         let _ = write!(message, " ({name}: {value})");

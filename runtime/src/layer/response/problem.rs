@@ -27,7 +27,7 @@ fn document(rejection: &Rejection, description: &Description) -> String {
         ("type", json!(format!("{TYPE}{}", description.name))),
         ("title", json!(description.title)),
         ("status", json!(description.status.as_u16())),
-        ("detail", json!(description.detail.to_string())),
+        ("detail", json!(description.detail)),
     ];
     if description.status == StatusCode::LOCKED {
         members.push(("reason", json!(NO_CONFLICTING_LOCK)));

@@ -76,8 +76,8 @@ impl Rejection {
         self.describe().status
     }
 
-    /// How long to wait before retrying, if known: the usual hold times the queue, and at most
-    /// [`LockError::retry_after`]. See [the guide](crate::layer#responses).
+    /// How long to wait before retrying, if known: an estimate of the time in the queue, and at
+    /// most [`LockError::retry_after`]. See [the guide](crate::layer#responses).
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         if self.is_past_deadline() { None } else { self.error.retry_advice() }
@@ -91,7 +91,7 @@ impl Rejection {
     }
 
     /// Whether the handler had begun when its lock was lost. If so, the request may have been
-    /// partly carried out; otherwise nothing was done, and trying again is safe.
+    /// partly processed; otherwise nothing was done, and trying again is safe.
     #[must_use]
     pub fn has_begun(&self) -> bool {
         self.circumstances.handler == Handler::Begun
