@@ -31,7 +31,7 @@ use std::error::Error;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use distlock::layer::LockLayer;
+use distlock::layer::{FinishLayer, LockLayer};
 use distlock::{HeldLock, LockClient, distributed_lock};
 use rusqlite::{Connection, OptionalExtension};
 use tokio::net::TcpListener;
@@ -55,8 +55,12 @@ fn server(locks: &LockClient, shop: Shop) -> Router {
     // whose key is in the message takes its own lock.
     let lock = LockLayer::new(locks, "stock:count:<header:x-tenant>")
         .wait(Duration::from_secs(2))
-        .when(|request| request.uri().path().ends_with("/Count"));
-    Server::builder().add_service(lock.named_layer(StockServer::new(shop)))
+        .when(|request| request.uri().path().ends_with("/Count"))
+        // A call takes the lock only after its message has arrived.
+        .buffered();
+    // Locked work runs to completion, even if the client hangs up.
+    let service = FinishLayer::new().named_layer(lock.named_layer(StockServer::new(shop)));
+    Server::builder().add_service(service)
 }
 
 #[tonic::async_trait]

@@ -40,7 +40,7 @@ struct Inner {
     refused: bool,
     /// Whether the line ends in `message` are the library's own.
     has_lines: bool,
-    /// The status with which a key function has rejected a request.
+    /// The status with which a key function or a body limit has rejected a request.
     status: Option<u16>,
     source: Option<Box<dyn Error + Send + Sync>>,
 }

@@ -8,15 +8,16 @@ use distlock::layer::{FinishLayer, Hold, LockLayer, LockService};
 use distlock::{HeldLock, LockClient, LockError, LockKey};
 use testkit::{Store, unique_key};
 use tokio::net::TcpListener;
+use tokio::task::JoinSet;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::server::NamedService;
 use tonic::service::LayerExt;
-use tonic::transport::Server;
 use tonic::transport::server::Router;
+use tonic::transport::{Endpoint, Server};
 use tonic::{Code, Request, Response, Status};
 use tower::{Layer, ServiceBuilder};
 
-use crate::kit::{Door, LONG, QUEUED, SOON, connected, freed, hold};
+use crate::kit::{Door, LONG, QUEUED, SOON, connected, freed, hold, waiters};
 use crate::stock::stock_client::StockClient;
 use crate::stock::stock_server::{Stock, StockServer};
 use crate::stock::{CountReply, CountRequest, DeductReply, DeductRequest};
@@ -220,6 +221,40 @@ async fn error_of_a_lock_becomes_a_status() {
     let invalid = client.lock(LockKey::literal("")).acquire().await.unwrap_err();
     assert_eq!(Status::from(invalid).code(), Code::InvalidArgument);
     let _: Arc<dyn std::error::Error> = Arc::new(status);
+}
+
+/// A `DeductRequest` with a field that the server does not know.
+#[derive(Clone, PartialEq, prost::Message)]
+struct Padded {
+    #[prost(bytes = "vec", tag = "15")]
+    padding: Vec<u8>,
+}
+
+#[tokio::test]
+async fn buffered_messages_of_waiters_do_not_block_their_channel() {
+    let (locks, door) = (LockClient::in_memory(), Door::closed());
+    let lock = layer(&locks, "layer").wait(LONG).buffered();
+    let service =
+        FinishLayer::new().named_layer(lock.named_layer(StockServer::new(Probe(door.clone()))));
+    let address = serve(Server::builder().add_service(service)).await;
+    let channel = Endpoint::new(format!("http://{address}")).unwrap().connect().await.unwrap();
+    let mut calls = JoinSet::new();
+    for _ in 0..50 {
+        let mut client = tonic::client::Grpc::new(channel.clone());
+        calls.spawn(async move {
+            let request = of_tenant(Padded { padding: vec![0; 64 * 1024] }, "north");
+            let codec = tonic_prost::ProstCodec::<Padded, DeductReply>::default();
+            client.ready().await.unwrap();
+            client.unary(request, "/stock.Stock/Deduct".parse().unwrap(), codec).await.unwrap()
+        });
+    }
+    waiters(&locks, 49).await;
+
+    StockClient::new(channel).count(of_tenant(CountRequest {}, "south")).await.unwrap();
+    door.let_in(50);
+
+    calls.join_all().await;
+    assert_eq!((door.finished(), door.most()), (50, 1));
 }
 
 /// The messages of `google.rpc`, as a client knows them.

@@ -148,6 +148,12 @@ pub(crate) async fn freed(store: &Store, key: &str) {
         .await;
 }
 
+/// Waits until exactly `number` callers of `client` wait for a lock.
+pub(crate) async fn waiters(client: &LockClient, number: usize) {
+    let waiting = || client.stats().locks.iter().map(|lock| lock.waiting).sum::<usize>();
+    eventually(&format!("{number} callers wait"), SOON, async || waiting() == number).await;
+}
+
 /// The timeout for a condition that is late only if something is broken. It is half the default
 /// lease, so a lock that is free by then was released, not expired.
 pub(crate) const SOON: Duration = Duration::from_secs(5);

@@ -21,6 +21,7 @@ mod order_of_layers;
 mod own_answers;
 mod rejected_requests;
 mod released_too_early_or_late;
+mod request_bodies;
 mod request_deadline;
 mod service_not_ready;
 mod services_without_http;

@@ -1,30 +1,38 @@
 //! The layer's decision for one request: lock it, run it unlocked, or reject it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::Response;
 use http::request::Parts;
+use tokio::time::Instant;
 
-use super::request::deadline::time_left;
-use super::request::head::RequestHead;
+use super::request::deadline::end_of_wait;
+use super::request::head::{RequestHead, invalid};
+use super::request::route;
 use super::request::route::Route;
-use super::response::description::{Circumstances, Handler, MountPoint, WaitLimit};
+use super::response::description::{Circumstances, Handler, Limit, MountPoint};
 use super::response::protocol::Protocol;
 use super::response::rejection::{HeadCopy, Rejection};
 use super::settings::LayerSettings;
 use crate::call::acquire::Acquire;
+use crate::client::LockRequest;
 use crate::error::{LockError, LockErrorKind};
 
 pub(crate) enum Decision {
-    Lock {
-        acquire: Acquire,
-        responder: Responder,
-    },
+    Lock(Plan),
     Reject(Response<Bytes>),
     RunUnlocked,
     /// The request matches no route.
     RunUnmatched(Arc<LayerSettings>),
+}
+
+/// The lock that a request needs, and has not yet asked for.
+pub(crate) struct Plan {
+    lock: LockRequest,
+    deadline: Option<Instant>,
+    responder: Responder,
 }
 
 /// Builds the response for a request that did not get its lock, or lost it.
@@ -34,23 +42,18 @@ pub(crate) struct Responder {
     /// Only kept for [`LockLayer::on_rejected`](super::LockLayer::on_rejected).
     head: Option<Box<HeadCopy>>,
     mount_point: MountPoint,
-    wait_limit: WaitLimit,
+    limit: Limit,
 }
 
 impl Decision {
-    /// Decides how to handle the request with the head `parts`. Nothing is sent to the store before
-    /// the returned [`Acquire`] is polled.
-    #[cfg_attr(not(feature = "axum"), allow(clippy::needless_pass_by_ref_mut))]
+    /// Decides how to handle the request with the head `parts`. Nothing is sent to the store.
     pub(crate) fn new(settings: &Arc<LayerSettings>, parts: &mut Parts) -> Self {
         let methods = settings.methods.as_ref();
         let is_listed = methods.is_none_or(|methods| methods.contains(&parts.method));
         if !settings.is_enabled || !is_listed {
             return Self::RunUnlocked;
         }
-        #[cfg(feature = "axum")]
-        let route = super::request::axum::route(parts);
-        #[cfg(not(feature = "axum"))]
-        let route = Ok(Route::NoRouter);
+        let route = route(parts);
         let mount_point = match route {
             Ok(Route::Unmatched(_)) if !settings.locks_unmatched => {
                 return Self::RunUnmatched(Arc::clone(settings));
@@ -60,59 +63,71 @@ impl Decision {
                 MountPoint::Unrouted
             }
         };
-        let protocol = Protocol::of(&parts.headers);
-        let mut wait_limit = WaitLimit::Setting;
-        let Some(outcome) = acquire(settings, route, parts, &protocol, &mut wait_limit).transpose()
-        else {
-            return Self::RunUnlocked;
+        let key = match route {
+            Ok(route) => {
+                let head = RequestHead::new(parts, &route);
+                if settings.filter.as_ref().is_some_and(|filter| !filter(&head)) {
+                    return Self::RunUnlocked;
+                }
+                settings.key.key(&head)
+            }
+            Err(error) => Err(error),
         };
-        let responder = Responder::new(settings, parts, protocol, mount_point, wait_limit);
-        match outcome {
-            Ok(acquire) => Self::Lock { acquire, responder },
+        let responder = Responder::new(settings, parts, mount_point);
+        match key {
+            Ok(key) => Self::Lock(Plan {
+                lock: settings.client.lock(key).options(settings.options.clone()),
+                deadline: end_of_wait(parts, &responder.protocol),
+                responder,
+            }),
             Err(error) => Self::Reject(responder.respond(error, Handler::NotBegun)),
         }
     }
 }
 
-/// Prepares to acquire the lock of a request; `None` if [`LockLayer::when`](super::LockLayer::when)
-/// leaves the request out. Sets `wait_limit` if the deadline of the request shortens the wait.
-fn acquire(
-    settings: &LayerSettings,
-    route: Result<Route, LockError>,
-    parts: &Parts,
-    protocol: &Protocol,
-    wait_limit: &mut WaitLimit,
-) -> Result<Option<Acquire>, LockError> {
-    let route = route?;
-    let head = RequestHead::new(parts, &route);
-    if settings.filter.as_ref().is_some_and(|filter| !filter(&head)) {
-        return Ok(None);
+impl Plan {
+    /// How long the request may still wait, if it has a deadline.
+    pub(crate) fn time_left(&self) -> Option<Duration> {
+        self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))
     }
-    let key = settings.key.key(&head)?;
-    let mut request = settings.client.lock(key).options(settings.options.clone());
-    match time_left(parts, protocol) {
-        Some(left) if left.is_zero() => {
-            *wait_limit = WaitLimit::RequestDeadline;
-            let text = "the request's own deadline has passed";
-            return Err(LockError::new(LockErrorKind::Timeout, text));
+
+    /// Starts to wait for the lock, for no longer than the request has left.
+    pub(crate) fn start(self) -> (Acquire, Responder) {
+        let left = self.time_left();
+        let Self { mut lock, mut responder, .. } = self;
+        // Invalid settings are reported by the `Acquire`.
+        if let Some(left) = left
+            && lock.settings().is_ok_and(|settings| left < settings.wait())
+        {
+            responder.limit = Limit::RequestDeadline;
+            lock = lock.wait(left);
         }
-        Some(left) if left < request.settings()?.wait() => {
-            *wait_limit = WaitLimit::RequestDeadline;
-            request = request.wait(left);
-        }
-        _ => {}
+        (lock.start().on_unavailable(responder.settings.on_unavailable), responder)
     }
-    Ok(Some(request.start().on_unavailable(settings.on_unavailable)))
+
+    /// Rejects a request that exceeded `limit` before it asked for its lock.
+    pub(crate) fn reject(self, limit: Limit) -> Response<Bytes> {
+        let timeout = |text| LockError::new(LockErrorKind::Timeout, text);
+        let error = match limit {
+            Limit::BodySize => {
+                invalid("the request body exceeds max_body_size".to_owned()).with_status(413)
+            }
+            Limit::BodyTimeout => {
+                let text = "the request body did not end within body_timeout; if it is a stream, \
+                            exclude it with buffer_when";
+                timeout(text).with_status(408)
+            }
+            Limit::RequestDeadline | Limit::Wait => {
+                timeout("the request's own deadline has passed")
+            }
+        };
+        Responder { limit, ..self.responder }.respond(error, Handler::NotBegun)
+    }
 }
 
 impl Responder {
-    fn new(
-        settings: &Arc<LayerSettings>,
-        parts: &Parts,
-        protocol: Protocol,
-        mount_point: MountPoint,
-        wait_limit: WaitLimit,
-    ) -> Self {
+    fn new(settings: &Arc<LayerSettings>, parts: &Parts, mount_point: MountPoint) -> Self {
+        let protocol = Protocol::of(&parts.headers);
         let head = settings.on_rejected.as_ref().map(|_| {
             Box::new(HeadCopy {
                 method: parts.method.clone(),
@@ -120,7 +135,7 @@ impl Responder {
                 headers: parts.headers.clone(),
             })
         });
-        Self { settings: Arc::clone(settings), protocol, head, mount_point, wait_limit }
+        Self { settings: Arc::clone(settings), protocol, head, mount_point, limit: Limit::Wait }
     }
 
     pub(crate) fn settings(&self) -> &LayerSettings {
@@ -129,8 +144,8 @@ impl Responder {
 
     /// Logs `error` and builds the response.
     pub(crate) fn respond(self, error: LockError, handler: Handler) -> Response<Bytes> {
-        let Self { settings, protocol, head, mount_point, wait_limit } = self;
-        let circumstances = Circumstances { handler, mount_point, wait_limit };
+        let Self { settings, protocol, head, mount_point, limit } = self;
+        let circumstances = Circumstances { handler, mount_point, limit };
         let head = head.map_or_else(HeadCopy::default, |head| *head);
         let rejection =
             Rejection::new(error, circumstances, protocol, head).disclosing(settings.disclosure);

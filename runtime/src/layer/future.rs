@@ -13,9 +13,9 @@ use pin_project_lite::pin_project;
 use tower_service::Service;
 
 use super::body::LockBody;
-use super::decision::Responder;
+use super::decision::{Decision, Responder};
 use super::ready_call::ReadyCall;
-use super::response::description::Handler;
+use super::response::description::{Handler, Limit};
 use super::settings::{Hold, LayerSettings};
 use crate::backend::BoxFuture;
 use crate::call::acquire::Acquire;
@@ -56,6 +56,7 @@ pin_project! {
         Unlocked { #[pin] call: ReadyCall<S, Request<B>>, unmatched: Option<Arc<LayerSettings>> },
         Rejected { response: Option<Response<Bytes>> },
         Releasing { response: Option<Response<R>>, release: BoxFuture<Result<(), LockError>> },
+        Receiving { receive: BoxFuture<LockFuture<S, B, R>> },
         Acquiring { acquire: Acquire, call: Option<(S, Request<B>)> },
         // Fields drop in order: first the call, then `entries`, which releases the lock.
         UntilBodyEnd { #[pin] call: Checked<ReadyCall<S, Request<B>>>, entries: Option<Entries> },
@@ -64,24 +65,27 @@ pin_project! {
 }
 
 impl<S: Service<Request<B>>, B, R> LockFuture<S, B, R> {
-    pub(crate) fn lock(
-        acquire: Acquire,
-        responder: Responder,
-        service: S,
-        request: Request<B>,
-    ) -> Self {
-        let call = Some((service, request));
-        Self { state: State::Acquiring { acquire, call }, responder: Some(responder) }
+    pub(crate) fn new(decision: Decision, service: S, request: Request<B>) -> Self {
+        let unmatched = match decision {
+            Decision::Lock(plan) if plan.time_left().is_some_and(|left| left.is_zero()) => {
+                return Self::reject(plan.reject(Limit::RequestDeadline));
+            }
+            Decision::Lock(plan) => {
+                let (acquire, responder) = plan.start();
+                let state = State::Acquiring { acquire, call: Some((service, request)) };
+                return Self { state, responder: Some(responder) };
+            }
+            Decision::Reject(response) => return Self::reject(response),
+            Decision::RunUnlocked => None,
+            Decision::RunUnmatched(settings) => Some(settings),
+        };
+        let call = ReadyCall::new(service, request);
+        Self { state: State::Unlocked { call, unmatched }, responder: None }
     }
 
-    pub(crate) fn unlocked(service: S, request: Request<B>) -> Self {
-        let call = ReadyCall::new(service, request);
-        Self { state: State::Unlocked { call, unmatched: None }, responder: None }
-    }
-
-    pub(crate) fn unmatched(settings: Arc<LayerSettings>, service: S, request: Request<B>) -> Self {
-        let call = ReadyCall::new(service, request);
-        Self { state: State::Unlocked { call, unmatched: Some(settings) }, responder: None }
+    /// Continues as the future that `receive` returns once the request body has arrived.
+    pub(crate) fn receiving(receive: BoxFuture<Self>) -> Self {
+        Self { state: State::Receiving { receive }, responder: None }
     }
 
     pub(crate) fn reject(response: Response<Bytes>) -> Self {
@@ -96,9 +100,9 @@ where
 {
     type Output = Result<Response<LockBody<R>>, S::Error>;
 
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let mut this = self.project();
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         loop {
+            let mut this = self.as_mut().project();
             let (error, handler) = match this.state.as_mut().project() {
                 StateProj::Unlocked { call, unmatched } => {
                     let outcome = ready!(call.poll(cx));
@@ -112,6 +116,11 @@ where
                     Some(response) => return Poll::Ready(Ok(response.map(LockBody::rejection))),
                     None => polled_after_end(),
                 },
+                StateProj::Receiving { receive } => {
+                    let received = ready!(receive.as_mut().poll(cx));
+                    self.set(received);
+                    continue;
+                }
                 StateProj::Acquiring { acquire, call } => {
                     match ready!(Pin::new(acquire).poll(cx)) {
                         Ok(entries) => {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use http::{Method, Response};
 use tower_layer::Layer;
 
+use super::buffered::BufferedLockLayer;
 use super::request::head::RequestHead;
 use super::request::key::{ExtractKey, KeySource, RouteKey, RouteTemplate};
 use super::response::rejection::{Disclosure, Rejection};
@@ -32,6 +33,9 @@ impl LockLayer {
     /// Creates a layer whose keys come from `template`: a string such as
     /// `"stock:lock:<sku_id as u64>"`, or a lock declared by
     /// [`lock_template!`](crate::lock_template). See [the module docs](super#keys) for the syntax.
+    ///
+    /// **If the handler reads a request body, add [`buffered`](Self::buffered).** Without it, a
+    /// client that stops sending its body holds the lock for as long as it stays connected.
     ///
     /// # Panics
     ///
@@ -268,6 +272,13 @@ impl LockLayer {
     pub fn disclose_key_and_owner(mut self) -> Self {
         self.settings_mut().disclosure = Disclosure::KeyAndOwner;
         self
+    }
+
+    /// Receives the whole request body before asking for the lock, so that a slow or stalled upload
+    /// holds no lock. Call it after the other setters. See [request bodies](super#request-bodies)
+    /// for the limits and an example.
+    pub fn buffered(self) -> BufferedLockLayer {
+        BufferedLockLayer { settings: self.settings }
     }
 
     /// Validates the settings, including the client's defaults. Call it at startup.

@@ -4,6 +4,7 @@
 #![cfg_attr(any(not(doctest), all(feature = "axum", feature = "page")), doc = include_str!("../../docs/routes.md"))]
 
 mod body;
+mod buffered;
 mod calls;
 mod decision;
 mod finish;
@@ -23,6 +24,7 @@ mod extractor;
 mod tonic;
 
 pub use body::{BoxError, LockBody};
+pub use buffered::{BufferedLockLayer, BufferedLockService};
 pub use calls::{LockCalls, LockCallsFuture, LockCallsLayer};
 #[cfg(feature = "axum")]
 pub use extractor::LockMissing;

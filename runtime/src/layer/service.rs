@@ -64,14 +64,6 @@ where
         let service = mem::replace(&mut self.inner, clone);
         let (mut parts, body) = request.into_parts();
         let decision = Decision::new(&self.settings, &mut parts);
-        let request = Request::from_parts(parts, body);
-        match decision {
-            Decision::Lock { acquire, responder } => {
-                LockFuture::lock(acquire, responder, service, request)
-            }
-            Decision::RunUnmatched(settings) => LockFuture::unmatched(settings, service, request),
-            Decision::RunUnlocked => LockFuture::unlocked(service, request),
-            Decision::Reject(response) => LockFuture::reject(response),
-        }
+        LockFuture::new(decision, service, Request::from_parts(parts, body))
     }
 }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Method, Response, StatusCode};
@@ -47,6 +48,10 @@ pub(crate) struct LayerSettings {
     pub(crate) on_unavailable: OnUnavailable,
     pub(crate) on_rejected: Option<OnRejected>,
     pub(crate) disclosure: Disclosure,
+    // Only a `BufferedLockLayer` reads these three.
+    pub(crate) buffer_filter: Option<Filter>,
+    pub(crate) max_body_size: usize,
+    pub(crate) body_timeout: Duration,
 }
 
 /// See [`LockLayer::when`](super::LockLayer::when).
@@ -70,6 +75,9 @@ impl LayerSettings {
             on_unavailable: OnUnavailable::Error,
             on_rejected: None,
             disclosure: Disclosure::Nothing,
+            buffer_filter: None,
+            max_body_size: 4 * 1024 * 1024,
+            body_timeout: Duration::from_secs(30),
         }
     }
 

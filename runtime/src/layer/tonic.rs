@@ -5,6 +5,7 @@ use ::tonic::server::NamedService;
 use ::tonic::{Code, Status};
 use bytes::Bytes;
 
+use super::buffered::BufferedLockService;
 use super::finish::FinishService;
 use super::response::description::{Circumstances, Description};
 use super::response::grpc::{DO_NOT_RETRY, RETRY_PUSHBACK, status_with_retry_info};
@@ -12,6 +13,10 @@ use super::service::LockService;
 use crate::error::{LockError, LockErrorKind};
 
 impl<S: NamedService> NamedService for LockService<S> {
+    const NAME: &'static str = S::NAME;
+}
+
+impl<S: NamedService> NamedService for BufferedLockService<S> {
     const NAME: &'static str = S::NAME;
 }
 

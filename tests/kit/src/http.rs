@@ -11,7 +11,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::AbortHandle;
+use tokio::task::{AbortHandle, JoinSet};
 
 pub fn get(uri: &str) -> Request<Body> {
     request("GET", uri)
@@ -34,6 +34,12 @@ pub struct Answer {
 }
 
 impl Answer {
+    pub async fn read(response: Response<Incoming>) -> hyper::Result<Self> {
+        let (parts, body) = response.into_parts();
+        let body = body.collect().await?.to_bytes();
+        Ok(Self { status: parts.status, headers: parts.headers, body })
+    }
+
     pub fn text(&self) -> &str {
         std::str::from_utf8(&self.body).unwrap()
     }
@@ -89,6 +95,18 @@ impl Connection {
         }
     }
 
+    /// Sends all `requests` concurrently, as streams of this HTTP/2 connection.
+    pub async fn send_all(&self, requests: impl Iterator<Item = Request<Body>>) -> Vec<StatusCode> {
+        let Sender::Http2(sender) = &self.sender else { panic!("HTTP/1 has no streams") };
+        let mut calls = JoinSet::new();
+        for mut request in requests {
+            *request.uri_mut() = format!("http://localhost{}", request.uri()).parse().unwrap();
+            let response = sender.clone().send_request(request);
+            calls.spawn(async { Answer::read(response.await.unwrap()).await.unwrap().status });
+        }
+        calls.join_all().await
+    }
+
     pub async fn send(&mut self, request: Request<Body>) -> hyper::Result<Response<Incoming>> {
         let mut request = request;
         if let (None, Sender::Http1(_)) = (request.headers().get("host"), &self.sender) {
@@ -114,7 +132,5 @@ impl Drop for Connection {
 /// Sends one request on a connection of its own and reads the response to its end.
 pub async fn fetch(address: SocketAddr, request: Request<Body>) -> hyper::Result<Answer> {
     let mut connection = Connection::open(address, Version::Http1).await;
-    let (parts, body) = connection.send(request).await?.into_parts();
-    let body: Bytes = body.collect().await?.to_bytes();
-    Ok(Answer { status: parts.status, headers: parts.headers, body })
+    Answer::read(connection.send(request).await?).await
 }

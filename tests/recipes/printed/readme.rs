@@ -8,10 +8,11 @@ async fn deduct(sku_id: u64) -> Result<String, LockError> {
 }
 
 fn app(locks: &LockClient) -> Router {
-    let lock = LockLayer::new(locks, "stock:lock:<sku_id as u64>"); // The same lock, on a route.
+    // The same lock on a route, taken after the request body has arrived.
+    let lock = LockLayer::new(locks, "stock:lock:<sku_id as u64>").buffered();
     Router::new()
         .route("/skus/{sku_id}/buy", post(|Path(sku_id)| deduct(sku_id)))
-        .route("/skus/{sku_id}/restock", post(async || "restocked").route_layer(lock))
+        .route("/skus/{sku_id}/restock", post(async |items: String| items).route_layer(lock))
         .layer(FinishLayer::new()) // Locked work runs to its end, even if the client hangs up.
 }
 

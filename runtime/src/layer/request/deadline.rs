@@ -40,9 +40,9 @@ impl Deadline {
     }
 }
 
-/// How much time the request has left to wait for its lock, if it has a deadline. A margin is
+/// When the request must stop waiting for its body and its lock, if it has a deadline. A margin is
 /// subtracted, so that the response arrives before the deadline.
-pub(crate) fn time_left(parts: &Parts, protocol: &Protocol) -> Option<Duration> {
+pub(crate) fn end_of_wait(parts: &Parts, protocol: &Protocol) -> Option<Instant> {
     let by_extension = parts
         .extensions
         .get::<Deadline>()
@@ -53,7 +53,7 @@ pub(crate) fn time_left(parts: &Parts, protocol: &Protocol) -> Option<Duration> 
     };
     let by_header = by_header.and_then(|value| grpc_timeout(value.to_str().ok()?));
     let left = by_extension.into_iter().chain(by_header).min()?;
-    Some(left - (left / 10).min(TIME_TO_RESPOND))
+    Instant::now().checked_add(left - (left / 10).min(TIME_TO_RESPOND))
 }
 
 /// Reads a value of `grpc-timeout`, such as `100m`: at most eight digits and a unit. Malformed values

@@ -76,6 +76,12 @@ impl Route {
     }
 }
 
+/// Without axum, no router is known.
+#[cfg(not(feature = "axum"))]
+pub(crate) fn route(_: &mut http::request::Parts) -> Result<Route, LockError> {
+    Ok(Route::NoRouter)
+}
+
 /// The error for a path parameter `name` that is not among the `known` ones, explained by `reason`.
 pub(crate) fn unknown_parameter(name: &str, reason: &str, known: &[&str]) -> LockError {
     let names = if known.is_empty() {

@@ -22,7 +22,7 @@ pub(crate) struct Description {
 pub(crate) struct Circumstances {
     pub(crate) handler: Handler,
     pub(crate) mount_point: MountPoint,
-    pub(crate) wait_limit: WaitLimit,
+    pub(crate) limit: Limit,
 }
 
 /// Whether a part of the request may have been processed.
@@ -41,27 +41,28 @@ pub(crate) enum MountPoint {
     Unrouted,
 }
 
-/// The limit that applied to the wait for the lock.
+/// The limit that applied to the request before it had its lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WaitLimit {
+pub(crate) enum Limit {
+    /// The setting `max_body_size`.
+    BodySize,
+    /// The setting `body_timeout`.
+    BodyTimeout,
     /// The [`Deadline`](crate::layer::Deadline) of the request, which came before the end of `wait`.
     RequestDeadline,
     /// The setting `wait`.
-    Setting,
+    Wait,
 }
 
 impl Circumstances {
     /// The circumstances of an error that a handler returns, from a lock that it took itself.
-    pub(crate) const IN_HANDLER: Self = Self {
-        handler: Handler::Begun,
-        mount_point: MountPoint::Route,
-        wait_limit: WaitLimit::Setting,
-    };
+    pub(crate) const IN_HANDLER: Self =
+        Self { handler: Handler::Begun, mount_point: MountPoint::Route, limit: Limit::Wait };
 }
 
 impl Description {
     pub(crate) fn new(error: &LockError, circumstances: Circumstances) -> Self {
-        let Circumstances { handler, mount_point, wait_limit } = circumstances;
+        let Circumstances { handler, mount_point, limit } = circumstances;
         let kind = error.kind();
         let mut status =
             StatusCode::from_u16(error.http_status()).expect("a status of ours, or of `reject`");
@@ -71,13 +72,25 @@ impl Description {
             (Handler::NotBegun, _) => "Nothing was done; try again later.",
         };
         let (grpc_code, name, title, detail) = match kind {
+            _ if limit == Limit::BodySize => (
+                RESOURCE_EXHAUSTED,
+                "body-too-large",
+                "Request body too large",
+                format!("The request body exceeds the size limit. {advice}"),
+            ),
+            _ if limit == Limit::BodyTimeout => (
+                DEADLINE_EXCEEDED,
+                "body-timeout",
+                "Request body timed out",
+                format!("The request body did not arrive in time. {advice}"),
+            ),
             _ if error.has_own_status() => (
                 grpc_code_of(status),
                 "rejected",
                 status.canonical_reason().unwrap_or("Rejected"),
                 format!("The request was rejected. {advice}"),
             ),
-            LockErrorKind::Timeout if wait_limit == WaitLimit::RequestDeadline => {
+            LockErrorKind::Timeout if limit == Limit::RequestDeadline => {
                 status = StatusCode::SERVICE_UNAVAILABLE;
                 let reason = "The request's own deadline passed before it acquired the lock.";
                 (DEADLINE_EXCEEDED, "deadline", "No time left", format!("{reason} {advice}"))

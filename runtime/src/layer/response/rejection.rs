@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::{HeaderMap, Method, StatusCode, Uri};
 
-use super::description::{Circumstances, Description, Handler, WaitLimit};
+use super::description::{Circumstances, Description, Handler, Limit};
 use super::protocol::Protocol;
 use crate::error::{LockError, LockErrorKind};
 
@@ -64,7 +64,7 @@ impl Rejection {
     }
 
     /// The lock error. Its message names the key and owner: do not send it to clients that must not
-    /// know them.
+    /// know them. For a buffered body, its kind is `InvalidKey` with 413, and `Timeout` with 408.
     #[must_use]
     pub fn error(&self) -> &LockError {
         &self.error
@@ -87,7 +87,7 @@ impl Rejection {
     #[must_use]
     pub fn is_past_deadline(&self) -> bool {
         self.error.kind() == LockErrorKind::Timeout
-            && self.circumstances.wait_limit == WaitLimit::RequestDeadline
+            && self.circumstances.limit == Limit::RequestDeadline
     }
 
     /// Whether the handler had begun when its lock was lost. If so, the request may have been

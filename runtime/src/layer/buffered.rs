@@ -1,0 +1,129 @@
+//! The layer that receives the request body before it asks for the lock.
+
+use std::mem;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum_core::body::Body as AxumBody;
+use bytes::Bytes;
+use http::request::Parts;
+use http::{Request, Response};
+use http_body::Body;
+use tokio::time::timeout;
+use tower_layer::Layer;
+use tower_service::Service;
+
+use super::body::{BoxError, LockBody};
+use super::decision::Decision;
+use super::future::LockFuture;
+use super::request::body::receive;
+use super::request::head::RequestHead;
+use super::request::route;
+use super::response::description::Limit;
+use super::settings::LayerSettings;
+
+/// A lock layer that receives the request body first. See
+/// [`LockLayer::buffered`](super::LockLayer::buffered).
+#[derive(Clone, Debug)]
+#[must_use = "a layer does nothing until it is mounted"]
+pub struct BufferedLockLayer {
+    pub(super) settings: Arc<LayerSettings>,
+}
+
+impl BufferedLockLayer {
+    /// Rejects a larger body with 413, or gRPC's `RESOURCE_EXHAUSTED`. The limits of axum and tonic
+    /// still apply afterwards.
+    ///
+    /// Defaults to 4 MiB.
+    pub fn max_body_size(mut self, bytes: usize) -> Self {
+        Arc::make_mut(&mut self.settings).max_body_size = bytes;
+        self
+    }
+
+    /// Rejects a body that takes longer to arrive with 408, or gRPC's `DEADLINE_EXCEEDED`.
+    ///
+    /// Defaults to 30 seconds.
+    pub fn body_timeout(mut self, timeout: Duration) -> Self {
+        Arc::make_mut(&mut self.settings).body_timeout = timeout;
+        self
+    }
+
+    /// Buffers only requests for which `condition` holds. The others are locked as soon as their
+    /// head arrives. Use it to exclude large uploads, and gRPC methods in which the client streams.
+    ///
+    /// Defaults to all locked requests.
+    pub fn buffer_when(
+        mut self,
+        condition: impl Fn(&RequestHead<'_>) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        Arc::make_mut(&mut self.settings).buffer_filter = Some(Arc::new(condition));
+        self
+    }
+}
+
+impl<S> Layer<S> for BufferedLockLayer {
+    type Service = BufferedLockService<S>;
+
+    fn layer(&self, inner: S) -> BufferedLockService<S> {
+        BufferedLockService { inner, settings: Arc::clone(&self.settings) }
+    }
+}
+
+/// The service of [`BufferedLockLayer`]. It passes each request on with an `axum::body::Body`,
+/// which tonic's services accept too.
+#[derive(Clone, Debug)]
+pub struct BufferedLockService<S> {
+    inner: S,
+    settings: Arc<LayerSettings>,
+}
+
+impl<S> BufferedLockService<S> {
+    fn buffers(&self, parts: &mut Parts) -> bool {
+        let Some(filter) = &self.settings.buffer_filter else { return true };
+        route(parts).is_ok_and(|route| filter(&RequestHead::new(parts, &route)))
+    }
+}
+
+impl<S, B, R> Service<Request<B>> for BufferedLockService<S>
+where
+    S: Service<Request<AxumBody>, Response = Response<R>> + Clone + Send + 'static,
+    B: Body<Data = Bytes> + Send + 'static,
+    B::Error: Into<BoxError>,
+    R: Body<Data = Bytes>,
+    R::Error: Into<BoxError>,
+{
+    type Response = Response<LockBody<R>>;
+    type Error = S::Error;
+    type Future = LockFuture<S, AxumBody, R>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request<B>) -> Self::Future {
+        let clone = self.inner.clone();
+        let service = mem::replace(&mut self.inner, clone);
+        let (mut parts, body) = request.map(AxumBody::new).into_parts();
+        let plan = match Decision::new(&self.settings, &mut parts) {
+            Decision::Lock(plan) if !body.is_end_stream() && self.buffers(&mut parts) => plan,
+            decision => {
+                return LockFuture::new(decision, service, Request::from_parts(parts, body));
+            }
+        };
+        let LayerSettings { max_body_size, body_timeout, .. } = *self.settings;
+        LockFuture::receiving(Box::pin(async move {
+            let (time, limit) = match plan.time_left() {
+                Some(left) if left < body_timeout => (left, Limit::RequestDeadline),
+                _ => (body_timeout, Limit::BodyTimeout),
+            };
+            match timeout(time, receive(body, max_body_size)).await {
+                Ok(Some(body)) => {
+                    LockFuture::new(Decision::Lock(plan), service, Request::from_parts(parts, body))
+                }
+                Ok(None) => LockFuture::reject(plan.reject(Limit::BodySize)),
+                Err(_elapsed) => LockFuture::reject(plan.reject(limit)),
+            }
+        }))
+    }
+}
