@@ -24,7 +24,7 @@ use crate::stock::{CountReply, CountRequest, DeductReply, DeductRequest};
 
 /// A service that reports the key of the lock that it runs under.
 #[derive(Clone)]
-struct Probe(Door);
+pub(crate) struct Probe(pub(crate) Door);
 
 #[tonic::async_trait]
 impl Stock for Probe {
@@ -42,7 +42,7 @@ impl Stock for Probe {
 }
 
 /// Binds a free port, and returns its address and its incoming connections.
-async fn incoming() -> (SocketAddr, TcpListenerStream) {
+pub(crate) async fn incoming() -> (SocketAddr, TcpListenerStream) {
     let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
     (listener.local_addr().unwrap(), TcpListenerStream::new(listener))
 }
@@ -55,7 +55,7 @@ async fn serve(router: Router) -> SocketAddr {
 
 type Client = StockClient<tonic::transport::Channel>;
 
-async fn connect(address: SocketAddr) -> Client {
+pub(crate) async fn connect(address: SocketAddr) -> Client {
     StockClient::connect(format!("http://{address}")).await.unwrap()
 }
 

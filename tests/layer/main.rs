@@ -9,6 +9,7 @@ mod kit;
 
 // Tests, grouped by what can break.
 mod client_leaves;
+mod common_stacks;
 mod events;
 mod fits_into_services;
 mod grpc;

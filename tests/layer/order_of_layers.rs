@@ -1,7 +1,5 @@
 //! The lock's position in a stack of layers, relative to retries, transactions, timeouts and
 //! limits.
-//!
-//! From the outside in: trace, authentication, rate limit, **lock**, time-out, transaction, handler.
 
 use std::convert::Infallible;
 use std::pin::Pin;

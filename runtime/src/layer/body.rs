@@ -61,6 +61,13 @@ impl<B> LockBody<B> {
     }
 }
 
+/// An empty body, which outer layers such as CORS and timeouts need for their own responses.
+impl<B> Default for LockBody<B> {
+    fn default() -> Self {
+        Self { state: State::Done }
+    }
+}
+
 impl<B> Body for LockBody<B>
 where
     B: Body<Data = Bytes>,
