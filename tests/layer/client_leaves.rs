@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
+use axum::middleware::{Next, from_fn};
 use axum::response::Response;
 use axum::routing::post as on_post;
 use bytes::Bytes;
@@ -18,7 +19,7 @@ use testkit::{RedisServer, Store, eventually, unique_key};
 use tokio::time::Instant;
 use tokio_stream::StreamExt;
 
-use crate::kit::{A_WHILE, Door, QUEUED, SOON, freed, grpc, post};
+use crate::kit::{Door, QUEUED, SOON, freed, grpc, holds, post};
 
 fn slow(layer: LockLayer, door: &Door) -> Router {
     let door = door.clone();
@@ -87,18 +88,26 @@ async fn stream_that_is_reset_on_a_living_connection_frees_the_lock() {
 async fn handler_that_finishes_does_so_under_its_lock_when_its_client_leaves() {
     let (store, key) = (Store::redis(), unique_key("layer"));
     for version in [Version::Http1, Version::Http2] {
-        let door = Door::closed();
+        let (client, door) = (store.client(), Door::closed());
         let at_door = door.clone();
         let handler = move || async move { at_door.pass().await };
         let method = on_post(handler).route_layer(FinishLayer::new());
-        let method = method.route_layer(LockLayer::new(&store.client(), key.clone()));
-        let address = serve(Router::new().route("/", method)).await;
+        let method = method.route_layer(LockLayer::new(&client, key.clone()));
+        // The server's call stands at this door until it is dropped.
+        let calls = Door::closed();
+        let at_door = calls.clone();
+        let watched = from_fn(move |request, next: Next| {
+            let door = at_door.clone();
+            async move { tokio::join!(door.pass(), next.run(request)).1 }
+        });
+        let address = serve(Router::new().route("/", method).layer(watched)).await;
         let mut connection = Connection::open(address, version).await;
         let asked = tokio::spawn(async move { connection.send(post("/")).await.map(drop) });
         door.wait_for_entry(1).await;
 
         asked.abort();
-        tokio::time::sleep(A_WHILE).await;
+        eventually("the server drops the call", SOON, async || calls.inside() == 0).await;
+        assert_eq!(holds(&client), 1);
         assert!(store.owner_of(&key).await.is_some());
         door.let_in(1);
 

@@ -9,7 +9,7 @@ use distlock::{LockClient, LockKey, OnLost};
 use http::StatusCode;
 use testkit::{Store, eventually, on_basic_stores, unique_key};
 
-use crate::kit::{A_WHILE, Door, SOON, ask, freed, hold, post};
+use crate::kit::{Door, LONG, SOON, ask, freed, hold, holds, loss_is_noticed, post, waiters};
 
 fn app(layer: LockLayer, door: &Door) -> Router {
     let door = door.clone();
@@ -26,16 +26,16 @@ async fn is_free(store: &Store, key: &str) -> bool {
 
 on_basic_stores! {
     async fn handler_whose_client_leaves_finishes_under_its_lock(store: Store) {
-        let key = unique_key("layer");
+        let (client, key) = (store.client(), unique_key("layer"));
         for until in [Hold::UntilResponse, Hold::UntilBodyEnd] {
             let door = Door::closed();
-            let app = app(LockLayer::new(&store.client(), key.clone()).hold(until), &door);
+            let app = app(LockLayer::new(&client, key.clone()).hold(until), &door);
             let asked = tokio::spawn(async move { ask(&app, post("/")).await });
             door.wait_for_entry(1).await;
 
             asked.abort();
             assert!(asked.await.is_err());
-            tokio::time::sleep(A_WHILE).await;
+            assert_eq!((door.inside(), holds(&client)), (1, 1));
             assert!(!is_free(&store, &key).await);
             door.let_in(1);
 
@@ -57,12 +57,12 @@ on_basic_stores! {
 
 on_basic_stores! {
     async fn client_that_leaves_while_it_waits_ends_the_wait(store: Store) {
-        let key = unique_key("layer");
+        let (client, key) = (store.client(), unique_key("layer"));
         let door = Door::open();
-        let app = app(LockLayer::new(&store.client(), key.clone()).wait(SOON), &door);
+        let app = app(LockLayer::new(&client, key.clone()).wait(LONG), &door);
         let held = hold(&store.client(), &key).await;
         let asked = tokio::spawn(async move { ask(&app, post("/")).await });
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        waiters(&client, 1).await;
         asked.abort();
         assert!(asked.await.is_err());
 
@@ -105,16 +105,15 @@ on_basic_stores! {
 
 on_basic_stores! {
     async fn handler_runs_on_after_a_loss_that_is_only_signalled(store: Store) {
-        let key = unique_key("layer");
+        let (client, key) = (store.client(), unique_key("layer"));
         let door = Door::closed();
-        let layer = LockLayer::new(&store.client(), key.clone()).lease(Duration::from_millis(2_000));
+        let layer = LockLayer::new(&client, key.clone()).lease(Duration::from_millis(2_000));
         let app = app(layer.on_lost(OnLost::Signal), &door);
         let asked = tokio::spawn(async move { ask(&app, post("/")).await });
         door.wait_for_entry(1).await;
 
         store.remove(&key).await;
-        // By then a renewal has found the lock gone.
-        tokio::time::sleep(Duration::from_millis(1_600)).await;
+        loss_is_noticed(&client).await;
         door.let_in(1);
 
         assert_eq!(asked.await.unwrap().text(), "finished");

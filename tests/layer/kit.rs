@@ -154,6 +154,17 @@ pub(crate) async fn waiters(client: &LockClient, number: usize) {
     eventually(&format!("{number} callers wait"), SOON, async || waiting() == number).await;
 }
 
+/// Waits until `client` has found one of its locks lost.
+pub(crate) async fn loss_is_noticed(client: &LockClient) {
+    let has_lost = async || client.stats().locks.iter().any(|lock| lock.lost > 0);
+    eventually("the loss is noticed", SOON, has_lost).await;
+}
+
+/// How many locks `client` holds, and has not begun to release.
+pub(crate) fn holds(client: &LockClient) -> usize {
+    client.stats().locks.iter().map(|lock| lock.held).sum()
+}
+
 /// The timeout for a condition that is late only if something is broken. It is half the default
 /// lease, so a lock that is free by then was released, not expired.
 pub(crate) const SOON: Duration = Duration::from_secs(5);
@@ -164,9 +175,6 @@ pub(crate) const ANSWERED: Duration = Duration::from_secs(1);
 /// A wait within which a client also opens the connection for its waiters, and learns over it when
 /// the holder's lease ends.
 pub(crate) const QUEUED: Duration = Duration::from_secs(2);
-
-/// Long enough for a release to take effect, if there was any.
-pub(crate) const A_WHILE: Duration = Duration::from_millis(350);
 
 /// A lease or wait that outlasts any test.
 pub(crate) const LONG: Duration = Duration::from_secs(60);

@@ -24,7 +24,7 @@ use tower::retry::{Policy, RetryLayer};
 use tower::{Layer, ServiceBuilder, ServiceExt, service_fn};
 use tower_http::timeout::TimeoutLayer;
 
-use crate::kit::{A_WHILE, Door, SOON, ask, connected, freed, hold, post, with_header};
+use crate::kit::{Door, SOON, ask, connected, freed, hold, holds, post, waiters, with_header};
 
 /// A policy that retries on 503, each time only after the test allows it.
 #[derive(Clone, Debug)]
@@ -100,10 +100,10 @@ on_basic_stores! {
 
 on_basic_stores! {
     async fn retry_inside_the_lock_keeps_it_between_tries(store: Store) {
-        let key = unique_key("layer");
+        let (client, key) = (store.client(), unique_key("layer"));
         let (tries, retry) = (Arc::new(AtomicU64::new(0)), WhenTold::new());
         let service = ServiceBuilder::new()
-            .layer(LockLayer::new(&store.client(), key.clone()))
+            .layer(LockLayer::new(&client, key.clone()))
             .layer(RetryLayer::new(retry.clone()))
             .service(failing_twice!(tries));
         let asked = tokio::spawn(service.oneshot(http::Request::new(())));
@@ -111,8 +111,7 @@ on_basic_stores! {
         eventually("a try", SOON, async || tries.load(Ordering::SeqCst) == 1).await;
         let owner = store.owner_of(&key).await;
         assert!(owner.is_some());
-        tokio::time::sleep(A_WHILE).await;
-        assert_eq!(store.owner_of(&key).await, owner);
+        assert_eq!(holds(&client), 1);
         retry.tell(1);
         eventually("a try", SOON, async || tries.load(Ordering::SeqCst) == 2).await;
         assert_eq!(store.owner_of(&key).await, owner);
@@ -232,7 +231,7 @@ on_basic_stores! {
 
 on_basic_stores! {
     async fn time_out_inside_the_lock_counts_the_work_and_frees_the_lock(store: Store) {
-        let key = unique_key("layer");
+        let (client, key) = (store.client(), unique_key("layer"));
         let door = Door::closed();
         let at_door = door.clone();
         let limit = Duration::from_millis(150);
@@ -241,10 +240,11 @@ on_basic_stores! {
             "/",
             on_post(handler)
                 .route_layer(TimeoutLayer::with_status_code(StatusCode::GATEWAY_TIMEOUT, limit))
-                .route_layer(LockLayer::new(&store.client(), key.clone())),
+                .route_layer(LockLayer::new(&client, key.clone())),
         );
         let held = hold(&store.client(), &key).await;
         let asked = tokio::spawn(async move { ask(&app, post("/")).await });
+        waiters(&client, 1).await;
         // Wait longer than the limit: time spent waiting for the lock does not count.
         tokio::time::sleep(limit * 2).await;
         held.release().await.unwrap();

@@ -21,7 +21,7 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tower::ServiceExt;
 
-use crate::kit::{Door, SOON, ask, freed, post};
+use crate::kit::{Door, LONG, SOON, ask, freed, loss_is_noticed, post, waiters};
 
 type Frames = mpsc::UnboundedSender<Frame<Bytes>>;
 
@@ -154,15 +154,14 @@ on_basic_stores! {
 
 on_basic_stores! {
     async fn lock_lost_while_streaming_is_only_signalled_if_so_set(store: Store) {
-        let key = unique_key("layer");
-        let layer = LockLayer::new(&store.client(), key.clone()).hold(Hold::UntilBodyEnd);
+        let (client, key) = (store.client(), unique_key("layer"));
+        let layer = LockLayer::new(&client, key.clone()).hold(Hold::UntilBodyEnd);
         let layer = layer.lease(Duration::from_millis(2_000)).on_lost(OnLost::Signal);
         let (app, frames) = streaming(layer);
         let body = app.oneshot(post("/")).await.unwrap().into_body();
 
         store.remove(&key).await;
-        // By then a renewal has found the lock gone.
-        tokio::time::sleep(Duration::from_millis(1_600)).await;
+        loss_is_noticed(&client).await;
         frames.send(data("whole")).unwrap();
         drop(frames);
 
@@ -214,16 +213,15 @@ on_basic_stores! {
 
 on_basic_stores! {
     async fn request_dropped_while_it_waits_gives_its_place_up(store: Store) {
-        let key = unique_key("layer");
-        let app = Router::new().route(
-            "/",
-            on_post(|| async {}).layer(LockLayer::new(&store.client(), key.clone()).wait(SOON)),
-        );
+        let (client, key) = (store.client(), unique_key("layer"));
+        let layer = LockLayer::new(&client, key.clone()).wait(LONG);
+        let app = Router::new().route("/", on_post(|| async {}).layer(layer));
         let held = crate::kit::hold(&store.client(), &key).await;
         let asked = tokio::spawn(async move { ask(&app, post("/")).await });
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        waiters(&client, 1).await;
         asked.abort();
         assert!(asked.await.is_err());
+        waiters(&client, 0).await;
 
         held.release().await.unwrap();
 
