@@ -44,7 +44,7 @@ use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use distlock::layer::LockLayer;
+use distlock::layer::{FinishLayer, LockLayer};
 use distlock::page::LocksPage;
 use distlock::{HeldLock, LockClient, LockError, distributed_lock};
 use rusqlite::{Connection, OptionalExtension};
@@ -67,6 +67,8 @@ fn app(locks: &LockClient, shop: Shop) -> Router {
         .route("/skus/{sku_id}", get(count))
         // On the method, so that neither an unknown path nor a wrong method asks for the lock.
         .route("/skus/{sku_id}/deduct", post(deduct).route_layer(lock))
+        // Locked work runs to completion, even if the client hangs up.
+        .layer(FinishLayer::new())
         .with_state(shop)
 }
 
