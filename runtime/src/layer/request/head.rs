@@ -54,7 +54,17 @@ impl<'a> RequestHead<'a> {
     /// A gRPC client gets the equivalent code. The error's kind is `InvalidKey`, or `Config` if
     /// `status` is below 400.
     ///
-    /// See [keys from a function](crate::layer#keys-from-a-function) for an example.
+    /// ```
+    /// use distlock::layer::RequestHead;
+    /// use distlock::{LockError, LockKey, lock_key};
+    /// # struct User { id: u64 }
+    ///
+    /// fn cart(request: &RequestHead<'_>) -> Result<LockKey, LockError> {
+    ///     let user = request.extensions().get::<User>();
+    ///     let user = user.ok_or_else(|| request.reject(http::StatusCode::UNAUTHORIZED))?;
+    ///     Ok(lock_key!("cart:<user.id>"))
+    /// }
+    /// ```
     #[must_use]
     pub fn reject(&self, status: StatusCode) -> LockError {
         if status.as_u16() < 400 {
