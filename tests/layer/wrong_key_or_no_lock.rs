@@ -8,9 +8,10 @@ use axum::routing::{MethodRouter, any, get as on_get, post as on_post};
 use distlock::layer::{LockLayer, RequestHead};
 use distlock::{HeldLock, LockClient, LockError, distributed_lock, lock_key};
 use http::{Method, StatusCode};
+use testkit::http::{Connection, Version, serve};
 use testkit::{CommandLog, RedisServer, on_basic_stores, unique_key};
 
-use crate::kit::{Door, ask, connected, get, hold, post, request, with_header};
+use crate::kit::{Answer, Door, ask, connected, get, hold, post, request, with_header};
 
 /// Answers with the key that the request is locked by.
 async fn key_of(held: Option<HeldLock>) -> String {
@@ -351,4 +352,40 @@ async fn handler_sees_its_lock_and_a_get_route_serves_head() {
 
     assert!(ask(&app, get("/skus/7")).await.text().starts_with(client.instance()));
     assert_eq!(ask(&app, request("HEAD", "/skus/7")).await.status, StatusCode::OK);
+}
+
+#[tokio::test]
+async fn head_is_locked_where_get_is() {
+    let client = LockClient::in_memory();
+    let _held = hold(&client, "layer").await;
+    for (listed, status) in [(Method::GET, 423), (Method::POST, 200)] {
+        let layer = LockLayer::new(&client, "layer").wait(Duration::ZERO).methods([listed]);
+        let address = serve(Router::new().route("/", on_get(key_of)).layer(layer)).await;
+        for version in [Version::Http1, Version::Http2] {
+            let mut connection = Connection::open(address, version).await;
+            assert_eq!(connection.send(request("HEAD", "/")).await.unwrap().status(), status);
+        }
+    }
+}
+
+#[tokio::test]
+async fn host_gives_one_key_in_both_versions_of_http() {
+    let layer = LockLayer::new(&LockClient::in_memory(), "sync:<header:host>");
+    let address = serve(Router::new().nest("/a", Router::new().route("/b", locked(layer)))).await;
+    for version in [Version::Http1, Version::Http2] {
+        let mut connection = Connection::open(address, version).await;
+        let answer = Answer::read(connection.send(post("/a/b")).await.unwrap()).await.unwrap();
+        assert_eq!(answer.text(), "sync:localhost");
+    }
+}
+
+#[tokio::test]
+async fn router_that_is_not_understood_is_told_the_version_of_axum() {
+    let layer = LockLayer::new(&LockClient::in_memory(), "stock:<sku_id>");
+    let error = layer.check_path("/skus/:sku_id").unwrap_err();
+    assert!(error.to_string().contains("axum 0.8"), "{error}");
+
+    // To the layer, the router of another version looks like no router.
+    let answer = ask(&tower::Layer::layer(&layer, on_post(key_of)), post("/skus/7")).await;
+    assert!(answer.text().contains("axum 0.8"), "{answer:?}");
 }

@@ -88,8 +88,8 @@ impl LockLayer {
     ///
     /// let locks = LockClient::in_memory();
     /// let layer = LockLayer::with_key(&locks, |request: &RequestHead<'_>| {
-    ///     let host = request.uri().host().unwrap_or("none");
-    ///     lock_key!("sync:<host>")
+    ///     let host = request.header("host")?.to_ascii_lowercase();
+    ///     Ok(lock_key!("sync:<host>"))
     /// });
     /// ```
     pub fn with_key(client: &LockClient, extract_key: impl ExtractKey) -> Self {
@@ -194,11 +194,16 @@ impl LockLayer {
     }
 
     /// Locks only requests with one of these methods. Needed when the layer wraps a whole router,
-    /// where it also sees methods that a route does not have.
+    /// where it also sees methods that a route does not have. `GET` includes `HEAD`, for which axum
+    /// runs the same handler.
     ///
     /// Defaults to all methods.
     pub fn methods(mut self, methods: impl IntoIterator<Item = Method>) -> Self {
-        self.settings_mut().methods = Some(methods.into_iter().collect());
+        let mut methods = Vec::from_iter(methods);
+        if methods.contains(&Method::GET) {
+            methods.push(Method::HEAD);
+        }
+        self.settings_mut().methods = Some(methods);
         self
     }
 
@@ -211,11 +216,10 @@ impl LockLayer {
     /// ```
     /// use distlock::LockClient;
     /// use distlock::layer::LockLayer;
-    /// use http::Method;
     ///
     /// let locks = LockClient::in_memory();
     /// let layer = LockLayer::new(&locks, "report:<header:x-tenant>")
-    ///     .when(|request| request.method() != Method::GET);
+    ///     .when(|request| !request.method().is_safe());
     /// ```
     pub fn when(
         mut self,

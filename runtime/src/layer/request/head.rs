@@ -78,12 +78,19 @@ impl<'a> RequestHead<'a> {
             .with_status(status.as_u16())
     }
 
-    /// Returns the single value of a header, or of a gRPC metadata entry.
+    /// Returns the single value of a header, or of a gRPC metadata entry. If there is no `host`
+    /// header, as in HTTP/2, the authority of the URI takes its place.
     ///
     /// # Errors
     ///
     /// `InvalidKey`: the header is missing, repeated, or not visible ASCII.
     pub fn header(&self, name: &str) -> Result<&'a str, LockError> {
+        if name.eq_ignore_ascii_case("host")
+            && !self.headers().contains_key(name)
+            && let Some(authority) = self.uri().authority()
+        {
+            return Ok(authority.as_str());
+        }
         let value = only(self.parts.headers.get_all(name).iter(), format_args!("header `{name}`"))?;
         value.to_str().map_err(|_| invalid(format!("the header `{name}` is not ASCII text")))
     }
