@@ -157,3 +157,38 @@ async fn lost_store_is_one_line_and_so_is_its_return() {
     let [back] = &warnings[..] else { panic!("one warning: {warnings:?}") };
     assert!(back.contains("the lock store is back"), "{back}");
 }
+
+#[tokio::test]
+async fn ambiguous_placeholder_keeps_its_key_and_is_warned_of_once() {
+    let notes = Notes::default();
+    let _quiet = tracing::subscriber::set_default(notes.clone());
+    let client = LockClient::in_memory();
+    for (template, outer, inner, key, expected) in [
+        ("k:<path>", "/1", "/{*path}", "k:%2F1%2F2", Some("`<path>` takes the whole path")),
+        ("k:<method>", "/1", "/{method}", "k:POST", Some("`<method>` takes the HTTP method")),
+        ("k:<id as u64>", "/{id}", "/{id}", "k:2", Some("`<id>` takes the last")),
+        ("k:<id as u64>", "/{id}", "/{path}", "k:1", None),
+        ("k:<path>", "/{id}", "/{id}", "k:%2F1%2F2", None),
+    ] {
+        for (checks, requests) in [(1, 0), (0, 2), (2, 2)] {
+            let layer = LockLayer::new(&client, template);
+            for _ in 0..checks {
+                layer.check_path(&format!("{outer}{inner}")).unwrap();
+            }
+            let handler = on_post(async |held: HeldLock| held.key().to_owned()).route_layer(layer);
+            let app = Router::new().nest(outer, Router::new().route(inner, handler));
+            for _ in 0..requests {
+                assert_eq!(ask(&app, post("/1/2")).await.text(), key);
+            }
+
+            match (&notes.take()[..], expected) {
+                ([], None) => {}
+                ([(Level::WARN, error, message)], Some(expected)) => {
+                    assert!(error.contains(expected), "{error}");
+                    assert!(message.contains("rename the path parameter"), "{message}");
+                }
+                (events, _) => panic!("{template} on {outer}{inner}: {events:?}"),
+            }
+        }
+    }
+}

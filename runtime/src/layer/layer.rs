@@ -308,7 +308,8 @@ impl LockLayer {
     }
 
     /// Checks that the key can be built on the route `path`, as passed to axum's `Router::route`.
-    /// Call it at startup; otherwise a mistake first shows as a 500 response.
+    /// Call it at startup; otherwise a mistake first shows as a 500 response. It also logs the
+    /// warning for an [ambiguous placeholder](super#keys), so include the prefix of a nested route.
     ///
     /// # Errors
     ///

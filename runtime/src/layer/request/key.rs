@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use distlock_template::{RoutePart, RouteSource, Segment, Template, TemplateError, ValueType};
 
@@ -11,6 +11,7 @@ use super::route::unknown_parameter;
 use super::value::Value;
 use crate::error::LockError;
 use crate::key::{self, KeyBuilder, LockKey};
+use crate::observe::telemetry;
 use crate::options::LockOptions;
 
 /// Extracts the lock key from a request.
@@ -165,7 +166,7 @@ pub(crate) struct RouteKey {
 #[derive(Debug)]
 enum Piece {
     Literal(String),
-    Value { placeholder: Cow<'static, str>, source: Source, value_type: ValueType },
+    Value { placeholder: Cow<'static, str>, source: Source, value_type: ValueType, warning: Once },
 }
 
 #[derive(Debug)]
@@ -197,6 +198,7 @@ impl RouteKey {
     pub(crate) fn check_path(&self, path: &str) -> Result<(), LockError> {
         let known = parameters_of(path);
         self.check_literals(&known)?;
+        self.warn_if_ambiguous(|name| known.iter().filter(|known| **known == name).count());
         for piece in &self.pieces {
             if let Piece::Value { source: Source::Parameter(name), .. } = piece
                 && !known.contains(&name.as_str())
@@ -210,14 +212,15 @@ impl RouteKey {
 
     fn key(&self, request: &RequestHead<'_>) -> Result<LockKey, LockError> {
         // The names of the route's parameters are known only once there is a request.
-        if self.suspects.iter().any(|word| request.route().has_parameter(word)) {
+        if self.suspects.iter().any(|word| request.route().count_parameters(word) > 0) {
             self.check_literals(&request.route().parameter_names())?;
         }
+        self.warn_if_ambiguous(|name| request.route().count_parameters(name));
         let mut key = KeyBuilder::new(self.template.clone()).options(self.options.clone());
         for piece in &self.pieces {
             key = match piece {
                 Piece::Literal(text) => key.literal(text),
-                Piece::Value { placeholder, source, value_type } => {
+                Piece::Value { placeholder, source, value_type, .. } => {
                     let text = source.read(request)?;
                     let value = Value::read(text, *value_type)
                         .ok_or_else(|| mistyped(placeholder, *value_type))?;
@@ -226,6 +229,24 @@ impl RouteKey {
             };
         }
         Ok(key.finish())
+    }
+
+    /// Warns once for each placeholder that could mean two values, given the `count` of the route's
+    /// parameters with a name. This is not an error, since the value may be the intended one.
+    fn warn_if_ambiguous(&self, count: impl Fn(&str) -> usize) {
+        for piece in &self.pieces {
+            let Piece::Value { source, warning, .. } = piece else { continue };
+            let (name, value) = match source {
+                Source::Method if count("method") > 0 => ("method", "the HTTP method, not the"),
+                Source::Parameter(name) if count(name) > 1 => (name.as_str(), "the last"),
+                Source::Path if count("path") > 0 => ("path", "the whole path, not the"),
+                _ => continue,
+            };
+            warning.call_once(|| {
+                let reason = format!("`<{name}>` takes {value} path parameter of that name");
+                telemetry::ambiguous_placeholder(&self.template, &reason);
+            });
+        }
     }
 
     /// Refuses text such as `{sku_id}` or `$sku_id` where `sku_id` is a parameter: all requests would share
@@ -263,7 +284,7 @@ impl Piece {
             RouteSource::Query(name) => Source::Query(name.to_owned()),
         };
         let placeholder = Cow::Owned(placeholder.text().to_owned());
-        Ok(Self::Value { placeholder, source, value_type })
+        Ok(Self::Value { placeholder, source, value_type, warning: Once::new() })
     }
 }
 

@@ -47,8 +47,8 @@ impl Route {
         self.parameters().map(|(name, _)| name).collect()
     }
 
-    pub(crate) fn has_parameter(&self, name: &str) -> bool {
-        self.parameters().any(|(known, _)| known == name)
+    pub(crate) fn count_parameters(&self, name: &str) -> usize {
+        self.parameters().filter(|(known, _)| *known == name).count()
     }
 
     fn parameters(&self) -> impl Iterator<Item = (&str, &str)> {

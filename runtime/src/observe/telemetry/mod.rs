@@ -199,6 +199,17 @@ pub(crate) fn route_misconfigured(error: &LockError) {
     event!(ERROR, "the lock of a route is misconfigured", "distlock.error" = error);
 }
 
+/// A placeholder in the key of a route could mean two values.
+#[cfg(feature = "tower")]
+pub(crate) fn ambiguous_placeholder(lock: &str, reason: &str) {
+    event!(
+        WARN,
+        "a placeholder in the key of a route is ambiguous: rename the path parameter",
+        "distlock.lock" = lock,
+        "distlock.error" = reason
+    );
+}
+
 /// A request that matches no route was handled, and so without its lock.
 #[cfg(feature = "tower")]
 pub(crate) fn unmatched_request_handled(lock: &dyn Display) {
