@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use distlock::layer::{FinishLayer, Hold, LockLayer, LockService};
-use distlock::{HeldLock, LockClient, LockError, LockKey};
+use distlock::{HeldLock, LockClient, LockError, LockKey, distributed_lock};
 use testkit::{Store, unique_key};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -221,6 +221,60 @@ async fn error_of_a_lock_becomes_a_status() {
     let invalid = client.lock(LockKey::literal("")).acquire().await.unwrap_err();
     assert_eq!(Status::from(invalid).code(), Code::InvalidArgument);
     let _: Arc<dyn std::error::Error> = Arc::new(status);
+}
+
+/// A service whose methods have the attribute. `deduct` needs a second lock half-way.
+struct Annotated {
+    locks: LockClient,
+    door: Door,
+}
+
+#[tonic::async_trait]
+impl Stock for Annotated {
+    #[distributed_lock(key = "stock:<request.get_ref().sku_id>", client = self.locks, wait = "60s")]
+    async fn deduct(
+        &self,
+        request: Request<DeductRequest>,
+    ) -> Result<Response<DeductReply>, Status> {
+        self.door.pass().await;
+        self.count(count()).await?;
+        Ok(Response::new(DeductReply { deducted: true, left: request.get_ref().quantity }))
+    }
+
+    #[distributed_lock(key = "count", client = self.locks)]
+    async fn count(&self, _: Request<CountRequest>) -> Result<Response<CountReply>, Status> {
+        Ok(Response::new(CountReply { items: 1 }))
+    }
+}
+
+#[tokio::test]
+async fn shutdown_forbids_the_retry_of_an_annotated_method_only_if_it_has_begun() {
+    // Without a grace period the method is dropped. With one, its second lock is refused.
+    for grace in [Duration::ZERO, LONG] {
+        let (locks, door) = (LockClient::in_memory(), Door::closed());
+        let service = StockServer::new(Annotated { locks: locks.clone(), door: door.clone() });
+        let client = connect(serve(Server::builder().add_service(service)).await).await;
+        let pushback = || {
+            let mut client = client.clone();
+            tokio::spawn(async move {
+                let status = client.deduct(deduct()).await.unwrap_err();
+                assert_eq!(status.code(), Code::Unavailable);
+                status.metadata().get("grpc-retry-pushback-ms").cloned()
+            })
+        };
+        let begun = pushback();
+        door.wait_for_entry(1).await;
+        let waiting = pushback();
+        waiters(&locks, 1).await;
+
+        let shutdown = tokio::spawn(async move { locks.shutdown(grace).await });
+
+        assert_eq!(waiting.await.unwrap(), None);
+        assert_eq!(pushback().await.unwrap(), None);
+        door.let_in(usize::from(grace == LONG));
+        assert_eq!(begun.await.unwrap().expect("a pushback"), "-1");
+        shutdown.await.unwrap().unwrap();
+    }
 }
 
 /// A `DeductRequest` with a field that the server does not know.

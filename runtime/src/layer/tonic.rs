@@ -11,6 +11,7 @@ use super::response::description::{Circumstances, Description};
 use super::response::grpc::{DO_NOT_RETRY, RETRY_PUSHBACK, status_with_retry_info};
 use super::service::LockService;
 use crate::error::{LockError, LockErrorKind};
+use crate::scope;
 
 impl<S: NamedService> NamedService for LockService<S> {
     const NAME: &'static str = S::NAME;
@@ -36,12 +37,24 @@ impl From<LockError> for Status {
             Bytes::from(status_with_retry_info(description.grpc_code, &message, delay))
         });
         let mut metadata = MetadataMap::new();
-        // Forbid automatic retries, since the method may have done part of its work. For other
-        // errors, the client's retry policy decides.
-        if let LockErrorKind::HoldLimit | LockErrorKind::Lost { .. } = error.kind() {
+        // For other errors, the client's retry policy decides.
+        if has_interrupted_work(&error) {
             metadata.insert(RETRY_PUSHBACK, MetadataValue::from_static(DO_NOT_RETRY));
         }
         let code = Code::from_i32(i32::from(description.grpc_code));
         Self::with_details_and_metadata(code, message, details.unwrap_or_default(), metadata)
+    }
+}
+
+/// Whether `error` has stopped locked work half-way, which an automatic retry would repeat.
+fn has_interrupted_work(error: &LockError) -> bool {
+    match error.kind() {
+        LockErrorKind::HoldLimit | LockErrorKind::Lost { .. } => true,
+        // A call that was refused reports its wait. It still stops the locked body around it.
+        LockErrorKind::ShutDown => {
+            let was_held = error.key().is_some() && error.waited().is_none();
+            was_held || scope::current().is_some()
+        }
+        _ => false,
     }
 }
