@@ -2,57 +2,26 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::thread;
-use std::time::{Duration, Instant};
 
 use testkit::RedisServer;
 
 /// A server on a free port, killed on drop.
 #[derive(Debug)]
 pub(crate) struct Server {
-    kind: Kind,
     server: RedisServer,
     questions: BufReader<TcpStream>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    /// The only node of a cluster.
-    Clustered,
-    Single,
-}
-
 impl Server {
     pub(crate) fn start() -> Self {
-        Self::start_as(Kind::Single, &[])
-    }
-
-    /// The only node of a cluster.
-    pub(crate) fn start_clustered(more: &[&str]) -> Self {
-        let options = ["--cluster-enabled", "yes", "--cluster-announce-ip", "127.0.0.1"];
-        let mut server = Self::start_as(Kind::Clustered, &[&options, more].concat());
-        server.ask("CLUSTER ADDSLOTSRANGE 0 16383");
-        let begun_at = Instant::now();
-        while !server.ask("CLUSTER INFO").contains("cluster_state:ok") {
-            assert!(begun_at.elapsed() < START_LIMIT, "a node with all slots is a cluster");
-            thread::sleep(Duration::from_millis(5));
-        }
-        server
-    }
-
-    fn start_as(kind: Kind, options: &[&str]) -> Self {
-        let server = RedisServer::with_arguments(options);
+        let server = RedisServer::with_arguments(&[]);
         let stream = TcpStream::connect(server.address()).expect("the server runs");
         stream.set_nodelay(true).expect("a socket of ours");
-        Self { kind, server, questions: BufReader::new(stream) }
+        Self { server, questions: BufReader::new(stream) }
     }
 
     pub(crate) fn url(&self) -> String {
-        let scheme = match self.kind {
-            Kind::Clustered => "redis-cluster",
-            Kind::Single => "redis",
-        };
-        format!("{scheme}://127.0.0.1:{}/", self.port())
+        format!("redis://127.0.0.1:{}/", self.port())
     }
 
     pub(crate) fn port(&self) -> u16 {
@@ -131,4 +100,3 @@ fn field(info: &str, name: &str) -> f64 {
 }
 
 const SCRIPTS: &str = "latency_percentiles_usec_evalsha:";
-const START_LIMIT: Duration = Duration::from_secs(10);

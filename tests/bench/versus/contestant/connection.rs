@@ -1,8 +1,6 @@
 //! Connections for the hand-written contestants. They have distlock's type and settings, so that
 //! any difference comes from the lock.
 
-use std::time::Duration;
-
 use redis::aio::{AsyncPushSender, MultiplexedConnection};
 use redis::{AsyncConnectionConfig, Client, IntoConnectionInfo, ProtocolVersion};
 
@@ -22,11 +20,6 @@ fn options() -> AsyncConnectionConfig {
 
 pub(crate) async fn connect(url: &str) -> MultiplexedConnection {
     open(url, &options()).await
-}
-
-/// Connects with the `redis` crate's default response timeout.
-pub(super) async fn connect_with_time_out(url: &str) -> MultiplexedConnection {
-    open(url, &options().set_response_timeout(Some(Duration::from_millis(500)))).await
 }
 
 pub(super) async fn connect_listening(

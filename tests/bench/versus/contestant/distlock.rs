@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use distlock::{
-    LockClient, LockClientBuilder, LockGuard, LockOptions, LockRequest, Release, lock_key,
-};
+use distlock::{LockClient, LockClientBuilder, LockGuard, LockOptions, LockRequest, lock_key};
 
 pub(crate) struct Distlock {
     client: LockClient,
@@ -45,12 +43,6 @@ impl Distlock {
 
     pub(super) async fn hold_alone(&self, key: u64) -> LockGuard {
         self.plain(key).acquire().await.expect("waits long enough")
-    }
-
-    /// An empty section that does not wait for its release.
-    pub(crate) async fn section_released_in_background(&self, key: u64) {
-        let request = self.request(key).release(Release::Background);
-        request.run(|_| async {}).await.expect("no loss");
     }
 
     pub(crate) fn client(&self) -> &LockClient {

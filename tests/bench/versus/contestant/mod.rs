@@ -11,7 +11,6 @@ use ::distlock::LockOptions;
 use futures_util::FutureExt as _;
 
 mod async_redis_lock;
-mod blpop;
 pub(crate) mod connection;
 mod distlock;
 mod distributed_lock_redis;
@@ -24,16 +23,11 @@ mod rslock;
 pub(crate) use self::distlock::Distlock;
 use self::distributed_lock_redis::{DistributedLockRedis, Kind};
 pub(crate) use self::raw::Raw;
-use self::raw::Words;
 
 /// A contestant's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Name {
     Distlock,
-    /// distlock on a single-node cluster.
-    DistlockCluster,
-    /// distlock on a single-node cluster that refuses the multi-slot script.
-    DistlockPipelines,
     /// distlock while viewers list the server's locks.
     DistlockViewed,
     /// distlock's locks with up to [`LIMIT`] holders.
@@ -42,23 +36,16 @@ pub(crate) enum Name {
     DistlockShared,
     /// `SET NX PX` and a compare-and-delete script: the minimum for any lock.
     Raw,
-    /// Like `Raw`, but with distlock's commands, which also check for waiters: the speed that
-    /// distlock would have if it only sent them.
-    RawQueued,
     /// The minimal lock with waiting: the release script hands over and publishes a message, and
     /// the receiver confirms in one round trip. It handles no failures.
     RawGrant,
     /// Polls a script that counts the holders.
     RawLimited,
-    /// A Rust version of the `BLPOP` wait in python-redis-lock, the fastest non-Rust library.
-    Blpop,
     AsyncRedisLock,
     DistributedLockRedis,
     /// The reader-writer lock of `distributed-lock-redis`.
     DistributedReaders,
     DistributedSemaphore,
-    /// Python's `python-redis-lock`.
-    PythonRedisLock,
     /// Go's `bsm/redislock`.
     Redislock,
     /// The `RLock` of Java's Redisson.
@@ -74,7 +61,6 @@ pub(crate) enum Contestant {
     Raw(Raw),
     RawGrant(raw_grant::RawGrant),
     RawLimited(raw_limited::RawLimited),
-    Blpop(blpop::Blpop),
     AsyncRedisLock(async_redis_lock::AsyncRedisLock),
     DistributedLockRedis(DistributedLockRedis),
     Rslock(rslock::Rslock),
@@ -86,30 +72,24 @@ pub(crate) enum Guard {
     Raw(raw::Held),
     RawGrant(raw_grant::Held),
     RawLimited(raw_limited::Held),
-    Blpop(blpop::Held),
     AsyncRedisLock(Box<::async_redis_lock::Lock>),
     DistributedLockRedis(Box<distributed_lock_redis::Held>),
     Rslock(::rslock::LockGuard),
 }
 
 impl Name {
-    pub(crate) const ALL: [Self; 20] = [
+    pub(crate) const ALL: [Self; 15] = [
         Self::Distlock,
-        Self::DistlockCluster,
-        Self::DistlockPipelines,
         Self::DistlockViewed,
         Self::DistlockLimited,
         Self::DistlockShared,
         Self::Raw,
-        Self::RawQueued,
         Self::RawGrant,
         Self::RawLimited,
-        Self::Blpop,
         Self::AsyncRedisLock,
         Self::DistributedLockRedis,
         Self::DistributedReaders,
         Self::DistributedSemaphore,
-        Self::PythonRedisLock,
         Self::Redislock,
         Self::Redisson,
         Self::Redsync,
@@ -132,24 +112,10 @@ impl Name {
         Self::Rslock,
     ];
 
-    /// `SHARING`, plus the contestants that need a connection per waiter.
-    pub(crate) const HANDING_OVER: [Self; 9] = [
-        Self::Distlock,
-        Self::RawGrant,
-        Self::Blpop,
-        Self::AsyncRedisLock,
-        Self::PythonRedisLock,
-        Self::Redislock,
-        Self::Redisson,
-        Self::Redsync,
-        Self::Rslock,
-    ];
-
     /// The contestants that are compared on free locks.
-    pub(crate) const TAKING: [Self; 9] = [
+    pub(crate) const TAKING: [Self; 8] = [
         Self::Distlock,
         Self::Raw,
-        Self::RawQueued,
         Self::AsyncRedisLock,
         Self::DistributedLockRedis,
         Self::Redislock,
@@ -168,21 +134,16 @@ impl Name {
     pub(crate) const fn text(self) -> &'static str {
         match self {
             Self::Distlock => "distlock",
-            Self::DistlockCluster => "distlock-cluster",
-            Self::DistlockPipelines => "distlock-cluster-pipelines",
             Self::DistlockViewed => "distlock-viewed",
             Self::DistlockLimited => "distlock-limited",
             Self::DistlockShared => "distlock-shared",
             Self::Raw => "raw",
-            Self::RawQueued => "raw-queued",
             Self::RawGrant => "raw-grant",
             Self::RawLimited => "raw-limited",
-            Self::Blpop => "blpop",
             Self::AsyncRedisLock => "async-redis-lock",
             Self::DistributedLockRedis => "distributed-lock-redis",
             Self::DistributedReaders => "distributed-lock-redis-readers",
             Self::DistributedSemaphore => "distributed-lock-redis-semaphore",
-            Self::PythonRedisLock => "python-redis-lock",
             Self::Redislock => "redislock",
             Self::Redisson => "redisson",
             Self::Redsync => "redsync",
@@ -203,7 +164,6 @@ impl Name {
                 | Self::DistributedLockRedis
                 | Self::DistributedReaders
                 | Self::DistributedSemaphore
-                | Self::PythonRedisLock
                 | Self::Redislock
                 | Self::Redisson
                 | Self::Redsync
@@ -218,10 +178,9 @@ impl Contestant {
             Self::DistributedLockRedis(DistributedLockRedis::connect(url, lease, kind).await)
         };
         match name {
-            Name::Distlock
-            | Name::DistlockCluster
-            | Name::DistlockPipelines
-            | Name::DistlockViewed => Self::Distlock(Distlock::connect(url, lease).await),
+            Name::Distlock | Name::DistlockViewed => {
+                Self::Distlock(Distlock::connect(url, lease).await)
+            }
             Name::DistlockLimited => {
                 let options = LockOptions::new().max_holders(LIMIT);
                 Self::Distlock(Distlock::connect_with(url, lease, options).await)
@@ -230,20 +189,18 @@ impl Contestant {
                 let options = LockOptions::new().shared();
                 Self::Distlock(Distlock::connect_with(url, lease, options).await)
             }
-            Name::Raw => Self::Raw(Raw::connect(url, lease, Words::Least).await),
-            Name::RawQueued => Self::Raw(Raw::connect(url, lease, Words::Distlocks).await),
+            Name::Raw => Self::Raw(Raw::connect(url, lease).await),
             Name::RawGrant => Self::RawGrant(raw_grant::RawGrant::connect(url, lease).await),
             Name::RawLimited => {
                 Self::RawLimited(raw_limited::RawLimited::connect(url, lease).await)
             }
-            Name::Blpop => Self::Blpop(blpop::Blpop::connect(url, lease).await),
             Name::AsyncRedisLock => {
                 Self::AsyncRedisLock(async_redis_lock::AsyncRedisLock::connect(url, lease).await)
             }
             Name::DistributedLockRedis => distributed(Kind::Lock).await,
             Name::DistributedReaders => distributed(Kind::ReadersAndWriter).await,
             Name::DistributedSemaphore => distributed(Kind::Semaphore).await,
-            Name::PythonRedisLock | Name::Redislock | Name::Redisson | Name::Redsync => {
+            Name::Redislock | Name::Redisson | Name::Redsync => {
                 unreachable!("it has a program of its own")
             }
             Name::Rslock => Self::Rslock(rslock::Rslock::connect(url, lease)),
@@ -294,7 +251,7 @@ impl Contestant {
                     locks.hold(key).await.release().await;
                 }
             }),
-            Self::Raw(_) | Self::RawLimited(_) | Self::Blpop(_) | Self::DistributedLockRedis(_) => {
+            Self::Raw(_) | Self::RawLimited(_) | Self::DistributedLockRedis(_) => {
                 Box::pin(async move { this.section(key, || ()).await })
             }
         }
@@ -329,7 +286,6 @@ impl Contestant {
             Self::Raw(locks) => Guard::Raw(locks.hold(key).await),
             Self::RawGrant(locks) => Guard::RawGrant(locks.hold(key).await),
             Self::RawLimited(locks) => Guard::RawLimited(locks.hold(key).await),
-            Self::Blpop(locks) => Guard::Blpop(locks.hold(key).await),
             Self::AsyncRedisLock(locks) => Guard::AsyncRedisLock(Box::new(locks.hold(key).await)),
             Self::DistributedLockRedis(locks) => {
                 Guard::DistributedLockRedis(Box::new(locks.hold(key).await))
@@ -356,13 +312,12 @@ impl Contestant {
             (Self::Raw(locks), Guard::Raw(held)) => locks.release(held).await,
             (Self::RawGrant(locks), Guard::RawGrant(held)) => locks.release(held).await,
             (Self::RawLimited(locks), Guard::RawLimited(held)) => locks.release(held).await,
-            (Self::Blpop(locks), Guard::Blpop(held)) => locks.release(held).await,
             (_, Guard::AsyncRedisLock(lock)) => lock.release().await.expect("no loss"),
             (_, Guard::DistributedLockRedis(handle)) => {
                 distributed_lock_redis::release(*handle).await;
             }
             (_, Guard::Rslock(guard)) => guard.release().await,
-            (_, Guard::Raw(_) | Guard::RawGrant(_) | Guard::RawLimited(_) | Guard::Blpop(_)) => {
+            (_, Guard::Raw(_) | Guard::RawGrant(_) | Guard::RawLimited(_)) => {
                 unreachable!("a hold of this contestant")
             }
         }

@@ -15,13 +15,7 @@ pub(super) fn is_foreign(name: Name) -> bool {
 /// binary or is not installed.
 pub(crate) fn of(name: Name) -> Option<Command> {
     let found = env::var_os(variable_of(name)?)?;
-    let source = |path| format!("{}/{path}", env!("CARGO_MANIFEST_DIR"));
     Some(match name {
-        Name::PythonRedisLock => {
-            let mut python = Command::new(found);
-            python.arg(source("versus/contestant/python_redis_lock.py"));
-            python
-        }
         Name::Redisson => {
             let mut java = Command::new("java");
             java.arg("-cp").arg(found).arg("Bench");
@@ -33,7 +27,6 @@ pub(crate) fn of(name: Name) -> Option<Command> {
 
 fn variable_of(name: Name) -> Option<&'static str> {
     match name {
-        Name::PythonRedisLock => Some("DISTLOCK_PEERS_PYTHON"),
         Name::Redisson => Some("DISTLOCK_PEERS_REDISSON"),
         Name::Redislock | Name::Redsync => Some("DISTLOCK_PEERS_GO"),
         _ => None,

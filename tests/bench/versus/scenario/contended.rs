@@ -60,7 +60,7 @@ pub(super) fn measure_turns(scenario: &'static str, bench: &mut Bench) {
 
 /// Runs `processes` processes with `waiters` waiters each. Every waiter runs `share` sections of a
 /// millisecond. A `turn_us` of zero keeps the default `local_handoff`.
-pub(super) fn observe_share(
+fn observe_share(
     title: String,
     bench: &mut Bench,
     (processes, waiters, share): (u64, u64, u64),

@@ -24,7 +24,7 @@ pub(super) fn measure(scenario: &'static str, bench: &mut Bench) {
     let mut figures = Figures::new(scenario);
     let wait_ms = bench.options.pick(5_000, 2_000);
     let mut samples: BTreeMap<Name, Vec<f64>> = BTreeMap::new();
-    bench.take_turns(&Name::HANDING_OVER, |bench, name, round| {
+    bench.take_turns(&Name::SHARING, |bench, name, round| {
         // Count commands with many waiters per key, but time with a single waiter.
         let waiters = if round == Round::Counted { CROWD } else { 1 };
         let job = bench.job(scenario, name).with("keys", KEYS);
@@ -108,7 +108,7 @@ pub(super) async fn hold_all(contestant: &Contestant, keys: u64) -> Vec<Guard> {
 }
 
 /// Starts `waiters` waiters for each of `keys` locks, and reports when each body began.
-pub(super) async fn wait_for(contestant: &Arc<Contestant>, keys: u64, waiters: u64) {
+async fn wait_for(contestant: &Arc<Contestant>, keys: u64, waiters: u64) {
     warm_up(contestant).await;
     station::ready();
     let mut running = JoinSet::new();

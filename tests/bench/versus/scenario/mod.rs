@@ -12,17 +12,11 @@ use crate::contestant::{Contestant, Distlock};
 use crate::job::Job;
 use crate::station;
 
-mod background;
-mod cluster;
 mod contended;
-mod crash;
 mod flash_sale;
 mod handover;
-mod hostile;
 mod limited;
 mod readers;
-mod reentry;
-mod scale;
 mod sections;
 mod uncontended;
 mod viewers;
@@ -76,26 +70,22 @@ fn runtime(job: &Job) -> Runtime {
 /// Runs `body` on the child's runtime with its contestant.
 fn with_contestant<F: Future<Output = ()>>(job: &Job, body: impl FnOnce(Contestant) -> F) {
     runtime(job).block_on(async {
-        let lease = match job.setting("lease_ms") {
-            0 => LEASE,
-            lease_ms => Duration::from_millis(lease_ms),
-        };
         let contestant = match job.setting("turn_us") {
-            0 => Contestant::connect(job.contestant, &job.url, lease).await,
+            0 => Contestant::connect(job.contestant, &job.url, LEASE).await,
             turn_us => {
                 let turn = Duration::from_micros(turn_us);
-                Contestant::Distlock(Distlock::connect_with_turns(&job.url, lease, turn).await)
+                Contestant::Distlock(Distlock::connect_with_turns(&job.url, LEASE, turn).await)
             }
         };
         body(contestant).await;
     });
 }
 
-/// The lease of all contestants, unless the job sets another.
+/// The lease of all contestants.
 const LEASE: Duration = Duration::from_secs(10);
 const LONGEST_JOB: Duration = Duration::from_secs(90);
 
-static ALL: [Scenario; 19] = [
+static ALL: [Scenario; 13] = [
     Scenario { name: "uncontended", measure: uncontended::measure, work: uncontended::work },
     Scenario {
         name: "uncontended-one-thread",
@@ -105,18 +95,12 @@ static ALL: [Scenario; 19] = [
     Scenario { name: "kinds", measure: uncontended::measure_kinds, work: uncontended::work },
     Scenario { name: "limited", measure: limited::measure, work: limited::work },
     Scenario { name: "readers", measure: readers::measure, work: readers::work },
-    Scenario { name: "background", measure: background::measure, work: background::work },
-    Scenario { name: "re-entry", measure: reentry::measure, work: reentry::work },
     Scenario { name: "contended-share", measure: contended::measure_share, work: contended::work },
     Scenario { name: "contended-rate", measure: contended::measure_rate, work: contended::work },
     Scenario { name: "flash-sale", measure: flash_sale::measure, work: flash_sale::work },
     Scenario { name: "local-handoff", measure: contended::measure_turns, work: contended::work },
     Scenario { name: "hand-over", measure: handover::measure, work: handover::work },
-    Scenario { name: "crash", measure: crash::measure, work: crash::work },
     Scenario { name: "watchdog", measure: watchdog::measure, work: watchdog::work },
     Scenario { name: "waiters", measure: waiters::measure, work: waiters::work },
-    Scenario { name: "scale", measure: scale::measure, work: scale::work },
-    Scenario { name: "cluster", measure: cluster::measure, work: uncontended::work },
     Scenario { name: "viewers", measure: viewers::measure, work: viewers::work },
-    Scenario { name: "hostile", measure: hostile::measure, work: hostile::work },
 ];

@@ -57,7 +57,7 @@ fn measure_on(scenario: &'static str, bench: &mut Bench, threads: u64) {
 
 /// Runs `tasks` tasks that cycle through `keys` keys. `threads` is 1 for a single thread, or 0 for
 /// tokio's default.
-pub(super) fn observe(
+fn observe(
     title: String,
     bench: &mut Bench,
     (threads, tasks, keys): (u64, u64, u64),

@@ -32,7 +32,7 @@ pub(super) fn measure(scenario: &'static str, bench: &mut Bench) {
 }
 
 /// Starts `waiters` waiters spread over `keys` keys, then cancels them.
-pub(super) fn observe(
+fn observe(
     title: String,
     bench: &mut Bench,
     (waiters, keys): (u64, u64),

@@ -49,12 +49,7 @@ fn measure_size(
 }
 
 /// Holds `locks` locks over several renewals, and measures the cost.
-pub(super) fn observe(
-    title: String,
-    bench: &mut Bench,
-    locks: u64,
-    contestants: &[Name],
-) -> Figures {
+fn observe(title: String, bench: &mut Bench, locks: u64, contestants: &[Name]) -> Figures {
     let mut figures = Figures::new(title);
     // Whole thirds of a lease, so that every lock is renewed equally often.
     let window_ms = bench.options.pick(3, 1) * LEASE.as_millis() as u64 / 3;
