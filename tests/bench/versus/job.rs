@@ -24,6 +24,11 @@ impl Job {
         self
     }
 
+    #[must_use]
+    pub(crate) fn done_by(self, contestant: Name) -> Self {
+        Self { contestant, ..self }
+    }
+
     /// The value of a setting; zero if the parent did not set it.
     pub(crate) fn setting(&self, name: &str) -> u64 {
         self.settings.get(name).copied().unwrap_or(0)

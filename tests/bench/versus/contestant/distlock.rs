@@ -1,12 +1,13 @@
 //! distlock as a contestant.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use distlock::{LockClient, LockClientBuilder, LockGuard, LockOptions, LockRequest, lock_key};
 
 pub(crate) struct Distlock {
     client: LockClient,
-    /// The options for shared or limited locks; `None` for plain locks.
+    /// `None` for plain locks with the default options.
     options: Option<LockOptions>,
 }
 
@@ -35,6 +36,11 @@ impl Distlock {
 
     pub(crate) async fn section<T: Send>(&self, key: u64, body: impl FnOnce() -> T + Send) -> T {
         self.request(key).run(|_| async { body() }).await.expect("no loss")
+    }
+
+    pub(super) async fn cart(&self, keys: Range<u64>) {
+        let keys = keys.map(|key| lock_key!("bench:lock:<key>"));
+        self.client.lock_all(keys).run(|_| async {}).await.expect("no loss");
     }
 
     pub(super) async fn hold(&self, key: u64) -> LockGuard {

@@ -3,11 +3,12 @@
 
 use std::fmt;
 use std::future::Future;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::distlock::LockOptions;
+use ::distlock::{LockOptions, Release};
 use futures_util::FutureExt as _;
 
 mod async_redis_lock;
@@ -28,6 +29,8 @@ pub(crate) use self::raw::Raw;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Name {
     Distlock,
+    /// distlock with calls that do not wait for their release.
+    DistlockBackground,
     /// distlock while viewers list the server's locks.
     DistlockViewed,
     /// distlock's locks with up to [`LIMIT`] holders.
@@ -78,8 +81,9 @@ pub(crate) enum Guard {
 }
 
 impl Name {
-    pub(crate) const ALL: [Self; 15] = [
+    pub(crate) const ALL: [Self; 16] = [
         Self::Distlock,
+        Self::DistlockBackground,
         Self::DistlockViewed,
         Self::DistlockLimited,
         Self::DistlockShared,
@@ -134,6 +138,7 @@ impl Name {
     pub(crate) const fn text(self) -> &'static str {
         match self {
             Self::Distlock => "distlock",
+            Self::DistlockBackground => "distlock-background",
             Self::DistlockViewed => "distlock-viewed",
             Self::DistlockLimited => "distlock-limited",
             Self::DistlockShared => "distlock-shared",
@@ -181,6 +186,10 @@ impl Contestant {
             Name::Distlock | Name::DistlockViewed => {
                 Self::Distlock(Distlock::connect(url, lease).await)
             }
+            Name::DistlockBackground => {
+                let options = LockOptions::new().release(Release::Background);
+                Self::Distlock(Distlock::connect_with(url, lease, options).await)
+            }
             Name::DistlockLimited => {
                 let options = LockOptions::new().max_holders(LIMIT);
                 Self::Distlock(Distlock::connect_with(url, lease, options).await)
@@ -218,6 +227,20 @@ impl Contestant {
                 self.release(hold).await;
                 output
             }
+        }
+    }
+
+    /// An empty section under all `keys`. The others have no call for that, and go key by key.
+    pub(crate) async fn cart(&self, keys: Range<u64>) {
+        if let Self::Distlock(locks) = self {
+            return locks.cart(keys).await;
+        }
+        let mut holds = Vec::new();
+        for key in keys {
+            holds.push(self.hold(key).await);
+        }
+        for hold in holds {
+            self.release(hold).await;
         }
     }
 

@@ -85,13 +85,15 @@ fn with_contestant<F: Future<Output = ()>>(job: &Job, body: impl FnOnce(Contesta
 const LEASE: Duration = Duration::from_secs(10);
 const LONGEST_JOB: Duration = Duration::from_secs(90);
 
-static ALL: [Scenario; 13] = [
+static ALL: [Scenario; 15] = [
     Scenario { name: "uncontended", measure: uncontended::measure, work: uncontended::work },
     Scenario {
         name: "uncontended-one-thread",
         measure: uncontended::measure_one_thread,
         work: uncontended::work,
     },
+    Scenario { name: "distant", measure: uncontended::measure_distant, work: uncontended::work },
+    Scenario { name: "cart", measure: uncontended::measure_cart, work: uncontended::work },
     Scenario { name: "kinds", measure: uncontended::measure_kinds, work: uncontended::work },
     Scenario { name: "limited", measure: limited::measure, work: limited::work },
     Scenario { name: "readers", measure: readers::measure, work: readers::work },

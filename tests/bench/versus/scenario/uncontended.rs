@@ -11,7 +11,7 @@ use crate::clock::{cpu_ns, now_ns};
 use crate::contestant::{Contestant, Name};
 use crate::figures::{Figures, Limit};
 use crate::job::Job;
-use crate::station;
+use crate::{distance, station};
 
 pub(super) fn measure(scenario: &'static str, bench: &mut Bench) {
     measure_on(scenario, bench, 0);
@@ -27,7 +27,8 @@ pub(super) fn measure_kinds(scenario: &'static str, bench: &mut Bench) {
     let contestants: Vec<_> = plain.into_iter().chain(Name::LIMITED).collect();
     for tasks in bench.options.pick(&[1, 16, 64][..], &[1, 64]) {
         let title = format!("{scenario}-{tasks}");
-        let mut figures = observe(title, bench, (0, *tasks, *tasks), &contestants);
+        let job = nearby(bench, *tasks);
+        let mut figures = observe(title, bench, &job, &contestants);
         for name in [Name::DistlockShared, Name::DistlockLimited] {
             let of_plain = figures.ratio(name, Name::Distlock, "pairs/s");
             let what = format!("pairs/s of {}, of plain", name.text());
@@ -45,31 +46,56 @@ pub(super) fn measure_kinds(scenario: &'static str, bench: &mut Bench) {
     }
 }
 
+/// What a service sees: one call at a time, with each kind of release.
+pub(super) fn measure_distant(scenario: &'static str, bench: &mut Bench) {
+    let job = distant(bench);
+    let contestants = [Name::Distlock, Name::DistlockBackground, Name::Rslock];
+    let mut figures = observe(scenario.to_owned(), bench, &job, &contestants);
+    for (name, aim) in [(Name::Distlock, 0.98), (Name::DistlockBackground, 1.8)] {
+        let of_peer = figures.ratio(name, Name::Rslock, "pairs/s");
+        let what = format!("pairs/s of {}, of rslock", name.text());
+        figures.judge(what, of_peer, Limit::AtLeast(aim));
+    }
+    figures.print();
+}
+
+/// Calls that need ten keys each. A whole cart counts as one pair.
+pub(super) fn measure_cart(scenario: &'static str, bench: &mut Bench) {
+    let job = distant(bench).with("cart", 10);
+    let mut figures = observe(scenario.to_owned(), bench, &job, &[Name::Distlock, Name::Rslock]);
+    let of_peer = figures.ratio(Name::Distlock, Name::Rslock, "pairs/s");
+    figures.judge("carts/s of rslock", of_peer, Limit::AtLeast(4.0));
+    figures.print();
+}
+
 fn measure_on(scenario: &'static str, bench: &mut Bench, threads: u64) {
-    for tasks in &bench.options.tasks(bench.options.pick(&[1, 16, 64, 256][..], &[1, 64])) {
+    for tasks in &bench.options.tasks(bench.options.pick(&[1, 4, 8, 16, 32, 64, 256][..], &[1, 64]))
+    {
         let title = format!("{scenario}-{tasks}");
-        let mut figures = observe(title, bench, (threads, *tasks, *tasks), &Name::TAKING);
+        let job = nearby(bench, *tasks).with("threads", threads);
+        let mut figures = observe(title, bench, &job, &Name::TAKING);
         figures.add_worst_run("pairs/s", bench.options.rounds, f64::min);
         judge(&mut figures);
         figures.print();
     }
 }
 
-/// Runs `tasks` tasks that cycle through `keys` keys. `threads` is 1 for a single thread, or 0 for
-/// tokio's default.
-fn observe(
-    title: String,
-    bench: &mut Bench,
-    (threads, tasks, keys): (u64, u64, u64),
-    contestants: &[Name],
-) -> Figures {
+/// `tasks` tasks with one key each, over loopback.
+fn nearby(bench: &Bench, tasks: u64) -> Job {
+    bench.job("uncontended", Name::Distlock).with("tasks", tasks).with("keys", tasks)
+}
+
+/// One task with another key for each call, a millisecond away from the server.
+fn distant(bench: &Bench) -> Job {
+    let url = distance::url_behind(Duration::from_millis(1), bench.server.port());
+    Job::new("uncontended", Name::Distlock, &url).with("tasks", 1).with("keys", 1_000)
+}
+
+/// Gives `job` to each of the `contestants`.
+fn observe(title: String, bench: &mut Bench, job: &Job, contestants: &[Name]) -> Figures {
     let mut figures = Figures::new(title);
     let admitted = contestants.iter().copied().filter(|name| bench.options.admits(*name));
-    let job = |name| {
-        let job = bench.job("uncontended", name).with("tasks", tasks).with("keys", keys);
-        (name, job.with("threads", threads))
-    };
-    let jobs: Vec<_> = admitted.map(job).collect();
+    let jobs: Vec<_> = admitted.map(|name| (name, job.clone().done_by(name))).collect();
     bench.take_short_turns(bench.options.pick(25, 15), &jobs, |name, outcome| {
         let pairs = outcome.sum("pairs");
         if let Some(commands) = outcome.commands {
@@ -78,6 +104,8 @@ fn observe(
             figures.add(name, "pairs/s", pairs * 1e9 / outcome.sum("elapsed_ns"));
             figures.add(name, "client µs/pair", outcome.sum("cpu_ns") / pairs / 1e3);
             figures.add(name, "server µs/pair", outcome.server_cpu_ns / pairs / 1e3);
+            let busy_ns = outcome.sum("cpu_ns") + outcome.server_cpu_ns;
+            figures.add(name, "busy cores", busy_ns / outcome.sum("elapsed_ns"));
         }
     });
     figures
@@ -99,13 +127,12 @@ fn judge(figures: &mut Figures) {
 pub(super) fn work(job: &Job) {
     with_contestant(job, |contestant| async {
         let contestant = Arc::new(contestant);
-        let (tasks, keys) = (job.setting("tasks"), job.setting("keys"));
-        run(&contestant, (tasks, keys)).await;
+        run(&contestant, job).await;
         // Repeat until the parent kills this process.
         loop {
             station::ready();
             let (begun_ns, cpu_before) = (now_ns(), cpu_ns());
-            let pairs = run(&contestant, (tasks, keys)).await;
+            let pairs = run(&contestant, job).await;
             station::report("elapsed_ns", &[(now_ns() - begun_ns) as f64]);
             station::report("cpu_ns", &[(cpu_ns() - cpu_before) as f64]);
             station::report("pairs", &[pairs as f64]);
@@ -114,7 +141,8 @@ pub(super) fn work(job: &Job) {
 }
 
 /// Runs one turn, and returns the number of acquire/release pairs.
-async fn run(contestant: &Arc<Contestant>, (tasks, keys): (u64, u64)) -> u64 {
+async fn run(contestant: &Arc<Contestant>, job: &Job) -> u64 {
+    let [tasks, keys, cart] = ["tasks", "keys", "cart"].map(|name| job.setting(name));
     let until_ns = now_ns() + TURN.as_nanos() as u64;
     let mut running = JoinSet::new();
     for task in 0..tasks {
@@ -123,7 +151,11 @@ async fn run(contestant: &Arc<Contestant>, (tasks, keys): (u64, u64)) -> u64 {
             let mut pairs = 0;
             while now_ns() < until_ns {
                 // No other task uses this key, since `keys` is a multiple of `tasks`.
-                contestant.section((task + pairs * tasks) % keys, || ()).await;
+                let key = (task + pairs * tasks) % keys;
+                match cart {
+                    0 => contestant.section(key, || ()).await,
+                    _ => contestant.cart(key * cart..(key + 1) * cart).await,
+                }
                 pairs += 1;
             }
             pairs

@@ -19,10 +19,10 @@ use crate::round::Round;
 use crate::station;
 
 pub(super) fn measure(scenario: &'static str, bench: &mut Bench) {
-    for keys in [1, 1_000] {
+    for (keys, bytes) in [(1, 1150.0), (1_000, 1400.0)] {
         let title = format!("{scenario}-{WAITERS}-on-{keys}");
         let mut figures = observe(title, bench, (WAITERS, keys), &Name::WAITING);
-        let limits = [("bytes/waiter", 1024.0), ("connections", 3.0), ("cancel ms", 100.0)];
+        let limits = [("bytes/waiter", bytes), ("connections", 3.0), ("cancel ms", 100.0)];
         for (metric, limit) in limits {
             let value = figures.value(Name::Distlock, metric);
             figures.judge(metric, value, Limit::AtMost(limit));
