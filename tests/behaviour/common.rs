@@ -139,11 +139,25 @@ pub(crate) async fn queued(store: &Store, key: &str, count: usize) {
 /// Waits until a call is waiting for `key`, which its own client holds. Not every store sees such a
 /// waiter.
 pub(crate) async fn waits_for_its_own(store: &Store, client: &LockClient, key: &str) {
-    let waits = || client.held().waiting().iter().any(|wait| wait.key() == key);
-    eventually(&format!("a call waits for {key}"), LONG, async || waits()).await;
+    calls_wait(client, key, 1).await;
     if !matches!(store, Store::Other(_)) {
         queued(store, key, 1).await;
     }
+}
+
+/// Waits until `count` calls of `client` have failed to get `key` immediately, and wait for it.
+pub(crate) async fn calls_wait(client: &LockClient, key: &str, count: usize) {
+    eventually(&format!("{count} calls wait for {key}"), LONG, async || {
+        client.held().waiting().iter().any(|wait| wait.key() == key && wait.callers() >= count)
+    })
+    .await;
+}
+
+/// Waits until the store has confirmed `count` more renewals of `client`.
+pub(crate) async fn renews(client: &LockClient, count: u64) {
+    let renewed = || client.stats().locks.iter().map(|lock| lock.renewed).sum::<u64>();
+    let before = renewed();
+    eventually("it renews", LONG, async || renewed() >= before + count).await;
 }
 
 /// Waits until `count` clients are in the queue for `key` on `server`.

@@ -6,9 +6,8 @@ use distlock::{LockClient, LockErrorKind};
 use futures_util::future::join_all;
 use testkit::scripts::{RENEW, call_of};
 use testkit::{Proxy, RedisServer, eventually, patient, unique_key};
-use tokio::time::sleep;
 
-use crate::common::{LockText, ms, queued_at};
+use crate::common::{LONG, LockText, RENEWED, queued_at, renews};
 
 async fn run<T: redis::FromRedisValue>(server: &RedisServer, words: &[&str]) -> T {
     let mut command = redis::cmd(words[0]);
@@ -131,20 +130,18 @@ async fn locks_of_several_slots_are_renewed_where_scripts_must_declare_their_key
     proxy.answer_next(&without_keys, "-ERR this script uses keys that it does not declare");
     let url = proxy.url().replace("redis://", "redis-cluster://");
     let locks = patient(&url).connect().await.unwrap();
-    let lease = ms(2_000);
     // Sent together, so that they are to be renewed at the same moment.
-    let calls = (0..8).map(|_| locks.on(&unique_key("slot")).lease(lease).acquire());
+    let calls = (0..8).map(|_| locks.on(&unique_key("slot")).lease(RENEWED).acquire());
     let guards: Vec<_> = join_all(calls).await.into_iter().map(|guard| guard.unwrap()).collect();
 
-    // By then the first renewals are answered. They may have gone in two requests, one right after the other.
-    sleep(lease).await;
-    let before = proxy.requests();
-    sleep(2 * lease).await;
+    let is_refused = |request: &String| request.starts_with(&without_keys);
+    eventually("it is tried", LONG, async || proxy.requests().iter().any(is_refused)).await;
+    // That round of renewals may have gone in two requests, one right after the other.
+    renews(&locks, 8).await;
+    let before = proxy.requests().len();
+    renews(&locks, 16).await;
 
     assert!(guards.iter().all(|guard| !guard.is_lost()), "lost");
-
-    let is_refused = |request: &String| request.starts_with(&without_keys);
-    assert!(before.iter().any(is_refused), "it was never tried: {before:#?}");
-    let later = proxy.requests().split_off(before.len());
+    let later = proxy.requests().split_off(before);
     assert!(!later.iter().any(is_refused), "it was tried again: {later:#?}");
 }

@@ -11,7 +11,7 @@ use testkit::{
 };
 use tokio::time::{sleep, timeout};
 
-use crate::common::{LONG, LockText, ms};
+use crate::common::{LONG, LockText, calls_wait, ms};
 
 /// The user `app` of a server of its own, whose password is `first` at the start.
 struct Account {
@@ -177,7 +177,7 @@ async fn closure_is_asked_until_it_has_the_new_token(account: &Account) {
     let text = error.to_string();
     assert!(text.contains("`credentials`") && !text.contains("in the URL"), "{text}");
     assert!(error.is_retryable() && !text.contains("first"), "{text}");
-    sleep(ms(1_000)).await;
+    calls_wait(&locks, "other", 1).await;
     assert!(!waiting.is_finished());
     *token.lock().unwrap() = "second";
     waiting.await.unwrap().unwrap().release().await.unwrap();

@@ -75,7 +75,6 @@ async fn lost_lock_does_not_touch_the_next_holder(store: Store) {
 
     guard.release().await.unwrap();
 
-    tokio::time::sleep(ms(50)).await;
     assert_eq!(store.owner_of(&key).await.as_deref(), Some(next.owner()));
     assert!(!next.is_lost());
 }
@@ -176,9 +175,8 @@ async fn lost_hold_that_is_still_in_hand_is_not_in_the_way_of_others(store: Stor
 
     let guard = client.on(&key).try_acquire().await.unwrap();
     let guard = guard.expect("the lock is free, as another client would find");
-    drop(lost);
+    lost.release().await.unwrap();
 
-    tokio::time::sleep(ms(50)).await;
     assert_eq!(store.owner_of(&key).await.as_deref(), Some(guard.owner()));
     guard.release().await.unwrap();
     client.on(&key).acquire().await.unwrap().release().await.unwrap();
@@ -233,7 +231,8 @@ async fn guard_that_outstays_its_max_hold_keeps_nobody_out(store: Store) {
 
     assert!(guard.is_lost());
     drop(guard);
-    tokio::time::sleep(ms(50)).await;
+    // This waits for the release in the background.
+    client.shutdown(LONG).await.unwrap();
     assert_eq!(store.owner_of(&key).await.as_deref(), Some(next.owner()));
 }
 

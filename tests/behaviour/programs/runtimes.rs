@@ -102,8 +102,9 @@ fn lock_passes_from_a_runtime_to_another_one(store: &Store) {
     let (first, second) = (current_thread(), current_thread());
     let guard = first.block_on(client.on(&key).acquire()).unwrap();
     // `first` exists, but nobody polls it from here on.
+    let waiter = client.clone();
     let dropped = thread::spawn(move || {
-        thread::sleep(ms(50));
+        eventually("the second call waits", || !waiter.held().waiting().is_empty());
         drop(guard);
     });
 

@@ -53,18 +53,17 @@ async fn bodies_get_until_the_deadline(store: Store) {
     }));
     begun.await.unwrap();
     let start = Instant::now();
-    let shutdown = tokio::spawn({
-        let client = client.clone();
-        async move { client.shutdown(LONG).await }
-    });
-    tokio::time::sleep(ms(50)).await;
+    let mut shutdown = pin!(client.shutdown(LONG));
+    assert!(poll_once(shutdown.as_mut()).await.is_pending());
+    let refused = client.on(&key).try_acquire().await.unwrap_err();
+    assert_eq!(refused.kind(), LockErrorKind::ShutDown);
 
     go.send(()).unwrap();
 
     assert_eq!(call.await.unwrap().unwrap(), 7);
-    shutdown.await.unwrap().unwrap();
+    shutdown.await.unwrap();
     let took = start.elapsed();
-    assert!(took <= ms(50) + slack(&store), "as soon as all is released: {took:?}");
+    assert!(took <= slack(&store), "as soon as all is released: {took:?}");
     assert_eq!(store.owner_of(&key).await, None);
 }
 

@@ -9,7 +9,9 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 
-use crate::common::{Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SLACK, SOON, begun, ms};
+use crate::common::{
+    Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SLACK, SOON, begun, ms, renews,
+};
 
 struct Pair {
     primary: RedisServer,
@@ -268,7 +270,7 @@ async fn lock_whose_slot_moves_is_waited_for_at_its_new_node() {
     let migration = cluster.begin_to_move(&key, 0, 1);
     migration.move_keys();
     // Wait through a renewal that the old node redirects.
-    tokio::time::sleep(ms(1_500)).await;
+    renews(&client, 1).await;
     assert!(!guard.is_lost());
     migration.finish();
     tokio::time::sleep(PAST_ONE_LEASE).await;

@@ -44,8 +44,8 @@ async fn a_holder_whose_node_is_removed_has_lost_the_lock_soon_and_the_next_toke
     let (client, stranger) = (client(&path), stranger(path.config()).await);
     let held = client.lock(LockKey::literal(KEY)).fencing().acquire().await.unwrap();
     let token = held.fencing_token().await.unwrap();
-    // Wait until the node is watched.
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    let node = stranger.path(KEY, &stranger.queue(KEY).await.unwrap()[0]);
+    eventually("the node is watched", || path.server.ask("wchp").unwrap().contains(&node)).await;
 
     remove_nodes_of(KEY, &stranger).await;
     let removed = Instant::now();

@@ -6,7 +6,7 @@ use testkit::{Cluster, CommandLog, acquire_command, eventually, patient};
 use tokio::task::JoinSet;
 
 use super::{Load, client, go_on};
-use crate::common::{LONG, LockText, SOON, WOKEN, literal, ms, unpolled};
+use crate::common::{LONG, LockText, SOON, WOKEN, calls_wait, literal, ms, unpolled};
 
 /// A request to the slot's old node is redirected, and later requests go straight to the new node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -45,7 +45,7 @@ async fn lock_is_taken_waited_for_and_released_while_its_slot_is_on_its_way() {
     // The lock is still on the old node.
     before.extend(ms(20_000)).await.unwrap();
     let (waited, released) = tokio::join!(second.on(&key).fencing().acquire(), async {
-        tokio::time::sleep(ms(50)).await;
+        calls_wait(&second, &key, 1).await;
         before.release().await
     });
     released.unwrap();
@@ -55,7 +55,7 @@ async fn lock_is_taken_waited_for_and_released_while_its_slot_is_on_its_way() {
     during.extend(ms(20_000)).await.unwrap();
     assert_eq!(first.holder(literal(&key)).await.unwrap().unwrap().0, during.owner());
     let (waited, released) = tokio::join!(first.on(&key).acquire(), async {
-        tokio::time::sleep(ms(50)).await;
+        calls_wait(&first, &key, 1).await;
         during.release().await
     });
     released.unwrap();

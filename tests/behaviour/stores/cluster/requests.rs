@@ -8,7 +8,7 @@ use testkit::{Cluster, Plan, Proxy, Witness, acquire_command, eventually, patien
 use tokio::task::JoinSet;
 
 use super::client;
-use crate::common::{LONG, LockText, SOON, WOKEN, ms, unpolled};
+use crate::common::{LONG, LockText, SOON, WOKEN, calls_wait, ms, unpolled};
 use crate::programs::processes::{Play, assert_no_overlap};
 
 /// Runs processes with several tasks each, on a key of every primary.
@@ -96,7 +96,7 @@ async fn keys_of_any_bytes_lock_wait_and_release() {
         let key = format!("{}{key}", unique_key("bytes"));
         let guard = first.on(&key).fencing().acquire().await.unwrap();
         let (waited, released) = tokio::join!(second.on(&key).wait(ms(20_000)).acquire(), async {
-            tokio::time::sleep(ms(10)).await;
+            calls_wait(&second, &key, 1).await;
             guard.release().await
         });
         released.unwrap();

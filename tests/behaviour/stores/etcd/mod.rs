@@ -72,13 +72,14 @@ async fn frozen_holder_loses_its_lock_after_the_lease_and_is_told() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn holder_hears_at_once_that_its_key_is_gone() {
-    let (etcd, key) = (Etcd::shared(), unique_key("gone"));
+    let (etcd, key) = (Etcd::start(&[]).await, unique_key("gone"));
     let client = client(etcd.url());
     // The first renewal comes after 20 seconds.
     let guard = client.on(&key).lease(LONG).acquire().await.unwrap();
     let token = guard.fencing_token().await.unwrap();
-    // Wait until the holder watches its key.
-    sleep(ms(500)).await;
+    // A client that listens has one watch of its own.
+    let watches = async || etcd.metric("etcd_debugging_mvcc_watcher_total").await == 2.0;
+    eventually("the holder watches its key", LONG, watches).await;
 
     let entry = etcd.entries(&key).await.remove(0);
     etcd.delete(&entry.name).await;

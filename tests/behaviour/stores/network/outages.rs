@@ -8,7 +8,7 @@ use testkit::{RedisServer, unique_key};
 use tokio::time::Instant;
 
 use super::{Fault, RESPONSE, Scene};
-use crate::common::{Inside, LONG, LockText, SLACK, SOON, literal, ms, queued_at};
+use crate::common::{Inside, LONG, LockText, SLACK, SOON, calls_wait, literal, ms, queued_at};
 
 /// Whatever the fault is, the call returns in time, and its body does not run.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -92,7 +92,7 @@ async fn outage_shorter_than_the_wait_is_outwaited() {
         scene.proxy.refuse();
         scene.proxy.cut();
         let call = tokio::spawn(client.on(&scene.key).wait(LONG).acquire());
-        tokio::time::sleep(ms(300)).await;
+        calls_wait(&client, &scene.key, 1).await;
         assert!(!call.is_finished());
         let start = Instant::now();
 
@@ -117,8 +117,7 @@ async fn tries_side_by_side_in_an_outage_all_tell_of_it() {
     }
 
     let waiting = tokio::spawn(client.on(&scene.key).wait(10 * RESPONSE).acquire());
-    // By then the call's direct try has failed, and it waits in the client's queue.
-    tokio::time::sleep(3 * RESPONSE).await;
+    calls_wait(&client, &scene.key, 1).await;
     let error = client.on(&scene.key).try_acquire().await.map(|guard| guard.is_some());
     assert_eq!(error.unwrap_err().kind(), LockErrorKind::Backend);
     assert_eq!(waiting.await.unwrap().unwrap_err().kind(), LockErrorKind::Backend);

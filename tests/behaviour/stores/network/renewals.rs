@@ -9,7 +9,7 @@ use tokio::runtime::Builder;
 use tokio::time::Instant;
 
 use super::{RESPONSE, Scene};
-use crate::common::{Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SLACK, SOON, ms};
+use crate::common::{Inside, LONG, LockText, PAST_ONE_LEASE, RENEWED, SLACK, SOON, ms, renews};
 
 /// Runs a body for `last` under `lease` while a rival keeps trying for the lock. Returns whether
 /// the body completed without a loss.
@@ -157,7 +157,7 @@ async fn hold_outlasts_a_reconnect_over_a_slow_network() {
     client.on("warm").acquire().await.unwrap().release().await.unwrap();
     scene.proxy.delay_replies(ms(90));
     let fault = async {
-        tokio::time::sleep(ms(1_400)).await;
+        renews(&client, 1).await;
         scene.proxy.cut();
     };
 
@@ -172,7 +172,7 @@ async fn hold_outlasts_a_dead_connection() {
     let scene = Scene::new();
     let client = scene.warm(scene.builder().response_timeout(ms(2_000))).await;
     let fault = async {
-        tokio::time::sleep(ms(100)).await;
+        eventually("it holds the lock", LONG, async || !client.held().holders().is_empty()).await;
         scene.proxy.blackhole();
         scene.proxy.heal();
     };

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{Fault, RESPONSE, Scene};
 use crate::common::{
-    ANSWERED, Inside, LONG, LockText, SOON, WOKEN, ms, poll_once, queued_at, unpolled,
+    ANSWERED, Inside, LONG, LockText, SOON, WOKEN, calls_wait, ms, poll_once, queued_at, unpolled,
 };
 
 /// The reply to the first `SET` is lost in each way there is. It is sent again with the same owner, so
@@ -154,15 +154,9 @@ async fn try_that_is_never_polled_again_is_in_nobodys_way() {
     for held in [false, true] {
         let scene = Scene::new();
         let client = scene.warm(scene.patient().__poll_interval(LONG)).await;
-        let guard = scene.direct().on(&scene.key).acquire().await.unwrap();
-        if !held {
-            guard.release().await.unwrap();
-        } else {
-            // Release once the other calls are waiting.
-            tokio::spawn(async move {
-                sleep(ms(300)).await;
-                guard.release().await.unwrap();
-            });
+        let mut guard = None;
+        if held {
+            guard = Some(scene.direct().on(&scene.key).acquire().await.unwrap());
         }
         let gate = scene.proxy.hold_next_reply(acquire_command());
         let mut forgotten = Box::pin(client.on(&scene.key).lease(ms(600)).wait(LONG).acquire());
@@ -172,7 +166,14 @@ async fn try_that_is_never_polled_again_is_in_nobodys_way() {
         let start = Instant::now();
 
         let calls = (0..3).map(|_| client.on(&scene.key).wait(LONG).run(|_| async {}));
-        for outcome in join_all(calls).await {
+        let release = async {
+            if let Some(guard) = guard {
+                calls_wait(&client, &scene.key, 3).await;
+                guard.release().await.unwrap();
+            }
+        };
+        let (outcomes, ()) = tokio::join!(join_all(calls), release);
+        for outcome in outcomes {
             outcome.unwrap();
         }
 

@@ -6,7 +6,7 @@ use testkit::{CommandLog, RedisServer, eventually, patient, unique_key};
 use tokio::time::Instant;
 
 use super::{builder, owner};
-use crate::common::{LONG, LockText, RENEWED, SOON, WOKEN, ms, queued_at, unpolled};
+use crate::common::{LONG, LockText, RENEWED, SOON, WOKEN, calls_wait, ms, queued_at, unpolled};
 
 /// No lock has a thread of its own, and none is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -67,7 +67,7 @@ async fn keys_of_any_bytes_can_be_held_and_waited_for() {
         let key = format!("{text}:{}", unique_key("bytes"));
         let guard = clients[0].lock(LockKey::literal(key.clone())).acquire().await.unwrap();
         let waiter = tokio::spawn(clients[1].on(&key).wait(LONG).acquire());
-        tokio::time::sleep(ms(30)).await;
+        calls_wait(&clients[1], &key, 1).await;
         guard.release().await.unwrap();
         let guard = waiter.await.unwrap().unwrap();
         assert_eq!(owner(&server, &key).await.as_deref(), Some(guard.owner()), "{key:?}");

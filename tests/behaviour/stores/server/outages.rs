@@ -1,6 +1,6 @@
 //! The server is stopped, frozen, busy, read-only, or ends its connections.
 
-use distlock::LockErrorKind;
+use distlock::{LockClient, LockErrorKind};
 use testkit::{Data, RedisServer, eventually, free_port};
 use tokio::time::Instant;
 
@@ -93,8 +93,7 @@ async fn hold_outlasts_a_busy_server() {
             let script = "while true do end";
             redis::cmd("EVAL").arg(script).arg(0).exec_async(&mut busy).await
         });
-        // A renewal is due meanwhile.
-        tokio::time::sleep(ms(1_200)).await;
+        renewal_fails(&client).await;
         let error = client.on("other").wait(ms(0)).acquire().await.unwrap_err();
         assert_eq!(error.kind(), LockErrorKind::Backend, "{error}");
         run(&server, &["SCRIPT", "KILL"]).await;
@@ -113,8 +112,7 @@ async fn hold_and_wait_outlast_a_server_that_is_read_only_for_a_moment() {
         let nobody = free_port().to_string();
         run(&server, &["REPLICAOF", "127.0.0.1", &nobody]).await;
         let call = tokio::spawn(client.on("other").wait(LONG).acquire());
-        // A renewal is due meanwhile.
-        tokio::time::sleep(ms(1_200)).await;
+        renewal_fails(&client).await;
         assert!(!call.is_finished());
         run(&server, &["REPLICAOF", "NO", "ONE"]).await;
         call.await.unwrap().unwrap().release().await.unwrap();
@@ -170,4 +168,9 @@ async fn hold_and_queue_outlast_a_restart_with_data() {
     let start = Instant::now();
     waiter.unwrap().await.unwrap().unwrap().release().await.unwrap();
     assert!(start.elapsed() < SOON, "{:?}", start.elapsed());
+}
+
+async fn renewal_fails(client: &LockClient) {
+    let has_failed = async || client.stats().locks.iter().any(|lock| lock.failed_renewals > 0);
+    eventually("a renewal fails", LONG, has_failed).await;
 }
