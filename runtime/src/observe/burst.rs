@@ -37,7 +37,7 @@ impl Burst {
     /// number when the window ends.
     pub(super) fn allows(&'static self, log_summary: fn(usize)) -> bool {
         let verdict = self.0.lock().message(Clock::Boot.now());
-        if verdict == Verdict::CountFirst {
+        if verdict == Verdict::CountFirst && cfg!(feature = "tracing") {
             // No further message may come, so a thread logs the summary.
             let spawned =
                 thread::Builder::new().name("distlock-summary".to_owned()).spawn(move || {

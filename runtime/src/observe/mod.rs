@@ -1,14 +1,6 @@
 //! Metrics and tracing.
 
-#[cfg(any(feature = "metrics", feature = "tracing"))]
 pub(crate) mod attempt;
-#[cfg(not(any(feature = "metrics", feature = "tracing")))]
-#[path = "no_attempt.rs"]
-pub(crate) mod attempt;
-#[cfg(feature = "tracing")]
-mod burst;
-#[cfg(not(feature = "tracing"))]
-#[path = "no_burst.rs"]
 mod burst;
 pub(crate) mod by_name;
 pub(crate) mod caller_span;
@@ -35,7 +27,7 @@ mod recorders;
 pub(crate) mod reporter;
 #[cfg(feature = "tracing")]
 mod spans;
-#[cfg(all(feature = "metrics", not(feature = "tracing")))]
+#[cfg(not(feature = "tracing"))]
 #[path = "no_spans.rs"]
 mod spans;
 pub(crate) mod telemetry;
