@@ -10,6 +10,7 @@ use std::io;
 use std::sync::Arc;
 
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::spawn_blocking;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::client::danger::ServerCertVerifier;
@@ -118,9 +119,7 @@ impl Tls {
         let config = match &self.ask_client {
             None => Arc::clone(&self.config),
             Some(ask) => {
-                let client = ask().map_err(|error| {
-                    io::Error::other(format!("cannot get the client certificate: {error}"))
-                })?;
+                let client = ask_client(ask).await.map_err(io::Error::other)?;
                 let config = config(&self.provider, &self.roots, Some(&client));
                 let mut config = config.map_err(io::Error::other)?;
                 config.alpn_protocols.clone_from(&self.protocols);
@@ -138,6 +137,14 @@ impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Tls").field("config", &self.config).finish_non_exhaustive()
     }
+}
+
+/// Calls `ask` on a thread that may block: it reads files, and the caller may have locks to renew.
+pub(crate) async fn ask_client(ask: &AskClientCert) -> Result<ClientPem, String> {
+    let ask = Arc::clone(ask);
+    let asked = spawn_blocking(move || ask().map_err(|error| error.to_string())).await;
+    let client = asked.unwrap_or_else(|error| Err(error.to_string()));
+    client.map_err(|error| format!("cannot get the client certificate: {error}"))
 }
 
 /// The provider that the program has installed, or else that of a feature. It installs none: the

@@ -165,8 +165,7 @@ impl Future for Acquire {
 
 #[cfg(feature = "blocking")]
 impl Acquire {
-    /// Blocks until the lock is there. The waiting is done on the client's own thread, in the scope
-    /// of the caller.
+    /// Blocks until the lock is there.
     pub(crate) fn enter_blocking(mut self) -> Result<Entries, LockError> {
         let Progress::NotBegun(request) = &mut self.progress else {
             unreachable!("a call that blocks begins here");

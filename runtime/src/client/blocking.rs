@@ -1,6 +1,6 @@
 //! Locks for code that is not async: the same locks, with calls that block the calling thread.
 //!
-//! The client's driver thread waits, renews and releases, so the caller needs no runtime. A call
+//! The client's own thread does the I/O and the renewals, so the caller needs no runtime. A call
 //! made on a runtime blocks that thread, but does no other harm. Reentrancy follows the call chain
 //! here, too.
 //!

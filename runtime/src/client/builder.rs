@@ -165,6 +165,9 @@ impl LockClientBuilder {
     /// provider's tokens. If the store rejects them, a call retries within its `wait`. Connections
     /// to sentinels still use the credentials in the URL.
     ///
+    /// `ask` and its future **must not block**, because they also run on the thread that renews the
+    /// client's locks. Move blocking work to `tokio::task::spawn_blocking`.
+    ///
     /// Defaults to user and password of the URL.
     ///
     /// ```no_run

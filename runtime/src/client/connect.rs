@@ -18,14 +18,12 @@ use crate::util::backoff::{Chance, pause};
 pub(super) async fn connect(state: &ClientState, wait: Duration) -> Result<(), LockError> {
     if wait.is_zero() {
         state.channel().await.map_err(refusal::store)?;
-        connect_driver(state).await;
-        return Ok(());
+        return connect_driver(state).await;
     }
     let start = Instant::now();
     connect_caller(state, wait).await?;
     // If the time is up, the driver goes on connecting in the background.
-    let _ = timeout(wait.saturating_sub(start.elapsed()), connect_driver(state)).await;
-    Ok(())
+    timeout(wait.saturating_sub(start.elapsed()), connect_driver(state)).await.unwrap_or(Ok(()))
 }
 
 /// Retries until `wait` has elapsed. Permanent errors, such as a wrong password, are not retried.
@@ -52,15 +50,17 @@ async fn connect_caller(state: &ClientState, wait: Duration) -> Result<(), LockE
 }
 
 /// Has the driver open its channel, if renewals need one. Returns once that has succeeded or failed.
-async fn connect_driver(state: &ClientState) {
+async fn connect_driver(state: &ClientState) -> Result<(), LockError> {
     if !state.renews_on_own_thread() || state.may_write().is_err() {
-        return;
+        return Ok(());
     }
+    state.own_driver(&mut state.table()).map_err(refusal::store)?;
     state.update(|table| table.want_connection(state.now()));
     let tried = state.wait_until(&state.connection_tried, |table| {
         !matches!(table.connection, DriverConnection::Wanted | DriverConnection::Opening)
     });
     tried.await;
+    Ok(())
 }
 
 const FIRST_PAUSE: Duration = Duration::from_millis(20);

@@ -23,6 +23,7 @@ impl LockClient {
     /// claimed a tick to acquire their locks.
     ///
     /// Returns when the store has confirmed all releases, or at most one second after the deadline.
+    /// Until the deadline, it also waits for queued log events to reach your subscriber.
     /// Calling it again is harmless. If an abandoned acquire may still reach the store, the client
     /// keeps releasing that lock for one lease, as long as the process lives.
     ///
@@ -42,6 +43,12 @@ impl LockClient {
         drop(closer);
         let quiet = || state.wait_until(&state.closing, LockTable::is_quiet);
         if timeout(deadline.saturating_sub(start.elapsed()), quiet()).await.is_ok() {
+            // The queue is shared, and a client in paused time must not wait for another's events.
+            #[cfg(any(feature = "metrics", feature = "tracing"))]
+            if state.driver_home == crate::backend::DriverHome::OwnThread {
+                let flushed = crate::observe::relay::flush();
+                let _ = timeout(deadline.saturating_sub(start.elapsed()), flushed).await;
+            }
             return Ok(());
         }
         // The bodies notice that their holds have ended, and release.

@@ -1,55 +1,75 @@
-//! Blocking calls: their futures run on the driver's own thread.
+//! Blocking calls.
+//!
+//! Their futures call the program's subscriber and recorder, so the calling thread polls them. The
+//! driver's runtime provides timers and connections. Such a future must not await tokio's
+//! `yield_now`, which leaves the wake-up to the runtime that the caller may be blocking.
 
+use std::pin::pin;
 use std::sync::{Arc, mpsc};
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread;
 
-use super::run::start;
+use tokio::runtime::Handle;
+use tokio::task::unconstrained;
+
 use crate::error::{LockError, LockErrorKind};
-use crate::state::{ClientState, DriverLocation, Phase};
+use crate::state::{ClientState, Phase};
 
-/// Runs `future` on the driver's own thread, which is started if need be, and blocks until it
-/// is ready.
+/// Blocks until `future` is ready.
 ///
 /// # Errors
 ///
-/// The thread cannot be started or ends early, or the process has forked since it started.
-pub(crate) fn block_on<T: Send + 'static>(
+/// The driver's thread cannot be started, or the process has forked since it started.
+pub(crate) fn block_on<T: Send>(
     client: &Arc<ClientState>,
-    future: impl Future<Output = T> + Send + 'static,
+    future: impl Future<Output = T> + Send,
 ) -> Result<T, LockError> {
     // Check this first: after a fork, a thread that no longer exists may hold the table's mutex.
     client.home.check().map_err(|text| LockError::new(LockErrorKind::Config, text))?;
-    let _blocked = Blocked::begin(client);
-    let (sender, receiver) = mpsc::sync_channel(1);
-    let thread = client.thread.wait().ok_or_else(no_thread)?;
-    thread.spawn(async move {
-        // The caller blocks on `receiver`, so the send cannot fail.
-        let _ = sender.send(future.await);
-    });
-    receiver.recv().map_err(|_| no_thread())
+    client.table().blocked += 1;
+    let _blocked = Blocked { client };
+    let failed = |text: String| LockError::new(LockErrorKind::Backend, text);
+    let runtime = client.own_driver(&mut client.table()).cloned();
+    let runtime = runtime.map_err(|error| failed(error.to_string()))?;
+    let run = || poll_to_end(&runtime, future);
+    // In the destructor of a thread-local, this thread may be unable to enter a runtime.
+    if Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed()) {
+        return thread::scope(|scope| match thread::Builder::new().spawn_scoped(scope, run) {
+            Ok(thread) => thread.join().map_err(|panic| std::panic::resume_unwind(panic)),
+            Err(error) => Err(failed(format!("cannot start a thread for the call: {error}"))),
+        });
+    }
+    Ok(run())
 }
 
-fn no_thread() -> LockError {
-    let text = "the client's background thread is not running: the client was shut down, or the \
-                system cannot start more threads";
-    LockError::new(LockErrorKind::ShutDown, text)
+/// Unlike `Handle::block_on`, this also works on a thread of another runtime.
+fn poll_to_end<F: Future>(runtime: &Handle, future: F) -> F::Output {
+    let _entered = runtime.enter();
+    // The budget of the caller's task is not refilled while it blocks.
+    let mut future = pin!(unconstrained(future));
+    // Not `thread::park`: a subscriber that parks too would consume the wake-up.
+    let (wake, woken) = mpsc::sync_channel(1);
+    let waker = Waker::from(Arc::new(Signal(wake)));
+    loop {
+        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(output) => return output,
+            Poll::Pending => woken.recv().expect("the waker is alive"),
+        }
+    }
+}
+
+struct Signal(mpsc::SyncSender<()>);
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        // This fails if a wake-up is pending, or the call has ended.
+        let _ = self.0.try_send(());
+    }
 }
 
 /// Keeps the driver's thread alive while a caller blocks, even if the client's last handle is gone.
 struct Blocked<'a> {
     client: &'a ClientState,
-}
-
-impl<'a> Blocked<'a> {
-    fn begin(client: &'a Arc<ClientState>) -> Self {
-        let mut table = client.table();
-        table.blocked += 1;
-        let is_missing = table.add_driver(DriverLocation::OwnThread);
-        drop(table);
-        if is_missing {
-            start(Arc::clone(client), DriverLocation::OwnThread);
-        }
-        Self { client }
-    }
 }
 
 impl Drop for Blocked<'_> {

@@ -1,9 +1,10 @@
 //! The driver's loop.
 
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::thread;
 
-use tokio::runtime;
+use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use super::due_work::DueWork;
@@ -11,29 +12,34 @@ use super::jobs::Jobs;
 use crate::observe::telemetry;
 use crate::state::{ClientState, DriverConnection, DriverLocation, LockTable, Phase};
 use crate::util::clock::Timestamp;
-use crate::util::task;
+use crate::util::{own_thread, task};
 
-/// Starts a driver that is registered in the table already.
-pub(crate) fn start(client: Arc<ClientState>, location: DriverLocation) {
-    let mut driver = Driver { client, location, is_registered: true, has_begun: false };
+/// Starts a driver, which the caller registers in the table, and returns its runtime.
+pub(crate) fn start(client: Arc<ClientState>, location: DriverLocation) -> io::Result<Handle> {
+    // A thread makes its driver itself: the table is locked here, and a dropped driver locks it.
+    let driver = move || Driver { client, location, is_registered: true };
     if location != DriverLocation::OwnThread {
-        return drop(tokio::spawn(async move { driver.run().await }));
+        let mut driver = driver();
+        tokio::spawn(async move { driver.run().await });
+        return Ok(Handle::current());
     }
-    driver.client.home.driver_starts();
     #[cfg(feature = "__simulator")]
     if let Some(world) = crate::util::simulated::world() {
-        return world.start_thread(Box::pin(async move { driver.run().await }));
+        world.start_thread(Box::pin(async move { driver().run().await }));
+        return Handle::try_current().map_err(io::Error::other);
     }
-    // If no thread or no runtime can be made, the driver is dropped, which wakes the waiters. The
-    // next update of the table tries again.
-    drop(thread::Builder::new().name("distlock-driver".to_owned()).spawn(move || {
-        if let Ok(runtime) = runtime::Builder::new_current_thread().enable_all().build() {
-            #[cfg(feature = "blocking")]
-            driver.client.thread.set(Some(runtime.handle().clone()));
-            // The runtime is dropped first, so the jobs are gone before another driver starts.
-            runtime.block_on(driver.run());
+    own_thread::start("distlock-driver", move |runtime| {
+        let mut driver = driver();
+        loop {
+            let _ = catch_unwind(AssertUnwindSafe(|| runtime.block_on(driver.run())));
+            if !driver.is_registered {
+                return;
+            }
+            // A waker has panicked. Holds still need renewing, and a new thread might not start.
+            driver.retry_all(&mut driver.client.table());
+            driver.client.connection_tried.notify_waiters();
         }
-    }));
+    })
 }
 
 /// A driver. If it is dropped before its loop has ended, all that it had begun is tried again.
@@ -42,13 +48,10 @@ struct Driver {
     location: DriverLocation,
     /// Whether the table lists this driver.
     is_registered: bool,
-    /// Whether `run` was ever polled.
-    has_begun: bool,
 }
 
 impl Driver {
     async fn run(&mut self) {
-        self.has_begun = true;
         let client = Arc::clone(&self.client);
         let jobs = Jobs::new(Arc::clone(&client));
         // Bounded: one job for each release that is not answered, and some for all renewals and
@@ -81,8 +84,7 @@ impl Driver {
                 () = sleep_until(&client, wake_at) => None,
                 Some(finished) = under_way.join_next() => Some(finished),
             };
-            // A job that panicked has not recorded its reply. Dropping the driver retries
-            // everything.
+            // A job that panicked has not recorded its reply. Returning retries everything.
             while let Some(result) = finished.take().or_else(|| under_way.try_join_next()) {
                 if result.is_err() {
                     return;
@@ -125,13 +127,24 @@ impl Driver {
     }
 
     fn unregister(&self, table: &mut LockTable) {
-        table.remove_driver(self.location);
-        // Done under the table's mutex, so that it cannot affect the next driver.
-        if self.location == DriverLocation::OwnThread {
-            self.client.home.driver_ended();
-            #[cfg(feature = "blocking")]
-            self.client.thread.set(None);
+        match self.location {
+            DriverLocation::Runtime(here) => table.drivers.retain(|runtime| *runtime != here),
+            DriverLocation::OwnThread => {
+                table.own_driver = None;
+                // Done under the table's mutex, so that it cannot affect the next driver.
+                self.client.home.driver_ended();
+            }
         }
+    }
+
+    /// Makes all requests in flight due again, because their replies are lost.
+    fn retry_all(&self, table: &mut LockTable) {
+        let now = self.client.now();
+        table.sleeps_until = Timestamp::NEVER;
+        table.connection = DriverConnection::Unknown { retry_from: now };
+        table.waiters.restart();
+        table.watchdog.restart(now);
+        table.releases.restart();
     }
 }
 
@@ -140,24 +153,12 @@ impl Drop for Driver {
         if !self.is_registered {
             return;
         }
-        // The replies that this driver was waiting for are lost.
         let mut table = self.client.table();
-        let now = self.client.now();
         self.unregister(&mut table);
-        table.sleeps_until = Timestamp::NEVER;
-        table.connection = DriverConnection::Unknown { retry_from: now };
-        table.waiters.restart();
-        table.watchdog.restart(now);
-        table.releases.restart();
+        self.retry_all(&mut table);
         // All waiters are woken, and their next poll starts a new driver.
         let wakers = table.waiters.take_wakers().unwrap_or_default();
         drop(table);
-        // User code (a waker or a tracing subscriber) panicked in a job. Holds still need renewing,
-        // so start another driver. Do so before calling the wakers, which may panic again.
-        if self.has_begun && self.location == DriverLocation::OwnThread {
-            self.client.update(|_| ());
-        }
-        self.client.connection_tried.notify_waiters();
         wakers.wake();
     }
 }

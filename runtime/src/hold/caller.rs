@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::direct_try::DirectTry;
 use super::pending_grant::PendingGrant;
-use super::refusal::{Refusal, within};
+use super::refusal::{Refusal, check_running, within};
 use super::{Grant, Hold};
 use crate::backend::{Channel, HoldsEnd, Lock, StoreErrorKind};
 use crate::error::LockError;
@@ -213,14 +213,12 @@ impl Caller {
     fn enter(&mut self, now: Timestamp, waker: &Waker) -> Result<(), Refusal> {
         let settings = self.wait_settings(now);
         let (admission, postponed) = self.client.update(|table| {
-            if table.is_shut_down() {
-                return Err(Refusal::ShutDown);
-            }
+            check_running(&self.client, table)?;
             let admission = table.waiters.enter(&self.key, settings, waker);
             if matches!(admission, Admission::Wait(..)) {
                 table.watchdog.by_name.begins_to_wait(self.call());
             }
-            Ok((admission, table.releases.take_postponed(&self.key)))
+            Ok::<_, Refusal>((admission, table.releases.take_postponed(&self.key)))
         })?;
         if let Some(release) = postponed {
             // Sent on this caller's channel, ahead of its acquire.
@@ -299,9 +297,7 @@ impl Caller {
         let is_unanswered = matches!(&failed, FailedTry::Unanswered(error) if !error.is_unsent);
         let adopted = self.client.update(|table| {
             // Shutdown refuses only the waiters queued at the time. A later waiter would hang.
-            if table.is_shut_down() {
-                return Err(Refusal::ShutDown);
-            }
+            check_running(&self.client, table)?;
             if table.waiters.is_full(&self.key, settings) {
                 return Err(Refusal::QueueFull);
             }

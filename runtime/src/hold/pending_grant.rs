@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::refusal::Refusal;
+use super::refusal::{Refusal, check_running};
 use super::{Grant, Hold};
 use crate::backend::Renewal;
 use crate::observe::by_name::Call;
@@ -104,14 +104,12 @@ impl PendingGrant {
     ) -> Result<Arc<Hold>, Refusal> {
         // One update for both the queue and the watchdog makes the common path cheaper.
         let hold = self.client.update(|table| {
-            if table.is_shut_down() {
-                return Err(Refusal::ShutDown);
-            }
+            check_running(&self.client, table)?;
             self.stage.note_grant(&self.grant, table, now);
             self.stage = Stage::Taken;
             Ok(Hold::begin(&self.client, table, self.grant.clone(), settings, call, now))
-        })?;
-        Ok(Arc::new(hold))
+        });
+        hold.map(Arc::new)
     }
 }
 

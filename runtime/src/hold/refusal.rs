@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::backend::{StoreError, StoreErrorKind};
+use crate::backend::{DriverHome, StoreError, StoreErrorKind};
 use crate::error::{LockError, LockErrorKind};
 use crate::options::LockKind;
 use crate::protocol::waiters::{ContentionReport, WaitError};
-use crate::state::ClientState;
+use crate::state::{ClientState, LockTable};
 use crate::util::clock::Timestamp;
 use crate::util::owner_id::{Mark, OwnerId};
 
@@ -107,6 +107,18 @@ impl From<WaitError> for Refusal {
             WaitError::Store(error) => Self::Store(error),
         }
     }
+}
+
+/// Fails unless the client is open and has a driver. Call this in the update that adds a waiter or a
+/// hold, which keeps the driver running.
+pub(crate) fn check_running(client: &ClientState, table: &mut LockTable) -> Result<(), Refusal> {
+    if table.is_shut_down() {
+        return Err(Refusal::ShutDown);
+    }
+    if client.driver_home == DriverHome::OwnThread {
+        client.own_driver(table)?;
+    }
+    Ok(())
 }
 
 /// Awaits `future` for the time that is `left` of a wait, or without a limit.

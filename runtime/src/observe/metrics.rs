@@ -4,12 +4,15 @@
 //! series as there are locks in the code. Nothing here is called under a mutex: a recorder is user
 //! code.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::name::Name;
 use super::recorders::{
     count, describe_count, describe_gauge, describe_time, describe_time_gauge, set, time,
 };
+use super::relay;
+use crate::util::own_thread;
 
 /// The present state of all locks of one name.
 #[derive(Clone, Copy, Debug, Default)]
@@ -59,7 +62,15 @@ pub(super) fn renewals(name: &Name, renewed: u64, failed: u64) {
 /// Counts a failed release. It has no lock label, because the store is at fault; the log names the
 /// lock.
 pub(super) fn release_failed(cause: &'static str) {
-    count(FAILED_RELEASES, &[("cause", Name::Static(cause))], 1);
+    if !own_thread::is_current() {
+        return count(FAILED_RELEASES, &[("cause", Name::Static(cause))], 1);
+    }
+    for (known, unreported) in &UNREPORTED_RELEASES {
+        // If the queue is full, the reporter's next round has the count.
+        if *known == cause && unreported.fetch_add(1, Ordering::Relaxed) == 0 {
+            relay::run(report_releases);
+        }
+    }
 }
 
 /// Records the present state of the locks of one name.
@@ -86,10 +97,11 @@ pub(super) fn touch(name: &Name) {
     count(DROPPED_BODIES, &[("lock", name.clone())], 0);
 }
 
-/// Like [`touch`], for the counters without a name.
-pub(super) fn touch_releases() {
-    for cause in CAUSES_OF_FAILED_RELEASES {
-        count(FAILED_RELEASES, &[("cause", Name::Static(cause))], 0);
+/// Records the releases that failed in the background. Like [`touch`], it creates the series.
+pub(super) fn report_releases() {
+    for (cause, unreported) in &UNREPORTED_RELEASES {
+        let more = unreported.swap(0, Ordering::Relaxed);
+        count(FAILED_RELEASES, &[("cause", Name::Static(cause))], more);
     }
 }
 
@@ -149,4 +161,6 @@ const OUTCOMES: [&str; 15] = [
 
 const CAUSES_OF_LOSS: [&str; 4] = ["expired", "max_hold", "shut_down", "taken"];
 
-const CAUSES_OF_FAILED_RELEASES: [&str; 2] = ["gone", "unanswered"];
+/// Failed releases by their cause. Relaxed: the counts guard no other data.
+static UNREPORTED_RELEASES: [(&str, AtomicU64); 2] =
+    [("gone", AtomicU64::new(0)), ("unanswered", AtomicU64::new(0))];

@@ -23,6 +23,8 @@ pub(crate) mod recent;
 pub(crate) mod recent;
 #[cfg(feature = "metrics")]
 mod recorders;
+#[cfg(any(feature = "metrics", feature = "tracing"))]
+pub(crate) mod relay;
 #[cfg(feature = "metrics")]
 pub(crate) mod reporter;
 #[cfg(feature = "tracing")]

@@ -98,7 +98,7 @@ fn report(clients: &mut [Client], names: &mut HashMap<Name, Gauges>) {
             names.entry(counts.name.clone()).or_default().add(&snapshot);
         }
     }
-    metrics::touch_releases();
+    metrics::report_releases();
     for (name, gauges) in &*names {
         metrics::touch(name);
         metrics::gauges(name, gauges);

@@ -11,6 +11,7 @@ use tracing::level_filters::LevelFilter;
 use tracing::{Level, Span, info_span, warn_span};
 
 use super::name::Name;
+use super::relay;
 use crate::backend::Lock;
 use crate::lease::Lease;
 
@@ -22,8 +23,7 @@ pub(super) struct AcquireSpan(Option<Box<Wait>>);
 #[derive(Debug)]
 struct Wait {
     span: Span,
-    /// The caller's span. Saved because a blocking call acquires on another thread, which has no
-    /// span.
+    /// The caller's span. Saved because later polls may be in another one.
     caller: Span,
 }
 
@@ -120,16 +120,18 @@ fn fail(span: &Span, kind: &'static str) {
 }
 
 /// Emits a span that ends immediately, to report a hold that may never end.
-pub(super) fn overlong(lock: &Lock, held: Duration, usual: Duration) {
-    drop(warn_span!(
-        target: TARGET,
-        parent: None,
-        "distlock.overlong",
-        "distlock.key" = &*lock.key,
-        "distlock.owner" = &*lock.owner,
-        "distlock.seconds" = held.as_secs_f64(),
-        "distlock.usual_seconds" = usual.as_secs_f64(),
-    ));
+pub(super) fn overlong(lock: Lock, held: Duration, usual: Duration) {
+    relay::run(move || {
+        drop(warn_span!(
+            target: TARGET,
+            parent: None,
+            "distlock.overlong",
+            "distlock.key" = &*lock.key,
+            "distlock.owner" = &*lock.owner,
+            "distlock.seconds" = held.as_secs_f64(),
+            "distlock.usual_seconds" = usual.as_secs_f64(),
+        ));
+    });
 }
 
 /// The tracing target of the spans.

@@ -1,8 +1,8 @@
 //! What all parts of one client share.
 
-use std::fmt;
 use std::sync::{Arc, MutexGuard, Weak};
 use std::time::Duration;
+use std::{fmt, io};
 
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -10,8 +10,6 @@ use tokio::sync::Notify;
 use super::callers::Callers;
 use super::home::Home;
 use super::table::{DriverConnection, DriverLocation, LockTable, Phase};
-#[cfg(feature = "blocking")]
-use super::thread::Thread;
 use crate::backend::roll_call::{RollCall, Roster};
 use crate::backend::{
     Backend, Capabilities, Channel, DriverHome, Events, HoldsEnd, Issued, Lock, StoreError,
@@ -47,8 +45,6 @@ pub(crate) struct ClientState {
     pub(crate) recent: Recent,
     pub(crate) home: Home,
     pub(crate) callers: Callers,
-    #[cfg(feature = "blocking")]
-    pub(crate) thread: Thread,
     /// Notified when the driver has work sooner than it expects.
     pub(crate) wake_driver: Notify,
     /// Notified when the driver has opened its channel, or has failed to.
@@ -62,8 +58,8 @@ pub(crate) struct ClientState {
     this: Weak<Self>,
 }
 
-/// Starts a driver that is registered in the table already.
-type StartDriver = fn(Arc<ClientState>, DriverLocation);
+/// Starts a driver, and returns its runtime.
+type StartDriver = fn(Arc<ClientState>, DriverLocation) -> io::Result<Handle>;
 
 /// Settings that apply to all locks of a client.
 #[derive(Clone, Copy, Debug)]
@@ -104,8 +100,6 @@ impl ClientState {
             recent: Recent::new(clock),
             home: Home::default(),
             callers: Callers::default(),
-            #[cfg(feature = "blocking")]
-            thread: Thread::default(),
             wake_driver: Notify::new(),
             connection_tried: Notify::new(),
             closing: Notify::new(),
@@ -255,17 +249,47 @@ impl ClientState {
         })
     }
 
+    /// Returns the runtime of the driver's own thread, which is started if need be. That happens
+    /// under the table's mutex, so that nobody relies on a thread that then fails to start.
+    pub(crate) fn own_driver<'a>(&self, table: &'a mut LockTable) -> StoreResult<&'a Handle> {
+        match &mut table.own_driver {
+            Some(runtime) => Ok(runtime),
+            missing => {
+                let runtime = self.start_driver(DriverLocation::OwnThread)?;
+                self.home.driver_starts();
+                Ok(missing.insert(runtime))
+            }
+        }
+    }
+
+    fn start_driver(&self, location: DriverLocation) -> StoreResult<Handle> {
+        let client = self.this.upgrade().expect("the caller has an `Arc` of the client");
+        (self.start_driver)(client, location).map_err(|error| {
+            StoreError::unavailable(format!(
+                "cannot start the thread that renews locks: {error}; check the process's limits on \
+                 threads and open files"
+            ))
+        })
+    }
+
     /// The second half of `update`.
     fn start_and_wake(&self, mut table: MutexGuard<'_, LockTable>) {
         let due = table.next_due();
-        let location = if due == Timestamp::NEVER { None } else { self.driver_location() };
-        let missing = location.filter(|location| table.add_driver(*location));
+        let mut missing = None;
+        match self.driver_home {
+            _ if due == Timestamp::NEVER => {}
+            // Holders and waiters have checked this. For other work, the next update tries again.
+            DriverHome::OwnThread => drop(self.own_driver(&mut table)),
+            DriverHome::Caller => {
+                let here = Handle::try_current().ok().map(|here| here.id());
+                missing = here.filter(|here| !table.drivers.contains(here));
+                table.drivers.extend(missing);
+            }
+        }
         self.unlock_and_wake(table, due);
-        // Whoever calls this has an `Arc` of the client, so the upgrade succeeds.
-        if let Some(location) = missing
-            && let Some(client) = self.this.upgrade()
-        {
-            (self.start_driver)(client, location);
+        if let Some(here) = missing {
+            // Spawning a task cannot fail.
+            drop(self.start_driver(DriverLocation::Runtime(here)));
         }
     }
 
@@ -294,16 +318,6 @@ impl ClientState {
         change(&mut table);
         let due = table.next_due();
         self.unlock_and_wake(table, due);
-    }
-
-    /// Where a driver for the calling code runs, if it can run anywhere.
-    fn driver_location(&self) -> Option<DriverLocation> {
-        match self.driver_home {
-            DriverHome::Caller => {
-                Handle::try_current().ok().map(|here| DriverLocation::Runtime(here.id()))
-            }
-            DriverHome::OwnThread => Some(DriverLocation::OwnThread),
-        }
     }
 }
 

@@ -10,8 +10,6 @@ mod home;
 pub(crate) mod release;
 mod roll_call;
 mod table;
-#[cfg(feature = "blocking")]
-mod thread;
 pub(crate) mod watchdog;
 
 pub(crate) use self::client::{ClientState, Tuning};

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::runtime::{self, Handle};
+
 use super::roll_call::RollCalls;
 use super::watchdog::{HoldId, Watchdog};
 use crate::backend::roll_call::RollCall;
@@ -31,8 +33,10 @@ pub(crate) struct LockTable {
     pub(crate) blocked: usize,
     /// When the driver wakes up next, unless it is notified earlier.
     pub(crate) sleeps_until: Timestamp,
-    /// Where drivers run.
-    drivers: Vec<DriverLocation>,
+    /// The runtime of the driver that has its own thread, while it runs.
+    pub(crate) own_driver: Option<Handle>,
+    /// The callers' runtimes on which a driver runs.
+    pub(crate) drivers: Vec<runtime::Id>,
     /// Whether the store reports lost holds on the driver's channel.
     watches_holds: bool,
     /// Whether owners have promised that this client answers roll calls.
@@ -43,7 +47,7 @@ pub(crate) struct LockTable {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DriverLocation {
     OwnThread,
-    Runtime(tokio::runtime::Id),
+    Runtime(runtime::Id),
 }
 
 /// The lifecycle of a client.
@@ -95,26 +99,13 @@ impl LockTable {
             attaching: Vec::new(),
             blocked: 0,
             sleeps_until: Timestamp::NEVER,
+            own_driver: None,
             drivers: Vec::new(),
         }
     }
 
     pub(crate) fn is_shut_down(&self) -> bool {
         self.phase == Phase::Closing { shut_down: true }
-    }
-
-    /// Registers a driver at `location`, which the caller must start. Returns `false` if one is
-    /// running there already.
-    pub(crate) fn add_driver(&mut self, location: DriverLocation) -> bool {
-        let is_missing = !self.drivers.contains(&location);
-        if is_missing {
-            self.drivers.push(location);
-        }
-        is_missing
-    }
-
-    pub(crate) fn remove_driver(&mut self, location: DriverLocation) {
-        self.drivers.retain(|driver| *driver != location);
     }
 
     /// Registers the hold that `call` begins at `now`.

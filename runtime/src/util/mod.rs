@@ -4,7 +4,10 @@ pub(crate) mod attempt;
 pub(crate) mod backoff;
 pub(crate) mod clock;
 pub(crate) mod instance;
+#[cfg(feature = "tracing")]
+mod muted;
 pub(crate) mod mutex;
+pub(crate) mod own_thread;
 pub(crate) mod owner_id;
 #[cfg(feature = "tower")]
 pub(crate) mod percent;

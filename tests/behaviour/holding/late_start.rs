@@ -1,9 +1,10 @@
 //! No body begins after its deadline, by any entrance.
 //!
-//! The memory store renews on the thread that acquires. So blocking that thread for longer than
-//! the lease is like freezing the process. Where no code of the test runs between the grant and the
-//! start, a subscriber blocks on the span that the grant opens.
+//! A thread that blocks for a whole lease while the store renews nothing is like a frozen process.
+//! Where no code of the test runs between the grant and the start, a subscriber blocks on the span
+//! that the grant opens.
 
+use std::cell::RefCell;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,8 +16,8 @@ use axum::body::Body;
 use axum::routing::post;
 use distlock::layer::{FinishLayer, Hold, LockCallsLayer, LockLayer};
 use distlock::{
-    LockClient, LockError, LockErrorKind, LockKey, LockOptions, LockRequest, LockScope, OnLost,
-    distributed_lock,
+    LockClient, LockError, LockErrorKind, LockKey, LockOptions, LockRequest, LockScope,
+    MemoryStore, OnLost, distributed_lock,
 };
 use http::{Request, StatusCode};
 use tower::{Layer, ServiceExt, service_fn};
@@ -32,7 +33,8 @@ struct Site {
 
 impl Site {
     fn new() -> Self {
-        let store = distlock::MemoryStore::new();
+        let store = MemoryStore::new();
+        LATEST_STORE.set(store.clone());
         let builder = LockClient::builder().memory_store(store).lease(LEASE).wait(100 * LEASE);
         Self { locks: builder.build().unwrap(), has_begun: Arc::default() }
     }
@@ -74,7 +76,14 @@ fn key() -> LockKey {
 }
 
 fn freeze() {
+    // Another thread renews the lock of a blocking call.
+    LATEST_STORE.with_borrow(MemoryStore::go_down);
     thread::sleep(LEASE);
+    LATEST_STORE.with_borrow(MemoryStore::come_up);
+}
+
+thread_local! {
+    static LATEST_STORE: RefCell<MemoryStore> = RefCell::default();
 }
 
 struct FreezeAtGrant;

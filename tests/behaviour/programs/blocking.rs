@@ -1,13 +1,16 @@
 //! The blocking API.
 
+use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use distlock::{BlockingClient, LockErrorKind, LockKey, LockOptions};
+use distlock::{BlockingClient, BlockingGuard, LockErrorKind, LockKey, LockOptions};
+use futures_util::FutureExt;
 use testkit::{
     CommandLog, RedisServer, Store, on_every_store_without_a_runtime, patient, unique_key,
 };
+use tokio::task::coop::consume_budget;
 
 on_every_store_without_a_runtime! {
     a_call_outlives_the_client,
@@ -176,8 +179,30 @@ fn works_on_a_thread_of_a_runtime(store: &Store) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let (locks, name) = (client(store), unique_key("blocking"));
+        // Use up the task's budget, which nothing refills while the call blocks.
+        while consume_budget().now_or_never().is_some() {}
         locks.lock(key(&name)).run(|_| ()).unwrap();
     });
+}
+
+/// Thread-locals are dropped in reverse order, so that of tokio is gone by then.
+#[test]
+fn a_guard_is_released_by_the_destructor_of_a_thread_local() {
+    struct Releases(Cell<Option<BlockingGuard>>);
+
+    impl Drop for Releases {
+        fn drop(&mut self) {
+            self.0.take().unwrap().release().unwrap();
+        }
+    }
+
+    thread_local!(static GUARD: Releases = const { Releases(Cell::new(None)) });
+    let request = client(&Store::redis()).lock(key(&unique_key("thread-local")));
+    let first = request.clone();
+
+    thread::spawn(|| GUARD.with(|guard| guard.0.set(first.try_acquire().unwrap()))).join().unwrap();
+
+    assert!(request.try_acquire().unwrap().is_some());
 }
 
 #[test]

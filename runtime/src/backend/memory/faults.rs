@@ -1,10 +1,12 @@
 //! Failures that a test injects, to see how the code under a lock handles them.
 
+use std::future::poll_fn;
+use std::mem;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
+use std::task::Poll;
 
 use futures_util::FutureExt;
-use tokio::task::yield_now;
 
 use crate::backend::{BoxFuture, Events, StoreError, StoreResult};
 use crate::util::mutex::Mutex;
@@ -47,7 +49,16 @@ impl Faults {
             return reply;
         }
         self.delays_grant.store(false, Ordering::Relaxed);
-        Box::pin(reply.then(|reply| yield_now().map(|()| reply)))
+        // Not `yield_now`, which would never wake a blocking call on a thread of a runtime.
+        let mut is_late = false;
+        let next_poll = poll_fn(move |context| {
+            if mem::replace(&mut is_late, true) {
+                return Poll::Ready(());
+            }
+            context.waker().wake_by_ref();
+            Poll::Pending
+        });
+        Box::pin(reply.then(|reply| next_poll.map(|()| reply)))
     }
 
     /// Fails while the store is down.

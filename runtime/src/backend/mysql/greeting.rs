@@ -115,7 +115,7 @@ async fn sign_in_at_any_address(server: OptsBuilder, config: &MysqlConfig) -> St
 async fn sign_in_at(server: Opts, config: &MysqlConfig) -> StoreResult<Conn> {
     #[cfg(feature = "rustls")]
     if let Some(encryption) = &config.encryption {
-        match connect(encryption.applied_to(&server)?).await {
+        match connect(encryption.applied_to(&server).await?).await {
             Err(Error::Driver(DriverError::NoClientSslFlagFromServer))
                 if encryption.is_optional => {}
             outcome => return outcome.map_err(|error| explain(&error, config)),

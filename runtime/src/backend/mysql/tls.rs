@@ -6,7 +6,7 @@ use tokio_rustls::rustls::crypto::CryptoProvider;
 
 use super::url::TlsRequest;
 use crate::backend::certificates::{read_client, read_pem};
-use crate::backend::tls::{AskClientCert, ClientPem, Pem, Tls, provider};
+use crate::backend::tls::{AskClientCert, ClientPem, Pem, Tls, ask_client, provider};
 use crate::backend::{StoreError, StoreResult};
 
 /// The settings of all encrypted connections of a client.
@@ -50,7 +50,7 @@ impl Encryption {
     }
 
     /// The options for one encrypted connection to `server`.
-    pub(super) fn applied_to(&self, server: &Opts) -> StoreResult<Opts> {
+    pub(super) async fn applied_to(&self, server: &Opts) -> StoreResult<Opts> {
         // The driver takes the process's provider, and panics if rustls cannot choose one.
         if CryptoProvider::get_default().is_none() {
             // This fails only if another thread has installed one meanwhile.
@@ -58,9 +58,7 @@ impl Encryption {
         }
         let mut settings = self.settings.clone();
         if let Some(ask) = &self.ask_client {
-            let client = ask().map_err(|error| {
-                StoreError::unavailable(format!("cannot get the client certificate: {error}"))
-            })?;
+            let client = ask_client(ask).await.map_err(StoreError::unavailable)?;
             settings = settings.with_client_identity(Some(identity(&client)));
         }
         // Sign-in by PAM, LDAP or a cloud's token sends the password as it is, so only inside TLS.

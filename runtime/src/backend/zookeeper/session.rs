@@ -5,12 +5,12 @@
 //! opens a new session.
 
 use std::fmt;
+use std::io;
 use std::process;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, MutexGuard};
-use std::thread;
 
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::{Handle, Runtime};
 use zookeeper_client::{Client, SessionState};
 
 use super::config::ZookeeperConfig;
@@ -20,6 +20,7 @@ use crate::backend::reporter::Reporter;
 use crate::backend::{StoreError, StoreResult};
 use crate::util::attempt::{Attempt, Report};
 use crate::util::mutex::Mutex;
+use crate::util::own_thread;
 
 /// The session of one client.
 pub(super) struct Session {
@@ -66,6 +67,7 @@ impl Sessions {
     /// Returns the current session, or opens a new one. Concurrent callers share one attempt. It
     /// runs on the session's thread, because callers may be cancelled or their runtimes blocked.
     pub(super) async fn open(self: Arc<Self>) -> StoreResult<Arc<Session>> {
+        let mut failure = None;
         let attempt = {
             let mut slot = self.slot.lock();
             match &*slot {
@@ -80,7 +82,8 @@ impl Sessions {
                     );
                     drop(slot);
                     drop(ended);
-                    self.spawn_thread(report);
+                    // A failure drops `report`, which ends the attempt.
+                    failure = self.spawn_thread(report).err();
                     attempt
                 }
             }
@@ -92,21 +95,19 @@ impl Sessions {
         if matches!(&*slot, SessionSlot::Opening(other, _) if other.is_same_as(&attempt)) {
             *slot = SessionSlot::None;
         }
-        Err(StoreError::unavailable("cannot start a thread for the ZooKeeper session"))
+        let cause = failure.map(|error| format!(": {error}")).unwrap_or_default();
+        Err(StoreError::unavailable(format!(
+            "cannot start a thread for the ZooKeeper session{cause}"
+        )))
     }
 
-    fn spawn_thread(self: &Arc<Self>, report: Report<StoreResult<Arc<Session>>>) {
+    fn spawn_thread(
+        self: &Arc<Self>,
+        report: Report<StoreResult<Arc<Session>>>,
+    ) -> io::Result<Handle> {
         let (sessions, config, reporter) =
             (Arc::downgrade(self), Arc::clone(&self.config), self.reporter.clone());
-        let live = move || {
-            let runtime = match Builder::new_current_thread().enable_all().build() {
-                Ok(runtime) => runtime,
-                Err(error) => {
-                    return report.tell(Err(StoreError::unavailable(format!(
-                        "cannot build a runtime: {error}"
-                    ))));
-                }
-            };
+        let live = move |runtime: &Runtime| {
             runtime.block_on(async {
                 let opened = Session::open(config, reporter.clone()).await;
                 let states = opened.as_ref().ok().map(|session| session.client.state_watcher());
@@ -132,8 +133,7 @@ impl Sessions {
                 }
             });
         };
-        // If the spawn fails, `report` is dropped, which ends the attempt.
-        drop(thread::Builder::new().name("distlock-zk".to_owned()).spawn(live));
+        own_thread::start("distlock-zk", live)
     }
 }
 

@@ -16,7 +16,7 @@ use crate::call::guard::LockGuard;
 use crate::client::LockClient;
 use crate::client::takeover::{admin, pause_after};
 use crate::error::{LockError, LockErrorKind};
-use crate::hold::refusal::Refusal;
+use crate::hold::refusal::{Refusal, check_running};
 use crate::hold::{Grant, Hold};
 use crate::observe::attempt::HoldTimer;
 use crate::observe::by_name::Call;
@@ -137,9 +137,7 @@ impl Attach<'_> {
     /// `None` if the owner has changed between the look and the request.
     async fn try_once(&self) -> Result<Option<Arc<Hold>>, Refusal> {
         let Self { client, detached, settings, .. } = *self;
-        if client.table().is_shut_down() {
-            return Err(Refusal::ShutDown);
-        }
+        check_running(client, &mut client.table())?;
         let runtime = Handle::try_current().map_err(|_| Refusal::NoRuntime)?;
         // Before the look: an attempt is forgotten once it has given the lock back.
         let earlier = self.abandoned.of(detached);
@@ -212,9 +210,7 @@ impl Attach<'_> {
             return Err(Refusal::TooSlow { lease: settings.first_lease() });
         }
         let hold = client.update(|table| {
-            if table.is_shut_down() {
-                return Err(Refusal::ShutDown);
-            }
+            check_running(client, table)?;
             table.waiters.attached(&grant.lock);
             let call = Call {
                 name: &Name::UNNAMED,
@@ -222,7 +218,7 @@ impl Attach<'_> {
                 is_election: false,
                 is_tentative: false,
             };
-            Ok(Hold::begin(client, table, grant, settings, call, now))
+            Ok::<_, Refusal>(Hold::begin(client, table, grant, settings, call, now))
         })?;
         telemetry::acquired(hold.lease().lock());
         Ok(Arc::new(hold))

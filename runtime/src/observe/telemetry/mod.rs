@@ -1,4 +1,4 @@
-//! The library's log messages. Only this module and those for spans use `tracing`.
+//! The library's log messages.
 //!
 //! Nothing here is called under a mutex: a subscriber is user code. Field names begin with
 //! `distlock.`, so that they do not hide the user's own. Contention is never logged as a warning.
@@ -26,6 +26,17 @@ macro_rules! event {
 #[cfg(feature = "tracing")]
 macro_rules! event {
     ($level:ident, $message:literal $(, $field:literal = $value:expr)*) => {
+        if crate::util::own_thread::is_current() {
+            #[allow(unused_mut, unused_variables, reason = "some events have no fields")]
+            let mut values = Vec::<String>::from([$($value.to_string()),*]).into_iter();
+            crate::observe::relay::run(move || {
+                event!(@here $level, $message $(, $field = values.next().unwrap_or_default())*);
+            });
+        } else {
+            event!(@here $level, $message $(, $field = $value)*);
+        }
+    };
+    (@here $level:ident, $message:literal $(, $field:literal = $value:expr)*) => {
         tracing::event!(tracing::Level::$level, $($field = %crate::util::shown::OneLine(&$value),)* $message)
     };
 }
@@ -106,7 +117,7 @@ pub(crate) fn overlong(lock: &Lock, held: Duration, usual: Duration) {
             "distlock.usual_seconds" = usual.as_secs_f64()
         );
         #[cfg(feature = "tracing")]
-        spans::overlong(lock, held, usual);
+        spans::overlong(lock.clone(), held, usual);
     }
 }
 
