@@ -46,8 +46,16 @@ pub(crate) struct Cable {
 }
 
 impl Database {
-    /// Makes the tables that the pages print, with one item of each of three SKUs.
+    /// Makes the printed tables with their gates, and one item each of the SKUs 2, 3 and 4.
     pub(crate) async fn create() -> Self {
+        let database = Self::as_printed().await;
+        database.run(&pages::blocks(pages::FENCING, "sql")[0]).await;
+        database.run(include_str!("gates.sql")).await;
+        database
+    }
+
+    /// Runs the SQL of the page of recipes, and nothing else.
+    pub(crate) async fn as_printed() -> Self {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         let schema = format!("shop_{}", NEXT.fetch_add(1, Ordering::Relaxed));
         let (client, connection) = server().connect(NoTls).await.unwrap();
@@ -55,8 +63,6 @@ impl Database {
         let database = Self { schema, client };
         database.run(&format!("CREATE SCHEMA {0}; SET search_path = {0}", database.schema)).await;
         database.run(&pages::blocks(pages::RECIPES, "sql").concat()).await;
-        database.run(&pages::blocks(pages::FENCING, "sql")[0]).await;
-        database.run(include_str!("gates.sql")).await;
         database
     }
 

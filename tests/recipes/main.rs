@@ -3,7 +3,7 @@
 //! `printed/` has the code, and `pages` checks that the pages show exactly that. `table` runs each
 //! recipe under each fault, in two processes on Redis and PostgreSQL, and compares the outcome with
 //! the table on the page. `controls` are the wrong recipes: they show that the faults do harm.
-//! `races` runs both through `testing::race`.
+//! `races` runs both through `testing::race_rounds`, and `shop` buys from the printed program.
 
 mod controls;
 mod database;
@@ -11,6 +11,7 @@ mod instance;
 mod pages;
 mod races;
 mod redis_data;
+mod shop;
 mod statements;
 mod table;
 mod transactions;
@@ -24,6 +25,14 @@ mod printed {
     pub mod fenced;
     pub mod payment;
     pub mod redis_stock;
-    pub mod service;
-    pub mod stock;
+
+    include!("printed/main.rs");
+
+    /// Does nothing, unless a test has started this program as the shop.
+    #[test]
+    fn child() {
+        if env::var_os(crate::shop::IS_SHOP).is_some() {
+            main().unwrap();
+        }
+    }
 }

@@ -12,6 +12,7 @@ pub(crate) const FENCING: &str = "runtime/docs/fencing.md";
 #[test]
 fn recipes_are_the_files_that_run() {
     let files = [
+        include_str!("printed/main.rs"),
         include_str!("printed/service.rs"),
         include_str!("printed/stock.rs"),
         include_str!("printed/cart.rs"),

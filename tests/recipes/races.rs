@@ -85,7 +85,7 @@ async fn control_on_one_connection_fails() {
         let read = sqlx::query_scalar("SELECT items FROM stock WHERE sku_id = $1").bind(sku_id);
         let items @ 1_i64.. = read.fetch_one(&mut *db).await? else { return Ok(false) };
         let write = "WITH sale AS (UPDATE stock SET items = $2 WHERE sku_id = $1)
-            INSERT INTO orders VALUES ($3)";
+            INSERT INTO orders VALUES ($3, $1)";
         sqlx::query(write).bind(sku_id).bind(items - 1).bind(order_id).execute(db).await?;
         Ok(true)
     }

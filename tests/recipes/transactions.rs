@@ -1,12 +1,21 @@
-//! Lock, then connection, then transaction: what each other order does, without any fault.
+//! Lock, then connection, then transaction: what each other order does, and a drop in `begin()`.
 
-use distlock::{LockClient, LockKey, distributed_lock};
+use axum::extract::{Path, State};
+use axum::routing::post;
+use axum::{Json, Router};
+use distlock::layer::FinishLayer;
+use distlock::{LockClient, LockKey, MemoryStore, distributed_lock};
+use futures_util::FutureExt;
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{PgConnection, PgPool};
+use testkit::http;
+use tower::ServiceExt;
 
-use crate::database::Database;
+use crate::database::{Cable, Database};
 use crate::instance::{LONG, until};
 use crate::printed::service::Error;
+use crate::printed::stock;
+use crate::trial::Fault;
 
 include!("printed/transaction.rs");
 
@@ -54,6 +63,51 @@ async fn control_waiters_with_connections_leave_none_for_the_holder() {
 #[tokio::test]
 async fn waiters_without_connections_leave_them_to_the_holder() {
     assert!(holder_finds_a_connection(async |db| sell(db, 2).await).await);
+}
+
+#[tokio::test]
+async fn hang_up_or_loss_in_begin_leaves_no_transaction_open() {
+    assert!(next_sale_is_committed(app, Fault::HangUp).await);
+    assert!(next_sale_is_committed(app, Fault::KeyDeleted).await);
+}
+
+#[tokio::test]
+async fn control_body_that_is_dropped_in_begin_loses_the_next_sale() {
+    #[distributed_lock(key = "stock:lock:<sku_id>")]
+    async fn buy(State(db): State<PgPool>, Path(sku_id): Path<i64>) -> Result<(), Error> {
+        let mut tx = db.begin().await?;
+        read_and_write(&mut tx, sku_id).await?;
+        Ok(tx.commit().await?)
+    }
+    let app = |db| Router::new().route("/skus/{sku_id}/buy", post(buy)).with_state(db);
+
+    assert!(!next_sale_is_committed(app, Fault::HangUp).await);
+    assert!(!next_sale_is_committed(app, Fault::KeyDeleted).await);
+}
+
+/// Causes the fault while a request waits for the reply to `BEGIN`. Then sells another SKU on the
+/// same connection.
+async fn next_sale_is_committed(app: fn(PgPool) -> Router, fault: Fault) -> bool {
+    let (database, store) = (Database::create().await, MemoryStore::new());
+    let locks = LockClient::builder().memory_store(store.clone()).lease(LONG).build().unwrap();
+    let pool = PgPoolOptions::new().max_connections(1).test_before_acquire(false);
+    // The cable runs on this thread, so no reply arrives within a poll.
+    let db = pool.connect(&database.url("race", &Cable::lay().await)).await.unwrap();
+    until("the connection is idle", async || db.num_idle() == 1).await;
+
+    let request = app(db.clone()).oneshot(http::post("/skus/2/buy"));
+    let mut request = Box::pin(locks.scope_default(request));
+    assert!(request.as_mut().now_or_never().is_none());
+    if fault == Fault::HangUp {
+        drop(request);
+    } else {
+        store.lose("stock:lock:2");
+        until("the client has noticed", async || locks.stats().locks[0].held == 0).await;
+        request.await.unwrap();
+    }
+
+    assert!(locks.scope_default(stock::sell(&db, 3, "next")).await.unwrap());
+    database.number("SELECT count(*) FROM orders").await == 1
 }
 
 /// Looks at a pool of two, while two buyers wait for the lock.

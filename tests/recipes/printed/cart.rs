@@ -13,11 +13,11 @@ pub async fn sell(db: &PgPool, cart: &Cart, order_id: &str) -> Result<bool, Erro
     // A return before the commit rolls back. A frozen process keeps its rows until the timeout.
     let mut tx = db.begin().await?;
     sqlx::query("SET LOCAL idle_in_transaction_session_timeout = '5s'").execute(&mut *tx).await?;
-    let order = sqlx::query("INSERT INTO orders VALUES ($1) ON CONFLICT DO NOTHING").bind(order_id);
-    if order.execute(&mut *tx).await?.rows_affected() == 0 {
-        return Ok(true); // A retry of an order that was sold.
-    }
     for (&sku_id, &amount) in cart {
+        let line = sqlx::query("INSERT INTO orders VALUES ($1, $2) ON CONFLICT DO NOTHING");
+        if line.bind(order_id).bind(sku_id).execute(&mut *tx).await?.rows_affected() == 0 {
+            continue; // A retry of a line that was sold.
+        }
         let read = sqlx::query_scalar("SELECT items FROM stock WHERE sku_id = $1").bind(sku_id);
         let items: i64 = read.fetch_optional(&mut *tx).await?.unwrap_or(0);
         let left @ 0.. = items - i64::from(amount) else { return Ok(false) };

@@ -12,15 +12,15 @@ pub async fn sell(db: &PgPool, sku_id: i64, order_id: &str) -> Result<bool, Erro
         DO UPDATE SET fence = $2 WHERE stock.fence <= $2 RETURNING items";
     let stamp = sqlx::query_scalar(stamp).bind(sku_id).bind(token);
     let items: i64 = stamp.fetch_optional(db).await?.ok_or(Error::Refused(sku_id))?;
-    let order = sqlx::query("SELECT FROM orders WHERE id = $1").bind(order_id);
-    let is_retry = order.fetch_optional(db).await?.is_some();
+    let order = sqlx::query("SELECT FROM orders WHERE id = $1 AND sku_id = $2");
+    let is_retry = order.bind(order_id).bind(sku_id).fetch_optional(db).await?.is_some();
     if is_retry || items < 1 {
         return Ok(is_retry);
     }
 
     // Decide here. Then write and record the order, unless a later holder has stamped the row.
     let write = "WITH sale AS (UPDATE stock SET items = $4 WHERE sku_id = $1 AND fence = $3
-        RETURNING 1) INSERT INTO orders SELECT $2 FROM sale";
+        RETURNING 1) INSERT INTO orders SELECT $2, $1 FROM sale";
     let write = sqlx::query(write).bind(sku_id).bind(order_id).bind(token).bind(items - 1);
     let is_written = write.execute(db).await?.rows_affected() == 1;
     if is_written { Ok(true) } else { Err(Error::Refused(sku_id)) }

@@ -15,7 +15,7 @@ pub fn routes(db: PgPool) -> Router {
 
 #[distributed_lock(key = "stock:lock:<sku_id>")]
 pub async fn sell(db: &PgPool, sku_id: i64, order_id: &str) -> Result<bool, Error> {
-    let read = "SELECT items, EXISTS (SELECT FROM orders WHERE id = $2)
+    let read = "SELECT items, EXISTS (SELECT FROM orders WHERE id = $2 AND sku_id = $1)
         FROM stock WHERE sku_id = $1";
     let row = sqlx::query_as::<_, (i64, bool)>(read).bind(sku_id).bind(order_id);
     let items = match row.fetch_optional(db).await? {
@@ -25,7 +25,7 @@ pub async fn sell(db: &PgPool, sku_id: i64, order_id: &str) -> Result<bool, Erro
     };
     // Decide here. Then write and record the order, if the row still has what was read.
     let write = "WITH sale AS (UPDATE stock SET items = $4 WHERE sku_id = $1 AND items = $3
-        RETURNING 1) INSERT INTO orders SELECT $2 FROM sale";
+        RETURNING 1) INSERT INTO orders SELECT $2, $1 FROM sale";
     let write = sqlx::query(write).bind(sku_id).bind(order_id).bind(items).bind(items - 1);
     let is_written = write.execute(db).await?.rows_affected() == 1;
     if is_written { Ok(true) } else { Err(Error::Refused(sku_id)) }

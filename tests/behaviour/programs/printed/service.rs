@@ -13,8 +13,10 @@ use tokio::time::{sleep, timeout};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    tracing_subscriber::fmt().init();
     let mut terminate = signal(SignalKind::terminate())?;
     let locks = LockClient::builder().url(env::var("LOCKS_URL")?).build()?;
+    locks.install_default()?; // Functions with #[distributed_lock] use this client.
     let listener = TcpListener::bind(env::var("ADDRESS")?).await?;
 
     let hour = Duration::from_secs(3600);
