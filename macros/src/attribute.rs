@@ -11,6 +11,7 @@ use crate::diagnostics::Errors;
 use crate::expand::{self, Site};
 use crate::function::Function;
 use crate::params::Params;
+use crate::settings::Settings;
 
 pub(crate) fn distributed_lock(tokens: &TokenStream, item: &TokenStream) -> TokenStream {
     let mut errors = Errors::default();
@@ -43,7 +44,7 @@ pub(crate) fn distributed_lock(tokens: &TokenStream, item: &TokenStream) -> Toke
 
 fn expand(args: Args, function: Option<&Function>, errors: &mut Errors) -> Option<TokenStream> {
     let Some(function) = function else {
-        check::settings(&args, errors);
+        Settings::read(&args, errors);
         return None;
     };
     let mut sig = function.sig.clone();

@@ -11,7 +11,7 @@ use crate::function::Kind;
 use crate::key;
 use crate::params::{Params, Words};
 use crate::placeholder::Scope;
-use crate::settings::{DEFAULT_LEASE, OnLost, Settings};
+use crate::settings::{OnLost, Settings};
 use crate::values;
 
 /// Everything that the expansion needs besides the function.
@@ -96,23 +96,12 @@ pub(crate) const KNOWN: Known = Known {
     ],
 };
 
-/// Checks the options that do not need a function.
-pub(crate) fn settings(args: &Args, errors: &mut Errors) -> Settings {
-    // A key from an expression may bring a lease of its own.
-    let has_only_templates = args.get("key").is_none_or(|key| key.literal().is_some())
-        && args.get("keys").is_none_or(|keys| match &keys.value {
-            Expr::Array(list) => list.elems.iter().all(|key| literal(key).is_some()),
-            _ => false,
-        });
-    Settings::read(args, has_only_templates.then_some(DEFAULT_LEASE), errors)
-}
-
 /// Validates all options and builds the `Plan`.
 pub(crate) fn plan(args: &Args, params: &Params, kind: Kind, errors: &mut Errors) -> Option<Plan> {
     let private = private_module(args.get("crate").and_then(|arg| crate_path::read(arg, errors)));
     let scope = Scope::Function { names: &params.names, receiver: params.receiver.as_ref() };
     let keys = keys(args, &scope, &private, errors);
-    let mut settings = settings(args, errors);
+    let mut settings = Settings::read(args, errors);
     if kind == Kind::Sync {
         settings.on_lost = signal_only(args, settings.on_lost, errors);
     }

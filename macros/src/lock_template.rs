@@ -10,7 +10,7 @@ use crate::args::{Args, Known};
 use crate::crate_path::{parse_crate, private_module};
 use crate::diagnostics::Errors;
 use crate::placeholder;
-use crate::settings::{DEFAULT_LEASE, Settings};
+use crate::settings::Settings;
 
 const KNOWN: Known = Known {
     options: &[
@@ -92,7 +92,7 @@ impl Declaration {
         }
         let _semicolon: Option<Token![;]> = input.parse()?;
         let args = Args::parse(without_comma(tokens, errors), &KNOWN, errors);
-        let settings = Settings::read(&args, Some(DEFAULT_LEASE), errors);
+        let settings = Settings::read(&args, errors);
         Ok(Self { attrs, vis, name, template, settings })
     }
 

@@ -42,8 +42,8 @@ enum Release {
 }
 
 impl Settings {
-    /// Reads the settings. Without a `lease`, `max_hold` must be at least `default_lease`.
-    pub(crate) fn read(args: &Args, default_lease: Option<Duration>, errors: &mut Errors) -> Self {
+    /// Reads and checks the settings.
+    pub(crate) fn read(args: &Args, errors: &mut Errors) -> Self {
         let settings = Self {
             wait: args.get("wait").and_then(|arg| time(arg, errors)),
             lease: args.get("lease").and_then(|arg| time(arg, errors)),
@@ -69,7 +69,7 @@ impl Settings {
             retry_errors: args.get("retry_errors").and_then(|arg| time(arg, errors)),
             name: args.get("name").and_then(|arg| name(arg, errors)),
         };
-        settings.check_times(args.get("lease").map_or(default_lease, |_| None), errors);
+        settings.check_times(errors);
         settings.check_pairs(args, errors);
         settings
     }
@@ -114,7 +114,7 @@ impl Settings {
         }
     }
 
-    fn check_times(&self, default_lease: Option<Duration>, errors: &mut Errors) {
+    fn check_times(&self, errors: &mut Errors) {
         if let Some(Time::Literal { value, literal }) = &self.lease
             && *value < MIN_LEASE
         {
@@ -126,22 +126,18 @@ impl Settings {
             errors.at(literal, message);
         }
         let Some(Time::Literal { value: max_hold, literal }) = &self.max_hold else { return };
-        if max_hold.is_zero() {
-            let message = "a `max_hold` of zero leaves the body no time; write how long it may \
-                           hold the lock at most, as in `max_hold = \"30s\"`";
+        if *max_hold < MIN_LEASE {
+            let message = "`max_hold` must be at least `100ms`, the shortest lease; write how long \
+                           the body may hold the lock, as in `max_hold = \"30s\"`";
             errors.at(literal, message);
-            return;
-        }
-        let (lease, written) = match (&self.lease, default_lease) {
-            (Some(Time::Literal { value, literal }), _) => (*value, literal.token().to_string()),
-            (None, Some(lease)) => (lease, format!("the default, {lease:?}")),
-            _ => return,
-        };
-        if *max_hold < lease {
+        } else if let Some(Time::Literal { value: lease, literal: written }) = &self.lease
+            && max_hold < lease
+        {
             let message = format!(
-                "`max_hold` ({}) is shorter than the lease ({written}); raise `max_hold` or write a \
+                "`max_hold` ({}) is shorter than the lease ({}); raise `max_hold` or write a \
                  shorter `lease`",
-                literal.token()
+                literal.token(),
+                written.token()
             );
             errors.at(literal, message);
         }
@@ -225,9 +221,6 @@ fn is_one(value: &Expr) -> bool {
 }
 
 const MIN_LEASE: Duration = Duration::from_millis(100);
-
-/// The runtime's default lease.
-pub(crate) const DEFAULT_LEASE: Duration = Duration::from_secs(10);
 
 /// Must match the runtime's limit.
 const MAX_HOLDERS: u32 = 10_000;

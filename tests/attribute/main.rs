@@ -10,7 +10,8 @@
 //! | `stacking` | recursion, several attributes, macros, `Send` |
 //! | `several_holders` | shared and limited locks |
 //! | `jobs` | locks whose keys stay |
-//! | `race` | `testing::race`, on the attribute and every other entrance |
+//! | `max_hold` | a limit that is shorter than the inherited lease |
+//! | `race`, `race_rounds` | the module `testing`, on the attribute and every other entrance |
 //! | `async_trait`, `axum` | under `#[async_trait]`, on handlers |
 //! | `sync` | the same on functions that are not async |
 //! | `pedantic` | in a user's crate with every lint on, and with names that collide with ours |
@@ -20,6 +21,7 @@ mod async_trait;
 mod axum;
 mod every_option;
 mod jobs;
+mod max_hold;
 mod option_values;
 mod options;
 mod parameters;

@@ -361,6 +361,7 @@ fn declared<'a>(
         settings.set(options);
     }
     settings.capacity = Capacity::ONE;
+    settings.sets_lease = false;
     settings
 }
 

@@ -49,7 +49,7 @@ pub enum Release {
     #[default]
     Await,
     /// The call returns as soon as its body is done and dropped: one round trip earlier. The lock
-    /// is released within a few milliseconds, and at once if it had to be waited for. If the
+    /// is released within a few milliseconds, and immediately if it had to be waited for. If the
     /// release fails, it is retried and logged; the caller sees no error.
     Background,
 }
@@ -96,8 +96,8 @@ impl LockOptions {
     }
 
     /// Sets the absolute cap on one hold: renewal never reaches past it, and at the cap the body is
-    /// treated as if its lock were [lost](Self::on_lost). At least `lease`. (This is what Redisson
-    /// calls `leaseTime`.)
+    /// treated as if its lock were [lost](Self::on_lost). At least 100 milliseconds. A longer
+    /// lease that the call inherits is cut to it. (Redisson calls this `leaseTime`.)
     ///
     /// Defaults to no cap.
     pub const fn max_hold(mut self, max_hold: Duration) -> Self {
@@ -158,7 +158,7 @@ impl LockOptions {
         self
     }
 
-    /// Lets any number of callers hold the lock at once, but never together with an exclusive
+    /// Lets any number of callers hold the lock concurrently, but never together with an exclusive
     /// holder, like the read side of a read-write lock. See [the guide](crate::guide::kinds).
     ///
     /// Defaults to off: one caller holds it.
@@ -168,8 +168,8 @@ impl LockOptions {
         self
     }
 
-    /// Lets at most `max_holders` callers hold the lock at once, across all instances. Must be 1 to
-    /// 10 000. See [the guide](crate::guide::kinds).
+    /// Lets at most `max_holders` callers hold the lock concurrently, across all instances. Must
+    /// be 1 to 10 000. See [the guide](crate::guide::kinds).
     ///
     /// Defaults to 1.
     #[doc(alias = "semaphore")]

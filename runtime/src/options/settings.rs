@@ -14,6 +14,7 @@ impl LockOptions {
         let mut settings = Settings::DEFAULT;
         settings.set(self);
         settings.check()?;
+        settings.sets_lease = false;
         Ok(Settings { sets_wait: false, sets_fencing: false, is_checked: true, ..settings })
     }
 
@@ -95,6 +96,8 @@ pub(crate) struct Settings {
     pub(crate) is_election: bool,
     /// Whether the call may let go of the hold before its body begins.
     pub(crate) is_tentative: bool,
+    /// Whether the call has set `lease` itself. One that it inherits is cut to `max_hold`.
+    pub(crate) sets_lease: bool,
     /// Whether `wait` (below: `fencing`) was set for this lock, rather than as a client default.
     sets_wait: bool,
     sets_fencing: bool,
@@ -119,6 +122,7 @@ impl Settings {
         fencing: false,
         is_election: false,
         is_tentative: false,
+        sets_lease: false,
         sets_wait: false,
         sets_fencing: false,
         is_checked: true,
@@ -184,6 +188,7 @@ impl Settings {
         self.max_waiters = options.max_waiters.unwrap_or(self.max_waiters);
         self.capacity.set(options);
         self.is_checked = false;
+        self.sets_lease |= options.lease.is_some();
         self.sets_wait |= options.wait.is_some();
         self.sets_fencing |= options.fencing.is_some();
         self.on_lost = options.on_lost.unwrap_or(self.on_lost);
@@ -209,6 +214,7 @@ impl Settings {
         if !self.is_checked {
             self.check()?;
         }
+        self.lease = self.lease.min(self.max_hold);
         self.set_capacity(self.capacity);
         Ok(())
     }
@@ -224,15 +230,17 @@ impl Settings {
     /// Rejects invalid values and combinations.
     fn check(&self) -> Result<(), LockError> {
         let Self { wait, lease, max_hold, .. } = *self;
-        if lease < MIN_LEASE {
+        let (option, shortest) =
+            if max_hold < lease { ("max_hold", max_hold) } else { ("lease", lease) };
+        if shortest < MIN_LEASE {
             return Err(LockError::config(format!(
-                "lease is {:?}, but needs at least {:?}: shorter ones end before a renewal can be \
-                 confirmed",
-                self.lease(),
+                "{option} is {:?}, but needs at least {:?}: a shorter lease ends before a renewal \
+                 can be confirmed",
+                Duration::from_nanos(shortest),
                 Duration::from_nanos(MIN_LEASE),
             )));
         }
-        if max_hold < lease {
+        if max_hold < lease && self.sets_lease {
             return Err(LockError::config(format!(
                 "max_hold is {:?}, but needs at least the lease ({:?}): raise max_hold or shorten \
                  the lease",

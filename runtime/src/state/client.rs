@@ -231,9 +231,10 @@ impl ClientState {
         self.may_write().map_err(LockError::config)?;
         let (lease, shortest) = (settings.lease(), self.capabilities.shortest_lease);
         if lease < shortest {
+            let option = if settings.max_hold() == Some(lease) { "max_hold" } else { "lease" };
             return Err(LockError::config(format!(
-                "lease is {lease:?}, but a lock in this store lasts for {shortest:?} at least: set a \
-                 lease of {shortest:?} or more"
+                "{option} is {lease:?}, but a lock in this store lasts for {shortest:?} at least: \
+                 set a {option} of {shortest:?} or more"
             )));
         }
         if settings.capacity.limit().is_some() {

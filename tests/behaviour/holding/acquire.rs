@@ -144,7 +144,7 @@ async fn setting_that_cannot_work_is_refused_before_the_store_is_asked(store: St
         (client.on(&key).lease(ms(99)), "lease"),
         (client.on(&key).lease(year), "lease"),
         (client.on(&key).wait(year), "wait"),
-        (client.on(&key).max_hold(ms(9_999)), "max_hold"),
+        (client.on(&key).lease(ms(10_000)).max_hold(ms(9_999)), "max_hold"),
         (client.on(&key).max_hold(Duration::ZERO), "max_hold"),
     ] {
         let error = request.acquire().await.unwrap_err();

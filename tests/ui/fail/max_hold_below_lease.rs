@@ -5,8 +5,8 @@ async fn below_lease() -> Result<(), LockError> {
     Ok(())
 }
 
-#[distributed_lock(key = "a", max_hold = "5s")]
-async fn below_default_lease() -> Result<(), LockError> {
+#[distributed_lock(key = "a", max_hold = "99ms")]
+async fn below_shortest_lease() -> Result<(), LockError> {
     Ok(())
 }
 
@@ -21,7 +21,7 @@ async fn fine() -> Result<(), LockError> {
 }
 
 #[distributed_lock(keys = ["a", "b"], max_hold = "5s")]
-async fn several_below_default_lease() -> Result<(), LockError> {
+async fn fine_below_default_lease() -> Result<(), LockError> {
     Ok(())
 }
 
