@@ -277,19 +277,10 @@ impl fmt::Display for LockError {
     }
 }
 
+/// The kind and the message, because this is what `unwrap` and a `?` in `main` print.
 impl fmt::Debug for LockError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let inner = &*self.0;
-        f.debug_struct("LockError")
-            .field("kind", &inner.kind)
-            .field("message", &inner.message)
-            .field("key", &inner.key.as_deref().map(Quoted))
-            .field("owner", &inner.owner.as_deref().map(Quoted))
-            .field("waited", &inner.waited)
-            .field("retry_after", &inner.retry_after)
-            .field("queue_time", &inner.queue_time)
-            .field("source", &inner.source)
-            .finish()
+        write!(f, "{:?}: {self}", self.0.kind)
     }
 }
 

@@ -62,7 +62,7 @@ pub struct Placeholder<'t> {
 ///         ^^
 /// name the value between the brackets, as in `<sku_id>`; for literal brackets write `<<>>`");
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct TemplateError {
     template: String,
     span: Range<usize>,
@@ -169,6 +169,13 @@ impl fmt::Display for TemplateError {
             writeln!(f, "  {:before$}{:^<marked$}", "", "")?;
         }
         f.write_str(remedy)
+    }
+}
+
+/// The message, because this is what `unwrap` and a `?` in `main` print.
+impl fmt::Debug for TemplateError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "TemplateError: {self}")
     }
 }
 
