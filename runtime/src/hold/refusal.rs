@@ -74,8 +74,8 @@ impl Refusal {
                 Some(trouble) => store(trouble.clone()),
                 None if report.owner.is_none() => unanswered(client, left, wait),
                 None => {
-                    let owner = report.owner.clone();
-                    held_by_another("lock not obtained in time", client, owner, wanted, report)
+                    let text = "lock not obtained in time: it is busy, so retry or raise `wait`";
+                    held_by_another(text, client, report.owner.clone(), wanted, report)
                 }
             },
             Self::GrantGone => {
@@ -176,7 +176,7 @@ fn held_by_another(
     let hint = match report.held_here {
         Some(held) => self_deadlock(held, wanted),
         None if never_ends => {
-            ": the key has no TTL any more. If the process that its value names is alive, its next renewal sets \
+            "; the key has no TTL any more. If the process that its value names is alive, its next renewal sets \
              one; if that process is gone, remove the key"
                 .to_owned()
         }
@@ -190,8 +190,10 @@ fn held_by_another(
     let stays = never_ends || id.is_some_and(|id| marks.into_iter().any(|mark| id.has(mark)));
     let turns = (report.waiting as u32).div_ceil(wanted.at_most()).max(1);
     let queue_time = report.usual_hold.filter(|_| !stays).map(|usual| usual.saturating_mul(turns));
+    let is_ours = owner.as_deref().is_some_and(|owner| client.instance.made(owner));
     let ahead = match report.ahead {
         0 => String::new(),
+        ahead if is_ours => format!("; callers of this process ahead of it: {ahead}"),
         ahead => format!(
             "; callers of this process ahead of it: {ahead}. Processes take turns, however many \
              callers each has: spread the calls evenly, or lengthen the turns with local_handoff"
@@ -216,7 +218,7 @@ fn self_deadlock(held: LockKind, wanted: LockKind) -> String {
         }
     };
     format!(
-        ": another call of this process holds it{cause}. If that one waits for this one, this is a \
+        "; another call of this process holds it{cause}. If that one waits for this one, this is a \
          likely self-deadlock: {remedy}"
     )
 }

@@ -2,7 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use distlock::{LockClient, LockError, LockErrorKind, LockOptions, LockScope};
+use distlock::{LockClient, LockError, LockErrorKind, LockOptions, LockScope, MemoryStore};
 use testkit::Store;
 use tokio::time::sleep;
 
@@ -102,7 +102,7 @@ async fn timeout_names_the_keys_around_its_call_once_and_not_its_own() {
 #[tokio::test(start_paused = true)]
 async fn timeout_behind_callers_of_its_own_process_counts_them() {
     let store = Store::memory();
-    let (client, other) = (store.client(), store.client());
+    let (client, other) = (store.client(), store.builder().instance("other").build().unwrap());
     let _held = other.on("busy").acquire().await.unwrap();
 
     let calls = futures_util::future::join_all((0..4).map(|_| client.on("busy").acquire())).await;
@@ -110,4 +110,50 @@ async fn timeout_behind_callers_of_its_own_process_counts_them() {
     let errors: Vec<_> = calls.into_iter().map(Result::unwrap_err).collect();
     assert_says(&errors[0], &[], &["ahead", "local_handoff"]);
     assert_says(&errors[3], &["callers of this process ahead of it: 3", "local_handoff"], &[]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn timeout_behind_changing_holders_says_that_the_lock_is_busy() {
+    for (options, callers) in [(LockOptions::new(), 50), (TWO, 100)] {
+        let client = LockClient::in_memory();
+        let call = |_| client.on("busy").options(options.clone()).run(|_| sleep(ms(100)));
+
+        let calls = futures_util::future::join_all((0..callers).map(call)).await;
+
+        let errors: Vec<_> = calls.into_iter().filter_map(Result::err).collect();
+        println!("{:?}", errors[0]);
+        for error in &errors {
+            assert_says(error, &["is busy", "ahead of it", "`wait`"], &["deadlock", "take turns"]);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn deadlock_is_suggested_if_one_holder_stays_while_others_change() {
+    let client = LockClient::in_memory();
+    let request = || client.on("export").options(TWO);
+    let _stays = request().acquire().await.unwrap();
+
+    let (first, second, stricter) = tokio::join!(
+        biased;
+        request().run(|_| sleep(ms(100))),
+        request().run(|_| sleep(LONG)),
+        client.on("export").acquire(),
+    );
+
+    first.and(second).unwrap();
+    assert_says(&stricter.unwrap_err(), &["likely self-deadlock"], &[]);
+}
+
+/// This is what `unwrap` and a `?` in `main` print.
+#[tokio::test(start_paused = true)]
+async fn debug_shows_the_kind_the_sentence_and_the_cause() {
+    let store = MemoryStore::new();
+    let client = LockClient::builder().memory_store(store.clone()).build().unwrap();
+    store.go_down();
+
+    let error = client.on("report").acquire().await.unwrap_err();
+
+    assert_eq!(format!("{error:?}"), format!("Backend: {error}"));
+    assert!(error.to_string().contains("the memory store is down"), "{error}");
 }

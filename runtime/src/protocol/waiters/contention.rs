@@ -11,6 +11,7 @@
 //! exclusive lock, suits every waiter.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
@@ -49,10 +50,18 @@ pub(super) struct Contention {
 }
 
 /// A lock that a caller of this process holds.
-#[derive(Clone, Copy, Debug, Hash)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct LocalHold {
     pub(super) kind: LockKind,
     pub(super) turn: ProcessTurn,
+    pub(super) since: Timestamp,
+}
+
+// Only error messages read `since`, so it must not multiply the states of the model.
+impl Hash for LocalHold {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        (self.kind, self.turn).hash(hasher);
+    }
 }
 
 impl Contention {

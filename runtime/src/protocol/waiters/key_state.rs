@@ -30,7 +30,7 @@ pub(crate) struct ContentionReport {
     pub(crate) expected_end: Option<Timestamp>,
     /// The error of the contender's last request, if it got no reply.
     pub(crate) trouble: Option<StoreError>,
-    /// The kind of lock that a call of this process holds.
+    /// The kind of lock that one call of this process has held ever since this caller came.
     pub(crate) held_here: Option<LockKind>,
     /// How many callers of this process wait.
     pub(crate) waiting: usize,
@@ -77,8 +77,8 @@ impl KeyState {
         }
     }
 
-    pub(super) fn add_hold(&mut self, lock: &Lock, turn: ProcessTurn) {
-        let hold = (Arc::clone(&lock.owner), LocalHold { kind: lock.kind, turn });
+    pub(super) fn add_hold(&mut self, lock: &Lock, turn: ProcessTurn, now: Timestamp) {
+        let hold = (Arc::clone(&lock.owner), LocalHold { kind: lock.kind, turn, since: now });
         if let Some((owner, earlier)) = self.hold.replace(hold) {
             self.contention().other_holds.insert(owner, earlier);
         }
@@ -157,8 +157,10 @@ impl KeyState {
     /// The report for a caller that arrived at `since`, and waits with `ticket`.
     pub(super) fn report(&self, since: Timestamp, ticket: Option<Ticket>) -> ContentionReport {
         let owner = self.hold.as_ref().map(|(owner, _)| Arc::clone(owner));
-        let mut report =
-            ContentionReport { owner, held_here: self.held_as(), ..Default::default() };
+        let others = self.contention.iter().flat_map(|it| it.other_holds.values());
+        let mut holds = self.hold.iter().map(|(_, hold)| hold).chain(others);
+        let held_here = holds.find(|hold| hold.since <= since).map(|hold| hold.kind);
+        let mut report = ContentionReport { owner, held_here, ..Default::default() };
         let Some(contention) = &self.contention else { return report };
         report.waiting = self.waiting();
         report.ahead = ticket.and_then(|it| contention.waiters.get(it)).map_or(0, |it| it.ahead);

@@ -174,7 +174,7 @@ impl<E: Environment> Waiters<E> {
     pub(crate) fn try_granted(&mut self, lock: &Lock, now: Timestamp) {
         self.change(&lock.key, |state, _| {
             state.end_try();
-            state.add_hold(lock, ProcessTurn::begin(now));
+            state.add_hold(lock, ProcessTurn::begin(now), now);
         });
     }
 
@@ -204,7 +204,7 @@ impl<E: Environment> Waiters<E> {
         let context = &mut self.context;
         if let Some((waiter, offer)) = contention.take_offer(ticket, |offer| offer.stands(now)) {
             context.wakers.spent.add(waiter.waker);
-            state.add_hold(&offer.lock, offer.turn);
+            state.add_hold(&offer.lock, offer.turn, now);
             context.settle(key, state);
             return Poll::Ready(Ok((offer.lock, offer.granted)));
         }
