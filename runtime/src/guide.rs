@@ -193,7 +193,7 @@ pub mod shutdown {}
 #[cfg_attr(any(not(doctest), feature = "tls"), doc = include_str!("../docs/stores.md"))]
 pub mod stores {}
 
-/// Testing your code: [`race`](crate::testing::race), [`MemoryStore`](crate::MemoryStore) and a drill.
+/// Testing your code: [races](crate::testing::race_rounds), [`MemoryStore`](crate::MemoryStore) and a drill.
 ///
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/testing.md")]

@@ -27,6 +27,7 @@ mod options;
 mod parameters;
 mod pedantic;
 mod race;
+mod race_rounds;
 mod several_holders;
 mod shapes;
 mod size;

@@ -1,4 +1,4 @@
-//! `testing::race` on small fakes: what it finds at each entrance, and what it refuses to pass.
+//! Races on small fakes: what they find at each entrance, and what they refuse to pass.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -17,25 +17,25 @@ use tower::ServiceExt;
 
 /// A counter in a database whose replies take a poll.
 #[derive(Clone, Default)]
-struct Counter(Arc<Mutex<u32>>);
+pub(crate) struct Counter(Arc<Mutex<u32>>);
 
 impl Counter {
-    async fn get(&self) -> u32 {
+    pub(crate) async fn get(&self) -> u32 {
         let value = *self.0.lock().await;
         yield_now().await;
         value
     }
 
-    async fn set(&self, value: u32) {
+    pub(crate) async fn set(&self, value: u32) {
         *self.0.lock().await = value;
         yield_now().await;
     }
 
-    async fn add_blindly(&self) {
+    pub(crate) async fn add_blindly(&self) {
         self.set(self.get().await + 1).await;
     }
 
-    async fn add_by_comparing(&self) {
+    pub(crate) async fn add_by_comparing(&self) {
         loop {
             let old = self.get().await;
             let mut value = self.0.lock().await;
@@ -54,17 +54,17 @@ impl Counter {
 }
 
 #[distributed_lock(key = "counter")]
-async fn locked(work: impl Future<Output = ()>) -> Result<(), LockError> {
+pub(crate) async fn locked(work: impl Future<Output = ()>) -> Result<(), LockError> {
     work.await;
     Ok(())
 }
 
-fn key() -> LockKey {
+pub(crate) fn key() -> LockKey {
     LockKey::literal("counter")
 }
 
 #[track_caller]
-fn assert_says(outcome: Result<usize, RaceError>, words: &str) {
+pub(crate) fn assert_says(outcome: Result<usize, RaceError>, words: &str) {
     let text = outcome.unwrap_err().to_string();
     assert!(text.contains(words), "{text}");
 }

@@ -28,6 +28,10 @@ fn recipes_are_the_files_that_run() {
         [include_str!("printed/transaction.rs")]
     );
     assert_eq!(blocks("runtime/docs/testing.md", "rust")[1], include_str!("printed/race.rs"));
+    assert_eq!(
+        blocks("runtime/docs/testing.md", "rust,ignore"),
+        [include_str!("printed/relay.rs")]
+    );
 }
 
 #[test]

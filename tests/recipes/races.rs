@@ -1,22 +1,26 @@
-//! Every recipe and every control, run through `testing::race` on PostgreSQL.
+//! Every recipe and every control, raced on PostgreSQL.
 
 use std::time::Instant;
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode};
-use distlock::testing::{RaceError, race};
+use distlock::testing::{RaceError, Round, race, race_rounds};
 use distlock::{LockClient, distributed_lock};
+use redis::AsyncCommands;
 use sqlx::PgPool;
+use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use testkit::http;
 use tower::ServiceExt;
 
-use crate::database::Database;
+use crate::database::{Cable, Database};
 use crate::instance::{LONG, redis_connection, routes};
 use crate::printed::service::{Error, with_layers};
 use crate::printed::{fenced, stock};
 use crate::redis_data;
 use crate::trial::Work::{self, Cache, Cart, Fenced, Payment, RedisStock, Stock};
+
+include!("printed/relay.rs");
 
 macro_rules! races {
     ($($name:ident: $work:expr, $prefix:literal;)+) => {$(
@@ -45,14 +49,10 @@ races! {
 mod printed {
     use sqlx::PgPool;
 
-    use super::{Database, reset};
+    use super::{reset, test_database};
     use crate::printed::stock::sell;
 
     include!("printed/race.rs");
-
-    async fn test_database() -> PgPool {
-        Database::create().await.pool().await
-    }
 
     async fn orders(db: &PgPool) -> i64 {
         super::number(db, "SELECT count(*) FROM orders").await
@@ -61,7 +61,7 @@ mod printed {
 
 #[tokio::test]
 async fn row_lock_passes_though_the_calls_block_each_other() {
-    #[distributed_lock(key = "stock:lock:2")]
+    #[distributed_lock(key = "stock:lock:2", on_lost = "signal")]
     async fn sell(db: &PgPool) -> Result<(), Error> {
         let mut tx = db.begin().await?;
         let read = sqlx::query_scalar("SELECT items FROM stock WHERE sku_id = 2 FOR UPDATE");
@@ -70,15 +70,15 @@ async fn row_lock_passes_though_the_calls_block_each_other() {
         write.bind(items - 1).execute(&mut *tx).await?;
         Ok(tx.commit().await?)
     }
-    let db = Database::create().await.pool().await;
+    let db = test_database().await;
 
-    let buy = async |_| sell(&db).await.unwrap();
-    let check = async |(), ()| assert_eq!(number(&db, SOLD).await, 1);
-    expect(true, race(async || reset(&db).await, buy, buy, check)).await;
+    let buy = async |_| sell(&db).await;
+    let check = async |_, _| assert_eq!(number(&db, SOLD).await, 1);
+    expect(true, race_rounds(Round::ALL, async || reset(&db).await, buy, buy, check)).await;
 }
 
 #[tokio::test]
-async fn control_on_one_connection_fails() {
+async fn control_on_one_connection_fails_without_a_relay() {
     #[distributed_lock(key = "stock:lock:<sku_id>")]
     async fn sell(db: &PgPool, sku_id: i64, order_id: &str) -> Result<bool, Error> {
         let db = &mut *db.acquire().await?;
@@ -97,8 +97,27 @@ async fn control_on_one_connection_fails() {
 }
 
 #[tokio::test]
+async fn control_that_deletes_a_refused_order_fails_when_it_is_stopped() {
+    #[distributed_lock(key = "stock:lock:2")]
+    async fn sell(db: &PgPool, order_id: &str) -> Result<(), Error> {
+        sqlx::query("INSERT INTO orders VALUES ($1, 2)").bind(order_id).execute(db).await?;
+        let write = sqlx::query("UPDATE stock SET items = 0 WHERE sku_id = 2 AND items = 1");
+        if write.execute(db).await?.rows_affected() == 0 {
+            sqlx::query("DELETE FROM orders WHERE id = $1").bind(order_id).execute(db).await?;
+        }
+        Ok(())
+    }
+    let db = test_database().await;
+
+    let (ann, bob) = (async |_| sell(&db, "ann").await, async |_| sell(&db, "bob").await);
+    let check = async |_, _| assert_eq!(number(&db, "SELECT count(*) FROM orders").await, 1);
+    let set_up = async || reset(&db).await;
+    expect(false, race_rounds(&[Round::BodyStopped], set_up, ann, bob, check)).await;
+}
+
+#[tokio::test]
 async fn only_a_compared_write_survives_a_restock_without_the_lock() {
-    let db = Database::create().await.pool().await;
+    let db = test_database().await;
     let set_up = async || reset(&db).await;
     let restock = async |_| run(&db, "UPDATE stock SET items = items + 5 WHERE sku_id = 2").await;
     let check = async |sold: Result<bool, Error>, ()| {
@@ -112,7 +131,7 @@ async fn only_a_compared_write_survives_a_restock_without_the_lock() {
 
 #[tokio::test]
 async fn retry_beside_its_first_try_buys_once() {
-    let db = Database::create().await.pool().await;
+    let db = test_database().await;
     let set_up = async || {
         reset(&db).await;
         run(&db, "UPDATE stock SET items = 9; DELETE FROM sold").await;
@@ -123,7 +142,7 @@ async fn retry_beside_its_first_try_buys_once() {
         assert_eq!(number(&db, SOLD).await, 1);
     };
 
-    expect(true, race(set_up, buy, buy, check)).await;
+    expect(true, race_rounds(Round::ALL, set_up, buy, buy, check)).await;
 }
 
 #[tokio::test]
@@ -138,7 +157,7 @@ async fn only_an_upsert_protects_a_row_that_is_new() {
         let write = sqlx::query(write).bind(token).bind(stamped.unwrap_or(0_i64) + 1);
         Ok(write.execute(db).await?.rows_affected() == 1)
     }
-    let db = Database::create().await.pool().await;
+    let db = test_database().await;
     let printed = &crate::statements::printed(0)[0];
     let upsert = printed.replace(":token", "$1").replace(":sku_id", "9");
     let update = "UPDATE stock SET fence = $1 WHERE sku_id = 9 AND fence <= $1 RETURNING items";
@@ -153,7 +172,7 @@ async fn only_an_upsert_protects_a_row_that_is_new() {
 
 #[tokio::test]
 async fn tokens_that_went_back_are_an_error_to_retry_and_stop_no_compared_write() {
-    let db = Database::create().await.pool().await;
+    let db = test_database().await;
     run(&db, "UPDATE stock SET fence = 1::bigint << 53").await;
     let (app, locks) = (routes(db, None), LockClient::in_memory());
 
@@ -169,7 +188,7 @@ async fn tokens_that_went_back_are_an_error_to_retry_and_stop_no_compared_write(
 
 /// Two requests for the same last item, cached value or order.
 async fn play(work: Work, prefix: &str) -> Result<usize, RaceError> {
-    let db = Database::create().await.pool().await;
+    let db = test_database().await;
     let server = (work == RedisStock).then(redis_data::start);
     let redis = redis_connection(server.as_ref().map(|server| server.url())).await;
     let app = with_layers(routes(db.clone(), redis.clone()), LONG);
@@ -190,11 +209,28 @@ async fn play(work: Work, prefix: &str) -> Result<usize, RaceError> {
     let check = async |first: (StatusCode, String), rival: (StatusCode, String)| match work {
         Cache => assert_eq!(number(&db, "SELECT cents FROM revenue").await.to_string(), rival.1),
         Payment => {
-            assert_eq!((number(&db, "SELECT count(*) FROM charges").await, first), (1, rival));
+            assert_eq!(number(&db, "SELECT count(*) FROM charges").await, 1);
+            let paid = "SELECT id FROM charges JOIN payments ON receipt = id::text";
+            let receipt = number(&db, paid).await.to_string();
+            for (status, text) in [first, rival] {
+                assert!(text == receipt || status == 423 || status == 503, "{status}: {text}");
+            }
         }
-        _ => assert!(first.0.is_success() != rival.0.is_success(), "not one buyer"),
+        // A buyer whose body was stopped may have bought without being told.
+        _ => {
+            assert!(!(first.0.is_success() && rival.0.is_success()), "two buyers");
+            if let Some(mut redis) = redis.clone() {
+                assert_eq!(redis.get::<_, i64>("stock:{2}").await.unwrap(), 0);
+                let orders: Vec<String> = redis.keys("order:*").await.unwrap();
+                assert_eq!(orders.len(), usize::from(prefix.is_empty()));
+            } else {
+                assert_eq!(number(&db, SOLD).await, if work == Cart { 2 } else { 1 });
+            }
+        }
     };
-    race(set_up, async |_| send(&app, work.request(prefix, 3)).await, rival, check).await
+    let rounds = if prefix.is_empty() { Round::ALL } else { &[Round::LossUnnoticed] };
+    race_rounds(rounds, set_up, async |_| send(&app, work.request(prefix, 3)).await, rival, check)
+        .await
 }
 
 /// Wrong code must fail by its check, and only where the calls overlap.
@@ -212,6 +248,11 @@ async fn expect(is_right: bool, race: impl Future<Output = Result<usize, RaceErr
 async fn send(app: &Router, request: Request<Body>) -> (StatusCode, String) {
     let (head, body) = app.clone().oneshot(request).await.unwrap().into_parts();
     (head.status, String::from_utf8(to_bytes(body, 1024).await.unwrap().into()).unwrap())
+}
+
+async fn test_database() -> PgPool {
+    let url = Database::create().await.url("race", &Cable::lay().await);
+    relayed_pool(url.parse().unwrap()).await
 }
 
 async fn reset(db: &PgPool) {

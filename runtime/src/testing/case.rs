@@ -6,75 +6,151 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use futures_util::future::join;
+use tokio::time::Instant;
 
 use super::call::{Call, Stop};
+
+/// What happens to the first call's lock in one round of [`race_rounds`](super::race_rounds).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Round {
+    /// The lock works. This finds a wrong key, and work outside the lock.
+    NoFault,
+    /// The rival gets the lock too, with higher fencing tokens. Both calls run to their ends.
+    LossUnnoticed,
+    /// The rival gets the lock too, and the first call learns of it, so its `on_lost` applies.
+    BodyStopped,
+}
+
+impl Round {
+    /// Every round, beginning with the simplest.
+    pub const ALL: &[Self] = &[Self::NoFault, Self::LossUnnoticed, Self::BodyStopped];
+}
 
 #[derive(Default)]
 pub(super) struct Case {
     pub(super) story: String,
-    /// Why each call stopped before both went on, and after how many steps in all.
+    /// How the turns of `n` and of `m` steps ended.
     pub(super) stops: [Stop; 2],
-    pub(super) steps: [usize; 2],
+    /// How many steps each turn had.
+    pub(super) steps: Vec<usize>,
     pub(super) slowest: Duration,
+    pub(super) was_blocked: bool,
     /// Whether the first call was paused in a body that had its lock.
     pub(super) was_in_body: bool,
 }
 
 impl Case {
     /// Runs the first call `n` steps from its grant, then the rival `m` steps, then both to their
-    /// ends. Returns `None` if the first call does not begin with a lock of its own store.
+    /// ends. If a body is to be stopped, `m` is the step of the first call at which that happens.
+    /// Fails with the reason why the case would prove nothing.
     pub(super) async fn play<A: Debug, B: Debug>(
         &mut self,
+        round: Round,
         (mut first, n): (Call<'_, A>, usize),
         (mut rival, m): (Call<'_, B>, usize),
         patience: Duration,
-    ) -> Option<(A, B)> {
-        while !first.store.has_locks() {
-            if first.run(1, Duration::MAX).await == Stop::Ended || first.has_begun {
-                return None;
+    ) -> Result<(A, B), &'static str> {
+        // Without a fault, the whole rival can only come first if the lock is still free.
+        let is_in_turn = round == Round::NoFault && m == ALL_STEPS;
+        if n > 0 || !is_in_turn {
+            first.store.delay_next_grant();
+            while first.keys.is_empty() {
+                if first.step(Duration::MAX).await == Stop::Ended || first.has_begun {
+                    return Err(NO_LOCK);
+                }
+            }
+            self.story += &format!("\n- {FIRST} locks {:?}.", first.keys);
+            self.stops[0] = self.turn(FIRST, &mut first, n, Duration::MAX).await;
+            let holds = !first.store.keys().is_empty();
+            self.was_in_body = first.has_begun && holds;
+            if !holds {
+                self.story += " It has released its lock.";
+            } else if round != Round::NoFault {
+                self.story += "\n- The store loses the lock.";
             }
         }
-        self.stops[0] = first.run(n, Duration::MAX).await;
-        let holds = first.store.has_locks();
-        self.was_in_body = first.has_begun && holds;
-        self.story = match self.stops[0] {
-            Stop::Ended => "\n- The first call runs from start to end.".to_owned(),
-            _ if holds => format!("\n- The first call gets its lock and runs {n} step(s).{LOSS}"),
-            _ => format!("\n- The first call runs {n} step(s), and has released its lock."),
-        };
-        // Its first step only takes its lock.
-        self.stops[1] = rival.run(m.max(1), patience).await;
-        (self.steps, self.slowest) = ([first.steps, rival.steps], first.slowest.max(rival.slowest));
-        self.story += &match self.stops[1] {
-            Stop::Blocked => format!("\n- The rival runs {} step(s), and is blocked.", rival.steps),
-            Stop::Ended => "\n- The rival runs from start to end.".to_owned(),
-            Stop::Paused if m == 0 => "\n- The rival runs side by side with it.".to_owned(),
-            Stop::Paused => format!("\n- The rival runs {m} step(s), and the first call goes on."),
-        };
-        if m > 0 {
+        rival.store.delay_next_grant();
+        if round == Round::BodyStopped {
+            self.stops[1] = Stop::Paused;
+            if m > 1 {
+                self.turn(RIVAL, &mut rival, ALL_STEPS, patience).await;
+                self.stops[1] = self.turn(FIRST, &mut first, m - 1, patience).await;
+            }
+            first.lose_locks().await;
+            self.story += "\n- The first call's client notices the loss.";
+        } else {
+            // Its first step only takes its lock.
+            self.stops[1] = self.turn(RIVAL, &mut rival, m.max(1), patience).await;
+            self.story += &format!(" It has locked {:?}.", rival.keys);
+        }
+        if m == 0 {
+            self.story += "\n- Both calls run side by side.";
+        } else if Pin::new(&mut first.future).output_mut().is_none() {
             // Bounded, since it may be retrying until the rival has ended.
-            first.run(MOST_STEPS, patience).await;
+            self.turn(FIRST, &mut first, ALL_STEPS - 1, patience).await;
         }
         join(&mut first.future, &mut rival.future).await;
-        let first = Pin::new(&mut first.future).take_output()?;
-        let rival = Pin::new(&mut rival.future).take_output()?;
+        let first = Pin::new(&mut first.future).take_output().expect("it was joined");
+        let rival = Pin::new(&mut rival.future).take_output().expect("it was joined");
         self.story += &format!("\n- The first call returns {first:?}, and the rival {rival:?}.");
-        Some((first, rival))
+        // Outputs may be of any type, so only `Debug` can tell an error.
+        let earlier = if n == 0 { format!("{rival:?}") } else { format!("{first:?}") };
+        if is_in_turn && earlier.starts_with("Err(") { Err(FAILS) } else { Ok((first, rival)) }
     }
 
-    /// The story of a case that has panicked, with advice.
-    pub(super) fn failure(&self, panic: &(dyn Any + Send)) -> String {
+    /// Runs one call for at most `most` steps, while the other is paused.
+    async fn turn<T>(
+        &mut self,
+        name: &str,
+        call: &mut Call<'_, T>,
+        most: usize,
+        patience: Duration,
+    ) -> Stop {
+        let (mut steps, mut stop) = (0, Stop::Paused);
+        while steps < most && stop == Stop::Paused {
+            let start = Instant::now();
+            stop = call.step(patience).await;
+            self.slowest = self.slowest.max(start.elapsed());
+            steps += 1;
+        }
+        self.steps.push(steps);
+        self.was_blocked |= stop == Stop::Blocked;
+        self.story += &match stop {
+            Stop::Blocked => format!("\n- {name} runs {steps} step(s), and is blocked."),
+            Stop::Ended => format!("\n- {name} runs to its end."),
+            Stop::Paused => format!("\n- {name} runs {steps} step(s)."),
+        };
+        stop
+    }
+
+    /// The end of the story of a case that has panicked, with advice.
+    pub(super) fn failure(&self, round: Round, panic: &(dyn Any + Send)) -> String {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic");
-        let is_alone = self.story.is_empty() || self.stops[0] == Stop::Ended;
-        format!("{}\n- Then: {text}\n{}", self.story, if is_alone { ALONE } else { REMEDIES })
+        let advice = match round {
+            _ if self.stops[0] == Stop::Ended => ALONE,
+            Round::NoFault => NO_FAULT,
+            Round::LossUnnoticed => UNNOTICED,
+            Round::BodyStopped => STOPPED,
+        };
+        format!("- Then: {text}\n{advice}")
     }
 }
 
-pub(super) const MOST_STEPS: usize = 100;
-const LOSS: &str = "\n- The store loses the lock.";
+/// One step more than a call may have.
+pub(super) const ALL_STEPS: usize = 101;
+const FIRST: &str = "The first call";
+const RIVAL: &str = "The rival";
+const NO_LOCK: &str = "Nothing was tested: the first call took no lock, or took one from another \
+    client. Build routers and services inside the closure, with the client that it gets.";
+const FAILS: &str = "Nothing was tested: the earlier call fails even alone. Check the set-up.";
 const ALONE: &str = "The calls did not overlap. Does the set-up reset all that the check reads?";
-const REMEDIES: &str = "A step ends at an `.await` that has to wait. To make the code right:
+const NO_FAULT: &str = "No fault is needed for this. Both calls must lock the same key, and hold \
+    it from the read until the commit. `let _ = ..` drops a guard immediately.";
+const UNNOTICED: &str = "A step ends at an `.await` that has to wait. To make the code right:
 - write only if what you read is unchanged (`AND items = $old`), and fail if no row changed;
 - or stamp the row with the fencing token before you read it, or read it with FOR UPDATE;
 - and take the lock first, then the connection, and commit before the lock is released.";
+const STOPPED: &str = "A lost lock stops a body at any `.await` that has to wait. Make its writes \
+    one statement or one transaction. A transaction of sqlx also needs `on_lost = \"signal\"`.";

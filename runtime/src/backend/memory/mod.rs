@@ -3,6 +3,7 @@
 //! Implements the logic of the Redis scripts, in the same order, on maps under one mutex. A request
 //! reads tokio's clock at its first poll, so that paused time works.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, MutexGuard, Weak};
@@ -144,20 +145,23 @@ impl MemoryStore {
         self.0.faults.clients().iter().for_each(|client| client.interrupted());
     }
 
-    /// A store for one call of a race. Its tokens are above those of all such stores before it, and
-    /// its first grant takes a poll, so that the call can be paused just before its body.
+    /// A store for a race. Its tokens are above those of all such stores before it.
     pub(crate) fn for_race() -> Self {
         // Relaxed: it guards no other data.
         static TOKENS: AtomicU64 = AtomicU64::new(0);
         TOKENS.fetch_max(unix_micros(), Ordering::Relaxed);
         let store = Self::new();
         *store.lock() = State::counting_from(TOKENS.fetch_add(1000, Ordering::Relaxed));
-        store.0.faults.delay_next_grant();
         store
     }
 
-    pub(crate) fn has_locks(&self) -> bool {
-        self.lock().len() > 0
+    /// Makes the next grant take a poll, so that its call can be paused just before its body.
+    pub(crate) fn delay_next_grant(&self) {
+        self.0.faults.delay_next_grant();
+    }
+
+    pub(crate) fn keys(&self) -> BTreeSet<Arc<str>> {
+        self.lock().values.keys().cloned().collect()
     }
 
     /// Whether both handles refer to the same store.
