@@ -22,7 +22,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # "" is the default stages. The long forms run each week, and by hand.
+        # "" is the default stages. The extended checks run each week, and by hand.
         stages: >-
           ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request')
           && '["", "deny workflow"]'
