@@ -17,6 +17,7 @@ use crate::observe::caller_span::CallerSpan;
 use crate::options::OnLost;
 use crate::scope;
 use crate::util::polling::polled_after_end;
+use crate::util::task;
 
 /// Lets `future` run to its end once it has got a lock, even if its caller drops it. For routes and
 /// gRPC services, [`FinishLayer`](crate::layer::FinishLayer) does the same.
@@ -150,7 +151,7 @@ impl Surroundings {
         }
         if !moved.is_stopped() {
             nearest(moved.frame.as_ref(), usize::MAX).for_each(|frame| frame.excuse_drop());
-            runtime.spawn(span.around(moved));
+            runtime.spawn(task::adopted(span.around(moved)));
         }
     }
 }

@@ -1,8 +1,10 @@
 //! One locked call with random options, and what its caller may expect of it.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::future::poll_fn;
 use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use distlock::{
@@ -10,18 +12,20 @@ use distlock::{
     Release, distributed_lock,
 };
 
+use crate::bodies::{Chain, Local, Turn, expect_in_store};
 use crate::judge::{Rule, limit_of, process_of};
+use crate::nesting::nest;
 use crate::plan::{Feature, ms};
-use crate::steps::{expect_no_trouble, maybe_drop, take_token, use_lock};
+use crate::steps::{expect_no_trouble, take_token, use_lock};
 use crate::tasks::Thread;
 use crate::users::KEYS;
 use crate::world::{note, sim};
 
 #[derive(Debug)]
 pub(crate) struct Call {
-    process: usize,
+    pub(crate) process: usize,
     entrance: Entrance,
-    pub(crate) keys: Vec<&'static str>,
+    keys: Vec<&'static str>,
     /// How many holders it allows.
     limit: u32,
     wait: Duration,
@@ -30,11 +34,24 @@ pub(crate) struct Call {
     min_hold: Option<Duration>,
     max_hold: Option<Duration>,
     on_lost: OnLost,
-    /// Whether a call around it holds its first key.
+    /// Whether a call around it holds one of its keys.
     is_reentry: bool,
     depth: u8,
     begun_at: Duration,
     body_begun_at: Cell<Option<Duration>>,
+    /// One for each key, until the body or the guard takes them.
+    turns: RefCell<Vec<Rc<Turn>>>,
+    /// Those of each turn.
+    owners: OnceCell<Vec<Vec<Arc<str>>>>,
+    /// Whether the body has had its one chance to ask for a token.
+    has_worked: Cell<bool>,
+}
+
+/// A guard, and the call that acquired it.
+pub(crate) struct Guarded {
+    pub(crate) call: Rc<Call>,
+    pub(crate) turns: Vec<Rc<Turn>>,
+    pub(crate) guard: LockGuard,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,22 +62,22 @@ enum Entrance {
 }
 
 impl Call {
-    /// Draws a call, inside of `outer` if that is given.
-    pub(crate) fn draw(process: usize, outer: Option<&Self>) -> Self {
+    /// Draws a call, inside of `chain`.
+    pub(crate) fn draw(process: usize, chain: &Chain) -> Rc<Self> {
         let sim = sim();
         let (plan, dice) = (&sim.plan, &sim.dice);
         let uses = |feature| plan.has(feature) && dice.one_in(3);
         let mut keys = vec![dice.pick(&KEYS[..plan.keys])];
-        if outer.is_none() && uses(Feature::SeveralKeys) {
+        if uses(Feature::SeveralKeys) {
             keys = KEYS[..plan.keys]
                 .iter()
                 .copied()
                 .filter(|it| *it == keys[0] || dice.one_in(2))
                 .collect();
         }
-        let around = outer.filter(|outer| outer.keys.contains(&keys[0]));
+        let around = keys.iter().filter_map(|key| chain.limit_of(key)).max();
         let limit = match around {
-            Some(outer) => outer.limit,
+            Some(limit) => limit,
             None if plan.has(Feature::Shared) && dice.one_in(2) => u32::MAX,
             None if plan.has(Feature::Limited) && !dice.one_in(3) => dice.pick(&[2, 2, 3, 5]),
             None => 1,
@@ -88,32 +105,47 @@ impl Call {
             max_hold: uses_option(Feature::MaxHold).then(|| lease + plan.time(dice, plan.pace)),
             on_lost: if uses_option(Feature::Signal) { OnLost::Signal } else { OnLost::Cancel },
             is_reentry: around.is_some(),
-            depth: outer.map_or(0, |outer| outer.depth + 1),
+            depth: chain.depth,
+            turns: RefCell::new(
+                keys.iter().map(|key| Turn::new(process, key, limit, chain)).collect(),
+            ),
+            owners: OnceCell::new(),
+            has_worked: Cell::new(false),
             begun_at: sim.now(),
             body_begun_at: Cell::new(None),
             keys,
         };
-        call.keys.iter().for_each(|key| sim.judge.borrow_mut().key(key).wanted.push(limit));
+        for key in &call.keys {
+            let mut judge = sim.judge.borrow_mut();
+            judge.key(key).wanted.push(limit);
+            judge.key(key).has_had_max_hold |= call.max_hold.is_some();
+        }
         if call.is_in_line() {
             sim.judge.borrow_mut().key(call.keys[0]).line.push((process, call.begun_at));
         }
-        call
+        Rc::new(call)
     }
 
     /// Makes the call. Returns its guard, if it has one that is still to be ended.
-    pub(crate) async fn make(&self, client: &LockClient) -> Option<LockGuard> {
+    pub(crate) async fn make(
+        self: Rc<Self>,
+        client: &LockClient,
+        chain: &Chain,
+    ) -> Option<Guarded> {
         note!("{self:?}");
         let request = || client.lock_all(self.lock_keys()).options(self.options());
         let outcome = match self.entrance {
-            Entrance::Attribute if self.keys.len() == 1 => with_one_key(client, self).await,
-            Entrance::Attribute => with_several_keys(client, self).await,
-            Entrance::Run => request().run(async |held| self.body(client, &held).await).await,
+            Entrance::Attribute if self.keys.len() == 1 => with_one_key(client, &self, chain).await,
+            Entrance::Attribute => with_several_keys(client, &self, chain).await,
+            Entrance::Run => {
+                request().run(async |held| self.body(client, &held, chain).await).await
+            }
             Entrance::Guard => match request().acquire().await {
                 Ok(guard) => {
-                    self.begin_body(&guard);
-                    let worked = guard.scope(self.work(client, &guard)).await;
-                    expect_no_trouble(&worked);
-                    return Some(guard);
+                    let guarded =
+                        Guarded { turns: self.begin_body(&guard), guard, call: Rc::clone(&self) };
+                    guarded.work(client, chain).await;
+                    return Some(guarded);
                 }
                 Err(error) => Err(error),
             },
@@ -158,28 +190,26 @@ impl Call {
         }
     }
 
-    async fn body(&self, client: &LockClient, held: &HeldLock) {
-        self.begin_body(held);
-        self.work(client, held).await;
+    async fn body(self: &Rc<Self>, client: &LockClient, held: &HeldLock, chain: &Chain) {
+        let turns = self.begin_body(held);
+        self.work(client, held, &chain.with(&turns)).await;
     }
 
-    fn begin_body(&self, held: &HeldLock) {
+    fn begin_body(&self, held: &HeldLock) -> Vec<Rc<Turn>> {
         let (sim, process) = (sim(), self.process);
         note!("the body of {} begins as {}", self.begun_at.as_millis(), held.owner());
         self.check_wait(false);
         self.check_order();
         self.stop_wanting();
         self.body_begun_at.set(Some(sim.now()));
-        sim.look_into(Thread::callers(process));
+        let turns = self.turns.take();
+        turns.iter().for_each(|turn| turn.begin(held));
+        self.owners.get_or_init(|| turns.iter().map(|turn| turn.owners.borrow().clone()).collect());
         let mut judge = sim.judge.borrow_mut();
         judge.bodies += 1;
-        // A guard is handed out even if an earlier one of its keys has been lost meanwhile.
-        let is_checked = self.entrance != Entrance::Guard || !held.is_lost();
         for key in &self.keys {
             let has_it = judge.owners(process, key).any(|owner| limit_of(owner) <= self.limit);
-            sim.require(has_it || !is_checked, Rule::Body, || {
-                format!("{self:?} begins without {key}")
-            });
+            sim.require(has_it, Rule::Body, || format!("{self:?} begins without {key}"));
             let kept_until = &mut judge.key(key).kept_until;
             *kept_until = (sim.now() + sim.plan.on_store_clock(self.min_hold.unwrap_or_default()))
                 .max(*kept_until);
@@ -191,28 +221,34 @@ impl Call {
         sim.require(self.is_reentry || left <= own + ms(2), Rule::Expiry, || {
             format!("{self:?} begins with {left:?} in the store")
         });
-        if let Some(min_hold) = self.min_hold.filter(|_| !held.is_lost() && !judge.has_taken()) {
+        if let Some(min_hold) = self.min_hold.filter(|_| !judge.has_taken(Some(held.key()))) {
             let until = (sim.now() + min_hold).saturating_sub(sim.plan.latency * 4 + ms(2));
             judge.key(held.key()).promises.push((held.owner().into(), until));
         }
+        turns
     }
 
     /// Does the work of a body, which must not be polled once it should have been stopped.
-    async fn work(&self, client: &LockClient, held: &HeldLock) {
-        let mut steps = pin!(self.take_steps(client, held));
+    pub(crate) async fn work(self: &Rc<Self>, client: &LockClient, held: &HeldLock, chain: &Chain) {
+        let _local = Local { client, held };
+        let mut steps = pin!(self.take_steps(client, held, chain));
         poll_fn(|context| {
-            let may_run = !held.is_lost() || self.on_lost == OnLost::Signal;
-            sim().require(may_run, Rule::Body, || format!("{self:?} goes on"));
+            if self.on_lost == OnLost::Cancel {
+                let owners = self.owners.get().expect("the body has begun");
+                self.keys.iter().zip(owners).for_each(|(key, owners)| expect_in_store(key, owners));
+                sim().require(!held.is_lost(), Rule::Body, || format!("{self:?} goes on"));
+            }
             steps.as_mut().poll(context)
         })
         .await;
     }
 
-    async fn take_steps(&self, client: &LockClient, held: &HeldLock) {
+    async fn take_steps(self: &Rc<Self>, client: &LockClient, held: &HeldLock, chain: &Chain) {
         let sim = sim();
         let (plan, dice) = (&sim.plan, &sim.dice);
         let uses = |feature| plan.has(feature) && dice.one_in(3);
-        if self.limit == 1 && !self.is_reentry && plan.has(Feature::Fencing) && dice.one_in(2) {
+        let is_first = !self.has_worked.replace(true) && !self.is_reentry;
+        if self.limit == 1 && is_first && plan.has(Feature::Fencing) && dice.one_in(2) {
             if dice.one_in(2) {
                 use_lock(held).await;
             }
@@ -220,9 +256,8 @@ impl Call {
         }
         for _ in 0..dice.below(3) {
             use_lock(held).await;
-            if uses(Feature::Nesting) && self.depth == 0 {
-                let nested = Self::draw(self.process, Some(self));
-                maybe_drop(Box::pin(nested.make(client))).await;
+            if plan.has_nesting() && chain.depth < 4 && dice.one_in(2) {
+                nest(self, client, held, chain).await;
             }
             let is_late = self.max_hold.filter(|_| !self.is_reentry).zip(self.body_begun_at.get());
             let is_late = is_late.is_some_and(|(it, at)| sim.now() > at + plan.on_store_clock(it));
@@ -253,12 +288,18 @@ impl Call {
 
     fn check_refusal(&self, error: &LockError) {
         let sim = sim();
+        let may_wait = self.turns.borrow().iter().any(|turn| turn.may_wait());
+        let blocks_itself = error.kind() == LockErrorKind::Timeout && !may_wait;
+        sim.require(!blocks_itself, Rule::Wait, || format!("{self:?} does not enter: {error}"));
         let is_early = sim.now() < self.begun_at + self.retry_errors;
         let is_backend = error.kind() == LockErrorKind::Backend;
         let gives_up = is_early && is_backend && error.to_string().contains("refused");
         sim.require(!gives_up, Rule::Wait, || format!("{self:?} does not retry: {error}"));
         // Only then is no other call of this process in its way.
-        let is_alone = sim.plan.users == 1 && self.depth == 0 && sim.faults.is_calm();
+        let is_alone = sim.plan.users == 1
+            && self.depth == 0
+            && !sim.plan.has(Feature::Tasks)
+            && sim.faults.has_spared(self.process);
         if let Some((key, owner)) = error.key().zip(error.owner()).filter(|_| is_alone) {
             let mut judge = sim.judge.borrow_mut();
             let is_released = judge.former.contains(owner)
@@ -284,13 +325,14 @@ impl Call {
     fn check_order(&self) {
         let sim = sim();
         let is_due = self.is_in_line()
-            && sim.faults.is_calm()
+            && sim.faults.has_spared(self.process)
             && sim.plan.latency <= ms(5)
             && !sim.plan.has(Feature::SingleTries);
         let mut judge = sim.judge.borrow_mut();
         let is_earlier = |it: &(usize, Duration)| it.0 == self.process && it.1 < self.begun_at;
-        let overtakes =
-            is_due && !judge.has_taken() && judge.key(self.keys[0]).line.iter().any(is_earlier);
+        let overtakes = is_due
+            && !judge.has_taken(Some(self.keys[0]))
+            && judge.key(self.keys[0]).line.iter().any(is_earlier);
         sim.require(!overtakes, Rule::Order, || format!("{self:?} overtakes an earlier call"));
     }
 
@@ -315,6 +357,14 @@ impl Call {
     }
 }
 
+impl Guarded {
+    /// Works in the scope of the guard, polled inside of `chain`.
+    pub(crate) async fn work(&self, client: &LockClient, chain: &Chain) {
+        let Self { call, turns, guard } = self;
+        expect_no_trouble(&guard.scope(call.work(client, guard, &chain.with(turns))).await);
+    }
+}
+
 impl Drop for Call {
     fn drop(&mut self) {
         self.stop_wanting();
@@ -322,13 +372,21 @@ impl Drop for Call {
 }
 
 #[distributed_lock(key = LockKey::literal(call.keys[0]), client = client, guard = held, wait = call.wait, lease = call.lease)]
-async fn with_one_key(client: &LockClient, call: &Call) -> Result<(), LockError> {
-    call.body(client, &held).await;
+async fn with_one_key(
+    client: &LockClient,
+    call: &Rc<Call>,
+    chain: &Chain,
+) -> Result<(), LockError> {
+    call.body(client, &held, chain).await;
     Ok(())
 }
 
 #[distributed_lock(keys = call.lock_keys(), client = client, guard = held, wait = call.wait, lease = call.lease)]
-async fn with_several_keys(client: &LockClient, call: &Call) -> Result<(), LockError> {
-    call.body(client, &held).await;
+async fn with_several_keys(
+    client: &LockClient,
+    call: &Rc<Call>,
+    chain: &Chain,
+) -> Result<(), LockError> {
+    call.body(client, &held, chain).await;
     Ok(())
 }

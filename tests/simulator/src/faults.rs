@@ -1,6 +1,6 @@
 //! What goes wrong. Faults strike when a message is sent, since that is when they matter.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use crate::network::{ConnectionId, Direction, Outage};
@@ -34,11 +34,17 @@ pub(crate) enum Fault {
 /// The faults of a run so far.
 #[derive(Default)]
 pub(crate) struct Faults {
-    count: Cell<u32>,
-    has_been_harsh: Cell<bool>,
+    strikes: RefCell<Vec<Strike>>,
     is_over: Cell<bool>,
     /// When the last fault ends.
     last_end: Cell<Duration>,
+}
+
+struct Strike {
+    fault: Fault,
+    process: usize,
+    /// Whether the client can still renew its locks.
+    is_mild: bool,
 }
 
 impl Fault {
@@ -60,16 +66,33 @@ impl Fault {
 impl Faults {
     /// Whether there has been no fault.
     pub(crate) fn is_calm(&self) -> bool {
-        self.count.get() == 0
+        self.count() == 0
     }
 
-    /// Whether there has been no fault that could keep a client from renewing.
-    pub(crate) fn is_mild(&self) -> bool {
-        !self.has_been_harsh.get()
+    /// Whether no fault has struck `process`.
+    pub(crate) fn has_spared(&self, process: usize) -> bool {
+        !self.has_struck(process, |_| true)
+    }
+
+    /// Whether there has been no fault that could keep `process` from renewing.
+    pub(crate) fn is_mild(&self, process: usize) -> bool {
+        !self.has_struck(process, |strike| !strike.is_mild)
+    }
+
+    pub(crate) fn has_cut(&self, process: usize) -> bool {
+        self.has_struck(process, |strike| strike.fault == Fault::Cut)
+    }
+
+    fn has_struck(&self, process: usize, counts: impl Fn(&Strike) -> bool) -> bool {
+        let is_of_store = |it: &Strike| matches!(it.fault, Fault::Deletion | Fault::NoScripts);
+        self.strikes
+            .borrow()
+            .iter()
+            .any(|it| (it.process == process || is_of_store(it)) && counts(it))
     }
 
     pub(crate) fn count(&self) -> u32 {
-        self.count.get()
+        self.strikes.borrow().len() as u32
     }
 
     pub(crate) fn last_end(&self) -> Duration {
@@ -95,7 +118,7 @@ impl Faults {
 
     pub(crate) fn may_strike(&self, sim: &Simulation, id: ConnectionId, direction: Direction) {
         let Simulation { plan, dice, network, tasks, .. } = sim;
-        let is_spent = self.is_over.get() || self.count.get() >= plan.most_faults;
+        let is_spent = self.is_over.get() || self.count() >= plan.most_faults;
         if is_spent || plan.faults.is_empty() || !dice.one_in(plan.messages_per_fault) {
             return;
         }
@@ -133,7 +156,6 @@ impl Faults {
         let end =
             sim.now() + sim.plan.time(&sim.dice, sim.dice.pick(&[ms(200), ms(3_000), LONGEST]));
         note!("{fault:?} of p{process} until {}", end.as_millis());
-        self.count.set(self.count.get() + 1);
         self.last_end.set(self.last_end.get().max(end));
         let is_mild = match fault {
             // Until the driver has connected, renewals borrow the callers' connection. And a script that
@@ -141,10 +163,10 @@ impl Faults {
             Fault::Block | Fault::NoScripts => sim.plan.leases[0] >= sim.plan.latency * 48,
             Fault::Deletion => true,
             // A renewal has time for several tries.
-            Fault::Cut => sim.plan.leases[0] >= ms(3_000) && self.count.get() <= 3,
+            Fault::Cut => sim.plan.leases[0] >= ms(3_000) && self.count() < 3,
             _ => false,
         };
-        self.has_been_harsh.set(self.has_been_harsh.get() || !is_mild);
+        self.strikes.borrow_mut().push(Strike { fault, process, is_mild });
         end
     }
 }

@@ -5,24 +5,27 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
 use distlock::__simulator::Inside;
 
+use crate::bodies::Turn;
 use crate::duties::{JOB, LEADER};
-use crate::faults::Fault;
-use crate::plan::{Feature, Plan, ms};
+use crate::plan::{Plan, ms};
 use crate::store::Holder;
 use crate::users::KEYS;
 use crate::world::{Simulation, note};
 
-/// What must hold. "Without a fault" means: up to the first fault of a run.
+/// What must hold. "Without a fault" means: until one strikes the process in question, or for a
+/// rule about several processes, any of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
     /// No holder believes in more time than the store has for it, unless its lock was taken on purpose.
     Belief,
-    /// No body begins without its locks, or goes on after it should have been stopped.
+    /// No body begins or goes on unless the store has its locks. Its locals are dropped in its scope,
+    /// and before the release.
     Body,
     /// Without a fault, a detached lock can be attached in its time, and nothing else can.
     Detached,
@@ -32,7 +35,8 @@ pub enum Rule {
     /// No lock has room for long while somebody waits for it. Without a fault, readers do not refuse a
     /// reader, and no try is refused for a lock that its own process has released.
     Idle,
-    /// No more callers hold a lock than the strictest of them allows.
+    /// No more owners hold a lock, and no more bodies run under it, than the strictest of them allows.
+    /// Nested siblings run one at a time.
     Limit,
     /// Without a fault, a key stays for its `min_hold`.
     MinHold,
@@ -59,7 +63,8 @@ pub enum Rule {
     Ticks,
     /// Each holder's fencing token is higher than those before it, and only a holder gets one.
     Tokens,
-    /// A call ends or begins its body within its `wait`, and does not time out before.
+    /// A call ends or begins its body within its `wait`, and does not time out before. A nested call
+    /// waits only for its siblings.
     Wait,
 }
 
@@ -71,7 +76,6 @@ pub(crate) struct Judge {
     clients: Vec<(Vec<Arc<str>>, bool)>,
     /// The owners whose locks were taken on purpose.
     taken: BTreeSet<Arc<str>>,
-    has_taken: bool,
     /// The owners that some request has named.
     named: BTreeSet<Arc<str>>,
     /// The owners that have had a hold.
@@ -93,6 +97,15 @@ pub(crate) struct Key {
     pub(crate) kept_until: Duration,
     /// The owners that must stay for their `min_hold`, and until when.
     pub(crate) promises: Vec<Holder>,
+    pub(crate) turns: Vec<Weak<Turn>>,
+    /// Whether a call has asked for it with a `max_hold`.
+    pub(crate) has_had_max_hold: bool,
+    /// Whether a guard of it has begun to detach.
+    pub(crate) was_detached: bool,
+    /// Whether it has been taken from a holder on purpose.
+    was_taken: bool,
+    /// The owners whose work went on after a shutdown had ended their hold.
+    outlived: BTreeSet<Arc<str>>,
     holders: Vec<Holder>,
     /// For each holder, until when it had or has a use for the lock.
     used_at: BTreeMap<Arc<str>, Duration>,
@@ -128,7 +141,6 @@ impl Judge {
             holds: Vec::new(),
             clients: vec![(Vec::new(), true); plan.processes],
             taken: BTreeSet::new(),
-            has_taken: false,
             named: BTreeSet::new(),
             former: BTreeSet::new(),
         }
@@ -138,9 +150,18 @@ impl Judge {
         self.keys.get_mut(key).expect("a key of the plan")
     }
 
-    /// Whether a lock has been taken from its holder on purpose.
-    pub(crate) fn has_taken(&self) -> bool {
-        self.has_taken
+    /// Whether `key`, or without one any lock, has been taken from its holder on purpose.
+    pub(crate) fn has_taken(&self, key: Option<&str>) -> bool {
+        self.keys.iter().any(|(name, it)| it.was_taken && key.is_none_or(|key| key == *name))
+    }
+
+    pub(crate) fn is_taken(&self, owner: &str) -> bool {
+        self.taken.contains(owner)
+    }
+
+    /// Whether some work of `process` went on after a shutdown had ended its hold.
+    pub(crate) fn has_outlived_shutdown(&self, process: usize) -> bool {
+        self.keys.values().flat_map(|key| &key.outlived).any(|it| process_of(it) == process)
     }
 
     /// The owners under which `process` holds `key`.
@@ -181,7 +202,7 @@ impl Judge {
             }));
         }
         // Only then are all holds and waiters of a process those of one call.
-        if sim.plan.users == 1 && !sim.plan.has(Feature::Nesting) {
+        if sim.plan.users == 1 && !sim.plan.has_nesting() {
             let first = inside.awaited.iter().filter(|key| KEYS.contains(&&***key)).min();
             let mut later = KEYS.iter().filter(|key| first.is_some_and(|first| **key > &**first));
             let held = later.find(|key| self.owners(process, key).count() > 0);
@@ -224,6 +245,7 @@ impl Judge {
     /// `owner` has extended its hold to `lease`.
     pub(crate) fn see_extension(&mut self, sim: &Simulation, owner: &str, lease: Duration) {
         if let Some(hold) = self.holds.iter_mut().find(|hold| *hold.owner == *owner) {
+            hold.requests = hold.requests.saturating_sub(1);
             hold.extended = Some((lease, sim.now() + sim.plan.grace()));
         }
     }
@@ -247,7 +269,7 @@ impl Judge {
             let (taken, valid): (Vec<_>, Vec<_>) =
                 holds.partition(|it| self.taken.contains(&it.owner));
             key.check_safety(sim, name, &valid);
-            taken.into_iter().for_each(|hold| hold.check_notice(sim));
+            taken.into_iter().for_each(|hold| hold.check_notice(sim, key));
             let limits = key.holders.iter().map(|(owner, _)| limit_of(owner));
             if limits.chain(key.wanted.iter().copied()).any(|limit| limit < u32::MAX) {
                 key.strict_at = now;
@@ -258,7 +280,7 @@ impl Judge {
             } else {
                 key.busy_until = Duration::MAX;
             }
-            key.check_use(sim, name, &valid);
+            key.check_use(sim, name, &valid, &self.former);
         }
     }
 
@@ -272,8 +294,10 @@ impl Judge {
             note!("    {name}: {holders:?}");
             if is_on_purpose(name, key) {
                 let is_gone = |owner: &&Arc<str>| holders.iter().all(|it| it.0 != **owner);
-                self.taken.extend(key.holders.iter().map(|it| &it.0).filter(is_gone).cloned());
-                self.has_taken |= !self.taken.is_empty();
+                for owner in key.holders.iter().map(|it| &it.0).filter(is_gone) {
+                    self.taken.insert(Arc::clone(owner));
+                    key.was_taken = true;
+                }
                 key.promises.clear();
             }
             // A contender whose claim was taken asks again, under the same owner.
@@ -299,6 +323,11 @@ impl Key {
         self.holders.iter().find(|it| *it.0 == *owner).map_or(Duration::ZERO, |it| it.1)
     }
 
+    pub(crate) fn living_turns(&mut self) -> Vec<Rc<Turn>> {
+        self.turns.retain(|turn| turn.strong_count() > 0);
+        self.turns.iter().filter_map(Weak::upgrade).collect()
+    }
+
     fn check_safety(&self, sim: &Simulation, name: &str, holds: &[&mut Hold]) {
         let now = sim.now();
         for Hold { owner, until, .. } in holds.iter().map(|hold| &**hold) {
@@ -315,7 +344,7 @@ impl Key {
         let text = || format!("{name} is held by {:?}", self.holders);
         sim.require(holders().count() <= limit as usize, Rule::Limit, text);
         let longest = (now + sim.plan.longest_lease()).max(self.kept_until + sim.plan.grace());
-        let is_in_doubt = !sim.faults.is_calm() && sim.plan.has(Feature::Detach);
+        let is_in_doubt = !sim.faults.is_calm() && self.was_detached;
         sim.require(is_in_doubt || holders().all(|it| it.1 <= longest), Rule::Expiry, text);
     }
 
@@ -338,23 +367,39 @@ impl Key {
         sim.require(idle <= sim.faults.grace(&sim.plan), Rule::Idle, text);
     }
 
-    fn check_use(&mut self, sim: &Simulation, name: &str, holds: &[&mut Hold]) {
+    fn check_use(
+        &mut self,
+        sim: &Simulation,
+        name: &str,
+        holds: &[&mut Hold],
+        former: &BTreeSet<Arc<str>>,
+    ) {
         let now = sim.now();
+        let turns = self.living_turns();
+        for turn in &turns {
+            if turn.owners.borrow().iter().any(|owner| self.end_of(owner) <= now) {
+                turn.is_ousted.set(true);
+            }
+        }
         self.used_at.retain(|owner, _| self.holders.iter().any(|it| it.0 == *owner));
         for (owner, ends) in &self.holders {
             let used_at = self.used_at.entry(Arc::clone(owner)).or_insert(now);
-            // A shutdown or `max_hold` ends the hold of work that cannot be stopped, and leaves its lock.
-            // So may a fault. A call with several keys learns of it only after its wait.
-            let may_last = sim.plan.has_lasting_work() || sim.plan.has(Feature::SeveralKeys);
-            let is_stopping = is_stopping(sim, owner);
-            let is_left = if sim.faults.is_calm() {
-                (is_stopping || sim.plan.has(Feature::MaxHold)) && may_last
-            } else {
-                is_stopping || may_last || !sim.tasks.is_alive(process_of(owner))
-            };
+            let process = process_of(owner);
             let hold = holds.iter().find(|hold| hold.owner == *owner);
+            // A lock whose hold has ended stays for work that cannot be stopped. A call with several
+            // keys learns of that end only after its wait.
+            let is_in_use = turns.iter().any(|turn| {
+                let is_gathering = turn.process == process && !turn.has_begun();
+                turn.owners.borrow().contains(owner) || is_gathering && former.contains(owner)
+            });
+            let is_stopping = is_stopping(sim, owner);
+            if is_stopping && is_in_use && hold.is_none() {
+                self.outlived.insert(Arc::clone(owner));
+            }
+            let is_left =
+                !sim.tasks.is_alive(process) || is_stopping && !sim.faults.has_spared(process);
             *used_at = match hold {
-                _ if is_left => *ends,
+                _ if is_left || is_in_use => *ends,
                 Some(hold) => hold.until,
                 None => self.kept_until.max(self.forced_until).max(*used_at).min(now),
             };
@@ -362,7 +407,8 @@ impl Key {
             let text = || format!("{owner} has had no use for {name} for {unused:?}");
             sim.require(unused <= sim.faults.grace(&sim.plan), Rule::Orphan, text);
         }
-        self.promises.retain(|(_, until)| *until > now && sim.faults.is_calm());
+        self.promises
+            .retain(|(owner, until)| *until > now && sim.faults.has_spared(process_of(owner)));
         for (owner, until) in &self.promises {
             // The marks in an owner change when it begins to rest.
             let stays = self.holders.iter().any(|it| it.0[6..] == owner[6..] && it.1 > now);
@@ -377,7 +423,8 @@ impl Hold {
     /// After an `extend`, renewals ask for its lease.
     fn check_renewal(&self, sim: &Simulation, until: Duration) {
         let Some((lease, from)) = self.extended else { return };
-        let is_renewed = until > self.until + ms(1) && sim.now() > from && sim.faults.is_calm();
+        let is_renewed =
+            until > self.until + ms(1) && sim.now() > from && sim.faults.has_spared(self.process);
         let text = || format!("{} is renewed beyond {lease:?}", self.owner);
         sim.require(!is_renewed || until <= sim.now() + lease, Rule::Expiry, text);
     }
@@ -386,7 +433,7 @@ impl Hold {
         self.requests += 1;
         let leases = (sim.now() - self.since).div_duration_f64(sim.plan.leases[0]);
         // A renewal that fails is repeated, on two connections.
-        let for_each_lease = if sim.faults.is_calm() { 4.0 } else { 40.0 };
+        let for_each_lease = if sim.faults.has_spared(self.process) { 4.0 } else { 40.0 };
         // Tokens, extensions and confirmations, for each caller that the lock is passed to.
         let besides = 10.0 + 5.0 * (sim.plan.users + 2 * sim.faults.count() as usize) as f64;
         let is_bounded = f64::from(self.requests) <= besides + for_each_lease * leases;
@@ -397,14 +444,14 @@ impl Hold {
 
     /// The next renewal is due when two thirds of the lease are left. A hold whose lease reaches the
     /// end of its `max_hold` is not renewed any more.
-    fn check_notice(&mut self, sim: &Simulation) {
+    fn check_notice(&mut self, sim: &Simulation, key: &Key) {
         let (now, plan) = (sim.now(), &sim.plan);
         let by = *self
             .notices_by
             .get_or_insert_with(|| now + (self.until - now) * 52 / 100 + plan.grace());
-        let is_excused = !sim.faults.is_mild()
-            || plan.faults.contains(&Fault::Cut)
-            || plan.has(Feature::MaxHold);
+        let is_excused = !sim.faults.is_mild(self.process)
+            || sim.faults.has_cut(self.process)
+            || key.has_had_max_hold;
         let text = || format!("{} has not noticed that {} was taken", self.owner, self.key);
         sim.require(is_excused || now <= by + ms(2), Rule::NoLoss, text);
     }

@@ -10,12 +10,14 @@
 use std::fmt;
 use std::time::Duration;
 
+mod bodies;
 mod calls;
 mod duties;
 mod faults;
 mod judge;
 mod line;
 mod mutants;
+mod nesting;
 mod network;
 mod plan;
 mod socket;

@@ -52,6 +52,8 @@ pub(crate) enum Feature {
     Shutdown,
     Signal,
     SingleTries,
+    /// Bodies spawn tasks, use `finish`, and pass guards on. It includes nested calls.
+    Tasks,
 }
 
 /// The one source of chance.
@@ -79,6 +81,7 @@ impl Plan {
             Shutdown,
             Signal,
             SingleTries,
+            Tasks,
         ];
         let odds = dice.pick(&[2, 3, 5]);
         let features = all.into_iter().filter(|_| dice.one_in(odds)).collect();
@@ -111,10 +114,9 @@ impl Plan {
         self.features.contains(&feature)
     }
 
-    /// Whether some work goes on after its hold has ended: a body that is only signalled, or that of a
-    /// worker with an attached guard.
-    pub(crate) fn has_lasting_work(&self) -> bool {
-        self.has(Feature::Signal) || self.has(Feature::Detach)
+    /// Whether bodies make further calls.
+    pub(crate) fn has_nesting(&self) -> bool {
+        self.has(Feature::Nesting) || self.has(Feature::Tasks)
     }
 
     /// How long the clients may take, without a fault, to act on a change: they may have to connect

@@ -20,7 +20,10 @@ pub(crate) async fn use_lock(held: &HeldLock) {
         sim.judge.borrow_mut().see_extension(&sim, held.owner(), sim.plan.longest_lease());
         let extended = maybe_drop(held.extend(lease)).await;
         extended.iter().for_each(expect_no_trouble);
-        let is_all = !sim.plan.has(Feature::SeveralKeys) && !sim.plan.has(Feature::MinHold);
+        // Otherwise this is not the only request that sets the lease.
+        let is_all = !sim.plan.has(Feature::SeveralKeys)
+            && !sim.plan.has(Feature::MinHold)
+            && !sim.plan.has_nesting();
         if is_all && matches!(extended, Some(Ok(()))) {
             sim.judge.borrow_mut().see_extension(&sim, held.owner(), lease);
         }
@@ -84,7 +87,8 @@ pub(crate) async fn maybe_drop<T>(future: impl Future<Output = T>) -> Option<T> 
 pub(crate) fn expect_no_trouble<T>(outcome: &Result<T, LockError>) {
     let (Err(error), sim) = (outcome, sim()) else { return };
     note!("gets {:?}: {error}", error.kind());
-    let has_taken = sim.judge.borrow().has_taken();
+    let process = sim.tasks.running().expect("a user runs").process;
+    let has_taken = sim.judge.borrow().has_taken(error.key());
     // The client takes 250 ms without a reply for an outage, and a distant store needs longer to connect.
     let start = sim.plan.latency * 12;
     let is_slow_start = start >= ms(250) && sim.now() <= sim.network.last_opened_at() + start;
@@ -92,8 +96,11 @@ pub(crate) fn expect_no_trouble<T>(outcome: &Result<T, LockError>) {
         LockErrorKind::Backend => {
             (!sim.faults.is_calm() || has_taken || is_slow_start, Rule::NoBackend)
         }
-        LockErrorKind::Lost { .. } => (!sim.faults.is_mild() || has_taken, Rule::NoLoss),
-        LockErrorKind::HoldLimit => (sim.plan.has(Feature::MaxHold), Rule::NoLoss),
+        LockErrorKind::Lost { .. } => (!sim.faults.is_mild(process) || has_taken, Rule::NoLoss),
+        LockErrorKind::HoldLimit => {
+            let key = error.key().expect("a hold has a key");
+            (sim.judge.borrow_mut().key(key).has_had_max_hold, Rule::NoLoss)
+        }
         LockErrorKind::QueueFull => (sim.plan.has(Feature::MaxWaiters), Rule::NoBackend),
         LockErrorKind::ShutDown => (sim.plan.has(Feature::Shutdown), Rule::NoLoss),
         LockErrorKind::Timeout => (true, Rule::Wait),

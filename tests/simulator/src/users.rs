@@ -10,9 +10,11 @@ use futures_util::future::LocalBoxFuture;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
-use crate::calls::Call;
+use crate::bodies::{Chain, Turn};
+use crate::calls::{Call, Guarded};
 use crate::duties::{self, JOB, LEADER, Ticks};
 use crate::judge::{Rule, limit_of};
+use crate::nesting;
 use crate::plan::{Feature, ms};
 use crate::steps::{expect_no_trouble, maybe_drop, take_token, use_lock};
 use crate::tasks::Thread;
@@ -40,22 +42,16 @@ pub(crate) async fn direct() {
     let plan = &sim.plan;
     let (queue, ticks) = (Rc::new(Queue::default()), Rc::new(Ticks::default()));
     let (users_are_done, _) = watch::channel(false);
-    let working = Rc::new(RefCell::new(vec![0; plan.processes]));
     for process in 0..plan.processes {
         let builder = sim.store.borrow().builder().instance(format!("p{process}"));
         let builder = builder.claim_lease(plan.claim).local_handoff(plan.handoff.0, plan.handoff.1);
         let builder = builder.lease(sim.dice.pick(&plan.leases));
         sim.clients.borrow_mut().push(builder.build().expect("the plan has valid settings"));
         sim.faults.may_strike_at_start(&sim, process);
-        let spawn = |work: LocalBoxFuture<'static, ()>| {
-            working.borrow_mut()[process] += 1;
-            let working = Rc::clone(&working);
-            let work = work.map(move |()| working.borrow_mut()[process] -= 1);
-            sim.tasks.spawn(Some(Thread::callers(process)), work);
-        };
-        (0..plan.users).for_each(|_| spawn(use_locks(process, Rc::clone(&queue)).boxed_local()));
+        (0..plan.users)
+            .for_each(|_| sim.spawn_user(process, use_locks(process, Rc::clone(&queue))));
         if plan.has(Feature::Shutdown) && sim.dice.one_in(2) {
-            spawn(shut_down(process, Rc::clone(&ticks)).boxed_local());
+            sim.spawn_user(process, shut_down(process, Rc::clone(&ticks)));
         }
         let spawn_duty = |duty: LocalBoxFuture<'static, ()>| {
             let mut done = users_are_done.subscribe();
@@ -74,7 +70,7 @@ pub(crate) async fn direct() {
             spawn_duty(duties::serve_ticks(process, Rc::clone(&ticks)).boxed_local());
         }
     }
-    while living().any(|process| working.borrow()[process] > 0) && sim.now() < LONGEST_RUN {
+    while living().any(|process| sim.has_users(process)) && sim.now() < LONGEST_RUN {
         sleep(plan.pace.max(ms(200))).await;
     }
     sim.require(sim.now() < LONGEST_RUN, Rule::Steps, || "a user has not finished".to_owned());
@@ -104,15 +100,21 @@ async fn use_locks(process: usize, queue: Rc<Queue>) {
         }
         let message = if dice.one_in(5) { None } else { queue.messages.borrow_mut().pop() };
         if let Some(message) = message {
-            attach(&client, message, &queue).await;
+            attach(process, &client, message, &queue).await;
         } else if plan.has(Feature::ForceUnlock) && dice.one_in(6) {
             force_unlock(&client).await;
         } else {
-            let call = Call::draw(process, None);
-            if let Some(Some(guard)) = maybe_drop(call.make(&client)).await {
-                let may_detach = call.keys.len() == 1;
-                end(guard, may_detach.then_some((&*queue, None))).await;
+            let chain = Chain::default();
+            let made = maybe_drop(Call::draw(process, &chain).make(&client, &chain)).await;
+            let Some(Some(guarded)) = made else { continue };
+            if plan.has(Feature::Tasks) && dice.one_in(3) {
+                nesting::pass_on(guarded, &client, &chain);
+                continue;
             }
+            let Guarded { guard, turns, .. } = guarded;
+            let may_detach = matches!(&turns[..], [only] if Rc::strong_count(only) == 1);
+            drop(turns);
+            end(guard, may_detach.then_some((&*queue, None))).await;
         }
     }
 }
@@ -136,6 +138,7 @@ async fn end(guard: LockGuard, to: Option<(&Queue, Option<DetachedLock>)>) {
         let mut judge = sim.judge.borrow_mut();
         let key = judge.key(&key);
         key.promises.clear();
+        key.was_detached = true;
         key.kept_until = key.kept_until.max(good_until + plan.grace());
     }
     let detached = maybe_drop(async {
@@ -155,7 +158,7 @@ async fn end(guard: LockGuard, to: Option<(&Queue, Option<DetachedLock>)>) {
     }
 }
 
-async fn attach(client: &LockClient, mut message: Message, queue: &Queue) {
+async fn attach(process: usize, client: &LockClient, mut message: Message, queue: &Queue) {
     let sim = sim();
     if sim.dice.one_in(8) {
         // The queue delivers it twice.
@@ -166,7 +169,8 @@ async fn attach(client: &LockClient, mut message: Message, queue: &Queue) {
     let guard = match maybe_drop(client.attach(&message.lock)).await {
         Some(Ok(guard)) => guard,
         Some(Err(error)) if matches!(error.kind(), LockErrorKind::Lost { .. }) => {
-            let is_disturbed = !sim.faults.is_calm() || sim.judge.borrow().has_taken();
+            let is_disturbed =
+                !sim.faults.is_calm() || sim.judge.borrow().has_taken(Some(message.lock.key()));
             let has_cause =
                 is_disturbed || queue.has_doubled.get() || sim.now() >= message.good_until;
             return sim.require(has_cause, Rule::Detached, || error.to_string());
@@ -184,10 +188,14 @@ async fn attach(client: &LockClient, mut message: Message, queue: &Queue) {
     };
     note!("has attached as {}", guard.owner());
     sim.judge.borrow_mut().bodies += 1;
+    let key = KEYS.into_iter().find(|key| *key == guard.key()).expect("a key of the plan");
+    let turn = Turn::new(process, key, limit_of(guard.owner()), &Chain::default());
+    turn.begin(&guard);
     if sim.plan.has(Feature::Fencing) && limit_of(guard.owner()) == 1 {
         take_token(&guard).await;
     }
     use_lock(&guard).await;
+    drop(turn);
     end(guard, Some((queue, Some(message.lock)))).await;
 }
 
@@ -236,8 +244,9 @@ async fn shut_down(process: usize, ticks: Rc<Ticks>) {
     let has_asked = !sim.network.connections_of(process).is_empty();
     let has_stood_still = !sim.tasks.paused_until(Thread::callers(process)).is_zero();
     sim.require(!is_owing || has_asked || has_stood_still, Rule::NothingOwed, || error.to_string());
-    // Such work may release its lock just when the shutdown gives up.
-    let has_cause = !sim.faults.is_calm() || plan.has_lasting_work();
+    // Work that cannot be stopped may release its lock just when the shutdown gives up.
+    let has_cause =
+        !sim.faults.has_spared(process) || sim.judge.borrow().has_outlived_shutdown(process);
     sim.require(!is_owing || has_cause, Rule::NothingLeft, || error.to_string());
 }
 

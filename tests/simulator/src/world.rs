@@ -9,11 +9,13 @@ use std::time::Duration;
 
 use distlock::__simulator::{Action, Inside, Line, World, set_world};
 use distlock::LockClient;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use redis::aio::AsyncStream;
 use tokio::runtime::Builder;
 use tokio::time::Instant;
 
+use crate::calls::Guarded;
 use crate::faults::Faults;
 use crate::judge::{Judge, Rule};
 use crate::network::Network;
@@ -34,6 +36,10 @@ pub(crate) struct Simulation {
     pub(crate) clients: RefCell<Vec<LockClient>>,
     /// The names of the clients whose shutdown has begun.
     pub(crate) stopping: RefCell<Vec<String>>,
+    /// The guards that wait for a body to use them.
+    pub(crate) spare_guards: RefCell<Vec<Guarded>>,
+    /// Each unfinished task of a user has a clone of its process's entry.
+    users: Vec<Rc<()>>,
     start: Instant,
     /// The time of the step that is being taken.
     now: Cell<Duration>,
@@ -67,6 +73,8 @@ impl Simulation {
             judge: RefCell::new(Judge::new(&plan)),
             clients: RefCell::default(),
             stopping: RefCell::default(),
+            spare_guards: RefCell::default(),
+            users: (0..plan.processes).map(|_| Rc::default()).collect(),
             start: Instant::now(),
             now: Cell::default(),
             breach: RefCell::default(),
@@ -88,6 +96,7 @@ impl Simulation {
         };
         // What is dropped here may still send requests and start tasks.
         sim.clients.take();
+        sim.spare_guards.take();
         while sim.tasks.clear() | sim.network.clear() {}
         drop(context);
         drop(runtime);
@@ -112,6 +121,25 @@ impl Simulation {
 
     pub(crate) fn client(&self, process: usize) -> LockClient {
         self.clients.borrow()[process].clone()
+    }
+
+    /// Starts a task that the run waits for.
+    pub(crate) fn spawn_user(&self, process: usize, work: impl Future<Output = ()> + 'static) {
+        self.tasks.spawn(Some(Thread::callers(process)), self.counted(process, work));
+    }
+
+    /// Makes the run wait until `work` has ended or is dropped.
+    pub(crate) fn counted<F: Future<Output = ()>>(
+        &self,
+        process: usize,
+        work: F,
+    ) -> impl Future<Output = ()> + use<F> {
+        let user = Rc::clone(&self.users[process]);
+        work.map(|()| drop(user))
+    }
+
+    pub(crate) fn has_users(&self, process: usize) -> bool {
+        Rc::strong_count(&self.users[process]) > 1
     }
 
     /// Shows the judge the present state of the client of `thread`, whose task is running.

@@ -1,0 +1,184 @@
+//! The rules for bodies, judged from outside of the library.
+//!
+//! The simulator keeps its own record of which code is inside which lock, as `nesting.md` describes
+//! it, and compares that with the store and with the bodies that really run.
+
+use std::cell::{Cell, RefCell};
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+
+use distlock::{HeldLock, LockClient, LockKey};
+
+use crate::judge::Rule;
+use crate::tasks::Thread;
+use crate::world::sim;
+
+/// A call's turn at one key. It lasts until the call and all work that keeps its place have ended.
+#[derive(Debug)]
+pub(crate) struct Turn {
+    pub(crate) process: usize,
+    pub(crate) key: &'static str,
+    /// How many holders it allows.
+    limit: u32,
+    /// The turn that a nested call enters.
+    outer: Option<Link>,
+    /// A nested call keeps the lock of the outermost one.
+    _first: Option<Rc<Self>>,
+    /// The owners that it may run under, once it has begun. A body is told only that of its first key.
+    pub(crate) owners: RefCell<Vec<Arc<str>>>,
+    /// Whether the store has lost its lock, which lets others in.
+    pub(crate) is_ousted: Cell<bool>,
+    has_met_a_sibling: Cell<bool>,
+}
+
+/// The locks around some code, the innermost one last. It keeps none of them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Chain {
+    links: Vec<Link>,
+    /// How many steps have led to this code.
+    pub(crate) depth: u8,
+    /// Whether the code runs under `LockScope::instrument`.
+    pub(crate) is_helper: bool,
+}
+
+#[derive(Clone, Debug)]
+struct Link {
+    key: &'static str,
+    limit: u32,
+    turn: Weak<Turn>,
+    /// The turn that acquired the lock.
+    first: Weak<Turn>,
+}
+
+/// A local variable of a body, which must be dropped inside its locks.
+pub(crate) struct Local<'a> {
+    pub(crate) client: &'a LockClient,
+    pub(crate) held: &'a HeldLock,
+}
+
+impl Turn {
+    /// The turn that a call inside of `chain` asks for.
+    pub(crate) fn new(process: usize, key: &'static str, limit: u32, chain: &Chain) -> Rc<Self> {
+        let outer = chain.find(key).cloned();
+        let turn = Rc::new(Self {
+            process,
+            key,
+            limit: outer.as_ref().map_or(limit, |outer| outer.limit),
+            _first: outer.as_ref().and_then(|outer| outer.first.upgrade()),
+            outer,
+            owners: RefCell::default(),
+            is_ousted: Cell::new(false),
+            has_met_a_sibling: Cell::new(false),
+        });
+        for rival in turn.rivals() {
+            rival.has_met_a_sibling.set(true);
+            turn.has_met_a_sibling.set(true);
+        }
+        sim().judge.borrow_mut().key(key).turns.push(Rc::downgrade(&turn));
+        turn
+    }
+
+    pub(crate) fn is_reentry(&self) -> bool {
+        self.outer.is_some()
+    }
+
+    /// Whether its call may have to wait for it. A nested call waits only for its siblings.
+    pub(crate) fn may_wait(&self) -> bool {
+        !self.is_reentry() || self.limit != u32::MAX && self.has_met_a_sibling.get()
+    }
+
+    pub(crate) fn has_begun(&self) -> bool {
+        !self.owners.borrow().is_empty()
+    }
+
+    /// Counts the bodies, now that this one begins under `held`.
+    pub(crate) fn begin(&self, held: &HeldLock) {
+        let (sim, key) = (sim(), self.key);
+        sim.look_into(Thread::callers(self.process));
+        self.owners.replace(if held.key() == key {
+            vec![held.owner().into()]
+        } else {
+            sim.judge.borrow().owners(self.process, key).cloned().collect()
+        });
+        expect_in_store(key, &self.owners.borrow());
+        sim.judge.borrow_mut().check(&sim);
+        let counts = |turn: &Self| turn.has_begun() && (turn.is_reentry() || !turn.is_ousted.get());
+        let others = self.rivals().into_iter().filter(|rival| counts(rival)).count();
+        let limit = if self.is_reentry() && self.limit != u32::MAX { 1 } else { self.limit };
+        sim.require(!counts(self) || others < limit as usize, Rule::Limit, || {
+            format!("a body begins under {key} beside {others} more: {self:?}")
+        });
+    }
+
+    /// The other turns that enter the same one, or like this one enter none.
+    fn rivals(&self) -> Vec<Rc<Self>> {
+        let entered = |turn: &Self| turn.outer.as_ref().map(|outer| outer.turn.as_ptr());
+        let mut turns = sim().judge.borrow_mut().key(self.key).living_turns();
+        turns.retain(|turn| !std::ptr::eq(&**turn, self) && entered(turn) == entered(self));
+        turns
+    }
+}
+
+/// A body is about to run: the store must have one of `owners`, unless it was taken on purpose.
+pub(crate) fn expect_in_store(key: &str, owners: &[Arc<str>]) {
+    let sim = sim();
+    let mut judge = sim.judge.borrow_mut();
+    let has_it =
+        owners.iter().any(|it| judge.is_taken(it) || judge.key(key).end_of(it) > sim.now());
+    sim.require(has_it, Rule::Body, || format!("a body of {owners:?} runs without {key}"));
+}
+
+impl Chain {
+    /// The chain of a body that has `turns`, and is polled inside of this one.
+    pub(crate) fn with(&self, turns: &[Rc<Turn>]) -> Self {
+        let mut chain = self.deeper();
+        for turn in turns {
+            let (key, limit, own) = (turn.key, turn.limit, Rc::downgrade(turn));
+            let first = turn.outer.as_ref().map_or(&own, |outer| &outer.first).clone();
+            chain.links.push(Link { key, limit, turn: own, first });
+        }
+        chain
+    }
+
+    pub(crate) fn deeper(&self) -> Self {
+        Self { depth: self.depth + 1, ..self.clone() }
+    }
+
+    /// The chain of a task that is spawned from this one.
+    pub(crate) fn of_task(&self) -> Self {
+        Self { depth: self.depth, ..Self::default() }
+    }
+
+    /// How many holders the lock of `key` allows, if the code is inside of it.
+    pub(crate) fn limit_of(&self, key: &str) -> Option<u32> {
+        self.find(key).map(|link| link.limit)
+    }
+
+    /// What a helper task keeps: the locks, but not the turns of nested calls.
+    pub(crate) fn locks(&self) -> Vec<Rc<Turn>> {
+        self.links.iter().filter_map(|link| link.first.upgrade()).collect()
+    }
+
+    /// What the work of `finish` keeps.
+    pub(crate) fn turns(&self) -> Vec<Rc<Turn>> {
+        self.links.iter().filter_map(|link| link.turn.upgrade()).collect()
+    }
+
+    fn find(&self, key: &str) -> Option<&Link> {
+        self.links.iter().rev().find(|link| link.key == key)
+    }
+}
+
+impl Drop for Local<'_> {
+    fn drop(&mut self) {
+        let (key, owner) = (self.held.key(), self.held.owner());
+        let (is_inside, fault) = match self.held.check() {
+            Ok(()) => {
+                let key = LockKey::literal(key.to_owned());
+                (self.client.holds_shared(&key), "outside of its scope")
+            }
+            Err(error) => (!error.to_string().contains("released"), "after the release"),
+        };
+        sim().require(is_inside, Rule::Body, || format!("a local of {owner} is dropped {fault}"));
+    }
+}

@@ -1,0 +1,92 @@
+//! The ways in which a body starts more locked code: nested calls, tasks, `finish` and guards.
+
+use std::rc::Rc;
+
+use distlock::{HeldLock, LockClient, LockScope};
+use futures_util::FutureExt;
+use futures_util::future::{LocalBoxFuture, join};
+use send_wrapper::SendWrapper;
+
+use crate::bodies::Chain;
+use crate::calls::{Call, Guarded};
+use crate::plan::Feature;
+use crate::steps::maybe_drop;
+use crate::world::{note, sim};
+
+/// Takes one such step in the body of `call`.
+pub(crate) fn nest<'a>(
+    call: &'a Rc<Call>,
+    client: &'a LockClient,
+    held: &'a HeldLock,
+    chain: &'a Chain,
+) -> LocalBoxFuture<'a, ()> {
+    let (sim, process) = (sim(), call.process);
+    let nested = move || call_inside(process, client, chain);
+    let owned = || (Rc::clone(call), client.clone(), held.clone(), chain.deeper());
+    let ways = if sim.plan.has(Feature::Tasks) { 9 } else { 3 };
+    match sim.dice.below(ways) {
+        0 => join(nested(), nested()).map(drop).boxed_local(),
+        3 => {
+            note!("spawns a call");
+            let (client, chain) = (client.clone(), chain.of_task());
+            sim.spawn_user(process, async move { call_inside(process, &client, &chain).await });
+            async {}.boxed_local()
+        }
+        4 => {
+            note!("spawns a helper of {}", held.owner());
+            let (call, client, held, mut chain) = owned();
+            chain.is_helper = true;
+            let helper = LockScope::current().instrument(async move {
+                let _locks = chain.locks();
+                call.work(&client, &held, &chain).await;
+            });
+            // It fails if the body ends before its first poll.
+            sim.spawn_user(process, helper.map(drop));
+            async {}.boxed_local()
+        }
+        // In a helper, the turns that `finish` keeps would depend on when it is dropped.
+        5 | 6 if !chain.is_helper => {
+            note!("begins work of {} that must finish", held.owner());
+            let (call, client, held, chain) = owned();
+            let work = async move {
+                let _turns = chain.turns();
+                call.work(&client, &held, &chain).await;
+            };
+            let work = distlock::finish(SendWrapper::new(sim.counted(process, work)));
+            maybe_drop(work).map(drop).boxed_local()
+        }
+        7 | 8 => use_spare_guard(process, client, chain).boxed_local(),
+        _ => nested().boxed_local(),
+    }
+}
+
+/// Leaves a guard for any body of its process to use. If none does, a new task will.
+pub(crate) fn pass_on(guarded: Guarded, client: &LockClient, chain: &Chain) {
+    note!("passes on the guard of {}", guarded.guard.owner());
+    let (process, client, chain) = (guarded.call.process, client.clone(), chain.of_task());
+    sim().spare_guards.borrow_mut().push(guarded);
+    sim().spawn_user(process, async move {
+        let sim = sim();
+        sim.network.pause(sim.plan.pace).await;
+        use_spare_guard(process, &client, &chain).await;
+    });
+}
+
+async fn call_inside(process: usize, client: &LockClient, chain: &Chain) {
+    let guarded = maybe_drop(Box::pin(Call::draw(process, chain).make(client, chain))).await;
+    if let Some(Some(guarded)) = guarded
+        && sim().plan.has(Feature::Tasks)
+        && sim().dice.one_in(2)
+    {
+        pass_on(guarded, client, chain);
+    }
+}
+
+async fn use_spare_guard(process: usize, client: &LockClient, chain: &Chain) {
+    let is_own = |guarded: &mut Guarded| guarded.call.process == process;
+    let guarded = sim().spare_guards.borrow_mut().extract_if(.., is_own).next();
+    if let Some(guarded) = guarded {
+        note!("uses the guard of {}", guarded.guard.owner());
+        maybe_drop(guarded.work(client, chain)).await;
+    }
+}
