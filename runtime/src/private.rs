@@ -38,6 +38,7 @@ pub use crate::client::examined::redis_servers;
 pub use crate::error::LockError;
 pub use crate::key::{IntoLockKey, KeyBuilder, KeyPart, LockKey, Template};
 pub use crate::options::{LockOptions, OnLost, Release};
+pub use crate::scope::{AfterDrop, LastPoll};
 
 /// The client that `client = ...` names.
 pub fn client<C: AsClient + ?Sized>(client: &C) -> Result<LockClient, LockError> {

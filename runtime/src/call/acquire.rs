@@ -15,7 +15,7 @@ use crate::error::{LockError, LockErrorKind};
 use crate::observe::name::Name;
 use crate::observe::telemetry;
 use crate::options::Settings;
-use crate::scope::{self, begun};
+use crate::scope::begun;
 use crate::state::ClientState;
 use crate::util::polling::polled_after_end;
 
@@ -47,7 +47,7 @@ impl Acquire {
         Self::new(Request::One { client, key, settings })
     }
 
-    /// Acquires all `keys` or none. They are awaited in byte order, so two callers cannot deadlock.
+    /// Acquires all `keys` or none.
     pub(crate) fn all(
         client: Arc<ClientState>,
         mut keys: Vec<NamedKey>,
@@ -124,19 +124,18 @@ impl Acquire {
 
     #[cold]
     fn refuse(&self, Refused { error, attempt }: Refused) -> Result<Entries, LockError> {
-        let unlocked = || Entries::none(&Settings::DEFAULT, scope::current());
         if self.on_unavailable == OnUnavailable::RunUnlocked
             && error.kind() == LockErrorKind::Backend
         {
             telemetry::runs_unlocked(&error);
             attempt.runs_unlocked();
             begun::note();
-            return Ok(unlocked());
+            return Ok(Entries::none());
         }
         let error = name_held_keys(error);
         attempt.refused(&error);
         // The body runs without the lock, but only to call its fallback.
-        self.slots.refuse(error).map(|()| unlocked())
+        self.slots.refuse(error).map(|()| Entries::none())
     }
 }
 
@@ -146,7 +145,7 @@ impl Future for Acquire {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
         if let Progress::NotBegun(request) = &mut this.progress {
-            let waiting = match request.begin(scope::current()) {
+            let waiting = match request.begin() {
                 Begun::Decided(Ok(entries)) => {
                     this.progress = Progress::Done;
                     return Poll::Ready(Ok(this.finish_at_once(entries)));
@@ -171,7 +170,7 @@ impl Acquire {
             unreachable!("a call that blocks begins here");
         };
         let client = request.client().cloned();
-        let outcome = match (request.begin(scope::current()), client) {
+        let outcome = match (request.begin(), client) {
             (Begun::Decided(Ok(entries)), _) => return Ok(self.finish_at_once(entries)),
             (Begun::Decided(refused), _) => refused,
             (Begun::Waiting(_), None) => unreachable!("what waits has a client"),

@@ -6,15 +6,17 @@ use std::sync::Arc;
 use std::task::Context;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use smallvec::SmallVec;
 
 use crate::error::LockError;
 use crate::hold::Hold;
 use crate::observe::attempt::HoldTimer;
-use crate::options::{OnLost, Release, Settings};
-use crate::scope::body::{self, BodyScope, Checked, Watch};
+use crate::options::{Release, Settings};
+use crate::scope::body::{self, Checked, Locks, Watch};
+use crate::scope::frame::{Frame, Frames, NestedPermit};
 use crate::scope::held::HeldLock;
-use crate::scope::{self, Frame, Frames, Inside, NestedPermit, nearest};
+use crate::scope::{self, Inside};
 #[cfg(feature = "blocking")]
 use crate::state::ClientState;
 
@@ -23,13 +25,14 @@ use crate::state::ClientState;
 pub struct Entries {
     /// In the order of their keys.
     entries: SmallVec<[Entry; 1]>,
-    /// The frame in which the body runs: the last entry's, which is nested in the frames of the
-    /// other entries. Without an entry, the caller's frame.
-    scope: Option<Arc<Frame>>,
-    on_lost: OnLost,
+    /// One for each entry.
+    frames: Option<Frames>,
     release: Release,
     strict: bool,
 }
+
+/// The lock of one key, which a call has acquired or re-entered.
+pub(crate) struct Entered(Entry, Frame);
 
 /// A call's share in a hold, which keeps the lock from being released. The body sees the lock
 /// through a [`Frame`].
@@ -37,7 +40,7 @@ pub struct Entries {
 struct Entry {
     hold: Arc<Hold>,
     /// `None` for the entry with which the hold began.
-    permit: Option<NestedPermit>,
+    permit: Option<Arc<NestedPermit>>,
     /// Records the duration of the entry on drop.
     _timer: HoldTimer,
 }
@@ -45,56 +48,49 @@ struct Entry {
 /// Holds whose last entry has ended, and which are yet to be released. Dropping this releases them
 /// in the background.
 pub(crate) struct Leaving {
-    holds: SmallVec<[(Hold, Option<NestedPermit>); 1]>,
+    holds: SmallVec<[Hold; 1]>,
     outcome: Result<(), LockError>,
     strict: bool,
 }
 
+impl Entered {
+    /// The first entry into `hold`, which is new.
+    pub(crate) fn first(hold: Arc<Hold>, settings: &Settings, timer: HoldTimer) -> Self {
+        let frame = Frame::first(&hold, settings);
+        Self(Entry { hold, permit: None, _timer: timer }, frame)
+    }
+
+    /// One more entry into a hold, by a nested call. Fails if the lock has ended.
+    pub(super) fn nested(permit: NestedPermit, settings: &Settings) -> Result<Self, LockError> {
+        permit.frame().check()?;
+        let (hold, permit) = (permit.frame().hold()?, Arc::new(permit));
+        let frame = Frame::nested(&permit, settings);
+        Ok(Self(Entry { hold, permit: Some(permit), _timer: HoldTimer::none() }, frame))
+    }
+}
+
 impl Entries {
-    /// No entry, for a body that runs inside of `scope`.
-    pub(crate) fn none(settings: &Settings, scope: Option<Arc<Frame>>) -> Self {
-        let Settings { on_lost, release, strict, .. } = *settings;
-        Self { entries: SmallVec::new(), scope, on_lost, release, strict }
+    /// No entry, for a body that runs unlocked.
+    pub(crate) fn none() -> Self {
+        let Settings { release, strict, .. } = Settings::DEFAULT;
+        Self { entries: SmallVec::new(), frames: None, release, strict }
     }
 
-    /// The first entry into `hold`, which is new, made inside of `parent`.
-    pub(crate) fn first(
-        settings: &Settings,
-        hold: Arc<Hold>,
-        parent: Option<Arc<Frame>>,
-        timer: HoldTimer,
-    ) -> Self {
-        let frame = Frame::first(&hold, settings, parent);
-        Self::one(settings, Entry { hold, permit: None, _timer: timer }, frame)
+    pub(crate) fn one(Entered(entry, frame): Entered, settings: &Settings) -> Self {
+        let Settings { release, strict, .. } = *settings;
+        Self { entries: [entry].into(), frames: Some(Arc::new([frame])), release, strict }
     }
 
-    /// One more entry into `hold`, by a nested call.
-    pub(crate) fn nested(
-        settings: &Settings,
-        hold: Arc<Hold>,
-        frame: Arc<Frame>,
-        permit: NestedPermit,
-    ) -> Self {
-        Self::one(settings, Entry { hold, permit: Some(permit), _timer: HoldTimer::none() }, frame)
-    }
-
-    fn one(settings: &Settings, entry: Entry, frame: Arc<Frame>) -> Self {
-        let Settings { on_lost, release, strict, .. } = *settings;
-        Self { entries: SmallVec::from_buf([entry]), scope: Some(frame), on_lost, release, strict }
+    /// The entries of at least one key, in byte order.
+    pub(super) fn all(keys: impl Iterator<Item = Entered>, settings: &Settings) -> Self {
+        let (entries, frames): (_, Vec<_>) = keys.map(|it| (it.0, it.1)).unzip();
+        let Settings { release, strict, .. } = *settings;
+        Self { entries, frames: Some(frames.into()), release, strict }
     }
 
     /// Takes the entries out once their body has ended.
     pub(crate) fn take(&mut self) -> Self {
-        Self { entries: mem::take(&mut self.entries), scope: self.scope.take(), ..*self }
-    }
-
-    /// Adds the entry of one more key, which was made inside of these.
-    pub(crate) fn add(&mut self, mut next: Self) {
-        if let Some(entry) = next.entries.pop() {
-            self.entries.push(entry);
-        }
-        debug_assert!(next.entries.is_empty(), "one key at a time");
-        self.scope = next.scope;
+        Self { entries: mem::take(&mut self.entries), frames: self.frames.take(), ..*self }
     }
 
     /// The body's view of the lock.
@@ -111,24 +107,18 @@ impl Entries {
     /// The body's view of the lock, or `None` if it runs unlocked.
     #[must_use]
     pub fn held_if_locked(&self) -> Option<HeldLock> {
-        let innermost = self.scope.as_ref().filter(|_| !self.entries.is_empty())?;
-        Some(HeldLock::new(Arc::clone(innermost), self.entries.len()))
-    }
-
-    /// The frame in which a body under these locks runs.
-    pub(crate) fn scope(&self) -> Option<Arc<Frame>> {
-        self.scope.clone()
+        self.frames.clone().map(HeldLock::new)
     }
 
     /// Lets a body begin under these locks, see [`body::begin`].
     #[inline]
     pub(crate) fn begin(&self) -> Result<(), LockError> {
-        body::begin(self.frames())
+        body::begin(self.frames().iter())
     }
 
     /// Reports that the body under these locks was dropped half-way.
     pub(crate) fn report_drop(&self) {
-        body::report_drop(self.scope.as_ref(), self.entries.len());
+        body::report_drop(self.frames());
     }
 
     /// The number of keys.
@@ -141,35 +131,37 @@ impl Entries {
         self.entries.is_empty()
     }
 
-    /// Enters these locks for one poll of their body, see [`body::enter`].
-    pub(crate) fn enter(&mut self) -> Result<Inside<'_>, LockError> {
-        let checked = self.checked();
-        body::enter(&mut self.scope, checked)
+    /// Puts these locks in scope, until the result is dropped.
+    pub(crate) fn enter(&self) -> Inside {
+        scope::enter(self.frames.as_ref())
     }
 
-    /// Like [`enter`](Self::enter), for locks that the current poll has checked already.
-    pub(crate) fn enter_unchecked(&mut self) -> Inside<'_> {
-        scope::enter(&mut self.scope)
+    /// Fails if a lock has ended, and that stops the body: it must then not be polled again.
+    pub(crate) fn may_continue(&self) -> Result<(), LockError> {
+        self.stopping().try_for_each(Frame::check)
     }
 
     /// Registers the task of the pending body to be woken when a lock ends. `watch` must not be
     /// used for other entries.
     pub(crate) fn watch(&self, watch: &mut Watch, cx: &mut Context<'_>) {
-        watch.poll(nearest(self.scope.as_ref(), self.checked()), cx);
+        watch.poll(self.stopping(), cx);
     }
 
     /// Runs `body` under these locks, without releasing them afterwards.
     pub(crate) fn check<F>(&self, body: F) -> Checked<F> {
-        Checked::new(body, BodyScope::of_call(self.scope(), self.entries.len(), self.on_lost))
+        Checked::new(body, Locks::Own(self.frames.clone()))
     }
 
-    /// How many frames end the body when their lock is lost.
-    fn checked(&self) -> usize {
-        body::checked(self.entries.len(), self.on_lost)
+    /// The frames whose end stops the body.
+    fn stopping(&self) -> impl Iterator<Item = &Frame> {
+        self.frames().iter().filter(|frame| frame.cancels())
     }
 
     /// Makes the keys stay for `min_hold` from now, whenever their holds began.
     pub(crate) fn keep_for(&self, min_hold: Duration) {
+        if min_hold.is_zero() {
+            return;
+        }
         for Entry { hold, .. } in &self.entries {
             hold.client().update(|table| {
                 table.watchdog.keep_until(hold.id(), hold.client().now() + min_hold);
@@ -183,9 +175,8 @@ impl Entries {
         first.for_each(|entry| entry.hold.lease().give_up_min_hold());
     }
 
-    /// The frames of the entries, the innermost one first.
-    fn frames(&self) -> Frames<'_> {
-        nearest(self.scope.as_ref(), self.entries.len())
+    fn frames(&self) -> &[Frame] {
+        self.frames.as_deref().unwrap_or_default()
     }
 
     /// Ends all entries, and returns the holds whose release must be awaited. A hold is not among
@@ -194,8 +185,8 @@ impl Entries {
     pub(crate) fn leave(mut self) -> Leaving {
         let mut leaving = Leaving { holds: SmallVec::new(), outcome: Ok(()), strict: self.strict };
         if self.strict {
-            let lost = |frame: &Arc<Frame>| Some(frame.over()?.error(frame.lease(), true));
-            leaving.outcome = self.frames().find_map(lost).map_or(Ok(()), Err);
+            let lost = |frame: &Frame| Some(frame.over()?.error(frame.lease(), true));
+            leaving.outcome = self.frames().iter().find_map(lost).map_or(Ok(()), Err);
         }
         // Popping moves no other entry.
         while let Some(entry) = self.entries.pop() {
@@ -224,15 +215,14 @@ impl fmt::Debug for Entries {
 impl Leaving {
     /// Ends one entry.
     fn add(&mut self, entry: Entry, release: Release) {
-        let Entry { hold, permit, .. } = entry;
         // Only the last entry releases the hold.
-        let Some(mut hold) = Arc::into_inner(hold) else { return };
+        let Some(mut hold) = Arc::into_inner(entry.hold) else { return };
         if release == Release::Background {
             return hold.release_in_background();
         }
         match hold.leave() {
             Some(outcome) => self.note(outcome),
-            None => self.holds.push((hold, permit)),
+            None => self.holds.push(hold),
         }
     }
 
@@ -244,7 +234,7 @@ impl Leaving {
     /// The client of these holds.
     #[cfg(feature = "blocking")]
     pub(crate) fn client(&self) -> Option<&Arc<ClientState>> {
-        self.holds.first().map(|(hold, _)| hold.client())
+        self.holds.first().map(Hold::client)
     }
 
     /// Keeps the first loss as the outcome. Only with `strict` is it an error that the body ran to its
@@ -255,15 +245,27 @@ impl Leaving {
         }
     }
 
-    /// Releases the holds one after the other. If dropped, releases the rest in the background.
+    /// Releases the holds together. If dropped, releases the rest in the background.
     pub(crate) async fn release(mut self) -> Result<(), LockError> {
-        // The pair stays whole, so that the permit is dropped after the hold even if this future is
-        // dropped.
-        while let Some(mut last) = self.holds.pop() {
-            let outcome = last.0.release().await;
-            drop(last);
+        // The usual case, without the allocations of `join_all`.
+        if let [only] = &mut self.holds[..] {
+            let outcome = only.release().await;
             self.note(outcome);
+            return self.outcome;
+        }
+        let mut is_answering = true;
+        // The caller waits for a silent store only once.
+        while is_answering && !self.holds.is_empty() {
+            let next = self.holds.drain(self.holds.len().saturating_sub(CONCURRENT_KEYS)..);
+            let release = |mut hold: Hold| async move { (hold.release().await, hold.is_settled()) };
+            for (outcome, is_settled) in join_all(next.map(release)).await {
+                self.note(outcome);
+                is_answering &= is_settled;
+            }
         }
         self.outcome
     }
 }
+
+/// How many requests one call has in flight. A store must answer them all within one timeout.
+pub(super) const CONCURRENT_KEYS: usize = 256;

@@ -12,9 +12,9 @@ use super::acquire::Acquire;
 use super::entries::Entries;
 use crate::backend::BoxFuture;
 use crate::error::LockError;
-use crate::scope::Inside;
 use crate::scope::body::{Progress, Watch};
 use crate::scope::held::HeldLock;
+use crate::scope::{AfterDrop, Inside, LastPoll};
 use crate::util::polling::polled_after_end;
 
 pin_project! {
@@ -31,7 +31,7 @@ pin_project! {
     #[must_use = "futures do nothing unless polled"]
     pub enum Running<F: Future> {
         /// The body waits for its locks, or runs.
-        Live { #[pin] body: F, stage: Stage },
+        Live { last_poll: LastPoll, #[pin] body: F, stage: Stage, after: AfterDrop },
         /// The body is gone. Its output waits for the answer to the release.
         Releasing { output: Option<F::Output>, release: ReleaseFuture },
         /// Nothing is left to do.
@@ -46,10 +46,12 @@ pin_project! {
     #[derive(Debug)]
     #[must_use = "futures do nothing unless polled"]
     pub struct RunningNotSend<F> {
+        last_poll: LastPoll,
         // `None` once it has ended or was dropped. Dropped before `stage`, which has the locks.
         #[pin]
         body: Option<F>,
         stage: Stage,
+        after: AfterDrop,
     }
 }
 
@@ -106,14 +108,21 @@ impl Failure {
 impl Acquire {
     /// Runs `body` as soon as the lock is there, then releases.
     pub fn run<F: Future>(self, body: F) -> Running<F> {
-        Running::Live { body, stage: Stage::Acquiring(self) }
+        Running::new(body, Stage::Acquiring(self))
+    }
+}
+
+impl<F: Future> Running<F> {
+    fn new(body: F, stage: Stage) -> Self {
+        Self::Live { last_poll: LastPoll::default(), body, stage, after: AfterDrop }
     }
 }
 
 impl<F> RunningNotSend<F> {
     /// Runs `body` as soon as the lock is there, then releases in the background.
     pub(crate) fn new(acquire: Acquire, body: F) -> Self {
-        Self { body: Some(body), stage: Stage::Acquiring(acquire) }
+        let stage = Stage::Acquiring(acquire);
+        Self { last_poll: LastPoll::default(), body: Some(body), stage, after: AfterDrop }
     }
 }
 
@@ -121,17 +130,17 @@ impl Entries {
     /// Runs `body` under the lock, then releases. Poll the result in the poll that got the lock.
     #[cfg(feature = "tower")]
     pub(crate) fn run<F: Future>(self, body: F) -> Running<F> {
-        Running::Live { body, stage: Stage::locked(self, Progress::NotBegun) }
+        Running::new(body, Stage::locked(self, Progress::NotBegun))
     }
 
     /// Calls `body` under the lock, runs the future that it returns, then releases.
-    pub(crate) fn call<F: Future>(mut self, body: impl FnOnce(HeldLock) -> F) -> Running<F> {
+    pub(crate) fn call<F: Future>(self, body: impl FnOnce(HeldLock) -> F) -> Running<F> {
         let held = self.held();
-        let inside = self.enter_unchecked();
+        let inside = self.enter();
         let body = body(held);
         drop(inside);
         // The call may have taken long, so the first poll checks the locks like any other.
-        Running::Live { body, stage: Stage::locked(self, Progress::Polled) }
+        Running::new(body, Stage::locked(self, Progress::Polled))
     }
 }
 
@@ -141,12 +150,12 @@ impl<F: Future> Future for Running<F> {
     /// This function is compiled once for each locked function of the user's. Keep all code that
     /// does not need the body's type out of it.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        if let RunningProj::Live { body, stage } = self.as_mut().project() {
-            let polled = ready!(stage.enter(cx)).map(|_inside| body.poll(cx));
-            let ended = match polled {
+        if let RunningProj::Live { last_poll, body, stage, .. } = self.as_mut().project() {
+            let (inside, checked) = ready!(stage.enter(cx));
+            let ended = match checked.map(|()| body.poll(cx)) {
                 Ok(Poll::Ready(output)) => Ok(output),
                 Ok(Poll::Pending) => {
-                    stage.watch(cx);
+                    stage.watch(last_poll, cx);
                     return Poll::Pending;
                 }
                 Err(failure) => Err(failure),
@@ -154,6 +163,7 @@ impl<F: Future> Future for Running<F> {
             let locks = stage.end();
             // Drops the body, and with it what it owns, before anything is released.
             self.set(Self::Done);
+            drop(inside);
             // After a failure the locks are left to the background.
             let output = ended?;
             match release(locks)? {
@@ -177,16 +187,17 @@ impl<F: Future> Future for RunningNotSend<F> {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut this = self.project();
         let Some(body) = this.body.as_mut().as_pin_mut() else { polled_after_end() };
-        let polled = ready!(this.stage.enter(cx)).map(|_inside| body.poll(cx));
-        let ended = match polled {
+        let (inside, checked) = ready!(this.stage.enter(cx));
+        let ended = match checked.map(|()| body.poll(cx)) {
             Ok(Poll::Ready(output)) => Ok(output),
             Ok(Poll::Pending) => {
-                this.stage.watch(cx);
+                this.stage.watch(this.last_poll, cx);
                 return Poll::Pending;
             }
             Err(failure) => Err(failure),
         };
         this.body.set(None);
+        drop(inside);
         let locks = this.stage.end();
         let output = ended?;
         Poll::Ready(release(locks).map(|_in_background| output))
@@ -198,21 +209,25 @@ impl Stage {
         Self::Locked(Locked { entries, progress, watch: Watch::default() })
     }
 
-    /// Acquires the locks if needed, and enters them for one poll of the body.
-    fn enter(&mut self, cx: &mut Context<'_>) -> Poll<Result<Inside<'_>, Failure>> {
+    /// Acquires the locks if needed, and enters them. After a failure the body may only be dropped.
+    fn enter(&mut self, cx: &mut Context<'_>) -> Poll<(Inside, Result<(), Failure>)> {
         if let Self::Acquiring(acquire) = self {
-            let entries = ready!(Pin::new(acquire).poll(cx)).map_err(Failure::Refused)?;
-            *self = Self::locked(entries, Progress::NotBegun);
+            match ready!(Pin::new(acquire).poll(cx)) {
+                Ok(entries) => *self = Self::locked(entries, Progress::NotBegun),
+                Err(error) => {
+                    return Poll::Ready((Inside::Unchanged, Err(Failure::Refused(error))));
+                }
+            }
         }
         let Self::Locked(Locked { entries, progress, .. }) = self else { polled_after_end() };
-        if mem::replace(progress, Progress::Polled) == Progress::NotBegun {
-            return Poll::Ready(Ok(entries.enter_unchecked()));
-        }
-        Poll::Ready(entries.enter().map_err(Failure::Lost))
+        let is_first = mem::replace(progress, Progress::Polled) == Progress::NotBegun;
+        let checked = if is_first { Ok(()) } else { entries.may_continue() };
+        Poll::Ready((entries.enter(), checked.map_err(Failure::Lost)))
     }
 
     /// Registers the task of a pending body to be woken when a lock is lost.
-    fn watch(&mut self, cx: &mut Context<'_>) {
+    fn watch(&mut self, last_poll: &mut LastPoll, cx: &mut Context<'_>) {
+        last_poll.record();
         if let Self::Locked(Locked { entries, progress, watch }) = self {
             *progress = Progress::Pending;
             entries.watch(watch, cx);

@@ -1,19 +1,19 @@
-//! Gets the holds of a call with several keys, without keeping free keys from others while it waits
-//! for a busy one.
+//! Gets the locks of a call with several keys.
 //!
-//! A pass waits for the keys in byte order. If one is busy, the call lets go of the earlier ones,
-//! and only tries those again at the end. If such a try misses, the call lets go of all later keys,
-//! and the next pass begins with the missed one. So it never waits for a key while it holds a later
-//! one, and no two calls can deadlock.
+//! The call waits for one key, and then tries the others together. If one is busy, it gives back
+//! those that follow in byte order, and waits for that one. It never waits for a key while it holds
+//! a later one, so no two calls can deadlock.
 
-use std::pin::pin;
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::time::{sleep, timeout};
+use tokio::task::coop::consume_budget;
+use tokio::time::timeout;
 
-use super::entries::Entries;
+use super::entries::{CONCURRENT_KEYS, Entered, Entries};
+use super::nested;
 use super::refused::Refused;
 use crate::error::LockError;
 use crate::hold::Hold;
@@ -21,8 +21,9 @@ use crate::hold::caller::Caller;
 use crate::observe::attempt::Attempt;
 use crate::observe::name::Name;
 use crate::observe::telemetry;
-use crate::options::Settings;
-use crate::scope::Frame;
+use crate::options::{Capacity, Settings};
+use crate::scope;
+use crate::scope::frame::FrameRef;
 use crate::state::ClientState;
 use crate::util::clock::Timestamp;
 
@@ -30,66 +31,79 @@ use crate::util::clock::Timestamp;
 pub(super) struct Gathering {
     pub(super) client: Arc<ClientState>,
     pub(super) begun_at: Timestamp,
-    /// One for all keys.
-    pub(super) wait: Duration,
+    /// Its `wait` is for all keys together.
+    pub(super) settings: Settings,
 }
 
 /// One of the keys.
 pub(super) struct Wanted {
     key: Arc<str>,
     name: Name,
-    settings: Settings,
-    pub(super) taken: Option<Taken>,
-    /// How many tries have found it busy.
-    misses: u8,
-    /// Whether the call had to queue long for it.
-    was_slow: bool,
+    capacity: Capacity,
+    /// The frame of an outer call that holds it.
+    around: Option<FrameRef>,
+    taken: Option<Taken>,
 }
 
-/// A hold that the call may yet let go of, by dropping this. It has no `min_hold`, and is in no
-/// statistics.
-pub(super) struct Taken {
-    hold: Arc<Hold>,
-    attempt: Attempt,
-    asked_at: Timestamp,
-    settings: Settings,
+/// A lock that the call may yet give back, by dropping this.
+enum Taken {
+    /// It has no `min_hold`, and is in no statistics.
+    New {
+        hold: Arc<Hold>,
+        attempt: Attempt,
+        asked_at: Timestamp,
+    },
+    Nested(Entered),
 }
 
 impl Gathering {
     /// Takes all `keys`, which are in byte order.
-    pub(super) async fn take_all(&self, keys: &mut [Wanted]) -> Result<(), Refused> {
-        let mut first = 0;
-        for pass in 1.. {
-            for at in first..keys.len() {
-                let (earlier, rest) = keys.split_at_mut(at);
-                let (taken, was_slow) = {
-                    let mut waiting = pin!(self.wait_for(&rest[0]));
-                    tokio::select! {
-                        biased;
-                        taken = &mut waiting => (taken, false),
-                        others = self.queued(&rest[0].key), if !self.wait.is_zero() => {
-                            if pass < MOST_PASSES {
-                                self.let_go(earlier, others);
-                            }
-                            let slow_at = self.client.now() + SLOW.min(self.wait / 4);
-                            (waiting.await, self.client.now() >= slow_at)
-                        }
-                    }
-                };
-                keys[at].taken = Some(taken.map_err(|refused| refused.after(at, keys.len()))?);
-                keys[at].was_slow |= was_slow;
+    pub(super) async fn take_all(self, mut keys: Vec<Wanted>) -> Result<Entries, Refused> {
+        // A refusal may come immediately, and a retry loop must not starve other tasks.
+        consume_budget().await;
+        // Two single tries that took their keys together could each get half, and both fail.
+        let is_single_try = self.settings.wait().is_zero();
+        // The call has exactly the keys before this one.
+        let mut next = 0;
+        let mut shortcuts = if is_single_try { 0 } else { SHORTCUTS };
+        while next < keys.len() {
+            let mut awaited = next;
+            if shortcuts > 0 {
+                shortcuts -= 1;
+                awaited += self.longest_queue(&keys[next..]);
             }
-            self.take_back(keys).await;
-            let Some(missed) = keys.iter().position(|key| key.taken.is_none()) else { break };
-            keys[missed].misses += 1;
-            keys[missed..].iter_mut().for_each(|key| key.taken = None);
-            first = missed;
+            if awaited > next {
+                // A cart that queues for a hot item must not block its other items.
+                give_back(&mut keys);
+                next = 0;
+            }
+            let taken = self.wait_for(&keys[awaited]).await;
+            keys[awaited].taken = Some(taken.map_err(|refused| refused.after(next, keys.len()))?);
+            next += if is_single_try { 1 } else { self.try_together(&mut keys[next..]).await };
         }
-        Ok(())
+        let entries = Entries::all(keys.into_iter().map(|key| self.enter(key)), &self.settings);
+        // It counts from here: an earlier key may have been held for longer than that already.
+        entries.keep_for(self.settings.min_hold());
+        Ok(entries)
+    }
+
+    /// The position of the first of those `keys` for which most callers of this process wait.
+    fn longest_queue(&self, keys: &[Wanted]) -> usize {
+        let queue = |wanted: &Wanted| match wanted.around {
+            Some(_) => 0,
+            None => self.client.table().waiters.waiting(&wanted.key),
+        };
+        (0..keys.len()).min_by_key(|&at| Reverse(queue(&keys[at]))).unwrap_or(0)
     }
 
     /// Waits for one key, for what is left of `wait`.
-    pub(super) async fn wait_for(&self, wanted: &Wanted) -> Result<Taken, Refused> {
+    async fn wait_for(&self, wanted: &Wanted) -> Result<Taken, Refused> {
+        if let Some(around) = &wanted.around {
+            let entered = nested::enter(around, &self.client, &self.settings(wanted)).await;
+            return entered
+                .map(Taken::Nested)
+                .map_err(|error| Refused { error, attempt: self.attempt(wanted) });
+        }
         let mut attempt = self.attempt(wanted);
         let mut caller = match self.caller(wanted) {
             Ok(caller) => caller,
@@ -105,54 +119,55 @@ impl Gathering {
         }
     }
 
+    /// Tries the `keys` that the call lacks. Returns how many it has before the first miss, and gives
+    /// back the rest.
+    async fn try_together(&self, keys: &mut [Wanted]) -> usize {
+        for chunk in keys.chunks_mut(CONCURRENT_KEYS) {
+            let lacking = chunk.iter_mut().filter(|key| key.taken.is_none());
+            join_all(lacking.map(|key| async { key.taken = self.try_once(key).await })).await;
+            if chunk.iter().any(|key| key.taken.is_none()) {
+                break;
+            }
+        }
+        let got = keys.iter().take_while(|key| key.taken.is_some()).count();
+        give_back(&mut keys[got..]);
+        got
+    }
+
+    /// An error counts as a miss: the wait that follows recovers from it, or reports it.
+    async fn try_once(&self, wanted: &Wanted) -> Option<Taken> {
+        consume_budget().await;
+        if let Some(around) = &wanted.around {
+            let entered = nested::try_enter(around, &self.client, &self.settings(wanted));
+            return entered.ok()?.map(Taken::Nested);
+        }
+        let mut caller = self.caller(wanted).ok()?;
+        let mut attempt = self.attempt(wanted);
+        attempt.set_aside();
+        let hold = timeout(caller.settings().wait(), caller.try_once()).await.ok()??;
+        Some(Taken::new(hold, attempt, &caller))
+    }
+
+    /// Keeps a key for the body, and counts its hold.
+    fn enter(&self, mut wanted: Wanted) -> Entered {
+        match wanted.taken.take().expect("the call has all its keys") {
+            Taken::Nested(entered) => entered,
+            Taken::New { hold, attempt, asked_at } => {
+                self.client.table().watchdog.count(hold.id(), asked_at);
+                let timer = attempt.acquired(hold.lease());
+                Entered::first(hold, &self.settings(&wanted), timer)
+            }
+        }
+    }
+
     /// The settings of a key, with what is left of `wait`.
-    pub(super) fn settings(&self, wanted: &Wanted) -> Settings {
-        let left = self.wait.saturating_sub(self.client.now().since(self.begun_at));
-        let mut settings = wanted.settings;
+    fn settings(&self, wanted: &Wanted) -> Settings {
+        let (mut settings, wait) = (self.settings, self.settings.wait());
+        let left = wait.saturating_sub(self.client.now().since(self.begun_at));
         // A zero `wait` means one full try, which would overrun the deadline.
-        settings.set_wait(left.max(self.wait.min(Duration::from_nanos(1))));
+        settings.set_wait(left.max(wait.min(Duration::from_nanos(1))));
+        settings.set_capacity(settings.capacity.or(wanted.capacity));
         settings
-    }
-
-    /// Ends once the call is seen to queue for `key`, with how many others of this process do. Until
-    /// then the store may only be far away, or not connected yet.
-    async fn queued(&self, key: &str) -> usize {
-        loop {
-            sleep(PATIENCE).await;
-            if let Some(others) = self.queue_of(key).checked_sub(1) {
-                return others;
-            }
-        }
-    }
-
-    fn queue_of(&self, key: &str) -> usize {
-        self.client.table().waiters.waiting(key)
-    }
-
-    /// Lets go of the `earlier` keys, since the call queues for a later one with so many `others`.
-    fn let_go(&self, earlier: &mut [Wanted], others: usize) {
-        for wanted in earlier {
-            // A call that lets go of a second hot key would never have both. But a key with a much
-            // shorter queue was slow for another reason, such as a call like this one that kept it.
-            let is_hot = wanted.was_slow && 4 * self.queue_of(&wanted.key) >= others;
-            if !is_hot && wanted.misses < MOST_MISSES {
-                wanted.taken = None;
-            }
-        }
-    }
-
-    /// Tries each key that was let go once, and all at the same time. An error counts as a miss: the
-    /// wait that follows gets over it, or reports it.
-    async fn take_back(&self, keys: &mut [Wanted]) {
-        let tries = keys.iter_mut().filter(|key| key.taken.is_none()).map(|wanted| async move {
-            let Ok(mut caller) = self.caller(wanted) else { return };
-            let mut attempt = self.attempt(wanted);
-            attempt.set_aside();
-            if let Ok(Some(hold)) = timeout(caller.settings().wait(), caller.try_once()).await {
-                wanted.taken = Some(Taken::new(hold, attempt, &caller));
-            }
-        });
-        join_all(tries).await;
     }
 
     fn caller(&self, wanted: &Wanted) -> Result<Caller, LockError> {
@@ -163,13 +178,19 @@ impl Gathering {
     }
 
     fn attempt(&self, wanted: &Wanted) -> Attempt {
-        Attempt::new(&wanted.name, &wanted.key, self.client.clock, &wanted.settings)
+        Attempt::new(&wanted.name, &wanted.key, self.client.clock, &self.settings(wanted))
     }
 }
 
 impl Wanted {
-    pub(super) fn new(key: &str, name: Name, settings: Settings) -> Self {
-        Self { key: key.into(), name, settings, taken: None, misses: 0, was_slow: false }
+    /// A key that the running code asks `client` for.
+    pub(super) fn new(
+        client: &Arc<ClientState>,
+        key: &str,
+        name: Name,
+        capacity: Capacity,
+    ) -> Self {
+        Self { key: key.into(), name, capacity, around: scope::find(client, key), taken: None }
     }
 }
 
@@ -178,27 +199,14 @@ impl Taken {
         caller.client().health.served(caller.client().clock);
         telemetry::acquired(hold.lease().lock());
         hold.lease().give_up_min_hold();
-        Self { hold, attempt, asked_at: caller.call().begun_at, settings: *caller.settings() }
-    }
-
-    /// Counts the hold, and enters it inside of `scope`.
-    pub(super) fn enter(self, scope: Option<Arc<Frame>>) -> Entries {
-        let Self { hold, attempt, asked_at, settings } = self;
-        hold.client().table().watchdog.count(hold.id(), asked_at);
-        let timer = attempt.acquired(hold.lease());
-        Entries::first(&settings, hold, scope, timer)
+        Self::New { hold, attempt, asked_at: caller.call().begun_at }
     }
 }
 
-/// How long a call keeps its keys while another is busy. Calls with the same keys follow each other
-/// closely, and must not lose their order because the last release is still on its way.
-const PATIENCE: Duration = Duration::from_millis(10);
+fn give_back(keys: &mut [Wanted]) {
+    keys.iter_mut().for_each(|key| key.taken = None);
+}
 
-/// A wait for one key is long from here on, or from a quarter of the call's `wait`.
-const SLOW: Duration = Duration::from_millis(250);
-
-/// A key that was missed so often is kept. One miss may be bad luck.
-const MOST_MISSES: u8 = 2;
-
-/// The last pass lets go of nothing, so it cannot miss.
-const MOST_PASSES: u8 = 5;
+/// How many of a call's waits may skip ahead to a hot key. Only byte order is sure to get all keys,
+/// but one miss may be bad luck.
+const SHORTCUTS: u8 = 2;

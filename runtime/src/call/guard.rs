@@ -65,9 +65,9 @@ impl LockGuard {
         self.entries.release().await
     }
 
-    /// Runs `future` inside this lock: nested calls on the key enter, and if the lock is lost the
-    /// future is dropped (unless the lock was taken with [`OnLost::Signal`](crate::OnLost::Signal)).
-    /// Under a lock that has ended already it never begins.
+    /// Runs `future` inside this lock, in addition to the locks of the code that polls it, so nested
+    /// calls on the key re-enter. If the lock is lost, the future is dropped, unless it has begun
+    /// and the lock was acquired with [`OnLost::Signal`](crate::OnLost::Signal).
     ///
     /// # Cancel safety
     ///

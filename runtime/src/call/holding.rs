@@ -4,15 +4,15 @@
 use std::collections::BTreeSet;
 
 use crate::error::{LockError, LockErrorKind};
-use crate::scope::{self, nearest};
+use crate::scope::Scope;
 
 /// Adds the other keys that are held around the running code to a `Timeout`.
 pub(super) fn name_held_keys(error: LockError) -> LockError {
-    let scope = scope::current().filter(|_| error.kind() == LockErrorKind::Timeout);
-    let frames = nearest(scope.as_ref(), usize::MAX).filter(|frame| frame.over().is_none());
+    let scope = Scope::current();
+    let frames = scope.frames().filter(|frame| frame.over().is_none());
     let keys = frames.map(|frame| &**frame.lease().key());
     let held: BTreeSet<_> = keys.filter(|key| Some(*key) != error.key()).collect();
-    if held.is_empty() {
+    if held.is_empty() || error.kind() != LockErrorKind::Timeout {
         return error;
     }
     let named: Vec<_> = held.iter().take(NAMED).map(|key| key.escape_debug().to_string()).collect();

@@ -6,6 +6,7 @@ pub(crate) mod future;
 mod gather;
 pub(crate) mod guard;
 mod holding;
+mod nested;
 mod refused;
 pub(crate) mod request;
 pub(crate) mod slots;

@@ -1,24 +1,25 @@
 //! Gets the locks that a call asks for. A nested call enters the hold of its caller instead.
 
 use std::borrow::Cow;
-use std::mem;
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::coop::consume_budget;
 
-use super::entries::Entries;
+use super::entries::{Entered, Entries};
 use super::gather::{Gathering, Wanted};
+use super::nested;
 use super::refused::Refused;
 use crate::backend::BoxFuture;
-use crate::error::{LockError, LockErrorKind};
+use crate::error::LockError;
 use crate::hold::caller::Caller;
-use crate::lease::Ended;
 use crate::observe::attempt::Attempt;
 use crate::observe::name::Name;
 use crate::observe::telemetry;
 use crate::options::{Capacity, Settings};
-use crate::scope::{Frame, NestedPermit};
+use crate::scope;
+use crate::scope::frame::FrameRef;
 use crate::state::ClientState;
 
 /// A key as stored, and the name of its lock in metrics.
@@ -60,27 +61,19 @@ pub(super) enum Begun {
 pub(super) type Waiting = BoxFuture<Result<Entries, Refused>>;
 
 impl Request {
-    /// Begins the request, once, for a call inside of `scope`.
-    pub(super) fn begin(&mut self, scope: Option<Arc<Frame>>) -> Begun {
+    /// Begins the request, once, in the scope of the running code.
+    pub(super) fn begin(&mut self) -> Begun {
         match self {
-            Self::All { client, keys, settings } => {
-                let (client, keys) = (Arc::clone(client), mem::take(keys));
-                Begun::Waiting(Box::pin(enter_all(client, keys, *settings, scope)))
-            }
-            // `enter_all` adds a `min_hold` to a hold that has begun before.
-            Self::One { client, key, settings }
-                if !settings.min_hold().is_zero()
-                    && scope.as_ref().is_some_and(|it| it.find(client, &key.text).is_some()) =>
-            {
-                let entering = enter_all(Arc::clone(client), vec![key.clone()], *settings, scope);
-                Begun::Waiting(Box::pin(entering))
-            }
-            Self::One { client, key, settings } => begin_one(client, key, settings, scope),
+            Self::All { client, keys, settings } => gather(client, keys, settings),
+            Self::One { client, key, settings } => match scope::find(client, &key.text) {
+                Some(around) => reenter(&around, client, key, settings),
+                None => acquire(client, key, settings),
+            },
             Self::Refused(refused) => {
                 let (error, name) = refused.take().expect("a request begins once");
                 Begun::Decided(Err(Refused { error, attempt: Attempt::not_begun(name) }))
             }
-            Self::Unlocked => Begun::Decided(Ok(Entries::none(&Settings::DEFAULT, scope))),
+            Self::Unlocked => Begun::Decided(Ok(Entries::none())),
         }
     }
 
@@ -93,16 +86,8 @@ impl Request {
     }
 }
 
-fn begin_one(
-    client: &Arc<ClientState>,
-    key: &NamedKey,
-    settings: &Settings,
-    scope: Option<Arc<Frame>>,
-) -> Begun {
-    if let Some(around) = scope.as_ref().and_then(|scope| scope.find(client, &key.text)) {
-        let around = Arc::clone(around);
-        return enter_nested(around, scope, client, key, settings);
-    }
+/// Acquires a lock that the calling code does not hold.
+fn acquire(client: &Arc<ClientState>, key: &NamedKey, settings: &Settings) -> Begun {
     let attempt = Attempt::new(&key.name, &key.text, client.clock, settings);
     let settings = match client.adapt(*settings) {
         Ok(settings) => settings,
@@ -118,7 +103,7 @@ fn begin_one(
                 client.health.served(client.clock);
                 telemetry::acquired(hold.lease().lock());
                 let timer = attempt.acquired(hold.lease());
-                Ok(Entries::first(caller.settings(), hold, scope, timer))
+                Ok(Entries::one(Entered::first(hold, caller.settings(), timer), caller.settings()))
             }
             Err(refusal) => {
                 Err(Refused::of(&caller, caller.error(refusal, Duration::ZERO), attempt))
@@ -127,116 +112,33 @@ fn begin_one(
     }))
 }
 
-/// Gets all locks. A drop in between releases those that are held already.
-async fn enter_all(
-    client: Arc<ClientState>,
-    keys: Vec<NamedKey>,
-    settings: Settings,
-    scope: Option<Arc<Frame>>,
-) -> Result<Entries, Refused> {
-    // A refusal may come at once, and a retry loop must not starve other tasks.
-    consume_budget().await;
-    let gathering = Gathering { begun_at: client.now(), wait: settings.wait(), client };
-    let around = |key: &NamedKey| scope.as_ref()?.find(&gathering.client, &key.text).cloned();
-    let want = |key: &NamedKey| {
-        let mut settings = settings;
-        settings.set_capacity(settings.capacity.or(key.capacity));
-        Wanted::new(&key.text, key.name.clone(), settings)
-    };
-    let mut wanted: Vec<_> = keys.iter().map(want).collect();
-    // A call that enters an outer hold may have to wait for a sibling, in that key's turn. So it
-    // takes its keys one by one, below, and keeps them.
-    if keys.iter().all(|key| around(key).is_none()) {
-        gathering.take_all(&mut wanted).await?;
-    }
-    let mut entries = Entries::none(&settings, scope.clone());
-    for (key, mut wanted) in keys.iter().zip(wanted) {
-        let (client, scope) = (&gathering.client, entries.scope());
-        let entry = match (wanted.taken.take(), around(key)) {
-            (Some(taken), _) => Ok(taken.enter(scope)),
-            (None, None) => gathering.wait_for(&wanted).await.map(|taken| taken.enter(scope)),
-            (None, Some(around)) => {
-                match enter_nested(around, scope, client, key, &gathering.settings(&wanted)) {
-                    Begun::Decided(outcome) => outcome,
-                    Begun::Waiting(waiting) => waiting.await,
-                }
-            }
-        };
-        entries.add(entry.map_err(|refused| refused.after(entries.len(), keys.len()))?);
-    }
-    // It counts from here: an earlier key may have been held for longer than that already.
-    if !settings.min_hold().is_zero() {
-        entries.keep_for(settings.min_hold());
-    }
-    Ok(entries)
-}
-
-/// Enters the hold of the frame `around` this call, whose innermost frame is `scope`.
-fn enter_nested(
-    around: Arc<Frame>,
-    scope: Option<Arc<Frame>>,
+/// Enters the hold of the frame `around` this call.
+fn reenter(
+    around: &FrameRef,
     client: &Arc<ClientState>,
     key: &NamedKey,
     settings: &Settings,
 ) -> Begun {
-    // Only a refusal is counted: a nested call that enters does not ask the store.
-    let clock = client.clock;
-    let attempt = || Attempt::new(&key.name, &key.text, clock, settings);
-    let refused = |error| Refused { error, attempt: attempt() };
-    if !settings.reentrant {
-        let text = "an outer call already holds the lock, and this call is not reentrant";
-        let error = LockError::new(LockErrorKind::Reentrant, text);
-        return Begun::Decided(Err(refused(error.with_key(around.lease().key()))));
-    }
-    if settings.capacity.kind().at_most() < around.kind().at_most() {
-        let text = "an outer call holds the lock together with others, and this call allows fewer \
-                    holders, so it would wait for its own caller: take the stricter lock in the \
-                    outer call";
-        let error = LockError::new(LockErrorKind::Reentrant, text);
-        return Begun::Decided(Err(refused(error.with_key(around.lease().key()))));
-    }
-    if let Err(reason) = client.capabilities.min_hold
-        && !settings.min_hold().is_zero()
-    {
-        return Begun::Decided(Err(refused(LockError::config(reason))));
-    }
-    let around = match around.try_enter() {
-        Ok(permit) => {
-            return Begun::Decided(enter_with_permit(permit, scope, settings).map_err(refused));
+    let entered = match nested::try_enter(around, client, settings) {
+        Ok(Some(entered)) => entered,
+        Ok(None) => return gather(client, slice::from_ref(key), settings),
+        Err(error) => {
+            // Only a refusal is counted: a nested call that enters does not ask the store.
+            let attempt = Attempt::new(&key.name, &key.text, client.clock, settings);
+            return Begun::Decided(Err(Refused { error, attempt }));
         }
-        Err(around) => around,
     };
-    let (client, name, settings) = (Arc::clone(client), key.name.clone(), *settings);
-    Begun::Waiting(Box::pin(async move {
-        let key = Arc::clone(around.lease().key());
-        let refused =
-            |error| Refused { error, attempt: Attempt::new(&name, &key, clock, &settings) };
-        // A drop gives up the place among the siblings.
-        let Ok(permit) = tokio::time::timeout(settings.wait(), around.enter()).await else {
-            let text = "another nested call under the same lock was running for the whole wait";
-            let error = LockError::new(LockErrorKind::Timeout, text);
-            let error = error.with_key(&key).with_waited(settings.wait());
-            client.recent.refused(&error, &settings);
-            return Err(refused(error));
-        };
-        enter_with_permit(permit, scope, &settings).map_err(refused)
-    }))
+    let entries = Entries::one(entered, settings);
+    entries.keep_for(settings.min_hold());
+    Begun::Decided(Ok(entries))
 }
 
-fn enter_with_permit(
-    permit: NestedPermit,
-    scope: Option<Arc<Frame>>,
-    settings: &Settings,
-) -> Result<Entries, LockError> {
-    let around = permit.frame();
-    let error = |over: Ended| over.error(around.lease(), false);
-    if let Some(over) = around.over() {
-        return Err(error(over));
-    }
-    // A frame outlives its hold only in a `LockScope` that the user kept.
-    let hold = around.hold().ok_or_else(|| error(Ended::Released))?;
-    let frame = around.nested(settings, scope);
-    Ok(Entries::nested(settings, hold, frame, permit))
+/// Acquires or re-enters each of `keys`. A drop in between releases those that are held already.
+fn gather(client: &Arc<ClientState>, keys: &[NamedKey], settings: &Settings) -> Begun {
+    let want = |key: &NamedKey| Wanted::new(client, &key.text, key.name.clone(), key.capacity);
+    let gathering =
+        Gathering { client: Arc::clone(client), settings: *settings, begun_at: client.now() };
+    Begun::Waiting(Box::pin(gathering.take_all(keys.iter().map(want).collect())))
 }
 
 /// Uses up task budget before an immediate refusal, so that a retry loop cannot starve other tasks.

@@ -1,12 +1,12 @@
 //! Whether the running code holds a lock.
 
 use std::panic::Location;
-use std::sync::Arc;
 
 use super::LockClient;
 use crate::key::LockKey;
 use crate::options::LockKind;
-use crate::scope::{self, Frame};
+use crate::scope;
+use crate::scope::frame::FrameRef;
 
 impl LockClient {
     /// Whether the calling code runs under an exclusive lock on `key` that is still valid.
@@ -102,10 +102,8 @@ impl LockClient {
     }
 
     /// The `Frame` through which the calling code holds `key`, if the lock is still valid.
-    fn frame_of(&self, key: &LockKey) -> Option<Arc<Frame>> {
-        let scope = scope::current()?;
+    fn frame_of(&self, key: &LockKey) -> Option<FrameRef> {
         let key = self.stored_text(key.clone()).ok()?;
-        let frame = scope.find(&self.0.state, &key)?;
-        frame.over().is_none().then(|| Arc::clone(frame))
+        scope::find(&self.0.state, &key).filter(|frame| frame.over().is_none())
     }
 }

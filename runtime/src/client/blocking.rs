@@ -21,7 +21,6 @@ use crate::driver;
 use crate::error::{LockError, LockErrorKind};
 use crate::key::{IntoLockKey, LockKey};
 use crate::options::LockOptions;
-use crate::scope;
 use crate::scope::held::HeldLock;
 
 /// A client whose calls block; made by [`LockClient::blocking`].
@@ -171,8 +170,7 @@ impl BlockingGuard {
     /// `body` runs even if the lock is already lost. Call [`check`](HeldLock::check) first, or use
     /// [`run`](BlockingRequest::run).
     pub fn scope<T>(&self, body: impl FnOnce() -> T) -> T {
-        let mut scope = self.entries.scope();
-        let _inside = scope::enter(&mut scope);
+        let _inside = self.entries.enter();
         body()
     }
 }
@@ -200,8 +198,7 @@ impl Acquire {
     /// The lock was refused, and the body dropped; or, with `strict`, it was found lost at the end.
     pub fn run_blocking<T>(self, body: impl FnOnce() -> T) -> Result<T, Failure> {
         let entries = self.enter_blocking().map_err(Failure::Refused)?;
-        let mut scope = entries.scope();
-        let inside = scope::enter(&mut scope);
+        let inside = entries.enter();
         // The body's captures are dropped when it returns, before the release.
         let value = body();
         drop(inside);

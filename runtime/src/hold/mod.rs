@@ -162,6 +162,11 @@ impl Hold {
         ended.map_or(Ok(()), |ended| Err(ended.error(&self.lease, true)))
     }
 
+    /// Whether [`release`](Self::release) has left nothing to repeat in the background.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.pending == PendingRelease::None
+    }
+
     /// Releases the lock without waiting for the reply. The driver sends the release shortly,
     /// unless other processes may be waiting or the driver is not connected: then it is sent now.
     pub(crate) fn release_in_background(mut self) {

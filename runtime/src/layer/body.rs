@@ -13,6 +13,7 @@ use crate::backend::BoxFuture;
 use crate::call::entries::Entries;
 use crate::error::LockError;
 use crate::scope::body::Watch;
+use crate::scope::{AfterDrop, LastPoll};
 
 /// The error type of response bodies.
 pub type BoxError = Box<dyn Error + Send + Sync>;
@@ -37,7 +38,13 @@ pin_project! {
         Rejection { bytes: Option<Bytes> },
         Done,
         // Fields drop in order: first the body, then `entries`, which releases the lock.
-        Locked { #[pin] body: B, watch: Watch, entries: Option<Entries> },
+        Locked {
+            last_poll: LastPoll,
+            #[pin] body: B,
+            after: AfterDrop,
+            watch: Watch,
+            entries: Option<Entries>,
+        },
         Releasing {
             last: Option<Frame<Bytes>>,
             release: BoxFuture<Result<(), LockError>>,
@@ -53,7 +60,8 @@ impl<B> LockBody<B> {
     }
 
     pub(crate) fn locked(body: B, entries: Entries) -> Self {
-        Self { state: State::Locked { body, watch: Watch::default(), entries: Some(entries) } }
+        let (last_poll, watch, entries) = (LastPoll::default(), Watch::default(), Some(entries));
+        Self { state: State::Locked { last_poll, body, after: AfterDrop, watch, entries } }
     }
 
     pub(crate) fn unlocked(body: B) -> Self {
@@ -87,10 +95,12 @@ where
                     return Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes))));
                 }
                 StateProj::Done => return Poll::Ready(None),
-                StateProj::Locked { mut body, watch, entries } => {
+                StateProj::Locked { last_poll, mut body, watch, entries, .. } => {
                     // `entries` is taken only together with the body.
                     let Some(locked) = entries else { return Poll::Ready(None) };
-                    let polled = locked.enter().map(|_inside| body.as_mut().poll_frame(cx));
+                    let _inside = locked.enter();
+                    last_poll.record();
+                    let polled = locked.may_continue().map(|()| body.as_mut().poll_frame(cx));
                     let last = match polled {
                         Ok(Poll::Pending) => {
                             locked.watch(watch, cx);

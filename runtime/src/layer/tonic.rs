@@ -11,7 +11,7 @@ use super::response::description::{Circumstances, Description};
 use super::response::grpc::{DO_NOT_RETRY, RETRY_PUSHBACK, status_with_retry_info};
 use super::service::LockService;
 use crate::error::{LockError, LockErrorKind};
-use crate::scope;
+use crate::scope::Scope;
 
 impl<S: NamedService> NamedService for LockService<S> {
     const NAME: &'static str = S::NAME;
@@ -53,7 +53,7 @@ fn has_interrupted_work(error: &LockError) -> bool {
         // A call that was refused reports its wait. It still stops the locked body around it.
         LockErrorKind::ShutDown => {
             let was_held = error.key().is_some() && error.waited().is_none();
-            was_held || scope::current().is_some()
+            was_held || !Scope::current().is_empty()
         }
         _ => false,
     }

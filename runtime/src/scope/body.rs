@@ -3,7 +3,6 @@
 use std::future::Future;
 use std::mem;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use pin_project_lite::pin_project;
@@ -11,23 +10,27 @@ use smallvec::SmallVec;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-use super::{Frame, Frames, Inside, begun, nearest};
+use super::frame::{Frame, Frames};
+use super::{AfterDrop, Inside, LastPoll, Scope, begun};
 use crate::error::LockError;
 use crate::lease::Ended;
-use crate::options::OnLost;
 use crate::scope;
 use crate::util::polling::polled_after_end;
 
-/// The frame in which a body runs, and which of the locks around it are the body's own.
+/// The locks of a body that does not release them.
 #[derive(Debug)]
-pub(crate) struct BodyScope {
-    frame: Option<Arc<Frame>>,
-    /// How many of the nearest frames the body needs in order to begin.
-    needed: usize,
-    /// How many of the nearest frames end the body when their lock is lost.
-    checked: usize,
-    /// How many of the nearest frames report it if the body is dropped half-way.
-    reporting: usize,
+pub(crate) enum Locks {
+    /// Those of a call, on top of the scope that polls the body.
+    Own(Option<Frames>),
+    /// The scope that a helper task has captured. Any loss stops it.
+    Lent(Scope),
+    /// The scope in which work began that has moved to a task. It stops when it would have there.
+    Moved(Scope),
+}
+
+#[derive(Debug)]
+struct BodyScope {
+    locks: Locks,
     progress: Progress,
     watch: Watch,
 }
@@ -42,42 +45,49 @@ pub(crate) enum Progress {
     Pending,
 }
 
+impl Locks {
+    pub(crate) fn frames(&self) -> impl Iterator<Item = &Frame> {
+        let calls = match self {
+            Self::Own(frames) => frames.as_slice(),
+            Self::Lent(scope) | Self::Moved(scope) => &scope.0,
+        };
+        calls.iter().rev().flat_map(|frames| frames.iter())
+    }
+
+    /// The frames whose end stops the body.
+    pub(crate) fn stopping(&self) -> impl Iterator<Item = &Frame> {
+        self.frames().filter(move |frame| matches!(self, Self::Lent(_)) || frame.cancels())
+    }
+
+    fn enter(&self) -> Inside {
+        match self {
+            Self::Own(frames) => scope::enter(frames.as_ref()),
+            Self::Lent(scope) | Self::Moved(scope) => scope.clone().enter(),
+        }
+    }
+}
+
 impl BodyScope {
-    /// The scope of a call's body in `frame`, under the locks of the nearest `keys` frames.
-    pub(crate) fn of_call(frame: Option<Arc<Frame>>, keys: usize, on_lost: OnLost) -> Self {
-        let (checked, watch) = (checked(keys, on_lost), Watch::default());
-        Self { frame, needed: keys, checked, reporting: keys, progress: Progress::NotBegun, watch }
-    }
-
-    /// The scope of a task that runs beside the body in `frame`, under all its locks.
-    pub(crate) fn of_task(frame: Option<Arc<Frame>>) -> Self {
-        let mut scope = Self::of_call(frame, usize::MAX, OnLost::Cancel);
-        scope.reporting = 0;
-        scope
-    }
-
-    /// See [`begin`] for the first poll, and [`enter`] for the others.
-    fn enter(&mut self) -> Result<Inside<'_>, LockError> {
-        if mem::replace(&mut self.progress, Progress::Polled) != Progress::NotBegun {
-            return enter(&mut self.frame, self.checked);
+    /// Fails if the body must not be polled.
+    fn check(&mut self) -> Result<(), LockError> {
+        let is_first = mem::replace(&mut self.progress, Progress::Polled) == Progress::NotBegun;
+        if is_first && self.locks.frames().next().is_some() {
+            return begin(self.locks.frames());
         }
-        if self.frame.is_some() && self.needed > 0 {
-            begin(nearest(self.frame.as_ref(), self.needed))?;
-        }
-        Ok(scope::enter(&mut self.frame))
+        self.locks.stopping().try_for_each(Frame::check)
     }
 
     /// Registers the task of a pending body to be woken when a lock ends.
     fn watch(&mut self, cx: &mut Context<'_>) {
         self.progress = Progress::Pending;
-        self.watch.poll(nearest(self.frame.as_ref(), self.checked), cx);
+        self.watch.poll(self.locks.stopping(), cx);
     }
 }
 
 impl Drop for BodyScope {
     fn drop(&mut self) {
-        if self.progress == Progress::Pending {
-            report_drop(self.frame.as_ref(), self.reporting);
+        if let (Progress::Pending, Locks::Own(Some(frames))) = (self.progress, &self.locks) {
+            report_drop(frames);
         }
     }
 }
@@ -85,43 +95,19 @@ impl Drop for BodyScope {
 /// The check before a body begins, by any entrance and whatever its `on_lost`: fails if the lock of
 /// one of `frames` has ended. The process may have been frozen since the grant.
 #[inline]
-pub(crate) fn begin(frames: Frames<'_>) -> Result<(), LockError> {
-    if let Some(error) = first_over(frames) {
-        return Err(error);
-    }
+pub(crate) fn begin<'a>(mut frames: impl Iterator<Item = &'a Frame>) -> Result<(), LockError> {
+    frames.try_for_each(Frame::check)?;
     begun::note();
     Ok(())
 }
 
-/// How many of a body's `keys` end it when they are lost: all, unless that is only signalled.
-pub(crate) fn checked(keys: usize, on_lost: OnLost) -> usize {
-    match on_lost {
-        OnLost::Cancel => keys,
-        OnLost::Signal => 0,
-    }
-}
-
-/// Reports that a body was dropped half-way, under the locks of the nearest `keys` frames.
+/// Reports that the body of `frames` was dropped half-way. Call it in the scope of that body.
 #[cold]
-pub(crate) fn report_drop(frame: Option<&Arc<Frame>>, keys: usize) {
+pub(crate) fn report_drop(frames: &[Frame]) {
     // Then it was not the caller's doing, and the loss has its own report.
-    let is_stopped = nearest(frame, usize::MAX).any(|frame| {
-        frame.on_lost() == OnLost::Cancel && matches!(frame.over(), Some(Ended::Lost(_)))
-    });
-    if !is_stopped {
-        nearest(frame, keys).for_each(|frame| frame.report_drop());
-    }
-}
-
-/// Enters `frame` for one poll of a body, until the result is dropped. Fails if the lock of one of
-/// the `checked` nearest frames has ended: the body must then not be polled again.
-pub(crate) fn enter(
-    frame: &mut Option<Arc<Frame>>,
-    checked: usize,
-) -> Result<Inside<'_>, LockError> {
-    match first_over(nearest(frame.as_ref(), checked)) {
-        Some(error) => Err(error),
-        None => Ok(scope::enter(frame)),
+    let stops = |frame: &Frame| frame.cancels() && matches!(frame.over(), Some(Ended::Lost(_)));
+    if !Scope::current().frames().any(stops) {
+        frames.iter().for_each(Frame::report_drop);
     }
 }
 
@@ -129,20 +115,29 @@ pin_project! {
     /// Polls a body under its locks. If a lock ends, drops the body and then returns the error.
     #[derive(Debug)]
     pub(crate) struct Checked<F> {
+        last_poll: LastPoll,
         // `None` once it has ended or was dropped.
         #[pin]
         body: Option<F>,
         scope: BodyScope,
+        after: AfterDrop,
     }
 }
 
 impl<F> Checked<F> {
-    pub(crate) fn new(body: F, scope: BodyScope) -> Self {
-        Self { body: Some(body), scope }
+    pub(crate) fn new(body: F, locks: Locks) -> Self {
+        let (mut last_poll, mut progress) = (LastPoll::default(), Progress::NotBegun);
+        if let Locks::Moved(_) = locks {
+            let _inside = locks.enter();
+            last_poll.record();
+            progress = Progress::Pending;
+        }
+        let scope = BodyScope { locks, progress, watch: Watch::default() };
+        Self { last_poll, body: Some(body), scope, after: AfterDrop }
     }
 
-    pub(crate) fn is_over(&self) -> bool {
-        self.body.is_none()
+    pub(crate) fn locks(&self) -> &Locks {
+        &self.scope.locks
     }
 
     /// Drops the body.
@@ -157,9 +152,10 @@ impl<F: Future> Future for Checked<F> {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut this = self.project();
         let Some(body) = this.body.as_mut().as_pin_mut() else { polled_after_end() };
-        let polled = this.scope.enter().map(|_inside| body.poll(cx));
-        let outcome = match polled {
+        let _inside = this.scope.locks.enter();
+        let outcome = match this.scope.check().map(|()| body.poll(cx)) {
             Ok(Poll::Pending) => {
+                this.last_poll.record();
                 this.scope.watch(cx);
                 return Poll::Pending;
             }
@@ -183,7 +179,11 @@ type LockEnd = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
 
 impl Watch {
     /// Registers the task to be woken when one of `frames` ends. Pass the same frames each time.
-    pub(crate) fn poll(&mut self, frames: Frames<'_>, cx: &mut Context<'_>) {
+    pub(crate) fn poll<'a>(
+        &mut self,
+        frames: impl Iterator<Item = &'a Frame>,
+        cx: &mut Context<'_>,
+    ) {
         if self.ends.is_empty() {
             self.register(frames, cx);
         }
@@ -197,7 +197,7 @@ impl Watch {
 
     /// Not inlined: this runs once, and `poll` each time that the body is pending.
     #[inline(never)]
-    fn register(&mut self, frames: Frames<'_>, cx: &Context<'_>) {
+    fn register<'a>(&mut self, frames: impl Iterator<Item = &'a Frame>, cx: &Context<'_>) {
         for frame in frames {
             let ended = frame.lease().ended();
             // Timers need a runtime. Without one, the next poll still checks the limit.
@@ -221,9 +221,4 @@ impl std::fmt::Debug for Watch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Watch").field("locks", &self.ends.len()).finish()
     }
-}
-
-/// The error for the first of `frames` that has ended.
-pub(crate) fn first_over(mut frames: Frames<'_>) -> Option<LockError> {
-    frames.find_map(|frame| Some(frame.over()?.error(frame.lease(), false)))
 }

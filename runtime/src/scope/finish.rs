@@ -3,19 +3,16 @@
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use futures_util::FutureExt;
 use tokio::runtime::Handle;
 
+use super::Scope;
 use super::begun::Lookout;
-use super::body::Watch;
-use super::{Frame, nearest};
+use super::spawned::Instrumented;
 use crate::backend::BoxFuture;
-use crate::hold::Hold;
 use crate::observe::caller_span::CallerSpan;
-use crate::options::OnLost;
-use crate::scope;
 use crate::util::polling::polled_after_end;
 use crate::util::task;
 
@@ -28,7 +25,7 @@ use crate::util::task;
 ///
 /// `future` is polled in place. It has got a lock as soon as a locked body has begun in it, or a
 /// guard was returned in it with all its keys. It has one from the start if it is polled inside a
-/// locked body, whose locks then last until it ends, as with [`LockScope`](crate::LockScope). A
+/// locked body, whose locks then last until it ends, and whose siblings wait if it is nested. A
 /// lost lock, `max_hold` and `shutdown` end a body as they always do.
 ///
 /// # Cancel safety
@@ -81,17 +78,7 @@ pub struct Finish<F> {
 struct Surroundings {
     runtime: Option<Handle>,
     span: CallerSpan,
-    frame: Option<Arc<Frame>>,
-}
-
-/// A dropped future in its task, under the locks that were around it.
-struct Moved {
-    // Before the holds, so that it is dropped before they are released.
-    work: BoxFuture<()>,
-    frame: Option<Arc<Frame>>,
-    /// The frames whose end stops the work.
-    stops: Vec<(Arc<Frame>, Watch)>,
-    holds: Vec<Arc<Hold>>,
+    scope: Scope,
 }
 
 impl<F: Future> Future for Finish<F> {
@@ -109,10 +96,10 @@ impl<F: Future> Future for Finish<F> {
             return polled;
         }
         this.future = Some(future);
-        let frame = scope::current();
-        if has_begun || frame.is_some() || this.last_poll.is_some() {
+        let scope = Scope::current();
+        if has_begun || !scope.is_empty() || this.last_poll.is_some() {
             let (runtime, span) = (Handle::try_current().ok(), CallerSpan::current());
-            this.last_poll = Some(Surroundings { runtime, span, frame });
+            this.last_poll = Some(Surroundings { runtime, span, scope });
         }
         Poll::Pending
     }
@@ -135,49 +122,9 @@ impl<F> fmt::Debug for Finish<F> {
 impl Surroundings {
     /// Moves `work` to a task. Drops it here if a lock around it has ended.
     fn spawn(self, work: BoxFuture<()>) {
-        let Self { runtime: Some(runtime), span, frame } = self else { return };
-        if frame.as_ref().is_some_and(|innermost| innermost.hold().is_none()) {
-            return;
+        let Self { runtime: Some(runtime), span, scope } = self else { return };
+        if let Some(work) = Instrumented::take_over(work, scope) {
+            runtime.spawn(task::adopted(span.around(work.map(drop))));
         }
-        let mut moved = Moved { work, frame, stops: Vec::new(), holds: Vec::new() };
-        // The holds are taken now: the call around this one releases them right after the drop.
-        for frame in nearest(moved.frame.as_ref(), usize::MAX) {
-            // A guard may outlive the lock that it was acquired in.
-            let Some(hold) = frame.hold() else { continue };
-            moved.holds.push(hold);
-            if frame.on_lost() == OnLost::Cancel {
-                moved.stops.push((Arc::clone(frame), Watch::default()));
-            }
-        }
-        if !moved.is_stopped() {
-            nearest(moved.frame.as_ref(), usize::MAX).for_each(|frame| frame.excuse_drop());
-            runtime.spawn(task::adopted(span.around(moved)));
-        }
-    }
-}
-
-impl Moved {
-    fn is_stopped(&self) -> bool {
-        self.stops.iter().any(|(frame, _)| frame.over().is_some())
-    }
-}
-
-impl Future for Moved {
-    type Output = ();
-
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let this = self.get_mut();
-        if this.is_stopped() {
-            return Poll::Ready(());
-        }
-        let inside = scope::enter(&mut this.frame);
-        let polled = this.work.as_mut().poll(cx);
-        drop(inside);
-        if polled.is_pending() {
-            for (frame, watch) in &mut this.stops {
-                watch.poll(nearest(Some(frame), 1), cx);
-            }
-        }
-        polled
     }
 }

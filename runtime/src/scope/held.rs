@@ -2,12 +2,13 @@
 
 use std::fmt;
 use std::future::poll_fn;
+use std::slice;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use super::body::{Watch, first_over};
-use super::{Frame, Frames, nearest};
+use super::body::Watch;
+use super::frame::{Frame, FrameRef, Frames};
 use crate::error::{LockError, LockErrorKind};
 use crate::fencing::FencingToken;
 use crate::hold::{extension, refusal};
@@ -42,16 +43,12 @@ use crate::state::ClientState;
 /// ```
 #[derive(Clone)]
 pub struct HeldLock {
-    /// The lock's frame. With several keys it is the innermost one, and the others are around it.
-    frame: Arc<Frame>,
-    /// The number of keys.
-    keys: usize,
+    frames: Frames,
 }
 
 impl HeldLock {
-    /// A view of the nearest `keys` frames, at least one, from `frame` outwards.
-    pub(crate) fn new(frame: Arc<Frame>, keys: usize) -> Self {
-        Self { frame, keys }
+    pub(crate) fn new(frames: Frames) -> Self {
+        Self { frames }
     }
 
     /// Whether the lock, or any of several keys, has expired, was taken over, has reached
@@ -92,7 +89,7 @@ impl HeldLock {
     /// down](crate::LockClient::shutdown), or the lock [is lost](Self::is_lost).
     #[must_use]
     pub fn is_stopping(&self) -> bool {
-        self.is_lost() || self.frame.client().is_none_or(|client| client.table().is_shut_down())
+        self.is_lost() || self.first().client().is_none_or(|client| client.table().is_shut_down())
     }
 
     /// Waits until the work under this lock should end: the client is being [shut
@@ -117,7 +114,7 @@ impl HeldLock {
     /// # }
     /// ```
     pub async fn stopping(&self) {
-        let Some(client) = self.frame.client() else { return };
+        let Some(client) = self.first().client() else { return };
         tokio::select! {
             biased;
             () = client.shutdown_begun() => {}
@@ -129,7 +126,7 @@ impl HeldLock {
     /// it is lost. It increases each time the watchdog renews the lease.
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        self.frames().map(|frame| frame.remaining()).min().unwrap_or_default()
+        self.frames().map(Frame::remaining).min().unwrap_or_default()
     }
 
     /// Renews the lock now for `lease`, which later renewals also use. The lock never lasts beyond
@@ -246,7 +243,7 @@ impl HeldLock {
     ///
     /// `Lost`, `HoldLimit` or `ShutDown`, depending on why the lock ended.
     pub fn check(&self) -> Result<(), LockError> {
-        first_over(self.frames()).map_or(Ok(()), Err)
+        self.frames().try_for_each(Frame::check)
     }
 
     /// [`fencing_token`](Self::fencing_token), blocking the calling thread.
@@ -293,14 +290,15 @@ impl HeldLock {
     }
 
     fn client(&self) -> Result<Arc<ClientState>, LockError> {
-        self.frame.client().ok_or_else(|| self.first().error(Ended::Released))
+        self.first().client().ok_or_else(|| self.first().error(Ended::Released))
     }
 
     /// The frame of `key`, which lacks the namespace.
-    fn frame_of(&self, key: LockKey) -> Result<&Arc<Frame>, LockError> {
-        let stored = key.into_stored(self.client()?.namespace.as_deref(), usize::MAX);
+    fn frame_of(&self, key: LockKey) -> Result<FrameRef, LockError> {
+        let client = self.client()?;
+        let stored = key.into_stored(client.namespace.as_deref(), usize::MAX);
         let (key, _) = stored.map_err(|unusable| unusable.error)?;
-        self.frames().find(|frame| **frame.lease().key() == *key).ok_or_else(|| {
+        FrameRef::find(&self.frames, &client, &key).ok_or_else(|| {
             let text = format!(
                 "{key:?} is not among the keys of this call, so it has no fencing token here"
             );
@@ -308,14 +306,13 @@ impl HeldLock {
         })
     }
 
-    /// The frames of the keys, the innermost one first.
-    fn frames(&self) -> Frames<'_> {
-        nearest(Some(&self.frame), self.keys)
+    fn frames(&self) -> slice::Iter<'_, Frame> {
+        self.frames.iter()
     }
 
     /// The frame of the first key.
     fn first(&self) -> &Frame {
-        self.frames().last().unwrap_or(&self.frame)
+        &self.frames[0]
     }
 }
 
@@ -351,14 +348,6 @@ impl Frame {
         let renewed =
             outcome.map_err(|error| refusal::store(error).with_key(self.lease().key()))?;
         if renewed.is_renewed() { Ok(()) } else { Err(self.taken(&client)) }
-    }
-
-    fn check(&self) -> Result<(), LockError> {
-        self.over().map_or(Ok(()), |over| Err(self.error(over)))
-    }
-
-    fn error(&self, over: Ended) -> LockError {
-        over.error(self.lease(), false)
     }
 
     /// Ends the hold after the store replied that it is not the owner.

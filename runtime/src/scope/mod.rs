@@ -1,302 +1,126 @@
 //! Reentrancy: which locks are held around the running code.
 //!
-//! A body's locks are in scope while it is polled. They belong to no thread or task. Each locked
-//! call adds a [`Frame`], which points to the enclosing frame. A nested call on the same key enters
-//! the nearest frame of that key, without a request to the store. Siblings inside one frame run one
-//! at a time; a descendant has its own frame, so an ancestor never blocks it.
+//! Locks belong to no thread or task. While a body is polled, its [`Frames`] lie on top of those of
+//! the code that polls it. A nested call on the same key enters the nearest frame of that key,
+//! without a request to the store. Siblings inside one frame run one at a time; a descendant has its
+//! own frame, so an ancestor never blocks it.
 
 use std::cell::RefCell;
-use std::cmp;
 use std::mem;
-use std::ptr;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::sync::Arc;
 
-use tokio::sync::{Semaphore, SemaphorePermit};
-
-use crate::hold::Hold;
-use crate::lease::{Ended, Lease};
-use crate::observe::telemetry;
-use crate::options::{LockKind, OnLost, Settings};
-use crate::protocol::hold::End;
+use self::frame::{Frame, FrameRef, Frames};
 use crate::state::ClientState;
-use crate::state::watchdog::HoldId;
-use crate::util::clock::Timestamp;
 
 pub(crate) mod begun;
 pub(crate) mod body;
 pub(crate) mod finish;
+pub(crate) mod frame;
 pub(crate) mod held;
 pub(crate) mod spawned;
 
 thread_local! {
-    /// The innermost frame.
-    static CURRENT: RefCell<Option<Arc<Frame>>> = const { RefCell::new(None) };
+    static CURRENT: RefCell<Scope> = const { RefCell::new(Scope(Vec::new())) };
+    /// For each body that is being dropped, the way back from the scope of its last poll.
+    static DROPPING: RefCell<Vec<Inside>> = const { RefCell::new(Vec::new()) };
 }
 
-/// One link in the chain of locks around the running code. It lets that code find and check a lock,
-/// but does not keep the lock from being released.
-#[derive(Debug)]
-pub(crate) struct Frame {
-    entered: EnteredHold,
-    /// When the `max_hold` of a nested call ends. The lease has the limit of the outermost call.
-    limit: Timestamp,
-    /// Lets in one nested call at a time. A shared lock lets in all of them.
-    permits: Semaphore,
-    on_lost: OnLost,
-    /// Whether a drop of this frame's body is not reported: its work goes on in a task, or a nested
-    /// body has reported it.
-    ///
-    /// Relaxed, since the code that sets it runs in that body.
-    is_drop_excused: AtomicBool,
-    parent: Option<Arc<Self>>,
-}
+/// The frames of a chain of locked calls, the innermost call last.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Scope(Vec<Frames>);
 
-/// The hold that a frame enters.
-#[derive(Debug)]
-enum EnteredHold {
-    /// A new hold.
-    New(HoldView),
-    /// The hold of the frame around a nested call.
-    Around(Arc<Frame>),
-}
-
-/// A hold, as its frames see it.
-#[derive(Debug)]
-struct HoldView {
-    // Weak: a frame kept by a `HeldLock` or `LockScope` must not keep the hold or the client alive.
-    client: Weak<ClientState>,
-    hold: Weak<Hold>,
-    id: HoldId,
-    lease: Arc<Lease>,
-    /// The kind of lock that the call asked for. An overloaded process may have given it a stricter
-    /// one, which must not change what its body can do.
-    kind: LockKind,
-}
-
-/// Frames, the innermost one first.
-#[derive(Debug)]
-pub(crate) struct Frames<'a> {
-    next: Option<&'a Arc<Frame>>,
-    /// The maximum number of frames left.
-    most: usize,
-}
-
-/// The nearest `most` frames from `frame` outwards.
-pub(crate) fn nearest(frame: Option<&Arc<Frame>>, most: usize) -> Frames<'_> {
-    Frames { next: frame, most }
-}
-
-impl<'a> Iterator for Frames<'a> {
-    type Item = &'a Arc<Frame>;
-
-    fn next(&mut self) -> Option<&'a Arc<Frame>> {
-        self.most = self.most.checked_sub(1)?;
-        let frame = self.next?;
-        self.next = frame.parent.as_ref();
-        Some(frame)
-    }
-}
-
-/// A nested call's permit to run in a frame. Dropping it lets the next sibling in.
-#[derive(Debug)]
-pub(crate) struct NestedPermit(Arc<Frame>);
-
-/// Restores the previous innermost frame on drop, also during a panic.
+/// Restores the previous scope on drop, also during a panic.
 #[must_use]
-pub(crate) struct Inside<'a> {
-    before: &'a mut Option<Arc<Frame>>,
+pub(crate) enum Inside {
+    Unchanged,
+    OnTop,
+    InPlaceOf(Scope),
 }
 
-impl Frame {
-    /// The frame of the call that began `hold`, inside of `parent`.
-    pub(crate) fn first(
-        hold: &Arc<Hold>,
-        settings: &Settings,
-        parent: Option<Arc<Self>>,
-    ) -> Arc<Self> {
-        // The settings of `attach` name no kind, so the lock's own may be the laxer one.
-        let (asked, granted) = (settings.capacity.kind(), hold.lease().lock().kind);
-        let kind = cmp::max_by_key(asked, granted, |kind| kind.at_most());
-        let view = HoldView {
-            client: Arc::downgrade(hold.client()),
-            hold: Arc::downgrade(hold),
-            id: hold.id(),
-            lease: Arc::clone(hold.lease()),
-            kind,
-        };
-        Arc::new(Self {
-            entered: EnteredHold::New(view),
-            limit: Timestamp::NEVER,
-            permits: Semaphore::new(permits(kind)),
-            on_lost: settings.on_lost,
-            is_drop_excused: AtomicBool::new(false),
-            parent,
-        })
+/// The scope of a body's last poll, in which it is dropped.
+///
+/// Declare this field before the body, and an [`AfterDrop`] behind it: fields drop in order. A
+/// wrapper with a `Drop` would bring nested calls closer to the compiler's recursion limit.
+#[derive(Debug, Default)]
+pub struct LastPoll(Option<Box<[Frames]>>);
+
+/// Its drop leaves the scope that the drop of a [`LastPoll`] has entered.
+#[derive(Debug)]
+pub struct AfterDrop;
+
+impl Scope {
+    /// The scope of the running code.
+    pub(crate) fn current() -> Self {
+        with_current(|current| current.clone())
     }
 
-    /// The frame of a nested call on this frame's lock, inside of `parent`.
-    pub(crate) fn nested(
-        self: &Arc<Self>,
-        settings: &Settings,
-        parent: Option<Arc<Self>>,
-    ) -> Arc<Self> {
-        let max_hold = settings.max_hold();
-        let limit = max_hold.map_or(Timestamp::NEVER, |max_hold| self.lease().now() + max_hold);
-        Arc::new(Self {
-            entered: EnteredHold::Around(Arc::clone(self)),
-            limit: limit.min(self.limit),
-            permits: Semaphore::new(permits(self.kind())),
-            on_lost: settings.on_lost,
-            is_drop_excused: AtomicBool::new(false),
-            parent,
-        })
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
-    /// The nearest frame, from this one outwards, of the lock that `client` has under `key`.
-    pub(crate) fn find(
-        self: &Arc<Self>,
-        client: &Arc<ClientState>,
-        key: &str,
-    ) -> Option<&Arc<Self>> {
-        nearest(Some(self), usize::MAX).find(|frame| {
-            let HoldView { client: of, lease, .. } = frame.view();
-            ptr::eq(of.as_ptr(), Arc::as_ptr(client)) && **lease.key() == *key
-        })
+    /// All frames, those of the innermost call first.
+    pub(crate) fn frames(&self) -> impl Iterator<Item = &Frame> {
+        self.0.iter().rev().flat_map(|frames| frames.iter())
     }
 
-    /// Takes the permit, or gives the frame back if a sibling has it.
-    pub(crate) fn try_enter(self: Arc<Self>) -> Result<NestedPermit, Arc<Self>> {
-        let is_free = self.permits.try_acquire().map(SemaphorePermit::forget).is_ok();
-        if is_free { Ok(NestedPermit(self)) } else { Err(self) }
+    /// Makes this the whole scope of the running code, until the result is dropped.
+    pub(crate) fn enter(self) -> Inside {
+        Inside::InPlaceOf(with_current(|current| mem::replace(current, self)))
     }
+}
 
-    /// Waits for the permit. Dropping the future gives up the place in the queue.
-    pub(crate) async fn enter(self: Arc<Self>) -> NestedPermit {
-        // The semaphore is never closed.
-        if let Ok(permit) = self.permits.acquire().await {
-            permit.forget();
+/// Puts `frames` on top of the scope of the running code, until the result is dropped.
+pub(crate) fn enter(frames: Option<&Frames>) -> Inside {
+    let Some(frames) = frames else { return Inside::Unchanged };
+    with_current(|current| current.0.push(Arc::clone(frames)));
+    Inside::OnTop
+}
+
+/// The nearest frame around the running code of the lock that `client` has under `key`.
+pub(crate) fn find(client: &Arc<ClientState>, key: &str) -> Option<FrameRef> {
+    with_current(|current| current.0.iter().rev().find_map(|it| FrameRef::find(it, client, key)))
+}
+
+impl Drop for Inside {
+    fn drop(&mut self) {
+        match self {
+            Self::Unchanged => {}
+            Self::OnTop => drop(with_current(|current| current.0.pop())),
+            Self::InPlaceOf(before) => with_current(|current| mem::swap(current, before)),
         }
-        NestedPermit(self)
     }
+}
 
-    /// How the lock ended for the code in this frame, if it has.
-    pub(crate) fn over(&self) -> Option<Ended> {
-        let is_past_limit = || self.limit != Timestamp::NEVER && self.lease().now() >= self.limit;
-        self.lease().over().or_else(|| is_past_limit().then_some(Ended::Lost(End::Limit)))
-    }
-
-    /// How long the lock stays valid for this frame without another renewal.
-    pub(crate) fn remaining(&self) -> Duration {
-        let remaining = self.lease().remaining();
-        if self.limit == Timestamp::NEVER {
-            return remaining;
-        }
-        remaining.min(self.limit.since(self.lease().now()))
-    }
-
-    /// How long the frame's own `max_hold` lasts from now on, if it has one.
-    pub(crate) fn until_limit(&self) -> Option<Duration> {
-        (self.limit != Timestamp::NEVER).then(|| self.limit.since(self.lease().now()))
-    }
-
-    /// What a loss of the lock does to the body in this frame.
-    pub(crate) fn on_lost(&self) -> OnLost {
-        self.on_lost
-    }
-
-    /// Keeps [`report_drop`](Self::report_drop) from reporting.
-    pub(crate) fn excuse_drop(&self) {
-        self.is_drop_excused.store(true, Ordering::Relaxed);
-    }
-
-    /// Counts and logs that the body in this frame was dropped half-way.
-    pub(crate) fn report_drop(&self) {
-        if let EnteredHold::Around(outer) = &self.entered {
-            // A caller that leaves drops the outer body next.
-            outer.excuse_drop();
-        }
-        if self.is_drop_excused.load(Ordering::Relaxed) {
-            return;
-        }
-        let Some(client) = self.client() else { return };
-        let counted = client.update(|table| {
-            let counts = table.watchdog.counts_of(self.id())?;
-            counts.dropped_bodies += 1;
-            Some((counts.name.clone(), counts.dropped_bodies))
+impl LastPoll {
+    /// Records the scope of the running code.
+    pub(crate) fn record(&mut self) {
+        with_current(|Scope(current)| {
+            let is_same = |last| addresses(last).eq(addresses(current));
+            if !self.0.as_deref().is_some_and(is_same) {
+                self.0 = Some(current[..].into());
+            }
         });
-        if let Some((name, count)) = counted {
-            telemetry::body_dropped(&name, self.lease().lock(), count);
-        }
-    }
-
-    pub(crate) fn hold(&self) -> Option<Arc<Hold>> {
-        self.view().hold.upgrade()
-    }
-
-    pub(crate) fn client(&self) -> Option<Arc<ClientState>> {
-        self.view().client.upgrade()
-    }
-
-    pub(crate) fn kind(&self) -> LockKind {
-        self.view().kind
-    }
-
-    pub(crate) fn id(&self) -> HoldId {
-        self.view().id
-    }
-
-    pub(crate) fn lease(&self) -> &Arc<Lease> {
-        &self.view().lease
-    }
-
-    fn view(&self) -> &HoldView {
-        match &self.entered {
-            EnteredHold::New(view) => view,
-            EnteredHold::Around(frame) => frame.view(),
-        }
     }
 }
 
-/// How many nested calls may run at once.
-fn permits(kind: LockKind) -> usize {
-    if kind == LockKind::Shared { Semaphore::MAX_PERMITS } else { 1 }
-}
-
-impl NestedPermit {
-    /// The frame that lets the call in.
-    pub(crate) fn frame(&self) -> &Arc<Frame> {
-        &self.0
-    }
-}
-
-impl Drop for NestedPermit {
+impl Drop for LastPoll {
     fn drop(&mut self) {
-        self.0.permits.add_permits(1);
+        let inside = self.0.take().map_or(Inside::Unchanged, |last| Scope(last.into()).enter());
+        let _ = DROPPING.try_with(|dropping| dropping.borrow_mut().push(inside));
     }
 }
 
-/// The innermost frame around the running code.
-pub(crate) fn current() -> Option<Arc<Frame>> {
-    // The thread-local is gone when the thread ends: then no lock is around the code.
-    CURRENT.try_with(|current| current.borrow().clone()).unwrap_or_default()
-}
-
-/// Makes `frame` the innermost frame around the running code, until the result is dropped. With `None` there
-/// is no lock around it. Meanwhile `frame` holds the frame that was the innermost one before.
-pub(crate) fn enter(frame: &mut Option<Arc<Frame>>) -> Inside<'_> {
-    swap_current(frame);
-    Inside { before: frame }
-}
-
-impl Drop for Inside<'_> {
+impl Drop for AfterDrop {
     fn drop(&mut self) {
-        swap_current(self.before);
+        drop(DROPPING.try_with(|dropping| dropping.borrow_mut().pop()));
     }
 }
 
-fn swap_current(frame: &mut Option<Arc<Frame>>) {
-    // The thread-local is gone when the thread ends: then no lock is around the code.
-    let _ = CURRENT.try_with(|current| mem::swap(&mut *current.borrow_mut(), frame));
+fn addresses(calls: &[Frames]) -> impl Iterator<Item = *const Frame> {
+    calls.iter().map(|frames| frames.as_ptr())
+}
+
+fn with_current<T: Default>(access: impl FnOnce(&mut Scope) -> T) -> T {
+    // Thread-locals are gone when the thread ends: then no lock is around the code.
+    CURRENT.try_with(|current| access(&mut current.borrow_mut())).unwrap_or_default()
 }

@@ -8,17 +8,16 @@ use std::task::{Context, Poll, ready};
 
 use pin_project_lite::pin_project;
 
-use super::body::{BodyScope, Checked};
-use super::{Frame, nearest};
+use super::Scope;
+use super::body::{Checked, Locks};
+use super::frame::{Frame, NestedPermit};
 use crate::error::LockError;
 use crate::hold::Hold;
-use crate::lease::Ended;
-use crate::scope;
 
 /// The locks around the code that created this.
 ///
-/// A spawned task does not inherit them: it runs beside its parent, so two tasks would be inside
-/// one lock at once. Use [`instrument`](Self::instrument) if you want that.
+/// A spawned task does not inherit them: it runs concurrently with its parent, so two tasks would be
+/// inside one lock. Use [`instrument`](Self::instrument) if you want that.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
@@ -38,21 +37,21 @@ use crate::scope;
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct LockScope {
-    frame: Option<Arc<Frame>>,
+    scope: Scope,
 }
 
 impl LockScope {
     /// The scope of the code that runs now; empty outside of every lock.
     pub fn current() -> Self {
-        Self { frame: scope::current() }
+        Self { scope: Scope::current() }
     }
 
-    /// Makes `future` a child of this scope's holds from its first poll on: nested calls on their
-    /// keys enter, each poll checks that they are still ours, and the holds last until the future
-    /// ends or is dropped. It runs **beside** the parent body, not in turn with it.
+    /// Runs `future` inside this scope's locks: nested calls on their keys re-enter, and it is
+    /// dropped if one is lost. From its first poll on, the locks last until it ends or is dropped.
+    /// It runs **concurrently** with the parent body.
     pub fn instrument<F: Future>(self, future: F) -> Instrumented<F> {
-        let body = Checked::new(future, BodyScope::of_task(self.frame.clone()));
-        Instrumented { body, scope: self, holds: None }
+        let body = Checked::new(future, Locks::Lent(self.scope));
+        Instrumented { body, holds: None, permits: Vec::new() }
     }
 }
 
@@ -63,20 +62,25 @@ pin_project! {
         // Before the holds, so that a drop ends the body first.
         #[pin]
         body: Checked<F>,
-        scope: LockScope,
         // Keeps the holds alive as long as the body. `None` before the first poll.
         holds: Option<Vec<Arc<Hold>>>,
+        // Keeps the siblings of nested calls waiting.
+        permits: Vec<Arc<NestedPermit>>,
     }
 }
 
-impl LockScope {
-    /// The holds of the scope. Fails if one of them is released or lost.
-    fn holds(&self) -> Result<Vec<Arc<Hold>>, LockError> {
-        let hold_of = |frame: &Arc<Frame>| {
-            let error = || frame.over().unwrap_or(Ended::Released).error(frame.lease(), false);
-            frame.hold().ok_or_else(error)
-        };
-        nearest(self.frame.as_ref(), usize::MAX).map(hold_of).collect()
+impl<F> Instrumented<F> {
+    /// Continues `work` that began in `scope`, in place of the bodies there. Drops it if a lock has
+    /// ended.
+    pub(super) fn take_over(work: F, scope: Scope) -> Option<Self> {
+        let body = Checked::new(work, Locks::Moved(scope));
+        let locks = body.locks();
+        locks.stopping().try_for_each(Frame::check).ok()?;
+        // They are taken now: the calls around the work release theirs right after its drop.
+        let holds = locks.frames().map(Frame::hold).collect::<Result<_, _>>().ok()?;
+        let permits = locks.frames().filter_map(Frame::permit).collect();
+        locks.frames().for_each(Frame::excuse_drop);
+        Some(Self { body, holds: Some(holds), permits })
     }
 }
 
@@ -85,8 +89,9 @@ impl<F: Future> Future for Instrumented<F> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut this = self.project();
-        if this.holds.is_none() && !this.body.is_over() {
-            match this.scope.holds() {
+        if this.holds.is_none() {
+            let holds = this.body.locks().frames().map(Frame::hold).collect();
+            match holds {
                 Ok(holds) => *this.holds = Some(holds),
                 Err(error) => {
                     this.body.clear();
@@ -95,13 +100,13 @@ impl<F: Future> Future for Instrumented<F> {
             }
         }
         let outcome = ready!(this.body.as_mut().poll(cx));
-        *this.holds = None;
+        *this.holds = Some(Vec::new());
         Poll::Ready(outcome)
     }
 }
 
 impl<F> fmt::Debug for Instrumented<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Instrumented").field("scope", &self.scope).finish_non_exhaustive()
+        f.debug_struct("Instrumented").field("scope", self.body.locks()).finish_non_exhaustive()
     }
 }

@@ -118,7 +118,6 @@ async fn call_with_only_some_of_its_keys_is_cancelled() {
     let guard = shop.lock("second").acquire().await.unwrap();
     let both = shop.locks.lock_all(["first", "second"].map(LockKey::literal));
     let mut call = finish(shop.sale(both));
-    // A little later it would let go of the first key by itself.
     assert!(timeout(Duration::from_millis(1), &mut call).await.is_err());
     assert!(shop.is_held("first"));
 

@@ -13,3 +13,4 @@ mod min_hold_added;
 mod no_body_without_lock;
 mod reentrancy;
 mod release;
+mod scopes;

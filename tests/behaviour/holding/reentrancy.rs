@@ -318,7 +318,7 @@ async fn instrumented_task_enters_and_keeps_the_lock(store: Store) {
     let (child, owner) = child.await.unwrap();
 
     // The parent has ended, its child has not.
-    tokio::time::sleep(ms(20)).await;
+    assert!(client.on(&key).try_acquire().await.unwrap().is_none());
     assert_eq!(store.owner_of(&key).await.as_deref(), Some(&*owner));
     go.send(()).unwrap();
 

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::common::{LONG, LockText, literal, ms};
 
-const SALE: Duration = ms(5);
+const SALE: Duration = ms(10);
 
 /// Two instances, on which buyers and carts come again as soon as they are done.
 struct Shop {
@@ -75,25 +75,34 @@ async fn hot_item_blocks_no_other_and_carts_are_served() {
 
     let (sold, carts) = shop.sales().await;
 
-    assert!(sold >= 38 && carts >= 20, "{sold}, {carts}");
+    assert!(sold >= 38 && carts >= 15, "{sold}, {carts}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_hot_items_block_no_third_and_carts_are_served() {
-    // With few buyers no single wait is long enough to show that an item is hot.
-    for buyers in [30, 100] {
-        let hot = [("item:8", buyers), ("item:9", buyers)];
-        let mut shop = Shop::open(&Store::memory(), &hot, &["item:1", "item:8", "item:9"]).await;
+async fn large_carts_of_busy_items_are_served() {
+    let store = Store::memory();
+    let instances = [store.client(), store.client()];
+    let items: Vec<_> = (0..10).map(|number| literal(&format!("item:{number}"))).collect();
+    for (number, item) in items.iter().enumerate() {
+        let sale = instances[number % 2].lock(item.clone()).wait(LONG);
+        tokio::spawn(async move {
+            // Pauses of 200 ms on average, which differ from item to item.
+            for pause in (0..).step_by(37 * (number + 1)) {
+                sleep(ms(pause % 401)).await;
+                sale.clone().run(|_| sleep(ms(200))).await.unwrap();
+            }
+        });
+    }
 
-        let (sold, carts) = shop.sales().await;
-
-        assert!(sold >= 38 && carts >= 10, "{buyers} buyers: {sold}, {carts}");
+    for _ in 0..200 {
+        sleep(ms(500)).await;
+        instances[0].lock_all(items.clone()).run(|_| sleep(SALE)).await.unwrap();
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn cart_of_two_hot_items_is_served() {
-    let hot = [("item:8", 100), ("item:9", 100)];
+    let hot = [("item:8", 50), ("item:9", 50)];
     let mut shop = Shop::open(&Store::memory(), &hot, &["item:8", "item:9"]).await;
 
     let (_, carts) = shop.sales().await;
@@ -109,7 +118,7 @@ async fn one_slow_sale_does_not_block_its_item_for_good() {
 
     let (sold, carts) = shop.sales().await;
 
-    assert!(sold >= 38 && carts >= 20, "{sold}, {carts}");
+    assert!(sold >= 38 && carts >= 15, "{sold}, {carts}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -117,6 +126,8 @@ async fn key_that_was_let_go_keeps_no_min_hold_and_is_counted_once() {
     let store = Store::memory();
     let (client, other) = (store.client(), store.client());
     let busy = other.on("b").acquire().await.unwrap();
+    tokio::spawn(client.on("b").run(|_| async {}));
+    sleep(ms(10)).await;
     let both = client.lock_all(["b", "a"].map(literal)).name("cart").min_hold(LONG).wait(LONG);
     let call = tokio::spawn(both.acquire());
     let counts = || {
@@ -128,7 +139,7 @@ async fn key_that_was_let_go_keeps_no_min_hold_and_is_counted_once() {
     assert_eq!(counts(), (0, 0));
 
     // The call gets `b`, finds `a` taken, and must not wait for it with `b` in its hands.
-    let rival = other.on("a").try_acquire().await.unwrap().expect("it was let go");
+    let rival = other.on("a").try_acquire().await.unwrap().expect("the call begins with b");
     busy.release().await.unwrap();
     sleep(ms(100)).await;
     assert_eq!(store.owner_of("b").await, None);

@@ -19,7 +19,8 @@ on_every_store! {
     trying_is_none_if_one_is_held,
     nested_call_on_one_of_them_enters,
     losing_one_of_them_stops_the_body,
-    earlier_key_is_free_while_the_call_waits_for_a_busy_one,
+    earlier_key_is_free_while_the_call_waits_for_a_hot_one,
+    later_key_is_free_while_the_call_waits_for_a_busy_one,
 }
 
 fn on_all(client: &LockClient, keys: &[&str]) -> LockRequest {
@@ -162,11 +163,27 @@ async fn losing_one_of_them_stops_the_body(store: Store) {
     eventually("a is free", within, async || store.owner_of(&a).await.is_none()).await;
 }
 
-async fn earlier_key_is_free_while_the_call_waits_for_a_busy_one(store: Store) {
-    let ((a, b), client, other) = (keys(), store.client(), store.client());
+async fn later_key_is_free_while_the_call_waits_for_a_busy_one(store: Store) {
+    let ((a, b), c, other) = (keys(), unique_key("all-c"), store.client());
     let busy = other.on(&b).acquire().await.unwrap();
-    let call = tokio::spawn(on_all(&client, &[&a, &b]).wait(LONG).acquire());
+    let call = tokio::spawn(on_all(&store.client(), &[&a, &b, &c]).wait(LONG).acquire());
     queued(&store, &b, 1).await;
+
+    other.on(&c).wait(SOON).run(|_| async {}).await.unwrap();
+
+    busy.release().await.unwrap();
+    let _guard = call.await.unwrap().unwrap();
+    assert!(store.owner_of(&c).await.is_some());
+}
+
+async fn earlier_key_is_free_while_the_call_waits_for_a_hot_one(store: Store) {
+    let ((a, b), client, other) = (keys(), store.client(), store.client());
+    let waiting = || client.stats().locks.iter().map(|lock| lock.waiting as u64).sum::<u64>();
+    let busy = other.on(&b).acquire().await.unwrap();
+    tokio::spawn(client.on(&b).wait(LONG).run(|_| async {}));
+    eventually("b has a queue", LONG, async || waiting() == 1).await;
+    let call = tokio::spawn(on_all(&client, &[&a, &b]).wait(LONG).acquire());
+    eventually("the call has joined it", LONG, async || waiting() == 2).await;
 
     other.on(&a).wait(SOON).run(|_| async {}).await.unwrap();
 
@@ -174,6 +191,18 @@ async fn earlier_key_is_free_while_the_call_waits_for_a_busy_one(store: Store) {
     let guard = call.await.unwrap().unwrap();
     assert_eq!(guard.key(), a, "the first one by its bytes");
     assert!(store.owner_of(&a).await.is_some() && store.owner_of(&b).await.is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn very_many_keys_are_acquired_entered_and_released() {
+    let store = Store::memory();
+    let client = store.client();
+    let all = || client.lock_all((0..50_000).map(|number| literal(&format!("item:{number}"))));
+
+    let owner = all().run(|_| all().run(|_| store.owner_of("item:49999"))).await;
+
+    assert!(owner.unwrap().unwrap().is_some());
+    assert_eq!(store.owner_of("item:49999").await, None);
 }
 
 #[tokio::test(start_paused = true)]

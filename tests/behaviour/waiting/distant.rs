@@ -21,29 +21,26 @@ async fn distant(server: &StoreServer) -> (LockClient, Vec<Proxy>) {
     (client, proxies)
 }
 
-async fn many_free_keys_time_out_and_say_how_far_they_came(store: &str) {
+/// One by one, they would need longer than the `wait`.
+async fn many_free_keys_are_acquired_together(store: &str) {
     let server = StoreServer::start(store).unwrap();
-    let (client, _proxies) = distant(&server).await;
-    let keys = (100..200).map(|number| literal(&format!("item:{number}")));
+    let (client, proxies) = distant(&server).await;
+    proxies.iter().for_each(|proxy| proxy.delay_replies(ms(100)));
+    let keys = (0..200).map(|number| literal(&format!("item:{number}")));
 
-    let error = client.lock_all(keys).wait(ms(3_000)).acquire().await.unwrap_err();
-
-    assert_eq!(error.kind(), LockErrorKind::Timeout, "{error}");
-    let got = error.key().unwrap()["item:".len()..].parse::<u32>().unwrap() - 100;
-    assert!(error.to_string().contains(&format!("got {got} of its 100 keys")), "{error}");
-    assert!(error.waited().unwrap() >= ms(2_900), "{error}");
+    client.lock_all(keys).wait(ms(19_000)).run(|_| async {}).await.unwrap();
 }
 
 macro_rules! on {
     ($($store:ident)*) => {$(
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         async fn $store() {
-            super::many_free_keys_time_out_and_say_how_far_they_came(stringify!($store)).await;
+            super::many_free_keys_are_acquired_together(stringify!($store)).await;
         }
     )*};
 }
 
-mod many_free_keys_time_out_and_say_how_far_they_came {
+mod many_free_keys_are_acquired_together {
     on!(redis quorum postgres mysql etcd zookeeper);
 }
 
@@ -88,15 +85,27 @@ async fn answer_to_a_waiter_ends_the_silence() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn key_that_only_took_a_long_round_trip_is_let_go() {
+async fn call_whose_wait_ends_between_its_keys_says_how_far_it_came() {
     let server = StoreServer::start("redis").unwrap();
     let (client, proxies) = distant(&server).await;
-    let near = patient(server.url_by(&server.addresses())).build().unwrap();
-    let _busy = near.on("b").wait(LONG).acquire().await.unwrap();
-    proxies[0].delay_replies(ms(400));
-    let _call = tokio::spawn(client.lock_all(["a", "b"].map(literal)).acquire());
-    let queues = async || client.held().waiting().iter().any(|wait| wait.key() == "b");
-    eventually("it queues for b", LONG, queues).await;
+    proxies[0].delay_replies(ms(3_000));
+    let call = client.lock_all(["a", "b", "c"].map(literal)).lease(LONG).wait(ms(5_000));
 
-    near.on("a").wait(LONG / 4).run(|_| async {}).await.unwrap();
+    let error = call.acquire().await.unwrap_err();
+
+    assert_eq!((error.kind(), error.key()), (LockErrorKind::Timeout, Some("b")), "{error}");
+    assert!(error.to_string().contains("got 1 of its 3 keys"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn release_of_many_keys_waits_for_a_silent_store_once() {
+    let server = StoreServer::start("redis").unwrap();
+    let proxy = Proxy::blind(server.addresses()[0]);
+    let client = LockClient::connect(&server.url_by(&[proxy.address()])).await.unwrap();
+    let keys = (0..5_000).map(|number| literal(&format!("item:{number}")));
+    let guard = client.lock_all(keys).wait(LONG).lease(LONG * 3).acquire().await.unwrap();
+
+    proxy.blackhole();
+
+    tokio::time::timeout(ms(10_000), guard.release()).await.unwrap().unwrap();
 }

@@ -44,8 +44,9 @@ pub(crate) fn nest<'a>(
             sim.spawn_user(process, helper.map(drop));
             async {}.boxed_local()
         }
-        // In a helper, the turns that `finish` keeps would depend on when it is dropped.
-        5 | 6 if !chain.is_helper => {
+        // In a helper, the turns that `finish` keeps would depend on when it is dropped. And a
+        // body that has just learnt of a loss runs on until it has to wait.
+        5 | 6 if !chain.is_helper && !held.is_lost() => {
             note!("begins work of {} that must finish", held.owner());
             let (call, client, held, chain) = owned();
             let work = async move {

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use super::abandoned::{Abandoned, Attaching, Attempt, Unsettled, holders};
 use super::detached_lock::DetachedLock;
 use crate::backend::{Lock, Replaced, StoreErrorKind};
-use crate::call::entries::Entries;
+use crate::call::entries::{Entered, Entries};
 use crate::call::guard::LockGuard;
 use crate::client::LockClient;
 use crate::client::takeover::{admin, pause_after};
@@ -25,7 +25,6 @@ use crate::observe::telemetry;
 use crate::options::{Capacity, Settings};
 use crate::protocol::hold::Granted;
 use crate::protocol::waiters::ContentionReport;
-use crate::scope;
 use crate::state::ClientState;
 use crate::util::clock::Timestamp;
 
@@ -87,13 +86,14 @@ impl LockClient {
             let Lock { key, kind, .. } = &detached;
             let is_supported = client.capabilities.admin.and(client.capabilities.detach);
             is_supported.map_err(|reason| LockError::config(reason).with_key(key))?;
-            let (begun_at, scope) = (client.now(), scope::current());
+            let begun_at = client.now();
             match (Attach { client, abandoned, detached: &detached, settings: &settings })
                 .run()
                 .await
             {
                 Ok(hold) => {
-                    Ok(LockGuard::new(Entries::first(&settings, hold, scope, HoldTimer::none())))
+                    let entered = Entered::first(hold, &settings, HoldTimer::none());
+                    Ok(LockGuard::new(Entries::one(entered, &settings)))
                 }
                 Err(Refusal::Held(owner)) => Err(too_late(owner).with_key(key)),
                 Err(refusal) => {

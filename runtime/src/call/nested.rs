@@ -1,0 +1,52 @@
+//! How a nested call enters the hold of its caller.
+
+use tokio::time::timeout;
+
+use super::entries::Entered;
+use crate::error::{LockError, LockErrorKind};
+use crate::options::Settings;
+use crate::scope::frame::FrameRef;
+use crate::state::ClientState;
+
+/// Enters the hold of the frame `around` the call. `None` if a sibling is running.
+pub(super) fn try_enter(
+    around: &FrameRef,
+    client: &ClientState,
+    settings: &Settings,
+) -> Result<Option<Entered>, LockError> {
+    let refused = |text| LockError::new(LockErrorKind::Reentrant, text).with_key(around.key());
+    if !settings.reentrant {
+        return Err(refused(
+            "an outer call already holds the lock, and this call is not reentrant",
+        ));
+    }
+    if settings.capacity.kind().at_most() < around.kind().at_most() {
+        return Err(refused(
+            "an outer call holds the lock together with others, and this call allows fewer holders, \
+             so it would wait for its own caller: take the stricter lock in the outer call",
+        ));
+    }
+    if !settings.min_hold().is_zero() {
+        client.capabilities.min_hold.map_err(LockError::config)?;
+    }
+    around.try_enter().map(|permit| Entered::nested(permit, settings)).transpose()
+}
+
+/// Like [`try_enter`], but waits for siblings. A drop gives up the place among them.
+pub(super) async fn enter(
+    around: &FrameRef,
+    client: &ClientState,
+    settings: &Settings,
+) -> Result<Entered, LockError> {
+    if let Some(entered) = try_enter(around, client, settings)? {
+        return Ok(entered);
+    }
+    let Ok(permit) = timeout(settings.wait(), around.enter()).await else {
+        let text = "another nested call under the same lock was running for the whole wait";
+        let error = LockError::new(LockErrorKind::Timeout, text);
+        let error = error.with_key(around.key()).with_waited(settings.wait());
+        client.recent.refused(&error, settings);
+        return Err(error);
+    };
+    Entered::nested(permit, settings)
+}

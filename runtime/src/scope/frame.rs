@@ -1,0 +1,252 @@
+//! One lock of a call, as its body and the calls nested in it see it.
+
+use std::cmp;
+use std::ops::Deref;
+use std::ptr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+
+use crate::error::LockError;
+use crate::hold::Hold;
+use crate::lease::{Ended, Lease};
+use crate::observe::telemetry;
+use crate::options::{LockKind, OnLost, Settings};
+use crate::protocol::hold::End;
+use crate::state::ClientState;
+use crate::state::watchdog::HoldId;
+use crate::util::clock::Timestamp;
+
+/// The frames of one call, in the byte order of their keys. There is at least one.
+pub(crate) type Frames = Arc<[Frame]>;
+
+/// Lets code find and check a lock, but does not keep the lock from being released.
+#[derive(Debug)]
+pub(crate) struct Frame {
+    entered: EnteredHold,
+    /// When the `max_hold` of a nested call ends. The lease has the limit of the outermost call.
+    limit: Timestamp,
+    /// Lets in one nested call at a time. A shared lock lets in all of them.
+    permits: Semaphore,
+    on_lost: OnLost,
+    /// Whether a drop of this frame's body is not reported: its work goes on in a task, or a nested
+    /// body has reported it.
+    ///
+    /// Relaxed, since the code that sets it runs in that body.
+    is_drop_excused: AtomicBool,
+}
+
+/// A shared pointer to one of a call's frames.
+#[derive(Clone, Debug)]
+pub(crate) struct FrameRef(Frames, usize);
+
+/// The hold that a frame enters.
+#[derive(Debug)]
+enum EnteredHold {
+    /// A new hold.
+    New(HoldView),
+    /// The hold of the frame around a nested call, and the permit by which it entered.
+    Around(FrameRef, Weak<NestedPermit>),
+}
+
+/// A hold, as its frames see it.
+#[derive(Debug)]
+struct HoldView {
+    // Weak: a frame kept by a `HeldLock` or `LockScope` must not keep the hold or the client alive.
+    client: Weak<ClientState>,
+    hold: Weak<Hold>,
+    id: HoldId,
+    lease: Arc<Lease>,
+    /// The kind of lock that the call asked for. An overloaded process may have given it a stricter
+    /// one, which must not change what its body can do.
+    kind: LockKind,
+}
+
+/// A nested call's permit to run in a frame. Dropping it lets the next sibling in.
+#[derive(Debug)]
+pub(crate) struct NestedPermit(FrameRef);
+
+impl Frame {
+    /// The frame of the call that began `hold`.
+    pub(crate) fn first(hold: &Arc<Hold>, settings: &Settings) -> Self {
+        // The settings of `attach` name no kind, so the lock's own may be the laxer one.
+        let (asked, granted) = (settings.capacity.kind(), hold.lease().lock().kind);
+        let kind = cmp::max_by_key(asked, granted, |kind| kind.at_most());
+        let view = HoldView {
+            client: Arc::downgrade(hold.client()),
+            hold: Arc::downgrade(hold),
+            id: hold.id(),
+            lease: Arc::clone(hold.lease()),
+            kind,
+        };
+        Self {
+            entered: EnteredHold::New(view),
+            limit: Timestamp::NEVER,
+            permits: Semaphore::new(permits(kind)),
+            on_lost: settings.on_lost,
+            is_drop_excused: AtomicBool::new(false),
+        }
+    }
+
+    /// The frame of the nested call that has `permit`.
+    pub(crate) fn nested(permit: &Arc<NestedPermit>, settings: &Settings) -> Self {
+        let (around, max_hold) = (permit.frame(), settings.max_hold());
+        let limit = max_hold.map_or(Timestamp::NEVER, |max_hold| around.lease().now() + max_hold);
+        Self {
+            entered: EnteredHold::Around(around.clone(), Arc::downgrade(permit)),
+            limit: limit.min(around.limit),
+            permits: Semaphore::new(permits(around.kind())),
+            on_lost: settings.on_lost,
+            is_drop_excused: AtomicBool::new(false),
+        }
+    }
+
+    /// Fails if the lock has ended for the code in this frame.
+    pub(crate) fn check(&self) -> Result<(), LockError> {
+        self.over().map_or(Ok(()), |over| Err(self.error(over)))
+    }
+
+    pub(crate) fn error(&self, over: Ended) -> LockError {
+        over.error(self.lease(), false)
+    }
+
+    /// How the lock ended for the code in this frame, if it has.
+    pub(crate) fn over(&self) -> Option<Ended> {
+        let is_past_limit = || self.limit != Timestamp::NEVER && self.lease().now() >= self.limit;
+        self.lease().over().or_else(|| is_past_limit().then_some(Ended::Lost(End::Limit)))
+    }
+
+    /// How long the lock stays valid for this frame without another renewal.
+    pub(crate) fn remaining(&self) -> Duration {
+        let remaining = self.lease().remaining();
+        if self.limit == Timestamp::NEVER {
+            return remaining;
+        }
+        remaining.min(self.limit.since(self.lease().now()))
+    }
+
+    /// How long the frame's own `max_hold` lasts from now on, if it has one.
+    pub(crate) fn until_limit(&self) -> Option<Duration> {
+        (self.limit != Timestamp::NEVER).then(|| self.limit.since(self.lease().now()))
+    }
+
+    /// Whether a loss of the lock stops the body in this frame.
+    pub(crate) fn cancels(&self) -> bool {
+        self.on_lost == OnLost::Cancel
+    }
+
+    /// Keeps [`report_drop`](Self::report_drop) from reporting.
+    pub(crate) fn excuse_drop(&self) {
+        self.is_drop_excused.store(true, Ordering::Relaxed);
+    }
+
+    /// Counts and logs that the body in this frame was dropped half-way.
+    pub(crate) fn report_drop(&self) {
+        if let EnteredHold::Around(outer, _) = &self.entered {
+            // A caller that leaves drops the outer body next.
+            outer.excuse_drop();
+        }
+        if self.is_drop_excused.load(Ordering::Relaxed) {
+            return;
+        }
+        let Some(client) = self.client() else { return };
+        let counted = client.update(|table| {
+            let counts = table.watchdog.counts_of(self.id())?;
+            counts.dropped_bodies += 1;
+            Some((counts.name.clone(), counts.dropped_bodies))
+        });
+        if let Some((name, count)) = counted {
+            telemetry::body_dropped(&name, self.lease().lock(), count);
+        }
+    }
+
+    /// The hold, unless it has been released.
+    pub(crate) fn hold(&self) -> Result<Arc<Hold>, LockError> {
+        self.view().hold.upgrade().ok_or_else(|| self.error(self.over().unwrap_or(Ended::Released)))
+    }
+
+    /// The permit of a nested call that has not ended.
+    pub(crate) fn permit(&self) -> Option<Arc<NestedPermit>> {
+        let EnteredHold::Around(_, permit) = &self.entered else { return None };
+        permit.upgrade()
+    }
+
+    pub(crate) fn key(&self) -> &Arc<str> {
+        self.lease().key()
+    }
+
+    pub(crate) fn client(&self) -> Option<Arc<ClientState>> {
+        self.view().client.upgrade()
+    }
+
+    pub(crate) fn kind(&self) -> LockKind {
+        self.view().kind
+    }
+
+    pub(crate) fn id(&self) -> HoldId {
+        self.view().id
+    }
+
+    pub(crate) fn lease(&self) -> &Arc<Lease> {
+        &self.view().lease
+    }
+
+    fn view(&self) -> &HoldView {
+        match &self.entered {
+            EnteredHold::New(view) => view,
+            EnteredHold::Around(frame, _) => frame.view(),
+        }
+    }
+}
+
+impl FrameRef {
+    /// The one of `frames` for the lock that `client` has under `key`.
+    pub(crate) fn find(frames: &Frames, client: &Arc<ClientState>, key: &str) -> Option<Self> {
+        let at = frames.binary_search_by_key(&key, |frame| frame.key()).ok()?;
+        let is_of_client = ptr::eq(frames[at].view().client.as_ptr(), Arc::as_ptr(client));
+        is_of_client.then(|| Self(Arc::clone(frames), at))
+    }
+
+    /// Takes the permit, unless a sibling has it.
+    pub(crate) fn try_enter(&self) -> Option<NestedPermit> {
+        self.permits.try_acquire().ok()?.forget();
+        Some(NestedPermit(self.clone()))
+    }
+
+    /// Waits for the permit. Dropping the future gives up the place in the queue.
+    pub(crate) async fn enter(&self) -> NestedPermit {
+        // The semaphore is never closed.
+        if let Ok(permit) = self.permits.acquire().await {
+            permit.forget();
+        }
+        NestedPermit(self.clone())
+    }
+}
+
+impl Deref for FrameRef {
+    type Target = Frame;
+
+    fn deref(&self) -> &Frame {
+        &self.0[self.1]
+    }
+}
+
+/// How many nested calls may run at once.
+fn permits(kind: LockKind) -> usize {
+    if kind == LockKind::Shared { Semaphore::MAX_PERMITS } else { 1 }
+}
+
+impl NestedPermit {
+    /// The frame that lets the call in.
+    pub(crate) fn frame(&self) -> &FrameRef {
+        &self.0
+    }
+}
+
+impl Drop for NestedPermit {
+    fn drop(&mut self) {
+        self.0.permits.add_permits(1);
+    }
+}
