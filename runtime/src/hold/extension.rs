@@ -25,14 +25,12 @@ pub(crate) async fn extend(
     let wanted = wanted.min(lease.limit().since(sent_at));
     // The hold may have ended meanwhile, and passed the lock on under the same owner. Under the
     // table's mutex, either this sees that end, or the end sees this request.
-    let is_held = client.update(|_| {
+    let asked = client.update(|table| {
         lease.ask_until(sent_at + wanted);
-        lease.over().is_none()
+        table.watchdog.covering(id, wanted, sent_at).filter(|_| lease.over().is_none())
     });
-    if !is_held {
-        return Ok(Renewed::Gone);
-    }
-    let replies = channel.renew(&[Renewal::new(lease.lock().clone(), wanted)]).await?;
+    let Some(asked) = asked else { return Ok(Renewed::Gone) };
+    let replies = channel.renew(&[Renewal::new(lease.lock().clone(), asked)]).await?;
     // There is one answer for each renewal.
     let reply = replies[0];
     if reply.is_renewed() {

@@ -250,9 +250,16 @@ impl HoldState {
         if now >= self.deadline().min(self.limit) {
             return None;
         }
-        let lease = Duration::from_nanos(self.lease).min(self.max_hold_end.since(now));
+        let lease = self.covering(Duration::from_nanos(self.lease), now);
         self.owes_min_hold = false;
         Some(lease.max(self.min_hold_end.since(now)))
+    }
+
+    /// What to ask for at `now` in order to renew to `lease`: at least the rest of the current
+    /// grant, which the holder believes in though a failover may have lost it.
+    pub(crate) fn covering(&self, lease: Duration, now: Timestamp) -> Duration {
+        let believed = (self.granted.sent_at + self.granted.lease()).since(now);
+        lease.max(believed).min(self.max_hold_end.since(now))
     }
 
     /// When [`step`](Self::step) has something to do next. May be past.

@@ -224,6 +224,11 @@ impl Watchdog {
         false
     }
 
+    /// See [`HoldState::covering`]. `None` once the hold has ended.
+    pub(crate) fn covering(&self, id: HoldId, lease: Duration, now: Timestamp) -> Option<Duration> {
+        Some(self.holds.get(&id)?.hold.covering(lease, now))
+    }
+
     /// The owner renewed its hold itself, to `lease` from now on.
     pub(crate) fn extended(&mut self, id: HoldId, sent_at: Timestamp, lease: Duration) {
         let Some(watched) = self.holds.get_mut(&id) else { return };

@@ -420,11 +420,12 @@ impl Key {
 }
 
 impl Hold {
-    /// After an `extend`, renewals ask for its lease.
+    /// After an `extend`, renewals ask for its lease, or for the rest of a longer one. The margin
+    /// for drift shrinks with that rest, and a renewal may have to connect first.
     fn check_renewal(&self, sim: &Simulation, until: Duration) {
         let Some((lease, from)) = self.extended else { return };
-        let is_renewed =
-            until > self.until + ms(1) && sim.now() > from && sim.faults.has_spared(self.process);
+        let covered = self.until + sim.plan.longest_lease() / 100 + sim.plan.grace();
+        let is_renewed = until > covered && sim.now() > from && sim.faults.has_spared(self.process);
         let text = || format!("{} is renewed beyond {lease:?}", self.owner);
         sim.require(!is_renewed || until <= sim.now() + lease, Rule::Expiry, text);
     }

@@ -252,3 +252,20 @@ async fn renewal_that_comes_after_the_release_does_not_keep_a_key_past_its_min_h
     let left: i64 = scene.server.run(&["PTTL", &scene.key]);
     assert!(left <= min_hold.as_millis() as i64, "{left} ms");
 }
+
+/// `PEXPIRE` stands for a failover to a replica that has missed the extensions.
+#[tokio::test]
+async fn confirmed_renewal_covers_all_the_time_that_the_holder_believes_in() {
+    let scene = Scene::new();
+    let guard = scene.direct().on(&scene.key).wait(LONG).acquire().await.unwrap();
+    let fail_over = || scene.server.run::<()>(&["PEXPIRE", &scene.key, "30000"]);
+    let is_covered = || ms(scene.server.run(&["PTTL", &scene.key])) >= guard.remaining();
+    guard.extend(10 * LONG).await.unwrap();
+
+    fail_over();
+    guard.extend(ms(3_000)).await.unwrap();
+    assert!(is_covered(), "by a shorter extension");
+
+    fail_over();
+    eventually("a renewal covers it", LONG / 3, async || is_covered()).await;
+}
