@@ -59,8 +59,7 @@ async fn connect_fails_at_once_where_trying_on_is_in_vain() {
 async fn single_try_succeeds_on_a_connection_that_a_firewall_forgot() {
     let server = RedisServer::start();
     let proxy = Proxy::start(server.address());
-    let locks = LockClient::builder().url(proxy.url()).response_timeout(LONG);
-    let (locks, started) = (locks.connect().await.unwrap(), Instant::now());
+    let locks = patient(proxy.url()).response_timeout(SLACK).wait(LONG).connect().await.unwrap();
     let key = unique_key("forgotten");
     for _ in 0..2 {
         locks.on(&key).acquire().await.unwrap().release().await.unwrap();
@@ -69,7 +68,6 @@ async fn single_try_succeeds_on_a_connection_that_a_firewall_forgot() {
 
         let guard = locks.on(&key).wait(Duration::ZERO).acquire().await.unwrap();
 
-        assert!(started.elapsed() < LONG / 2, "it waited for the time-out");
         guard.release().await.unwrap();
     }
 }

@@ -318,13 +318,13 @@ async fn closure_that_is_slower_than_the_connect_timeout_is_used_or_named() {
     assert!(error.to_string().contains("`credentials` closure"), "{error}");
 }
 
-/// The check opens a second connection, long after the first has signed in.
+/// The second connection is opened long after the first has signed in.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn silent_connection_is_checked_with_the_token_of_the_moment() {
+async fn silent_connection_is_replaced_with_the_token_of_the_moment() {
     let account = Account::in_redis().await;
     let token = Arc::new(Mutex::new("first"));
     let given = Arc::clone(&token);
-    let builder = account.client("").response_timeout(LONG).credentials(move || {
+    let builder = account.client("").response_timeout(ms(3_000)).credentials(move || {
         let token = *given.lock().unwrap();
         async move { Ok(Credentials::new("app", token)) }
     });
@@ -335,7 +335,7 @@ async fn silent_connection_is_checked_with_the_token_of_the_moment() {
     account.proxy.blackhole();
     account.proxy.heal();
 
-    let tried = timeout(LONG / 2, locks.on("k").try_acquire()).await;
+    let tried = locks.on("k").try_acquire().await;
 
-    assert!(tried.expect("it waits for the response timeout").unwrap().is_some());
+    assert!(tried.unwrap().is_some());
 }

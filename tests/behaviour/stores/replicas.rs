@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockClientBuilder, LockErrorKind, MemoryStore};
 use redis::AsyncCommands;
-use testkit::{Cluster, Plan, RedisServer, SentinelSetup, eventually, unique_key};
+use testkit::{Cluster, Plan, Proxy, RedisServer, SentinelSetup, eventually, patient, unique_key};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
@@ -349,4 +349,22 @@ async fn lock_under_sentinels_counts_once_the_replicas_have_it() {
     setup.wait_for_master(Some(former));
     // This succeeds once the other servers replicate from the new master.
     client.on(&after).wait(LONG).run(|_| async {}).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replica_that_lags_slows_calls_down_and_costs_no_connection() {
+    let primary = RedisServer::with_arguments(&["--repl-diskless-sync-delay", "0"]);
+    let (link, front) = (Proxy::blind(primary.address()), Proxy::start(primary.address()));
+    let port = link.address().port().to_string();
+    let _replica = RedisServer::with_arguments(&["--replicaof", "127.0.0.1", &port]);
+    let client = patient(front.url()).min_replicas(1).wait(LONG).connect().await.unwrap();
+    client.on("warm").run(|_| async {}).await.unwrap();
+    let connections = front.connections();
+    link.delay_replies(ms(250));
+
+    for _ in 0..5 {
+        client.on("slow").wait(Duration::ZERO).run(|_| async {}).await.unwrap();
+    }
+
+    assert_eq!(front.connections(), connections);
 }

@@ -145,7 +145,7 @@ async fn waiter_is_woken_again_after_its_connections_to_a_node_have_died() {
     let cluster = Cluster::planned(Plan { proxies: true, ..Plan::default() });
     let key = cluster.key_at(0, "deaf");
     let queue = format!("distlock:{{{key}}}:queue");
-    let waiter = unpolled(patient(cluster.url()));
+    let waiter = unpolled(patient(cluster.url()).response_timeout(SOON));
     for _ in 0..2 {
         let guard = unpolled(patient(cluster.url())).on(&key).acquire().await.unwrap();
         let (waited, released_at) = tokio::join!(waiter.on(&key).wait(2 * LONG).acquire(), async {

@@ -122,3 +122,13 @@ async fn silent_connection_is_not_used_for_the_release() {
     // One time-out for the reply that was lost; the release would add another one.
     assert!(start.elapsed() < 2 * response_timeout, "{:?}", start.elapsed());
 }
+
+#[tokio::test]
+async fn single_try_is_not_spent_on_a_connection_that_fell_silent() {
+    let scene = Scene::new();
+    let client = scene.warm(scene.patient().response_timeout(SLACK)).await;
+    scene.proxy.blackhole();
+    scene.proxy.heal();
+
+    assert!(client.on(&scene.key).try_acquire().await.unwrap().is_some());
+}

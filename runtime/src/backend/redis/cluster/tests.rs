@@ -113,8 +113,7 @@ async fn a_silent_node_spoils_no_renewal_of_the_others() {
     assert_eq!(renewed, [Renewed::Unanswered, Renewed::Renewed, Renewed::Renewed]);
     let connections = || calls_of(&cluster.nodes()[1], "hello");
     let before = connections();
-    // After enough timeouts the connection is closed. The next channel reuses the other
-    // connections.
+    // The timeout has closed the connection. The next channel reuses the other connections.
     for _ in 0..3 {
         let outcome = channel.renew(&batch[..1]).await;
         assert_eq!(kind_of(outcome), StoreErrorKind::Unavailable);

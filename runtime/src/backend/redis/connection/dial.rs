@@ -1,7 +1,6 @@
 //! Connects to a server and signs in, in the dialect that it or a proxy in front of it speaks.
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use redis::aio::{AsyncPushSender, MultiplexedConnection};
@@ -42,8 +41,6 @@ pub(crate) struct Dialed {
     pub(crate) redis: MultiplexedConnection,
     /// The connection ends when this is dropped.
     pub(crate) io_task: IoTask,
-    /// The peer's address; `None` for a Unix socket.
-    pub(crate) peer: Option<SocketAddr>,
     pub(crate) dialect: Dialect,
 }
 
@@ -160,7 +157,7 @@ impl<'a> Login<'a> {
 /// Starts the protocol on a new socket. The `redis` crate sends only `HELLO`: it would report any
 /// reply to `AUTH` as a wrong password, and drop the code of a reply to `SELECT`.
 async fn begin(
-    Socket { mut stream, peer }: Socket,
+    mut stream: Socket,
     dialect: Dialect,
     login: Option<Login<'_>>,
     observers: &Observers,
@@ -194,7 +191,7 @@ async fn begin(
     if let Some(login) = login.filter(|_| dialect != Dialect::Resp3) {
         sign_in(&mut redis, login, dialect).await?;
     }
-    Ok(Dialed { redis, io_task, peer, dialect })
+    Ok(Dialed { redis, io_task, dialect })
 }
 
 /// Signs in by `AUTH`.

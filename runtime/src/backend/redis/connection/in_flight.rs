@@ -9,8 +9,8 @@ use std::fmt;
 use std::future::{Future, poll_fn};
 use std::panic::{self, AssertUnwindSafe};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -32,10 +32,6 @@ pub(crate) struct InFlight {
     /// Whether the next write must not wait for others. Relaxed: it guards no other data.
     is_urgent: AtomicBool,
     state: Mutex<State>,
-    /// The number of reads from the socket so far. Relaxed: it orders nothing.
-    reads: AtomicU64,
-    /// Starts a check of whether the server answers on a new connection.
-    on_silence: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
 /// Invariant: while a request is under way, a [`Timer`] runs. If it ended with its runtime, it woke the
@@ -59,8 +55,6 @@ struct State {
     last_trip: Duration,
     /// The number of `Role::Ends` requests sent so far.
     endings: u64,
-    /// The value of `reads` at the last call of `on_silence`, so each silence is checked once.
-    silent_at: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -103,8 +97,6 @@ struct Timer {
 enum TimerStep {
     Stop,
     Overdue,
-    /// The server has said nothing for longer than usual.
-    Silent,
     Wait(Duration),
 }
 
@@ -119,36 +111,8 @@ impl InFlight {
             counted: Timestamp::ZERO,
             last_trip: Duration::ZERO,
             endings: 0,
-            silent_at: None,
         };
-        Arc::new(Self {
-            limit,
-            is_urgent: AtomicBool::new(false),
-            state: Mutex::new(state),
-            reads: AtomicU64::new(0),
-            on_silence: OnceLock::new(),
-        })
-    }
-
-    /// Registers `check`, which is called on the connection's runtime when the server has been
-    /// silent for longer than usual.
-    pub(crate) fn on_silence(&self, check: Box<dyn Fn() + Send + Sync>) {
-        // Each connection calls this only once.
-        let _ = self.on_silence.set(check);
-    }
-
-    /// The number of reads from the socket so far.
-    pub(crate) fn reads(&self) -> u64 {
-        self.reads.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn note_read(&self) {
-        self.reads.fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// Times out all requests at once, because the connection is dead.
-    pub(crate) fn give_up_all(&self) {
-        self.expire(Timestamp::NEVER);
+        Arc::new(Self { limit, is_urgent: AtomicBool::new(false), state: Mutex::new(state) })
     }
 
     /// How long a request may wait for its reply.
@@ -229,12 +193,13 @@ impl InFlight {
     pub(crate) fn given_up(&self, sent: Sent) -> bool {
         let now = CLOCK.now();
         let mut state = self.state.lock();
+        let has_timed_out = state.find(sent.number).is_none();
         state.end(sent.number);
         state.unanswered += 1;
         let begun_at = sent.sent_at.max(state.counted);
         state.silence += now.since(begun_at);
         state.counted = now;
-        state.unanswered >= UNANSWERED_TO_CLOSE && state.silence >= self.limit
+        (has_timed_out || state.unanswered >= UNANSWERED_TO_CLOSE) && state.silence >= self.limit
     }
 
     /// Marks the next write as urgent: it does not wait to be merged with other requests.
@@ -284,24 +249,8 @@ impl InFlight {
             state.has_timer = false;
             return TimerStep::Stop;
         };
-        let (now, oldest) = (CLOCK.now(), oldest.sent_at);
-        let rest = (oldest + self.limit).since(now);
-        if rest.is_zero() {
-            return TimerStep::Overdue;
-        }
-        let reads = self.reads();
-        if self.on_silence.get().is_none() || state.silent_at == Some(reads) {
-            // Both conditions may change, and the silence check for a later request must not wait
-            // for this request's timeout.
-            return TimerStep::Wait(rest.min(SILENT_AFTER));
-        }
-        let usual = (state.last_trip * SILENT_TRIPS).max(SILENT_AFTER);
-        let silent_for = now.since(oldest.max(state.counted));
-        if silent_for >= usual {
-            state.silent_at = Some(reads);
-            return TimerStep::Silent;
-        }
-        TimerStep::Wait(rest.min(usual - silent_for))
+        let rest = (oldest.sent_at + self.limit).since(CLOCK.now());
+        if rest.is_zero() { TimerStep::Overdue } else { TimerStep::Wait(rest) }
     }
 
     /// Gives up the requests that were overdue at `now`.
@@ -358,11 +307,6 @@ impl Timer {
             match self.in_flight.next_step() {
                 TimerStep::Stop => self.done = true,
                 TimerStep::Wait(rest) => sleep(rest).await,
-                TimerStep::Silent => {
-                    if let Some(check) = self.in_flight.on_silence.get() {
-                        check();
-                    }
-                }
                 TimerStep::Overdue => {
                     let now = CLOCK.now();
                     // A runtime that was blocked handles its timers before its sockets: the reply may have
@@ -411,10 +355,8 @@ fn wake_all(wakers: Vec<Waker>) {
     }
 }
 
-/// The minimum number of unanswered requests before a connection counts as dead.
+/// The minimum number of cancelled requests before a connection counts as dead.
 const UNANSWERED_TO_CLOSE: u32 = 2;
 /// The server counts as silent after this multiple of the last round-trip time.
 const SILENT_TRIPS: u32 = 3;
-/// The shortest silence that justifies opening another connection.
-const SILENT_AFTER: Duration = Duration::from_millis(100);
 const CLOCK: Clock = Clock::Boot;

@@ -41,7 +41,6 @@ pub(crate) mod io_task;
 pub(crate) mod open;
 pub(crate) mod rights;
 mod sharding;
-pub(crate) mod silence;
 pub(crate) mod socket;
 pub(crate) mod state;
 #[cfg(feature = "rustls")]

@@ -9,12 +9,12 @@ use redis::ConnectionAddr::TcpTls;
 use redis::aio::MultiplexedConnection;
 use tokio::time::{Instant, sleep};
 
+use super::Connection;
 use super::dial::{Dialect, Dialed, Observers};
 use super::failure::explain;
 use super::in_flight::InFlight;
 use super::introduction::{ServerRole, introduce};
 use super::state::{ConnectionState, Owner, PushReceiver};
-use super::{Connection, silence};
 use crate::backend::race::first_address;
 use crate::backend::redis::command::error;
 use crate::backend::redis::command::role::Role;
@@ -99,7 +99,7 @@ async fn attempt(
     let sent = state.in_flight.begin(Role::Harmless);
     let role = introduce(server, &mut dialed, found).await;
     state.in_flight.answered(sent);
-    let Dialed { mut redis, io_task, peer, dialect } = dialed;
+    let Dialed { mut redis, io_task, dialect } = dialed;
     if role? == ServerRole::Replica {
         return Ok(None);
     }
@@ -109,9 +109,6 @@ async fn attempt(
     let (server, refusing_since) = (Arc::clone(server), OnceLock::new());
     let connection =
         Arc::new(Connection { redis, io_task, dialect, refusing_since, state, server });
-    if peer.is_some() {
-        silence::watch(&connection, found.clone());
-    }
     Ok(Some(Opened { connection, is_subscribed }))
 }
 

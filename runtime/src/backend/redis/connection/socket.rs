@@ -29,11 +29,7 @@ pub(crate) struct Sockets {
 }
 
 /// An open socket of any kind.
-pub(super) struct Socket {
-    pub(super) stream: Pin<Box<dyn AsyncStream + Send>>,
-    /// `None` for a Unix socket.
-    pub(super) peer: Option<SocketAddr>,
-}
+pub(super) type Socket = Pin<Box<dyn AsyncStream + Send>>;
 
 impl Sockets {
     /// The addresses of a server. `None` stands for a socket that has none.
@@ -54,8 +50,7 @@ impl Sockets {
     pub(super) async fn open(&self, info: &ConnectionInfo) -> RedisResult<Socket> {
         #[cfg(feature = "__simulator")]
         if let Some(opening) = crate::util::simulated::world().map(|world| world.open_socket()) {
-            let peer = Some((std::net::Ipv4Addr::LOCALHOST, 0).into());
-            return Ok(Socket { stream: Box::into_pin(opening.await?), peer });
+            return Ok(Box::into_pin(opening.await?));
         }
         let unsupported = || {
             let text = "this kind of address is not supported";
@@ -64,21 +59,17 @@ impl Sockets {
         match info.addr() {
             ConnectionAddr::Tcp(host, port) => {
                 let stream = self.connect(host, *port, info.tcp_settings()).await?;
-                let peer = stream.peer_addr().ok();
-                Ok(Socket { stream: Box::pin(stream), peer })
+                Ok(Box::pin(stream))
             }
             #[cfg(feature = "rustls")]
             ConnectionAddr::TcpTls { host, port, .. } => {
                 let encryption = self.encryption.as_ref().ok_or_else(unsupported)?;
                 let connect = || self.connect(host, *port, info.tcp_settings());
                 let stream = encryption.connect(host, connect).await?;
-                let peer = stream.get_ref().0.peer_addr().ok();
-                Ok(Socket { stream: Box::pin(stream), peer })
+                Ok(Box::pin(stream))
             }
             #[cfg(unix)]
-            ConnectionAddr::Unix(path) => {
-                Ok(Socket { stream: Box::pin(UnixStream::connect(path).await?), peer: None })
-            }
+            ConnectionAddr::Unix(path) => Ok(Box::pin(UnixStream::connect(path).await?)),
             _ => Err(unsupported()),
         }
     }

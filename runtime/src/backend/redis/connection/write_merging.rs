@@ -60,7 +60,6 @@ impl<S: AsyncRead + Unpin> AsyncRead for MergingStream<S> {
         ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
         if buffer.filled().len() > before {
             self.is_reply_due = false;
-            self.in_flight.note_read();
         }
         Poll::Ready(Ok(()))
     }

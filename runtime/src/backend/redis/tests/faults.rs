@@ -49,33 +49,15 @@ async fn a_channel_closes_when_the_server_falls_silent() {
     let ours = lock("k", "ours");
     hold(contender.channel(), &ours).await;
     server.pause();
-    for open_after in [true, false] {
-        let started = Instant::now();
-        let error = contender.channel().release(&ours, CLAIM).await.unwrap_err();
-        assert_eq!(error.kind, StoreErrorKind::Unavailable);
-        assert!(started.elapsed() < PATIENCE + SLACK);
-        assert_eq!(contender.channel().is_open(), open_after);
-    }
+    let started = Instant::now();
+    let error = contender.channel().release(&ours, CLAIM).await.unwrap_err();
+    assert_eq!(error.kind, StoreErrorKind::Unavailable);
+    assert!(started.elapsed() < PATIENCE + SLACK);
+    assert!(!contender.channel().is_open());
     contender.hears(Heard::Interrupted).await;
     server.resume();
     let error = contender.channel().acquire(&ours, LEASE).await.unwrap_err();
     assert!(error.message.contains("was closed"), "{error}");
-}
-
-#[tokio::test]
-async fn a_late_answer_keeps_the_channel_open() {
-    let server = RedisServer::start();
-    let backend = impatient(server.config(), PATIENCE);
-    let channel = backend.open().await.unwrap();
-    hold(&*channel, &lock("first", "ours")).await;
-    for round in 0..3 {
-        server.pause();
-        let held = lock("k", "ours");
-        assert_eq!(kind_of(channel.acquire(&held, LEASE).await), StoreErrorKind::Unavailable);
-        server.resume();
-        assert!(channel.inspect(&held.key).await.unwrap().is_some(), "round {round}");
-    }
-    assert!(channel.is_open());
 }
 
 #[tokio::test]
