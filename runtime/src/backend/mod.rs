@@ -184,7 +184,8 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
     /// replying. A closed channel never reopens.
     fn is_open(&self) -> bool;
 
-    /// How long a request takes at most, until there is a reply or an error.
+    /// How long a request takes at most, until there is a reply or an error. Time in which its
+    /// runtime does not run comes on top.
     fn answers_within(&self) -> Duration;
 
     /// Closes the channel, or the part of it that serves `key`, if a reply is outstanding. Called

@@ -1,25 +1,38 @@
 //! Timeouts that do not mistake a blocked runtime for a slow peer.
+//!
+//! A timeout is counted in [slices](SLICES). However long the runtime is blocked or the process is
+//! frozen, that uses up only one of them.
 
 use std::future::{Future, poll_fn};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// Returns the output of `future`, or `None` if it is not ready within `limit`.
 pub(crate) async fn within<F: Future>(
     limit: Duration,
     mut future: Pin<&mut F>,
 ) -> Option<F::Output> {
-    if let Ok(output) = timeout(limit, future.as_mut()).await {
-        return Some(output);
+    let mut end = Instant::now();
+    for _ in 0..SLICES {
+        end += limit / SLICES + stall(end.elapsed());
+        if let Ok(output) = timeout_at(end, future.as_mut()).await {
+            return Some(output);
+        }
     }
     // A runtime that was blocked handles its timers before its sockets: the reply may have arrived and
     // not been read yet.
     Box::pin(timeout(READING_TIME, future)).await.ok()
+}
+
+/// For how long our own side did not run, given that a timer has fired so `late`.
+pub(crate) fn stall(late: Duration) -> Duration {
+    // Timers are rounded up to milliseconds, which must not add up.
+    late.saturating_sub(READING_TIME)
 }
 
 /// Returns the output of `future`, which talks with a peer, or `None` if one round trip takes
@@ -48,7 +61,7 @@ pub(crate) async fn each_trip_within<F: Future>(
             }
         }
     };
-    timeout(limit.saturating_mul(MOST_TRIPS), trips).await.ok()?
+    within(limit.saturating_mul(MOST_TRIPS), pin!(trips)).await?
 }
 
 /// A waker that notes its use, and wakes the `task`.
@@ -65,6 +78,9 @@ impl Wake for Noting {
     }
 }
 
+/// How often a timeout checks that its own side still runs.
+pub(crate) const SLICES: u32 = 10;
+
 /// How long a reply that has arrived may take to be read.
 pub(crate) const READING_TIME: Duration = Duration::from_millis(2);
 
@@ -73,9 +89,7 @@ pub(crate) const MOST_TRIPS: u32 = 20;
 
 #[cfg(test)]
 mod tests {
-    use std::pin::pin;
-
-    use tokio::time::{Instant, sleep};
+    use tokio::time::sleep;
 
     use super::*;
 
@@ -96,7 +110,7 @@ mod tests {
     async fn limit_is_for_each_round_trip_but_their_sum_is_bounded_too() {
         assert_eq!(outcome(&[900; 5]).await, (true, 4_500));
         assert_eq!(outcome(&[900, 5_000]).await, (false, 1_902));
-        assert_eq!(outcome(&[900; 100]).await, (false, 20_000));
+        assert_eq!(outcome(&[900; 100]).await, (false, 20_002));
     }
 
     #[tokio::test(start_paused = true)]

@@ -30,7 +30,7 @@ use super::step::{Step, Tables};
 use crate::backend::reporter::Reporter;
 use crate::backend::{BoxFuture, StoreError, StoreResult};
 use crate::util::mutex::Mutex;
-use crate::util::timeout::each_trip_within;
+use crate::util::timeout::{SLICES, each_trip_within, stall};
 
 pub(super) struct Connection {
     config: Arc<MysqlConfig>,
@@ -52,8 +52,9 @@ pub(super) struct Connection {
 struct State {
     session: Session,
     waiting: Queue,
-    /// The steps that wait for a reply. Those that have one are removed lazily.
-    unanswered: Vec<Arc<Responder>>,
+    /// The steps that wait for a reply, each with the start of its timeout. Those that have a reply
+    /// are removed lazily.
+    unanswered: Vec<(Arc<Responder>, Instant)>,
     /// Whether the task that [enforces timeouts](Connection::enforce_timeouts) is running.
     is_timed: bool,
     /// When the database last completed a step.
@@ -150,7 +151,7 @@ impl Connection {
         drop(state);
         let text = format!("the connection to the database at {} is lost", self.config.name);
         let lost = StoreError::unavailable(text);
-        unanswered.iter().for_each(|responder| responder.respond(Err(lost.clone())));
+        unanswered.iter().for_each(|(responder, _)| responder.respond(Err(lost.clone())));
         if !matches!(session, Session::Closed) {
             self.closed.notify_one();
             self.reporter.closed();
@@ -191,14 +192,14 @@ impl Connection {
         if matches!(state.session, Session::Closed) {
             return reply;
         }
-        state.unanswered.push(Arc::clone(&responder));
+        state.unanswered.push((Arc::clone(&responder), asked_at));
         let patience = step.patience.unwrap_or(self.config.response_timeout);
         state.waiting.push(QueuedStep::new(Arc::clone(step), responder, patience));
         let is_timed = mem::replace(&mut state.is_timed, true);
         let session = mem::replace(&mut state.session, Session::Busy);
         drop(state);
         if !is_timed {
-            self.spawn(Self::enforce_timeouts(Arc::downgrade(self)));
+            self.spawn(Self::enforce_timeouts(Arc::downgrade(self), Instant::now()));
         }
         match session {
             Session::Idle(conn) => self.start(conn),
@@ -225,24 +226,34 @@ impl Connection {
     }
 
     /// The task that fails steps when they time out. It exits once the connection stays idle.
-    async fn enforce_timeouts(connection: Weak<Self>) {
+    async fn enforce_timeouts(connection: Weak<Self>, mut due: Instant) {
         let mut was_idle = false;
-        while let Some(next) = connection.upgrade().and_then(|it| it.fail_overdue(&mut was_idle)) {
-            sleep_until(next).await;
+        while let Some(next) =
+            connection.upgrade().and_then(|it| it.fail_overdue(due, &mut was_idle))
+        {
+            due = next;
+            sleep_until(due).await;
         }
     }
 
-    /// Fails overdue steps. Returns when to check again, or `None` after two idle checks in a row.
-    fn fail_overdue(&self, was_idle: &mut bool) -> Option<Instant> {
+    /// Fails overdue steps, not counting the time since this check was `due`. Returns when to check
+    /// again, or `None` after two idle checks in a row.
+    fn fail_overdue(&self, due: Instant, was_idle: &mut bool) -> Option<Instant> {
         let limit = self.config.answers_within();
         let mut state = self.state.lock();
         // Keep steps whose callers are gone: their timeout can still reveal a dead connection.
-        state.unanswered.retain(|responder| !responder.has_responded());
-        let is_late = |responder: &&Arc<Responder>| responder.asked_at.elapsed() >= limit;
-        let (late, others): (Vec<_>, Vec<_>) = state.unanswered.iter().partition(is_late);
-        let next = others.iter().map(|responder| responder.asked_at + limit).min();
+        state.unanswered.retain(|(responder, _)| !responder.has_responded());
+        let now = Instant::now();
+        let (mut late, mut next) = (Vec::new(), now + limit / SLICES);
+        for (responder, since) in &mut state.unanswered {
+            *since = now.min(*since + stall(now - due));
+            if *since + limit <= now {
+                late.push(Arc::clone(responder));
+            } else {
+                next = next.min(*since + limit);
+            }
+        }
         let is_silent = late.iter().any(|responder| state.heard_at < responder.asked_at);
-        let late: Vec<_> = late.into_iter().cloned().collect();
         let is_idle = state.unanswered.is_empty();
         if mem::replace(was_idle, is_idle) && is_idle {
             state.is_timed = false;
@@ -256,7 +267,7 @@ impl Connection {
         if is_silent {
             self.close();
         }
-        next.or_else(|| Some(Instant::now() + limit))
+        Some(next)
     }
 
     /// Sends batches of queued steps until the queue is empty.

@@ -1,11 +1,12 @@
 //! One node of a quorum: when to connect to it again, and what is still to be deleted there.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::runtime::Handle;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::ballot::Ballot;
 use super::owed_deletes::{OwedDelete, OwedDeletes};
@@ -13,6 +14,7 @@ use crate::backend::{Backend, Channel, NodeChannel, StoreError, StoreResult};
 use crate::util::backoff::{self, Chance};
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::mutex::Mutex;
+use crate::util::timeout::within;
 
 /// One node, shared by all channels of a client.
 pub(super) struct Node {
@@ -65,7 +67,7 @@ impl Node {
             // then polled once, which is enough for an in-process store to reply.
             return request.await;
         }
-        timeout(self.answers_within(), request).await.unwrap_or_else(|_| Err(self.silent()))
+        within(self.answers_within(), pin!(request)).await.unwrap_or_else(|| Err(self.silent()))
     }
 
     fn silent(&self) -> StoreError {

@@ -4,12 +4,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use super::batch::acquire::Acquire;
 use super::batch::fenced_acquire::FencedAcquire;
 use super::batch::release::{self, Release};
-use super::batch::{Batches, group, renew};
+use super::batch::{Batches, renew};
 use super::command::group::Admission;
 use super::command::request::{AcquireMode, Request};
 use super::command::slot::slot;
@@ -87,12 +85,11 @@ impl RedisChannel {
         let (groups, connection) = (Arc::clone(&self.batches.groups), Arc::clone(&self.connection));
         let lock = lock.clone();
         Box::pin(async move {
-            let began = Instant::now();
             if let Some(acquired) = groups.enter(&connection, &lock, lease).await? {
                 return Ok(acquired);
             }
             let request = Request::enter(&lock, lease, connection.server.admission());
-            let reply = Box::pin(group::send_again(&connection, request, began)).await?;
+            let reply = Box::pin(connection.send(&request)).await?;
             reply::entered(reply, &lock, connection.address())
         })
     }
@@ -102,13 +99,12 @@ impl RedisChannel {
         let (groups, connection) = (Arc::clone(&self.batches.groups), Arc::clone(&self.connection));
         let lock = lock.clone();
         Box::pin(async move {
-            let began = Instant::now();
             if let Some(released) = groups.leave(&connection, &lock, claim).await? {
                 return Ok(released);
             }
             let request =
                 Request::leave(&lock, Admission { claim, ..connection.server.admission() });
-            let reply = Box::pin(group::send_again(&connection, request, began)).await?;
+            let reply = Box::pin(connection.send(&request)).await?;
             reply::left(&reply, connection.address())
         })
     }
@@ -143,7 +139,8 @@ impl Channel for RedisChannel {
     }
 
     fn answers_within(&self) -> Duration {
-        self.connection.server.config.response_timeout + READING_TIME + SENT_WITHIN
+        // A token or a place in a group may take a second request.
+        2 * (self.connection.server.config.response_timeout + READING_TIME) + SENT_WITHIN
     }
 
     fn retire(&self, _key: &str) {
@@ -192,9 +189,9 @@ impl Channel for RedisChannel {
         let Some(lease) = take.filter(|_| mode == AcquireMode::Together) else {
             return Box::pin(async move { token::by_script(&connection, &lock, take).await });
         };
-        let (batcher, limit) = (Arc::clone(&self.fenced_acquires), self.answers_within());
+        let batcher = Arc::clone(&self.fenced_acquires);
         let acquire = FencedAcquire { lock, lease };
-        Box::pin(async move { token::by_transaction(&batcher, &connection, acquire, limit).await })
+        Box::pin(async move { token::by_transaction(&batcher, &connection, acquire).await })
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {

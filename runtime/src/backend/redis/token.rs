@@ -3,8 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout_at};
-
 use super::batch::fenced_acquire::{FencedAcquire, Progress};
 use super::command::fence::FenceKey;
 use super::command::reply;
@@ -14,15 +12,13 @@ use crate::backend::batch::Batcher;
 use crate::backend::redis::server::Fact;
 use crate::backend::{Issued, Lock, StoreErrorKind, StoreResult};
 
-/// Takes a free lock and issues its token. What the transaction leaves undone is done by a script,
-/// all within `limit`.
+/// Takes a free lock and issues its token. What the transaction leaves undone is done by a script.
 pub(super) async fn by_transaction(
     batcher: &Arc<Batcher<FencedAcquire>>,
     connection: &Arc<Connection>,
     acquire: FencedAcquire,
-    limit: Duration,
 ) -> StoreResult<Issued> {
-    let (lock, lease, deadline) = (acquire.lock.clone(), acquire.lease, Instant::now() + limit);
+    let (lock, lease) = (acquire.lock.clone(), acquire.lease);
     let take = match batcher.submit(connection, acquire).await {
         Ok(Progress::Done(issued)) => return Ok(issued),
         Ok(Progress::NotExecuted) => Some(lease),
@@ -32,8 +28,7 @@ pub(super) async fn by_transaction(
         Err(error) => return Err(error),
     };
     // Boxed so that this rare path does not enlarge every request's future.
-    let issued = timeout_at(deadline, Box::pin(by_script(connection, &lock, take))).await;
-    issued.unwrap_or_else(|_| Err(connection.state().silent()))
+    Box::pin(by_script(connection, &lock, take)).await
 }
 
 /// Issues a token by one script, which may take the lock first.

@@ -2,7 +2,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use async_io::Timer;
 use futures_util::future::{Either, select};
@@ -13,6 +13,7 @@ use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
     Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreResult,
 };
+use crate::util::timeout::SLICES;
 
 #[derive(Debug)]
 pub(super) struct ZookeeperChannel {
@@ -54,18 +55,14 @@ async fn with_timeout<T>(
 ) -> StoreResult<T> {
     let limit = config.response_timeout;
     let mut work = pin!(work);
-    loop {
-        let until = Instant::now() + limit;
+    for _ in 0..SLICES {
         // `work` is polled first, so that a reply counts even if a blocked runtime polls it late.
-        if let Either::Left((result, _)) = select(work.as_mut(), Timer::at(until)).await {
+        if let Either::Left((result, _)) = select(work.as_mut(), Timer::after(limit / SLICES)).await
+        {
             return result;
         }
-        if until.elapsed() < FROZEN_AFTER {
-            let text = format!("{config:?} did not answer within {limit:?}");
-            return Err(StoreError::unavailable(text));
-        }
-        // This process was frozen, not the servers: restart the timeout.
     }
+    Err(StoreError::unavailable(format!("{config:?} did not answer within {limit:?}")))
 }
 
 impl Channel for ZookeeperChannel {
@@ -153,6 +150,3 @@ impl AdminChannel for ZookeeperChannel {
         Box::pin(async { Ok(()) })
     }
 }
-
-/// If a timer fires this late, the process was frozen, not just delayed by a busy machine.
-const FROZEN_AFTER: Duration = Duration::from_secs(1);

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redis::Value;
-use tokio::time::{Instant, timeout_at};
 
 use super::scripted;
 use crate::backend::batch::{Batched, Batcher, fail_all};
@@ -18,7 +17,6 @@ use crate::backend::redis::connection::Connection;
 use crate::backend::{Acquired, Lock, Released, Renewal, Renewed, StoreResult};
 use crate::options::LockKind;
 use crate::util::instance::is_owner;
-use crate::util::timeout::READING_TIME;
 
 /// The pending batches of one connection.
 #[derive(Default)]
@@ -144,20 +142,6 @@ pub(crate) async fn renew(
         send_batch(connection, GroupStep::Renew, batch, connection.server.admission()).await?;
     let read = |reply| reply::renewed_one(&reply, connection.address());
     replies.into_iter().map(|reply| reply.map(read).transpose()).collect()
-}
-
-/// Sends the request that follows a reply `None` on a single server. Both together take no longer
-/// than one may, counted from `began`.
-pub(crate) async fn send_again(
-    connection: &Connection,
-    request: Request,
-    began: Instant,
-) -> StoreResult<Value> {
-    let deadline = began + connection.server.config.response_timeout + READING_TIME;
-    match timeout_at(deadline, connection.send(&request)).await {
-        Ok(reply) => Ok(reply?),
-        Err(_) => Err(connection.state().silent()),
-    }
 }
 
 /// Whether `lock` may be able to join the holder that a `SET` has found. Only a script can tell.

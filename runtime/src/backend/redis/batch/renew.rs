@@ -1,7 +1,6 @@
 //! Renewals, several of which go in one script.
 
 use futures_util::future::join_all;
-use tokio::time::Instant;
 
 use super::group;
 use super::parts::{renew_parts, split};
@@ -30,14 +29,13 @@ pub(crate) fn is_shared(renewal: &Renewal) -> bool {
 }
 
 async fn shared(connection: &Connection, batch: &[Renewal]) -> StoreResult<Vec<Renewed>> {
-    let began = Instant::now();
     let together = group::renew(connection, batch).await?;
     let results = batch.iter().zip(together).map(|(renewal, renewed)| async move {
         if let Some(renewed) = renewed {
             return Ok(renewed);
         }
         let request = Request::renew_in_group(renewal, connection.server.admission());
-        let reply = Box::pin(group::send_again(connection, request, began)).await?;
+        let reply = Box::pin(connection.send(&request)).await?;
         reply::renewed_one(&reply, connection.address())
     });
     join_all(results).await.into_iter().collect()

@@ -21,7 +21,7 @@ use crate::backend::redis::command::role::Role;
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::mutex::Mutex;
 use crate::util::task;
-use crate::util::timeout::READING_TIME;
+use crate::util::timeout::{READING_TIME, SLICES, stall};
 
 #[cfg(test)]
 mod tests;
@@ -59,6 +59,7 @@ struct State {
 
 #[derive(Debug)]
 struct Waiting {
+    /// When its timeout began: later than the send, if the runtime has stalled since.
     sent_at: Timestamp,
     phase: Phase,
 }
@@ -90,6 +91,8 @@ enum Timeout {
 /// The task that wakes the requests which have waited too long.
 struct Timer {
     in_flight: Arc<InFlight>,
+    /// When it should run next.
+    due: Timestamp,
     done: bool,
 }
 
@@ -240,7 +243,7 @@ impl InFlight {
     }
 
     fn timer(self: &Arc<Self>) -> Timer {
-        Timer { in_flight: Arc::clone(self), done: false }
+        Timer { in_flight: Arc::clone(self), due: CLOCK.now(), done: false }
     }
 
     fn next_step(&self) -> TimerStep {
@@ -251,6 +254,14 @@ impl InFlight {
         };
         let rest = (oldest.sent_at + self.limit).since(CLOCK.now());
         if rest.is_zero() { TimerStep::Overdue } else { TimerStep::Wait(rest) }
+    }
+
+    /// Moves the timeouts back by the time that has passed since the timer was `due`.
+    fn discount_stall(&self, due: Timestamp) {
+        let now = CLOCK.now();
+        for waiting in &mut self.state.lock().under_way {
+            waiting.sent_at = now.min(waiting.sent_at + stall(now.since(due)));
+        }
     }
 
     /// Gives up the requests that were overdue at `now`.
@@ -303,10 +314,16 @@ impl Waiting {
 
 impl Timer {
     async fn run(mut self) {
+        self.in_flight.discount_stall(self.due);
         while !self.done {
             match self.in_flight.next_step() {
                 TimerStep::Stop => self.done = true,
-                TimerStep::Wait(rest) => sleep(rest).await,
+                TimerStep::Wait(rest) => {
+                    let slice = rest.min(self.in_flight.limit / SLICES);
+                    self.due = CLOCK.now() + slice;
+                    sleep(slice).await;
+                    self.in_flight.discount_stall(self.due);
+                }
                 TimerStep::Overdue => {
                     let now = CLOCK.now();
                     // A runtime that was blocked handles its timers before its sockets: the reply may have

@@ -97,7 +97,7 @@ impl ConnectionState {
         }
     }
 
-    pub(crate) fn silent(&self) -> StoreError {
+    fn silent(&self) -> StoreError {
         let limit = self.in_flight.limit();
         let message = format!("redis at {} did not answer within {limit:?}", self.address);
         StoreError::unavailable(message)

@@ -143,7 +143,7 @@ async fn without_the_right_to_issue_a_token_nothing_is_taken() {
 
 /// The first reply says that there is no counter, and the second request gets no reply.
 #[tokio::test]
-async fn a_token_in_two_steps_takes_no_longer_than_one() {
+async fn a_token_in_two_steps_ends_within_the_limit_of_its_channel() {
     let server = RedisServer::start();
     let mut config = server.config();
     config.response_timeout = Duration::from_secs(3);
