@@ -38,6 +38,8 @@ struct Inner {
     queue_time: Option<Duration>,
     /// The store refused permanently, as for a wrong password or a missing permission.
     refused: bool,
+    /// The server of the key is unavailable. Not every `Backend` means that.
+    is_outage: bool,
     /// Whether the line ends in `message` are the library's own.
     has_lines: bool,
     /// The status with which a key function or a body limit has rejected a request.
@@ -102,6 +104,7 @@ impl LockError {
             retry_after: None,
             queue_time: None,
             refused: false,
+            is_outage: false,
             has_lines: false,
             status: None,
             source: None,
@@ -162,6 +165,16 @@ impl LockError {
         let mut error = Self::config(error.to_string());
         error.0.has_lines = true;
         error
+    }
+
+    #[must_use]
+    pub(crate) fn in_outage(mut self) -> Self {
+        self.0.is_outage = true;
+        self
+    }
+
+    pub(crate) fn is_outage(&self) -> bool {
+        self.0.is_outage
     }
 
     /// Marks the error as permanent: a retry would fail too.

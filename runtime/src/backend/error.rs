@@ -10,6 +10,7 @@ pub(crate) type StoreResult<T> = Result<T, StoreError>;
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct StoreError {
     pub(crate) kind: StoreErrorKind,
+    pub(crate) cause: Cause,
     pub(crate) message: Arc<str>,
     /// Whether the request is known not to have left this process, so that nothing needs undoing.
     pub(crate) is_unsent: bool,
@@ -29,9 +30,22 @@ pub(crate) enum StoreErrorKind {
     Unavailable,
 }
 
+/// What a failure says about the server, and so whether it can be an outage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Cause {
+    /// The connection failed or timed out. That is an outage unless another connection answers.
+    Connection,
+    /// The server said that it cannot grant locks now. That is an outage whatever else it answers.
+    Server,
+    /// The trouble is with this request, this key or this client. That is never an outage.
+    Request,
+}
+
 impl StoreError {
     pub(crate) fn new(kind: StoreErrorKind, message: impl Into<Arc<str>>) -> Self {
-        Self { kind, message: message.into(), is_unsent: false, is_about_login: false }
+        let cause =
+            if kind == StoreErrorKind::Unavailable { Cause::Connection } else { Cause::Request };
+        Self { kind, cause, message: message.into(), is_unsent: false, is_about_login: false }
     }
 
     pub(crate) fn refused(message: impl Into<Arc<str>>) -> Self {
@@ -40,6 +54,21 @@ impl StoreError {
 
     pub(crate) fn unavailable(message: impl Into<Arc<str>>) -> Self {
         Self::new(StoreErrorKind::Unavailable, message)
+    }
+
+    /// The server says that it is read-only, loading or full, for example.
+    #[allow(dead_code, reason = "for the stores that have servers")]
+    pub(super) fn declined(message: impl Into<Arc<str>>) -> Self {
+        Self { cause: Cause::Server, ..Self::unavailable(message) }
+    }
+
+    /// A failure that is worth a retry, though the server may be healthy.
+    pub(crate) fn transient(message: impl Into<Arc<str>>) -> Self {
+        Self { cause: Cause::Request, ..Self::unavailable(message) }
+    }
+
+    pub(crate) fn is_transient(&self) -> bool {
+        self.kind == StoreErrorKind::Unavailable && self.cause == Cause::Request
     }
 
     /// This error, for a request that got no connection.
@@ -54,12 +83,15 @@ impl StoreError {
         let may_pass = failures.iter().any(|failure| failure.kind == StoreErrorKind::Unavailable);
         let kind = if may_pass { StoreErrorKind::Unavailable } else { StoreErrorKind::Refused };
         let texts: Vec<_> = failures.iter().map(|failure| &*failure.message).collect();
-        Self::new(kind, texts.join("; "))
+        // A server that refuses this client is not down.
+        let are_down = failures.iter().all(|failure| failure.cause != Cause::Request);
+        let cause = if are_down { Cause::Connection } else { Cause::Request };
+        Self { cause, ..Self::new(kind, texts.join("; ")) }
     }
 
     #[allow(dead_code, reason = "for the stores that have accounts")]
     pub(super) fn about_login(self) -> Self {
-        Self { is_about_login: true, ..self }
+        Self { cause: Cause::Request, is_about_login: true, ..self }
     }
 
     /// The error of [`contend`](super::Channel::contend) on a channel that does not listen.

@@ -107,7 +107,7 @@ pub(crate) mod url;
 pub(crate) mod zookeeper;
 
 pub(crate) use self::capabilities::{Capabilities, HoldsEnd};
-pub(crate) use self::error::{StoreError, StoreErrorKind, StoreResult};
+pub(crate) use self::error::{Cause, StoreError, StoreErrorKind, StoreResult};
 pub(crate) use self::requests::{
     Acquired, BoxFuture, Contended, Freed, Holder, Issued, ListPage, Lock, Occupancy, Released,
     Renewal, Renewed, Replaced,
@@ -130,6 +130,11 @@ pub(crate) trait Backend: fmt::Debug + Send + Sync {
     /// Creates whatever the store needs before it can keep locks, such as tables.
     fn migrate(&self) -> BoxFuture<StoreResult<()>> {
         Box::pin(async { Ok(()) })
+    }
+
+    /// The [shard](Channel::shard) of `key`, as far as it is known without a channel.
+    fn shard(&self, _key: &str) -> usize {
+        0
     }
 
     /// The channel of the calling runtime, if one is open.

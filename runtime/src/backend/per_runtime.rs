@@ -89,7 +89,7 @@ pub(crate) fn current_runtime() -> StoreResult<runtime::Id> {
 
 /// The error for an attempt to connect that was dropped with its runtime.
 pub(crate) fn given_up() -> StoreError {
-    StoreError::unavailable(
+    StoreError::transient(
         "connecting to the lock store was interrupted: the runtime was shut down, or was built \
          without enable_all",
     )

@@ -72,7 +72,7 @@ impl SignIn {
             refusal.asked_at = Instant::now();
         }
         let credentials = self.credentials(limit).await.map_err(|reason| {
-            StoreError::unavailable(format!("the `credentials` closure failed: {reason}"))
+            StoreError::transient(format!("the `credentials` closure failed: {reason}"))
         })?;
         let mut is_retry = false;
         if let Some(refusal) = self.refusals.lock().get_mut(server) {

@@ -11,7 +11,7 @@ use super::holding::name_held_keys;
 use super::refused::Refused;
 use super::request::{Begun, NamedKey, Request, Waiting, yield_and_refuse};
 use super::slots::{HeldSlot, RefusalSlot, Slots};
-use crate::error::{LockError, LockErrorKind};
+use crate::error::LockError;
 use crate::observe::name::Name;
 use crate::observe::telemetry;
 use crate::options::Settings;
@@ -124,8 +124,10 @@ impl Acquire {
 
     #[cold]
     fn refuse(&self, Refused { error, attempt }: Refused) -> Result<Entries, LockError> {
+        // The error of an outage names an owner only if that may still hold the lock.
         if self.on_unavailable == OnUnavailable::RunUnlocked
-            && error.kind() == LockErrorKind::Backend
+            && error.is_outage()
+            && error.owner().is_none()
         {
             telemetry::runs_unlocked(&error);
             attempt.runs_unlocked();

@@ -70,7 +70,8 @@ impl LockClient {
     /// # Errors
     ///
     /// - `Config`: the URL cannot be used; the message says why.
-    /// - `Backend`: the server rejected the client, or did not reply within 3 seconds (`wait`).
+    /// - `Backend`: the server rejected the client, or was unavailable for 3 seconds (`wait`).
+    /// - `Timeout`: the first attempt to connect was still in progress by then.
     ///
     /// # Examples
     ///
@@ -132,6 +133,7 @@ impl LockClientBuilder {
                 claim: Duration::from_millis(500),
                 poll: Pace::VERIFY_AT_MOST,
                 hand_off: HAND_OFF,
+                response_timeout: StoreSettings::default().response_timeout,
                 leave_free: Duration::ZERO,
                 is_read_only: false,
             },
@@ -397,6 +399,7 @@ impl LockClientBuilder {
     /// Defaults to 1 second. More than a day counts as a day.
     pub fn response_timeout(mut self, response_timeout: Duration) -> Self {
         self.store_settings.response_timeout = response_timeout.min(LONGEST_TIMEOUT);
+        self.tuning.response_timeout = self.store_settings.response_timeout;
         self
     }
 
@@ -520,7 +523,8 @@ impl LockClientBuilder {
     /// # Errors
     ///
     /// - `Config`: a setting is invalid; the message names it.
-    /// - `Backend`: the store did not reply in time, or rejected the client.
+    /// - `Backend`: the store is unavailable, or rejected the client.
+    /// - `Timeout`: `wait` expired during the first attempt to connect.
     pub async fn connect(self) -> Result<LockClient, LockError> {
         let wait = self.defaults.resolve()?.wait();
         let client = self.build()?;

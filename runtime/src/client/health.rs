@@ -27,7 +27,8 @@ impl LockClient {
     ///
     /// # Errors
     ///
-    /// - `Backend`: the store did not answer in time, or refused; the message says why.
+    /// - `Backend`: the store is unavailable, or refused; the message says why.
+    /// - `Timeout`: the time was up before the store could answer.
     /// - `Lost`: the store lost the lock before its renewal.
     /// - `ShutDown`: the client was shut down.
     ///
@@ -53,7 +54,7 @@ impl LockClient {
         };
         timeout(bound, checking).await.unwrap_or_else(|_| {
             let text = format!("the lock store did not grant and renew a lock within {bound:?}");
-            Err(LockError::new(LockErrorKind::Backend, text))
+            Err(LockError::new(LockErrorKind::Timeout, text))
         })
     }
 

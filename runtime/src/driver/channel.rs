@@ -27,9 +27,10 @@ impl DriverChannel {
     ) -> StoreResult<Arc<dyn Channel>> {
         let (this, client) = (Arc::clone(self), Arc::clone(client));
         let open = || Box::pin(this.open(client)) as _;
-        self.pool.get_or_open((), open).await.unwrap_or_else(|| {
-            Err(StoreError::unavailable("the runtime shut down while connecting"))
-        })
+        self.pool
+            .get_or_open((), open)
+            .await
+            .unwrap_or_else(|| Err(StoreError::transient("the runtime shut down while connecting")))
     }
 
     /// The channel, if it is open.
@@ -41,6 +42,7 @@ impl DriverChannel {
         let opened = client.backend.open_listening(Arc::<ClientState>::downgrade(&client)).await;
         client.log_warnings();
         let channel = opened?;
+        *client.driver_channel.lock() = Some(Arc::downgrade(&channel));
         let announced = channel.delivers_events();
         if !announced
             && client.capabilities.has_queue

@@ -22,6 +22,7 @@ use crate::protocol::waiters::Command;
 use crate::state::watchdog::HoldId;
 use crate::state::{ClientState, release};
 use crate::util::backoff::Chance;
+use crate::util::clock::Timestamp;
 use crate::util::instance::is_owner;
 
 /// What the jobs of one driver share.
@@ -110,6 +111,7 @@ impl Jobs {
         // attempt.
         let mut unreachable = None;
         while let Some((lock, lease)) = self.contends.next(shard, 1).pop() {
+            let asked_at = client.now();
             let channel = match unreachable.clone() {
                 Some(error) => Some(Err(error)),
                 None => client.unless_shut_down(self.channel.get(client)).await,
@@ -122,9 +124,7 @@ impl Jobs {
                 Ok(channel) => channel.contend(&lock, lease, Pace::KEEP_PLACE).await,
                 Err(error) => Err(unreachable.insert(error).clone().unsent()),
             };
-            if reply.is_ok() {
-                client.health.answered();
-            }
+            self.note_outcome(&lock, asked_at, reply.as_ref().err()).await;
             if client.capabilities.has_queue {
                 reply = reply.map(poll_if_holder_is_foreign);
             }
@@ -145,6 +145,7 @@ impl Jobs {
             Ok(channel) => channel.bring_along(&claim, &companions).await,
             Err(error) => Err(error.unsent()),
         };
+        self.note_outcome(&claim.lock, granted.sent_at, reply.as_ref().err()).await;
         self.client
             .update(|table| table.waiters.confirmed(&claim.lock, companions, reply, granted));
     }
@@ -154,7 +155,9 @@ impl Jobs {
         let client = &self.client;
         let mut request = pin!(async {
             let channel = self.channel.get(client).await?;
-            release::request(client, &channel, &due.lock, due.stays_until).await
+            let sent_at = client.now();
+            let reply = release::request(client, &channel, &due.lock, due.stays_until).await;
+            reply.inspect(|_| client.note_outcome(&due.lock.key, sent_at, None))
         });
         let reply = match timeout(ANSWERED_WITHIN, &mut request).await {
             Ok(reply) => reply,
@@ -196,6 +199,17 @@ impl Jobs {
         if let Ok(reply @ Ok(_)) = timeout(channel.answers_within(), request).await {
             client.update(|table| table.releases.settle(due.id, client.now()));
             release::note_reply(client, &due.lock, None, &reply);
+        }
+    }
+
+    async fn note_outcome(&self, lock: &Lock, asked_at: Timestamp, error: Option<&StoreError>) {
+        let client = &self.client;
+        match error {
+            Some(error) if error.is_unsent => {
+                Box::pin(client.unless_shut_down(client.note_unsent(&lock.key, asked_at, error)))
+                    .await;
+            }
+            error => client.note_outcome(&lock.key, asked_at, error),
         }
     }
 

@@ -179,8 +179,10 @@ fn renewed(client: &Arc<ClientState>, batch: &Batch, outcome: &Outcome, sent_at:
     if unanswered > 0 {
         telemetry::renewal_failed(unanswered, &failure.error);
     }
-    if unanswered < batch.ids.len() {
-        client.health.answered();
+    // An answered batch is for one shard. A retry has failed on all connections.
+    let error = reply_to(0).err().map(|failure| &failure.error);
+    if error.is_none() || batch.is_retry && !failure.is_timeout {
+        client.note_outcome(&batch.renewals[0].lock.key, sent_at, error);
     }
     let now = client.now();
     let mut ended = Vec::new();

@@ -118,7 +118,7 @@ impl Caller {
                 Err(refusal) if refusal.is_late_grant() && self.left() > Some(Duration::ZERO) => {
                     self.late_grant = Some(refusal.into());
                 }
-                Err(refusal @ Refusal::TimedOut(_)) => {
+                Err(refusal @ Refusal::TimedOut) => {
                     break self.late_grant.take().map_or(refusal, |late| *late);
                 }
                 Err(refusal) if self.may_retry(&refusal) => {
@@ -153,7 +153,7 @@ impl Caller {
         // in every waiter.
         let left = self.until.map_or(Duration::ZERO, |until| until.since(now));
         let offered = timeout(left, poll_fn(|cx| self.poll_queue(cx.waker()))).await;
-        let confirmed = match offered.map_err(|_| Refusal::TimedOut(self.settings.wait()))?? {
+        let confirmed = match offered.map_err(|_| Refusal::TimedOut)?? {
             Offered::Hold(hold) => return Ok(Arc::new(hold)),
             Offered::Pending(pending) => Box::pin(self.confirm(pending)),
         };
@@ -263,7 +263,7 @@ impl Caller {
             by_name.failed(&self.name);
             let name = by_name.id(&self.name);
             report.usual_hold = by_name.get_mut(name).usual_hold();
-            if let (Refusal::TimedOut(_), Some(holder), None) =
+            if let (Refusal::TimedOut, Some(holder), None) =
                 (&refusal, &report.owner, &report.trouble)
                 && !self.settings.expects_a_holder()
             {
@@ -275,8 +275,7 @@ impl Caller {
             // Without leases, the end of the other hold cannot be predicted.
             report.expected_end = None;
         }
-        let (begun_at, wait) = (self.begun_at - spent, self.settings.wait() + spent);
-        refusal.error(client, key, self.settings.capacity.kind(), begun_at, wait, &report)
+        refusal.error(client, key, self.settings.capacity.kind(), self.begun_at - spent, &report)
     }
 
     /// Confirms a grant that is stale or lacks its fencing token, and begins the hold.
@@ -340,7 +339,7 @@ impl Caller {
                 return Poll::Pending;
             }
             QueuePlace::None | QueuePlace::Trying(_) => {
-                return Poll::Ready(Err(Refusal::TimedOut(Duration::ZERO)));
+                return Poll::Ready(Err(Refusal::TimedOut));
             }
         };
         let (client, settings) = (&self.client, &self.settings);

@@ -5,17 +5,19 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
+
 use super::Grant;
 use super::pending_grant::PendingGrant;
 use super::refusal::{Refusal, within};
-use crate::backend::{Acquired, Channel, Issued, Lock, StoreError, StoreErrorKind};
+use crate::backend::{Acquired, Channel, Issued, Lock, StoreErrorKind};
 use crate::options::Settings;
 use crate::protocol::hold::Granted;
 use crate::protocol::releases::{Release, ReleaseProgress, SettledBy};
 use crate::state::{ClientState, LockTable, release};
 use crate::util::clock::Timestamp;
-use crate::util::instance;
 use crate::util::owner_id::{Mark, marked};
+use crate::util::{instance, task};
 
 /// A direct try.
 pub(super) struct DirectTry<'a> {
@@ -112,12 +114,7 @@ impl<'a> DirectTry<'a> {
         let client = self.client;
         let channel = match client.backend.channel() {
             Some(channel) => channel,
-            None => {
-                let opening = Box::pin(client.unless_shut_down(client.channel()));
-                let opened = within(self.left(), opening).await?.ok_or(Refusal::ShutDown)?;
-                self.sent_at = client.now();
-                opened.map_err(StoreError::unsent)?
-            }
+            None => Box::pin(self.connect()).await?,
         };
         // No timer is needed if the channel's own timeout ends sooner.
         let is_bounded =
@@ -143,7 +140,16 @@ impl<'a> DirectTry<'a> {
                 Err(error) => Err(error.into()),
             }
         };
-        if let Err(Refusal::Store(error)) = &outcome {
+        let error = if let Err(Refusal::Store(error)) = &outcome { Some(error) } else { None };
+        match error {
+            // A cluster connects to a node as part of the request.
+            Some(error) if error.is_unsent => {
+                within(self.left(), Box::pin(client.note_unsent(&lock.key, self.sent_at, error)))
+                    .await?;
+            }
+            error => client.note_outcome(&lock.key, self.sent_at, error),
+        }
+        if let Some(error) = error {
             self.failed_on = Some(Arc::clone(&channel));
             let must_release = match error.kind {
                 // A waiter reuses this owner, so no release may be sent for it.
@@ -157,9 +163,6 @@ impl<'a> DirectTry<'a> {
             }
         }
         unanswered.channel = None;
-        if let Err(Refusal::Held(_)) = outcome {
-            client.health.answered();
-        }
         match outcome {
             // The store got the request twice, and granted the first: the lock is ours, for an
             // unknown time.
@@ -168,6 +171,23 @@ impl<'a> DirectTry<'a> {
             }
             outcome => outcome,
         }
+    }
+
+    /// Opens the channel. If `wait` ends first, a task goes on, so that later calls learn of a failure.
+    async fn connect(&mut self) -> Result<Arc<dyn Channel>, Refusal> {
+        let (client, key, asked_at) =
+            (Arc::clone(self.client), Arc::clone(&self.lock.key), self.sent_at);
+        let mut opening = Box::pin(async move {
+            let opened =
+                client.unless_shut_down(client.channel()).await.ok_or(Refusal::ShutDown)?;
+            if let Err(error) = &opened {
+                client.unless_shut_down(client.note_unsent(&key, asked_at, error)).await;
+            }
+            opened.map_err(|error| Refusal::Store(error.unsent()))
+        });
+        let opened = within(self.left(), &mut opening).await;
+        self.sent_at = self.client.now();
+        opened.inspect_err(|_| task::spawn(opening.map(drop)))?
     }
 
     /// The owner that holds the lock, given the `value` of its key. That is no owner string if the

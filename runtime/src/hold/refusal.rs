@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::backend::{DriverHome, StoreError, StoreErrorKind};
+use crate::backend::{Cause, DriverHome, StoreError, StoreErrorKind};
 use crate::error::{LockError, LockErrorKind};
 use crate::options::LockKind;
 use crate::protocol::waiters::{ContentionReport, WaitError};
@@ -23,8 +23,8 @@ pub(crate) enum Refusal {
     QueueFull,
     ShutDown,
     Store(StoreError),
-    /// `wait` is over. Contains what was left of it for the last step.
-    TimedOut(Duration),
+    /// `wait` is over.
+    TimedOut,
     /// The lock was granted, but had ended before it could be confirmed.
     GrantGone,
     /// The lock was granted and renewed, but half of the lease was over each time when the answer
@@ -48,10 +48,45 @@ impl Refusal {
         key: &Arc<str>,
         wanted: LockKind,
         begun_at: Timestamp,
-        wait: Duration,
         report: &ContentionReport,
     ) -> LockError {
-        let error = match self {
+        let error = match self.outage(client, key, report) {
+            Some(cause) => store(cause).in_outage().with_owner(live_holder(client, report)),
+            None => self.explain(client, wanted, report),
+        };
+        error.with_key(key).with_waited(client.now().since(begun_at))
+    }
+
+    /// Why the store is unavailable, if that is what has kept the lock from this call.
+    fn outage(
+        &self,
+        client: &ClientState,
+        key: &str,
+        report: &ContentionReport,
+    ) -> Option<StoreError> {
+        let last_failure = match self {
+            Self::Store(error) => Some(error),
+            Self::TimedOut => report.trouble.as_ref(),
+            Self::Held(None) if report.owner.is_none() => report.trouble.as_ref(),
+            _ => return None,
+        };
+        match last_failure {
+            Some(error) if error.cause == Cause::Request => None,
+            // What a server says to a new connection, such as "too many clients", is about that one.
+            Some(error) if error.cause == Cause::Server && !error.is_unsent => Some(error.clone()),
+            Some(error) => client.outage(key).map(|_| error.clone()),
+            None => client.outage(key),
+        }
+    }
+
+    /// The error while the store is available.
+    fn explain(
+        self,
+        client: &ClientState,
+        wanted: LockKind,
+        report: &ContentionReport,
+    ) -> LockError {
+        match self {
             Self::Held(owner) => match (owner.or_else(|| report.owner.clone()), &report.trouble) {
                 // No holder is known, so report the store error that the local waiters ran into.
                 (None, Some(trouble)) => store(trouble.clone()),
@@ -70,17 +105,21 @@ impl Refusal {
                 LockError::new(LockErrorKind::ShutDown, "the lock client was shut down")
             }
             Self::Store(error) => store(error),
-            Self::TimedOut(left) => match &report.trouble {
-                Some(trouble) => store(trouble.clone()),
-                None if report.owner.is_none() => unanswered(client, left, wait),
-                None => {
+            Self::TimedOut => match (report.owner.clone(), report.trouble.clone()) {
+                (None, None) => unanswered(),
+                (None, Some(trouble)) => store(trouble),
+                (owner, trouble) => {
                     let text = "lock not obtained in time: it is busy, so retry or raise `wait`";
-                    held_by_another(text, client, report.owner.clone(), wanted, report)
+                    let error = held_by_another(text, client, owner, wanted, report);
+                    match trouble {
+                        Some(trouble) => error.with_source(trouble),
+                        None => error,
+                    }
                 }
             },
             Self::GrantGone => {
                 let text = "the lock was granted, but was gone before it could be confirmed";
-                store(StoreError::unavailable(text))
+                store(StoreError::transient(text))
             }
             Self::TooSlow { lease } => LockError::new(
                 LockErrorKind::Backend,
@@ -89,8 +128,7 @@ impl Refusal {
                      grant arrived, so it was given back; use a longer lease"
                 ),
             ),
-        };
-        error.with_key(key).with_waited(client.now().since(begun_at))
+        }
     }
 }
 
@@ -127,7 +165,7 @@ pub(super) async fn within<F: Future + Unpin>(
     future: F,
 ) -> Result<F::Output, Refusal> {
     match left {
-        Some(left) => timeout(left, future).await.map_err(|_| Refusal::TimedOut(left)),
+        Some(left) => timeout(left, future).await.map_err(|_| Refusal::TimedOut),
         None => Ok(future.await),
     }
 }
@@ -141,7 +179,10 @@ pub(crate) fn store(error: StoreError) -> LockError {
              or the lock of another library",
         ),
         StoreErrorKind::Refused => {
-            LockError::new(LockErrorKind::Backend, "lock store unavailable").refused()
+            LockError::new(LockErrorKind::Backend, "lock request refused").refused()
+        }
+        StoreErrorKind::Unavailable if error.is_transient() => {
+            LockError::new(LockErrorKind::Backend, "lock request failed")
         }
         StoreErrorKind::Unavailable => {
             LockError::new(LockErrorKind::Backend, "lock store unavailable")
@@ -150,16 +191,17 @@ pub(crate) fn store(error: StoreError) -> LockError {
     .with_source(error)
 }
 
-/// The error for a request that had no answer when the time `left` to it of a `wait` was over.
-fn unanswered(client: &ClientState, left: Duration, wait: Duration) -> LockError {
-    // Earlier steps that took a good part of `wait` were answered, and this one may need as long.
-    if left >= wait - wait / 4 || client.health.is_silent() {
-        let (now, is_connected) = (client.now(), client.backend.channel().is_some());
-        if client.health.is_silent_for_long(now - left, now, is_connected) {
-            let text = "the store did not answer within the whole wait";
-            return LockError::new(LockErrorKind::Backend, text);
-        }
-    }
+/// The holder that a call has been told of, unless it has let go or its lease may have ended.
+fn live_holder(client: &ClientState, report: &ContentionReport) -> Option<Arc<str>> {
+    report.owner.clone().filter(|owner| match report.expected_end {
+        _ if report.held_here.is_some() => true,
+        Some(end) => client.now() < end,
+        // The store has not said how long the lease is. Of our own holds we know that they are over.
+        None => !client.instance.made(owner),
+    })
+}
+
+fn unanswered() -> LockError {
     let text = "lock not obtained in time: wait ended before the store could answer, so raise it";
     LockError::new(LockErrorKind::Timeout, text)
 }

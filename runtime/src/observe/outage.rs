@@ -1,5 +1,4 @@
-//! Tells a store outage from waits that are too short, and logs its start and its end once, however
-//! many calls fail.
+//! Logs the start and the end of an outage once, however many calls fail.
 
 use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,12 +16,6 @@ pub(crate) struct StoreHealth {
     ///
     /// Written under the mutex. Relaxed: a call that misses a change leaves the log entry to the next.
     is_down: AtomicBool,
-    /// Since when requests go unanswered, and whether the last of them had a connection.
-    silence: Mutex<Option<(Timestamp, bool)>>,
-    /// Whether `silence` still goes on.
-    ///
-    /// Relaxed: a missed change misjudges one call, which has failed anyway.
-    is_silent: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -47,44 +40,8 @@ impl StoreHealth {
         telemetry::store_lost(error);
     }
 
-    /// Records that a request of `asked_at` is given up without an answer. Returns whether the store
-    /// has had a fair time, which calls with a short `wait` only give it together.
-    pub(crate) fn is_silent_for_long(
-        &self,
-        asked_at: Timestamp,
-        now: Timestamp,
-        is_connected: bool,
-    ) -> bool {
-        let mut silence = self.silence.lock();
-        let goes_on = self.is_silent.swap(true, Ordering::Relaxed);
-        // A connection that has opened since is an answer too.
-        let before =
-            silence.filter(|(_, was_connected)| goes_on && (*was_connected || !is_connected));
-        // A short request counts for later ones from its end only. It may have been two round trips,
-        // of which the store answered the first, and the release that follows it needs a third.
-        let counts_from = if now.since(asked_at) < FAIR_TIME { now } else { asked_at };
-        let since = before.map_or(counts_from, |(since, _)| since.min(counts_from));
-        *silence = Some((since, is_connected));
-        now.since(since) >= FAIR_TIME
-    }
-
-    /// Whether the store has answered nothing since a request was given up.
-    pub(crate) fn is_silent(&self) -> bool {
-        self.is_silent.load(Ordering::Relaxed)
-    }
-
-    /// The store has answered some request. One that was given up is followed by a release, so a
-    /// store that is only far away gets here even if no call waits long enough.
-    pub(crate) fn answered(&self) {
-        // A write would make all threads compete for the cache line.
-        if self.is_silent() {
-            self.is_silent.store(false, Ordering::Relaxed);
-        }
-    }
-
     /// The store served a call.
     pub(crate) fn served(&self, clock: Clock) {
-        self.answered();
         if !self.is_down.load(Ordering::Relaxed) {
             return;
         }
@@ -101,34 +58,5 @@ impl StoreHealth {
     }
 }
 
-/// A silence that no distance explains. By default a node of a quorum has as long to answer.
-const FAIR_TIME: Duration = Duration::from_millis(250);
-
 /// The time without failures after which an outage is over.
 const RECOVERY_TIME: Duration = Duration::from_secs(1);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn at(millis: u64) -> Timestamp {
-        Timestamp::ZERO + Duration::from_millis(millis)
-    }
-
-    #[test]
-    fn silence_of_short_waits_counts_from_the_end_of_the_first() {
-        let health = StoreHealth::default();
-
-        assert!(!health.is_silent_for_long(at(0), at(200), true));
-        assert!(!health.is_silent_for_long(at(220), at(260), true));
-        assert!(health.is_silent_for_long(at(410), at(450), true));
-    }
-
-    #[test]
-    fn one_long_wait_is_enough_also_for_the_short_ones_after_it() {
-        let health = StoreHealth::default();
-
-        assert!(health.is_silent_for_long(at(0), at(250), true));
-        assert!(health.is_silent_for_long(at(250), at(260), true));
-    }
-}

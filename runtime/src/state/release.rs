@@ -59,7 +59,10 @@ pub(crate) fn in_background(client: &Arc<ClientState>, mut release: Release) {
         Poll::Pending => {
             let id = client.update(|table| table.releases.add_sent(release, sent_at));
             let client = Arc::clone(client);
-            waker.wait_for(SentRelease { client, lock, valid_until, id, answered: false }, request);
+            waker.wait_for(
+                SentRelease { client, lock, sent_at, valid_until, id, answered: false },
+                request,
+            );
         }
     }
 }
@@ -115,9 +118,6 @@ pub(crate) fn note_reply(
     valid_until: Option<Timestamp>,
     reply: &StoreResult<Released>,
 ) -> bool {
-    if reply.is_ok() {
-        client.health.answered();
-    }
     match (reply, valid_until) {
         // If the new owner is this process's contender, it need not wait for the store's message.
         (Ok(Released::Granted { owner }), _) => {
@@ -202,6 +202,7 @@ async fn mark_resting(channel: Arc<dyn Channel>, lock: Lock, until: Timestamp, c
 struct SentRelease {
     client: Arc<ClientState>,
     lock: Lock,
+    sent_at: Timestamp,
     /// The deadline of its hold, if the answer is to be logged.
     valid_until: Option<Timestamp>,
     id: ReleaseId,
@@ -211,6 +212,9 @@ struct SentRelease {
 impl SentRelease {
     fn answered(&mut self, reply: &StoreResult<Released>) {
         self.answered = true;
+        // A request that is given up is followed by a release. So this is how calls that cannot wait
+        // for a timeout, or even for an answer, learn of an outage and of its end.
+        self.client.note_outcome(&self.lock.key, self.sent_at, reply.as_ref().err());
         let now = self.client.now();
         let is_first =
             self.client.update(|table| table.releases.answered_directly(self.id, reply, now));

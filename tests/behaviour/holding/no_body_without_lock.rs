@@ -330,7 +330,7 @@ async fn site_that_says_so_runs_its_body_if_the_store_fails_and_not_if_the_lock_
         (Answer::Silence, true),
     ] {
         // A store that works must not pass for a failed one because it is slow.
-        let (wait, timeout) = if fails { (ANSWERED, HASTY) } else { (2 * ANSWERED, LONG) };
+        let (wait, timeout) = if fails { (4 * ANSWERED, HASTY) } else { (2 * ANSWERED, LONG) };
         let site = answer.site(wait, timeout);
 
         let held = open_attribute(&site).await;

@@ -155,7 +155,7 @@ async fn time_out_under_contention_is_no_failure_of_the_store(store: Store) {
     for client in &clients {
         client.on(&key).run(|_| async {}).await.unwrap();
     }
-    // A wait in which the store never answers rightly ends with `Backend`. So a real server needs a
+    // A wait in which the store never answers ends without a known owner. So a real server needs a
     // longer wait, and more callers to keep the queue longer than the wait.
     let wait = bound(&store, ms(200), ANSWERED);
     let callers: usize = if store.has_paused_time() { 12 } else { 120 };

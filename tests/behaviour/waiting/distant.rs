@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind};
-use testkit::{Proxy, StoreServer, eventually, patient, unique_key};
-use tokio::time::sleep;
+use testkit::{Proxy, StoreServer, eventually, patient};
 
 use crate::common::{LONG, LockText, literal, ms};
 
@@ -42,46 +41,6 @@ macro_rules! on {
 
 mod many_free_keys_are_acquired_together {
     on!(redis quorum postgres mysql etcd zookeeper);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn waits_shorter_than_a_round_trip_time_out_until_the_store_falls_silent() {
-    let server = StoreServer::start("redis").unwrap();
-    let (client, proxies) = distant(&server).await;
-    let call = async || {
-        let call = client.on(&unique_key("short")).wait(ms(5)).run(|_| async {});
-        call.await.err().map(|error| error.kind())
-    };
-    for _ in 0..5 {
-        assert_ne!(call().await, Some(LockErrorKind::Backend));
-        client.on("answers").run(|_| async {}).await.unwrap();
-    }
-
-    proxies[0].blackhole();
-
-    eventually("it is an outage", LONG, async || call().await == Some(LockErrorKind::Backend))
-        .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answer_to_a_waiter_ends_the_silence() {
-    let server = StoreServer::start("redis").unwrap();
-    let (client, _proxies) = distant(&server).await;
-    let near = patient(server.url_by(&server.addresses())).build().unwrap();
-    let _busy = near.on("b").wait(LONG).acquire().await.unwrap();
-    let short = async |key| client.on(key).wait(ms(5)).run(|_| async {}).await.err();
-    // The short call stands behind the other, so it sends nothing and owes no release.
-    let _waiter = tokio::spawn(client.on("b").acquire());
-    sleep(LATENCY / 5).await;
-    short("b").await;
-    let queues = async || !near.inspect(literal("b")).await.unwrap().waiting().is_empty();
-    eventually("the waiter has been answered", LONG, queues).await;
-    // Longer than a silence that counts as an outage.
-    sleep(ms(300)).await;
-
-    let error = short("free").await;
-
-    assert_ne!(error.map(|error| error.kind()), Some(LockErrorKind::Backend));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

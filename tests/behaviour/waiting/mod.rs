@@ -5,6 +5,7 @@ mod bounds;
 mod distant;
 mod lost_wake_ups;
 mod order;
+pub(crate) mod outage;
 mod passed_on;
 mod unpolled;
 mod wake_up;

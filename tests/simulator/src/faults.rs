@@ -79,6 +79,12 @@ impl Faults {
         !self.has_struck(process, |strike| !strike.is_mild)
     }
 
+    /// Whether a connection of `process` has failed, or a message has been late or lost.
+    pub(crate) fn has_hit_network(&self, process: usize) -> bool {
+        use Fault::*;
+        self.has_struck(process, |strike| matches!(strike.fault, Cut | Delay | Outage | Silence))
+    }
+
     pub(crate) fn has_cut(&self, process: usize) -> bool {
         self.has_struck(process, |strike| strike.fault == Fault::Cut)
     }

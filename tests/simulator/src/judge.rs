@@ -40,7 +40,8 @@ pub enum Rule {
     Limit,
     /// Without a fault, a key stays for its `min_hold`.
     MinHold,
-    /// Without a fault, no call ends in `Backend`.
+    /// Without a fault, no call ends in `Backend`. Only a fault of the network makes the store
+    /// unavailable: no distance does, and no blocked or frozen client.
     NoBackend,
     /// A client that can renew loses no lock, and notices in time if it is taken.
     NoLoss,

@@ -1,6 +1,7 @@
 //! A client's connection to the memory store.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -16,7 +17,7 @@ use crate::world::{note, sim};
 
 /// Connects `process`.
 pub(crate) async fn open(process: usize, closed: Action) -> io::Result<Arc<dyn Line>> {
-    let id = timeout(TIMEOUT, Network::connect(process)).await??;
+    let id = in_time(Network::connect(process)).await??;
     let (inbox, mut arrived) = mpsc::unbounded_channel::<Option<Action>>();
     let near = Arc::new(Near { id, inbox, is_open: true.into(), unanswered: 0.into() });
     let (sim, ending, reading) = (sim(), Arc::clone(&near), Arc::clone(&near));
@@ -92,7 +93,7 @@ impl Line for Connection {
                     () = near.inbox.closed() => Err(io::ErrorKind::ConnectionReset.into()),
                 }
             };
-            timeout(TIMEOUT, replied).await.inspect_err(|_| near.close())?
+            in_time(replied).await.inspect_err(|_| near.close())?
         })
     }
 
@@ -127,6 +128,17 @@ impl Near {
         self.is_open.store(false, Relaxed);
         self.receive(None);
     }
+}
+
+/// As the timeouts of the real stores, this counts in slices, of which a standstill uses up only one.
+async fn in_time<F: Future>(future: F) -> io::Result<F::Output> {
+    let mut future = pin!(future);
+    for _ in 0..10 {
+        if let Ok(output) = timeout(TIMEOUT / 10, &mut future).await {
+            return Ok(output);
+        }
+    }
+    Err(io::ErrorKind::TimedOut.into())
 }
 
 /// For connecting and for a reply, as the client's defaults on Redis.

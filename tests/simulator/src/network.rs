@@ -20,7 +20,6 @@ pub(crate) struct Network {
     messages: RefCell<BTreeMap<(Duration, u64), Arrival>>,
     sent: Cell<u64>,
     request_sent: Notify,
-    last_opened_at: Cell<Duration>,
     /// For each process, until when and how it cannot connect.
     outages: RefCell<BTreeMap<usize, (Duration, Outage)>>,
 }
@@ -75,7 +74,6 @@ impl Network {
             }
         }
         let sim = sim();
-        sim.network.last_opened_at.set(sim.now());
         let mut connections = sim.network.connections.borrow_mut();
         note!("opens connection {}", connections.len());
         connections.push(Connection { process, latency, lanes: Default::default() });
@@ -146,10 +144,6 @@ impl Network {
     /// Keeps `process` from connecting.
     pub(crate) fn begin_outage(&self, process: usize, until: Duration, outage: Outage) {
         self.outages.borrow_mut().insert(process, (until, outage));
-    }
-
-    pub(crate) fn last_opened_at(&self) -> Duration {
-        self.last_opened_at.get()
     }
 
     pub(crate) fn process_of(&self, id: ConnectionId) -> usize {

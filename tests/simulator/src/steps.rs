@@ -7,7 +7,7 @@ use std::task::Poll;
 use distlock::{HeldLock, LockError, LockErrorKind};
 
 use crate::judge::Rule;
-use crate::plan::{Feature, ms};
+use crate::plan::Feature;
 use crate::world::{note, sim};
 
 /// Keeps a lock for a while, perhaps under another lease.
@@ -89,13 +89,12 @@ pub(crate) fn expect_no_trouble<T>(outcome: &Result<T, LockError>) {
     note!("gets {:?}: {error}", error.kind());
     let process = sim.tasks.running().expect("a user runs").process;
     let has_taken = sim.judge.borrow().has_taken(error.key());
-    // The client takes 250 ms without a reply for an outage, and a distant store needs longer to connect.
-    let start = sim.plan.latency * 12;
-    let is_slow_start = start >= ms(250) && sim.now() <= sim.network.last_opened_at() + start;
+    let is_outage = error.to_string().starts_with("lock store unavailable");
     let (has_cause, rule) = match error.kind() {
-        LockErrorKind::Backend => {
-            (!sim.faults.is_calm() || has_taken || is_slow_start, Rule::NoBackend)
+        LockErrorKind::Backend if is_outage => {
+            (sim.faults.has_hit_network(process), Rule::NoBackend)
         }
+        LockErrorKind::Backend => (!sim.faults.has_spared(process) || has_taken, Rule::NoBackend),
         LockErrorKind::Lost { .. } => (!sim.faults.is_mild(process) || has_taken, Rule::NoLoss),
         LockErrorKind::HoldLimit => {
             let key = error.key().expect("a hold has a key");

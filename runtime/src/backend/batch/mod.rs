@@ -339,7 +339,7 @@ pub(crate) fn fail_all<T>(error: &StoreError, count: usize) -> Vec<StoreResult<T
 }
 
 fn runtime_ended() -> StoreError {
-    StoreError::unavailable("the runtime shut down before the reply arrived")
+    StoreError::transient("the runtime shut down before the reply arrived")
 }
 
 /// The number of requests in flight from which a multi-thread runtime batches. Measured on two

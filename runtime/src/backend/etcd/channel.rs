@@ -81,7 +81,7 @@ impl EtcdChannel {
                     if kind == Kind::Renewal { None } else { in_flight.acquire().await.ok() }
                 });
                 let reply = match turn.await {
-                    Err(_) => Err(StoreError::unavailable(format!(
+                    Err(_) => Err(StoreError::transient(format!(
                         "etcd at {address} is too slow for this many concurrent requests"
                     ))),
                     Ok(_) if kind != Kind::Release && sender.is_closed() => Err(closed(address)),

@@ -55,10 +55,10 @@ pub(super) fn explain(status: &Status, address: &str, prefix: &str) -> StoreErro
         _ if says("not supported for learner") => {
             (Unavailable, "is a learner, which cannot grant locks: use voting members".to_owned())
         }
-        _ if is_full(status) => (
-            Unavailable,
-            "is out of space: run etcdctl compact, defrag and alarm disarm".to_owned(),
-        ),
+        _ if is_full(status) => {
+            let remedy = "run etcdctl compact, defrag and alarm disarm";
+            return StoreError::declined(format!("etcd at {address} is out of space: {remedy}"));
+        }
         Code::PermissionDenied => (
             Refused,
             format!(

@@ -284,7 +284,7 @@ fn holder(row: &TextRow, column: usize) -> Option<Holder> {
 }
 
 fn malformed() -> StoreError {
-    StoreError::unavailable("the database sent an unexpected reply")
+    StoreError::transient("the database sent an unexpected reply")
 }
 
 /// For how long a locked row may hold up a batch of renewals, before they are sent one by one.

@@ -30,7 +30,7 @@ pub(super) fn explain(error: &Error, config: &MysqlConfig) -> StoreError {
         }
         // What `build` has checked was changed since, as when a certificate is renewed before its key.
         #[cfg(feature = "rustls")]
-        Error::Io(IoError::Tls(error)) => StoreError::unavailable(format!(
+        Error::Io(IoError::Tls(error)) => StoreError::transient(format!(
             "the TLS connection to the database at {name} failed: {error}"
         )),
         Error::Driver(DriverError::NoClientSslFlagFromServer) => StoreError::refused(format!(
@@ -96,15 +96,15 @@ fn explain_reply(error: &ServerError, config: &MysqlConfig) -> StoreError {
         )),
         &ROLE_CHECK_FAILED => not_primary(config, "it has become read-only, or gone offline"),
         _ if is_demoted(error) => not_primary(config, message),
-        _ => StoreError::unavailable(format!(
-            "the database at {name} returned error {code}: {message}"
-        )),
+        _ => {
+            StoreError::declined(format!("the database at {name} returned error {code}: {message}"))
+        }
     }
 }
 
 pub(super) fn not_primary(config: &MysqlConfig, reason: &str) -> StoreError {
     let name = &config.name;
-    StoreError::unavailable(format!(
+    StoreError::declined(format!(
         "the database at {name} is not the primary ({reason}): unless a failover is in progress, \
          point the URL at the primary"
     ))
@@ -112,7 +112,7 @@ pub(super) fn not_primary(config: &MysqlConfig, reason: &str) -> StoreError {
 
 pub(super) fn row_stays_locked(config: &MysqlConfig) -> StoreError {
     let name = &config.name;
-    StoreError::unavailable(format!(
+    StoreError::transient(format!(
         "another transaction keeps a row or a table of distlock locked in the database at {name}: \
          find it in information_schema.innodb_trx, and end it"
     ))

@@ -58,7 +58,7 @@ impl Encryption {
         }
         let mut settings = self.settings.clone();
         if let Some(ask) = &self.ask_client {
-            let client = ask_client(ask).await.map_err(StoreError::unavailable)?;
+            let client = ask_client(ask).await.map_err(StoreError::transient)?;
             settings = settings.with_client_identity(Some(identity(&client)));
         }
         // Sign-in by PAM, LDAP or a cloud's token sends the password as it is, so only inside TLS.

@@ -233,7 +233,7 @@ impl Connection {
             "postgres at {} sent an unexpected reply to distlock.{}: {rows:?}",
             self.name, call.function
         );
-        StoreError::unavailable(text)
+        StoreError::transient(text)
     }
 }
 

@@ -86,9 +86,16 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
         let text = format!(
             "postgres at {name} rejects writes: it is not currently the primary ({message})"
         );
-        return StoreError::unavailable(text);
+        return StoreError::declined(text);
     }
-    StoreError::unavailable(format!("postgres at {name} returned error {}: {message}", code.code()))
+    let text = format!("postgres at {name} returned error {}: {message}", code.code());
+    match &code.code()[..2] {
+        // Connection exceptions, and operator intervention such as a terminated session.
+        "08" | "57" => StoreError::unavailable(text),
+        // Insufficient resources, system errors and internal errors.
+        "53" | "58" | "XX" => StoreError::declined(text),
+        _ => StoreError::transient(text),
+    }
 }
 
 /// The error for a call that never got past another transaction.
@@ -97,7 +104,7 @@ pub(super) fn blocked(name: &str) -> StoreError {
         "another transaction in postgres at {name} keeps the lock's row or table locked: \
          pg_stat_activity and pg_locks show which"
     );
-    StoreError::unavailable(text)
+    StoreError::transient(text)
 }
 
 /// Whether somebody has cancelled a commit's wait for the standby. The commit then succeeds, but a

@@ -194,7 +194,7 @@ async fn stall(
     };
     let text =
         format!("postgres at {name} cannot grant locks while earlier commits wait for {cause}");
-    Ok(Some(StoreError::unavailable(text)))
+    Ok(Some(StoreError::declined(text)))
 }
 
 async fn listen(client: &Client, channel: Option<&str>) -> Result<(), Error> {

@@ -1,7 +1,7 @@
 //! Combines the errors of several nodes into one error.
 
 use super::tally::majority;
-use crate::backend::{StoreError, StoreErrorKind};
+use crate::backend::{Cause, StoreError, StoreErrorKind};
 
 /// The errors of nodes in one round.
 pub(super) struct Failures {
@@ -54,6 +54,18 @@ impl Failures {
                 reasons.join("; ")
             )
         };
-        StoreError::new(kind, text)
+        StoreError { cause: self.cause(), ..StoreError::new(kind, text) }
+    }
+
+    /// A quorum is unavailable only if so many nodes are that the rest cannot form a majority.
+    fn cause(&self) -> Cause {
+        let count = |cause| self.errors.iter().filter(|error| error.cause == cause).count();
+        match (count(Cause::Server), count(Cause::Connection)) {
+            (declined, failed) if declined + failed + majority(self.nodes) <= self.nodes => {
+                Cause::Request
+            }
+            (0, _) => Cause::Connection,
+            _ => Cause::Server,
+        }
     }
 }

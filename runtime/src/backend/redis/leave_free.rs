@@ -65,6 +65,10 @@ impl Backend for LeaveFreeBackend {
         self.store.capabilities()
     }
 
+    fn shard(&self, key: &str) -> usize {
+        self.store.shard(key)
+    }
+
     fn channel(&self) -> Option<Arc<dyn Channel>> {
         let (store, pauses) = (self.store.channel()?, Arc::clone(&self.pauses));
         Some(Arc::new(LeaveFreeChannel { store, pauses }))

@@ -23,7 +23,7 @@ pub(crate) fn remember(
     if was_ours && !connection.server.recent_releases.add(epoch, lock, claim) {
         let address = connection.address();
         let text = format!("redis at {address} released the lock, but was no longer the master");
-        return Err(StoreError::unavailable(text));
+        return Err(StoreError::transient(text));
     }
     Ok(())
 }

@@ -315,7 +315,7 @@ impl Session {
     async fn restart_numbering(&self, lock: &Lock, path: &str) -> StoreResult<StoreError> {
         self.delete(path).await?;
         match self.client.delete(&self.directory(&lock.key), None).await {
-            Ok(()) | Err(Error::NotEmpty | Error::NoNode) => Ok(StoreError::unavailable(format!(
+            Ok(()) | Err(Error::NotEmpty | Error::NoNode) => Ok(StoreError::transient(format!(
                 "the queue of {:?} has run out of sequence numbers, which restart once it is empty",
                 lock.key
             ))),
@@ -367,7 +367,7 @@ impl Session {
     }
 
     fn removed(&self, lock: &Lock) -> StoreError {
-        StoreError::unavailable(format!(
+        StoreError::transient(format!(
             "the node for {:?} was deleted from {:?} right after its creation",
             lock.key, self.config
         ))

@@ -96,7 +96,7 @@ impl Sessions {
             *slot = SessionSlot::None;
         }
         let cause = failure.map(|error| format!(": {error}")).unwrap_or_default();
-        Err(StoreError::unavailable(format!(
+        Err(StoreError::transient(format!(
             "cannot start a thread for the ZooKeeper session{cause}"
         )))
     }

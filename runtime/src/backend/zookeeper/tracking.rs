@@ -170,7 +170,7 @@ async fn clean_up(session: Weak<Session>, lock: Lock) {
 }
 
 fn given_up(lock: &Lock) -> StoreError {
-    StoreError::unavailable(format!(
+    StoreError::transient(format!(
         "the request for {:?} was cancelled, and its node is being removed",
         lock.key
     ))

@@ -98,7 +98,7 @@ impl LockClient {
                 Err(Refusal::Held(owner)) => Err(too_late(owner).with_key(key)),
                 Err(refusal) => {
                     let report = ContentionReport::default();
-                    Err(refusal.error(client, key, *kind, begun_at, settings.wait(), &report))
+                    Err(refusal.error(client, key, *kind, begun_at, &report))
                 }
             }
         }

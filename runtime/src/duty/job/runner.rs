@@ -234,6 +234,8 @@ impl Runner {
             // The process stood still between the grant and the work.
             LockErrorKind::HoldLimit | LockErrorKind::Lost { .. } => TickOutcome::Late,
             LockErrorKind::ShutDown => TickOutcome::ShutDown,
+            // The time was up before the store could answer.
+            LockErrorKind::Timeout if error.owner().is_none() => TickOutcome::Late,
             LockErrorKind::Timeout => TickOutcome::Overlap,
             _ => return Err(error),
         };
@@ -258,7 +260,7 @@ impl From<LockError> for Skip {
     }
 }
 
-/// A wait that ends before the store can answer would be reported as an overlap.
+/// A tick that was claimed at the last moment still needs a round trip for its lock.
 const SHORTEST_WAIT: Duration = Duration::from_millis(100);
 
 /// In the year 2286. With a small number, the claim's key might be one of the application's.

@@ -7,6 +7,7 @@ use testkit::{Cluster, Plan, eventually, patient};
 
 use super::{CLIENTS, Load, client, go_on};
 use crate::common::{LONG, LockText, SOON, WOKEN, literal, ms, unpolled};
+use crate::waiting::outage::runs_unlocked;
 
 /// Replicas are never asked. The first request after the failover is a release, a renewal, an acquire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -174,4 +175,21 @@ async fn call_that_never_reached_its_node_owes_no_release() {
     }
 
     client.shutdown(SOON).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn outage_of_one_primary_is_none_of_the_others_and_is_not_ended_by_them() {
+    let cluster = Cluster::planned(Plan { proxies: true, ..Plan::default() });
+    let [silent, far] = [0, 1].map(|node| cluster.key_at(node, "outage"));
+    let builder = LockClient::builder().url(cluster.url()).wait(LONG);
+    let client = builder.connect_timeout(SOON).response_timeout(SOON).connect().await.unwrap();
+    cluster.proxy(0).blackhole();
+    cluster.proxy(1).delay_replies(ms(100));
+    let is_down = async |key| matches!(runs_unlocked(&client, key, ms(20)).await, Ok(true));
+
+    eventually("it is an outage", LONG, async || is_down(&silent).await).await;
+
+    assert!(!is_down(&far).await);
+    client.on(&far).run(|_| async {}).await.unwrap();
+    assert!(is_down(&silent).await);
 }

@@ -34,15 +34,17 @@ async fn wait_bounds_a_call_whatever_the_network_does() {
         // Only `wait` can end a call of `patient`.
         let (patient, client) = (client(patient).await, client(scene.builder()).await);
         make(&scene);
-        // A much shorter wait proves no outage.
-        let wait = ms(1_000);
-        for client in [&patient, &client] {
+        // Silence proves no outage until a timeout has passed.
+        let early =
+            if fault == "refused" { LockErrorKind::Backend } else { LockErrorKind::Timeout };
+        let wait = ms(3_000);
+        for (client, kind) in [(&patient, early), (&client, LockErrorKind::Backend)] {
             let start = Instant::now();
             let call = client.on(&scene.key).wait(wait).run(|_| async { drop(inside.enter()) });
             let error = call.await.unwrap_err();
             let took = start.elapsed();
             assert!(took <= wait + SLACK, "{fault}, {connected}: {took:?} for {wait:?}");
-            assert_eq!(error.kind(), LockErrorKind::Backend, "{fault}, {connected}: {error}");
+            assert_eq!(error.kind(), kind, "{fault}, {connected}: {error}");
             assert!(error.is_retryable() && error.waited().is_some());
         }
         let start = Instant::now();
@@ -67,11 +69,11 @@ async fn silent_peer_at_the_start_is_an_error_in_time() {
 
     let builder = || LockClient::builder().url(&url).connect_timeout(LONG).wait(ms(1_000));
     let connected = builder().connect().await;
-    assert_eq!(connected.unwrap_err().kind(), LockErrorKind::Backend);
+    assert_eq!(connected.unwrap_err().kind(), LockErrorKind::Timeout);
     let client = builder().build().unwrap();
     let error = client.on("silent").acquire().await.unwrap_err();
 
-    assert_eq!(error.kind(), LockErrorKind::Backend, "{error}");
+    assert_eq!(error.kind(), LockErrorKind::Timeout, "{error}");
     assert!(start.elapsed() < ms(2_000) + SLACK, "{:?}", start.elapsed());
 }
 

@@ -39,7 +39,7 @@ async fn wait_bounds_a_call_on_a_frozen_server() {
     for (client, state) in [(client.clone(), "connected"), (builder().build().unwrap(), "new")] {
         let start = Instant::now();
         let error = client.on("frozen").wait(ms(500)).acquire().await.unwrap_err();
-        assert_eq!(error.kind(), LockErrorKind::Backend, "{error}");
+        assert_eq!(error.kind(), LockErrorKind::Timeout, "{error}");
         assert!(start.elapsed() < ms(500) + SLACK, "{state}: {:?}", start.elapsed());
     }
     server.resume();

@@ -40,7 +40,7 @@ impl Batched for FencedAcquire {
     const OUTLIVES_ITS_CALLER: bool = false;
 
     async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Progress> {
-        let nothing = || StoreError::unavailable("redis sent no fencing token");
+        let nothing = || StoreError::transient("redis sent no fencing token");
         transact(&[self], connection).await?.pop().ok_or_else(nothing)?
     }
 

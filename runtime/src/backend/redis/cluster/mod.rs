@@ -19,6 +19,7 @@ use self::nodes::Nodes;
 use self::per_runtime::{RuntimeNodes, channel_of};
 use self::state::ClusterState;
 use crate::backend::per_runtime::current_runtime;
+use crate::backend::redis::command::slot::slot;
 use crate::backend::{
     Backend, BoxFuture, Capabilities, Channel, Events, StoreError, StoreResult, StoreWarning,
 };
@@ -82,6 +83,10 @@ impl ClusterBackend {
 impl Backend for ClusterBackend {
     fn capabilities(&self) -> Capabilities {
         self.state.format().capabilities()
+    }
+
+    fn shard(&self, key: &str) -> usize {
+        self.state.topology().and_then(|it| it.owner(slot(key.as_bytes()))).unwrap_or(usize::MAX)
     }
 
     fn channel(&self) -> Option<Arc<dyn Channel>> {

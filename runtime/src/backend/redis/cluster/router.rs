@@ -76,7 +76,7 @@ impl ClusterRouter {
         within(limit, search.as_mut()).await.unwrap_or_else(|| {
             let text =
                 format!("no node of the cluster took the request for slot {slot} within {limit:?}");
-            Err(StoreError::unavailable(text).into())
+            Err(StoreError::transient(text).into())
         })
     }
 
@@ -123,7 +123,7 @@ impl ClusterRouter {
             }
         }
         let text = format!("too many redirects in the cluster, the last to {address}");
-        Err(StoreError::unavailable(text).into())
+        Err(StoreError::transient(text).into())
     }
 
     /// Sends `request` on one connection, unless a release has overtaken it.
@@ -275,14 +275,14 @@ impl From<RouteError> for StoreError {
 fn redirected(to: &str, by: &Address) -> StoreResult<Address> {
     Address::of_redirection(to, by).ok_or_else(|| {
         let text = format!("redis at {by} redirected to an address that is not host:port: {to:?}");
-        StoreError::unavailable(text)
+        StoreError::transient(text)
     })
 }
 
 fn overtaken() -> StoreError {
     let text = "the request was cancelled, because a release overtook it while it waited for a \
                 cluster node: try again";
-    StoreError::unavailable(text)
+    StoreError::transient(text)
 }
 
 /// Enough to follow a slot that moves several times during one request.

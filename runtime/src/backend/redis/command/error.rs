@@ -55,12 +55,18 @@ pub(crate) fn explain(error: &RedisError, address: &str) -> StoreError {
         _ if is_unknown_command(error) => {
             (Refused, format!("redis at {address} cannot serve locks: {}", detail(error)))
         }
-        (code, _) if is_from_replica(error) => (
-            Unavailable,
-            format!("redis at {address} is a replica, or a master that was replaced ({code})"),
-        ),
+        (code, _) if is_from_replica(error) => {
+            let text =
+                format!("redis at {address} is a replica, or a master that was replaced ({code})");
+            return StoreError::declined(text);
+        }
         (code, _) if !code.is_empty() => {
-            (Unavailable, format!("redis at {address} answered {code}: {}", detail(error)))
+            let text = format!("redis at {address} answered {code}: {}", detail(error));
+            return if is_split(error) {
+                StoreError::transient(text)
+            } else {
+                StoreError::declined(text)
+            };
         }
         _ => {
             (Unavailable, format!("no connection to redis at {address}: {}", lower(&detail(error))))

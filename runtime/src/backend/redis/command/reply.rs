@@ -99,7 +99,7 @@ pub(crate) fn next_token(reply: &Value, address: &str) -> StoreResult<u64> {
     let Value::BulkString(id) = reply else { return Err(unexpected(reply, address)) };
     match fence::counter_reply(id) {
         Some(CounterReply::Token(token)) => Ok(token),
-        Some(CounterReply::Unready) => Err(StoreError::unavailable(format!(
+        Some(CounterReply::Unready) => Err(StoreError::transient(format!(
             "the clock of redis at {address} is too far behind to issue a fencing token"
         ))),
         None => Err(unexpected(reply, address)),
@@ -235,7 +235,7 @@ fn without_ttl(value: &str, address: &str) -> StoreError {
 }
 
 pub(crate) fn unexpected(reply: &Value, address: &str) -> StoreError {
-    StoreError::unavailable(format!("redis at {address} sent an unexpected reply: {reply:?}"))
+    StoreError::transient(format!("redis at {address} sent an unexpected reply: {reply:?}"))
 }
 
 #[cfg(test)]

@@ -341,7 +341,7 @@ impl Connection {
              it could be resent: try again",
             self.address()
         );
-        StoreError::unavailable(message)
+        StoreError::transient(message)
     }
 }
 

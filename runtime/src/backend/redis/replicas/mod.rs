@@ -72,6 +72,10 @@ impl Backend for ReplicatedBackend {
         self.main.take_warnings()
     }
 
+    fn shard(&self, key: &str) -> usize {
+        self.main.shard(key)
+    }
+
     fn channel(&self) -> Option<Arc<dyn Channel>> {
         let connection = self.waits.current()?;
         Some(Arc::new(ReplicatedChannel { main: self.main.channel()?, connection }))

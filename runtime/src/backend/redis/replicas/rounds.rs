@@ -255,22 +255,22 @@ fn result_for(
 
 fn gone() -> StoreError {
     let text = "the lock was granted, but was gone before its replicas had it";
-    StoreError::unavailable(text)
+    StoreError::transient(text)
 }
 
 fn unanswered() -> StoreError {
     let text = "redis answered for other locks of a batch, but not for this one";
-    StoreError::unavailable(text)
+    StoreError::transient(text)
 }
 
 fn ended() -> StoreError {
     let text = "the runtime shut down while waiting for replicas";
-    StoreError::unavailable(text)
+    StoreError::transient(text)
 }
 
 fn too_few(requirement: Requirement, acknowledged: u32) -> StoreError {
     let Requirement { replicas, within } = requirement;
-    StoreError::unavailable(format!(
+    StoreError::declined(format!(
         "{acknowledged} of the {replicas} replicas that min_replicas asks for acknowledged the \
              lock within {within:?}"
     ))

@@ -1,0 +1,234 @@
+//! What counts as an outage, as a call with `run_unlocked` shows it.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use distlock::{LockClient, LockClientBuilder, LockError, LockErrorKind, distributed_lock};
+use testkit::{Proxy, RedisServer, StoreServer, eventually, patient, unique_key};
+
+use crate::common::{ANSWERED, LONG, LockText, SOON, literal, ms, poll_once, queued_at};
+
+macro_rules! on_servers {
+    ($test:ident: $($store:ident)*) => {
+        mod $test {$(
+            #[tokio::test]
+            async fn $store() {
+                super::$test(super::Scene::new(stringify!($store)).await).await;
+            }
+        )*}
+    };
+}
+
+on_servers!(blocked_runtime_is_no_outage: redis quorum postgres mysql etcd zookeeper);
+on_servers!(distance_is_no_outage: redis quorum postgres mysql etcd zookeeper);
+on_servers!(short_waits_learn_of_a_silent_outage_and_of_its_end: redis quorum postgres mysql etcd zookeeper);
+on_servers!(short_waits_learn_that_connecting_times_out: redis quorum postgres mysql etcd zookeeper);
+on_servers!(refused_connection_is_no_outage_while_another_answers: redis postgres mysql);
+
+/// Returns whether the body ran without its lock.
+#[distributed_lock(key = literal(key), client = client, wait = wait, guard = held, on_unavailable = "run_unlocked")]
+pub(crate) async fn runs_unlocked(
+    client: &LockClient,
+    key: &str,
+    wait: Duration,
+) -> Result<bool, LockError> {
+    Ok(held.is_none())
+}
+
+/// A store with a proxy in front of each of its servers.
+struct Scene {
+    /// A client that bypasses the proxies.
+    direct: LockClient,
+    proxies: Vec<Proxy>,
+    server: StoreServer,
+}
+
+impl Scene {
+    async fn new(store: &str) -> Self {
+        let server = StoreServer::start(store).unwrap();
+        let direct = patient(server.url_by(&server.addresses())).wait(LONG).build().unwrap();
+        direct.migrate().await.unwrap();
+        Self { direct, proxies: server.addresses().into_iter().map(Proxy::blind).collect(), server }
+    }
+
+    fn builder(&self, timeout: Duration) -> LockClientBuilder {
+        let addresses: Vec<_> = self.proxies.iter().map(Proxy::address).collect();
+        let builder = LockClient::builder().url(self.server.url_by(&addresses)).wait(LONG);
+        builder.connect_timeout(timeout).response_timeout(timeout)
+    }
+
+    async fn connected(&self, timeout: Duration) -> LockClient {
+        let client = self.builder(timeout).connect().await.unwrap();
+        client.on("warm").run(|_| async {}).await.unwrap();
+        client
+    }
+
+    fn delay_replies(&self, delay: Duration) {
+        self.proxies.iter().for_each(|proxy| proxy.delay_replies(delay));
+    }
+}
+
+#[track_caller]
+fn assert_kind(outcome: Result<bool, LockError>, kind: LockErrorKind) {
+    assert_eq!(outcome.as_ref().map_err(LockError::kind), Err(kind), "{outcome:?}");
+}
+
+/// The runtime is blocked for longer than `wait` and than the timeouts.
+async fn blocked_runtime_is_no_outage(scene: Scene) {
+    let _held = scene.direct.lock_all(["a", "b", "c"].map(literal)).acquire().await.unwrap();
+    let timeout = ms(8_000);
+    let (client, new) = (scene.connected(timeout).await, scene.builder(timeout).build().unwrap());
+    scene.delay_replies(ms(50));
+    let mut calls = pin!(async {
+        tokio::join!(
+            runs_unlocked(&client, "a", ms(500)),
+            runs_unlocked(&client, "b", Duration::ZERO),
+            runs_unlocked(&new, "c", Duration::ZERO),
+        )
+    });
+    assert!(poll_once(calls.as_mut()).await.is_pending());
+
+    std::thread::sleep(timeout + ms(1_500));
+
+    for outcome in <[_; 3]>::from(calls.await) {
+        assert_kind(outcome, LockErrorKind::Timeout);
+    }
+}
+
+async fn distance_is_no_outage(scene: Scene) {
+    let _held = scene.direct.on("held").acquire().await.unwrap();
+    scene.delay_replies(ms(150));
+    let client = scene.builder(LONG).build().unwrap();
+
+    assert_kind(runs_unlocked(&client, "held", ms(400)).await, LockErrorKind::Timeout);
+    for _ in 0..10 {
+        match runs_unlocked(&client, &unique_key("free"), ms(400)).await {
+            Ok(false) => {}
+            outcome => assert_kind(outcome, LockErrorKind::Timeout),
+        }
+    }
+}
+
+/// Paced, since each call leaves a release to be retried. On a busy machine, hundreds of those would
+/// keep the store from answering in time.
+async fn short_call(client: &LockClient) -> Result<bool, LockError> {
+    tokio::time::sleep(ms(1_000)).await;
+    runs_unlocked(client, &unique_key("short"), ms(20)).await
+}
+
+async fn becomes_an_outage(client: &LockClient) {
+    eventually("it is an outage", LONG, async || matches!(short_call(client).await, Ok(true)))
+        .await;
+}
+
+/// No call waits long enough for a timeout, or for a reply.
+async fn short_waits_learn_of_a_silent_outage_and_of_its_end(scene: Scene) {
+    let client = scene.connected(SOON).await;
+
+    scene.proxies.iter().for_each(Proxy::stall);
+    becomes_an_outage(&client).await;
+
+    scene.proxies.iter().for_each(Proxy::heal);
+    scene.delay_replies(ms(50));
+    eventually("the outage is over", LONG, async || {
+        let outcome = short_call(&client).await;
+        outcome.is_err_and(|error| error.kind() == LockErrorKind::Timeout)
+    })
+    .await;
+}
+
+async fn short_waits_learn_that_connecting_times_out(scene: Scene) {
+    scene.proxies.iter().for_each(Proxy::blackhole);
+    let client = scene.builder(SOON).build().unwrap();
+
+    assert_kind(runs_unlocked(&client, "first", ms(300)).await, LockErrorKind::Timeout);
+    becomes_an_outage(&client).await;
+}
+
+/// The server takes no more connections, as at `maxclients`.
+async fn refused_connection_is_no_outage_while_another_answers(scene: Scene) {
+    let _held = scene.direct.on("held").acquire().await.unwrap();
+    let client = scene.builder(LONG).build().unwrap();
+    client.holder(literal("held")).await.unwrap();
+    scene.proxies.iter().for_each(Proxy::refuse);
+
+    // A waiter needs the driver's connection, and another runtime needs one of its own.
+    assert_kind(runs_unlocked(&client, "held", ANSWERED).await, LockErrorKind::Timeout);
+    let elsewhere = tokio::task::spawn_blocking(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(runs_unlocked(&client, "held", Duration::ZERO))
+    });
+    assert_kind(elsewhere.await.unwrap(), LockErrorKind::Backend);
+}
+
+async fn mistake_runs_no_body(url: String) {
+    let client = patient(url).build().unwrap();
+
+    let error = runs_unlocked(&client, "stock", LONG).await.unwrap_err();
+
+    assert_eq!((error.kind(), error.is_retryable()), (LockErrorKind::Backend, false), "{error}");
+}
+
+#[tokio::test]
+async fn missing_permission_or_wrong_password_runs_no_body() {
+    let server = RedisServer::start();
+    server.run::<()>(&["ACL", "SETUSER", "app", "on", ">secret", "+@all", "&*", "~distlock:*"]);
+    for password in ["secret", "wrong"] {
+        mistake_runs_no_body(format!("redis://app:{password}@{}/", server.address())).await;
+    }
+}
+
+#[tokio::test]
+async fn missing_tables_in_postgres_or_mysql_run_no_body() {
+    for store in ["postgres", "mysql"] {
+        let server = StoreServer::start(store).unwrap();
+        mistake_runs_no_body(server.url_by(&server.addresses())).await;
+    }
+}
+
+/// A full server still answers the releases that follow the failed requests.
+#[tokio::test]
+async fn server_that_says_that_it_cannot_grant_locks_is_unavailable() {
+    let server = RedisServer::start();
+    let client = patient(server.url()).wait(LONG).connect().await.unwrap();
+    server.run::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+
+    for wait in [Duration::ZERO, SOON] {
+        assert!(runs_unlocked(&client, "full", wait).await.unwrap());
+    }
+}
+
+#[tokio::test]
+async fn no_body_runs_unlocked_beside_a_holder_that_the_call_knows_of() {
+    let server = RedisServer::start();
+    let [client, other] = [(); 2].map(|()| patient(server.url()).wait(LONG).build().unwrap());
+    let here = client.on("here").lease(LONG).acquire().await.unwrap();
+    let there = other.on("there").lease(LONG).acquire().await.unwrap();
+    let outage = async {
+        queued_at(&server, "there", 1).await;
+        server.kill();
+    };
+
+    let call = |key| runs_unlocked(&client, key, ms(8_000));
+    let (of_here, of_there, ()) = tokio::join!(call("here"), call("there"), outage);
+
+    for (error, holder) in [(of_here.unwrap_err(), here), (of_there.unwrap_err(), there)] {
+        assert_eq!((error.kind(), error.owner()), (LockErrorKind::Backend, Some(holder.owner())));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn body_runs_unlocked_once_the_lease_of_the_known_holder_may_have_ended() {
+    let store = distlock::MemoryStore::new();
+    let [client, other] =
+        [(); 2].map(|()| LockClient::builder().memory_store(store.clone()).build().unwrap());
+    let _held = other.on("held").lease(SOON).acquire().await.unwrap();
+    let outage = async {
+        tokio::time::sleep(ms(100)).await;
+        store.go_down();
+    };
+
+    let (outcome, ()) = tokio::join!(runs_unlocked(&client, "held", LONG), outage);
+
+    assert!(outcome.unwrap());
+}
