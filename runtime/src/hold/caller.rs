@@ -96,7 +96,7 @@ impl Caller {
         &self.settings
     }
 
-    /// Acquires a hold of the key within `settings.wait()`. Retries if a grant comes too late.
+    /// Acquires a hold of the key within `settings.wait()`. Retries if a grant cannot be used.
     ///
     /// Awaits: other tasks, the channel, the direct try, its turn in the queue, the confirmation of
     /// a grant that came late. If the caller is dropped at any of them, it leaves the local queue
@@ -123,8 +123,12 @@ impl Caller {
                 }
                 Err(refusal) if self.may_retry(&refusal) => {
                     self.leave_queue();
-                    sleep(backoff::pause(failures, FIRST_PAUSE, LONGEST_PAUSE, Chance::roll()))
-                        .await;
+                    let pause =
+                        backoff::pause(failures, FIRST_PAUSE, LONGEST_PAUSE, Chance::roll());
+                    sleep(pause.min(self.left().unwrap_or(pause))).await;
+                    if self.left() == Some(Duration::ZERO) {
+                        break refusal;
+                    }
                     failures += 1;
                 }
                 Err(refusal) => break refusal,
@@ -190,9 +194,12 @@ impl Caller {
         confirmed.await.map(Some)
     }
 
-    /// Whether a call that does not wait for a holder tries again.
+    /// Whether a call tries again after a failure that the queue does not retry for it.
     fn may_retry(&self, refusal: &Refusal) -> bool {
-        let is_in_time = self.client.now() < self.begun_at + self.settings.retry_errors();
+        // A waiter gets here if its request for a token, or to renew a stale grant, has failed.
+        let is_waiter = self.until.is_some() && self.settings.max_waiters > 0;
+        let is_in_time =
+            is_waiter || self.client.now() < self.begun_at + self.settings.retry_errors();
         is_in_time
             && match refusal {
                 Refusal::Store(error) => error.kind == StoreErrorKind::Unavailable,

@@ -1,11 +1,13 @@
 //! Connections close, or fall silent without closing.
 
+use std::pin::pin;
+
 use testkit::{acquire_command, eventually};
 use tokio::runtime::Builder;
 use tokio::time::Instant;
 
 use super::Scene;
-use crate::common::{Inside, LONG, LockText, SLACK, literal, ms};
+use crate::common::{Inside, LONG, LockText, SLACK, literal, ms, poll_once, queued_at};
 
 /// A firewall has forgotten the connections; new ones work.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -124,11 +126,20 @@ async fn silent_connection_is_not_used_for_the_release() {
 }
 
 #[tokio::test]
-async fn single_try_is_not_spent_on_a_connection_that_fell_silent() {
+async fn waiter_whose_request_for_a_token_is_cut_tries_again() {
     let scene = Scene::new();
-    let client = scene.warm(scene.patient().response_timeout(SLACK)).await;
-    scene.proxy.blackhole();
-    scene.proxy.heal();
+    let client = scene.patient().wait(LONG).claim_lease(ms(10_000)).connect().await.unwrap();
+    let held = client.on(&scene.key).lease(LONG).acquire().await.unwrap();
+    let mut waiter = pin!(client.on(&scene.key).lease(LONG).fencing().acquire());
+    assert!(poll_once(waiter.as_mut()).await.is_pending());
+    queued_at(&scene.server, &scene.key, 1).await;
+    held.release().await.unwrap();
+    // The driver has confirmed the grant, so the next script is the one for the token.
+    eventually("it is the waiter's turn", LONG, async || {
+        scene.server.run::<i64>(&["TTL", &scene.key]) > 30
+    })
+    .await;
+    scene.proxy.cut_at_next_request("EVALSHA");
 
-    assert!(client.on(&scene.key).try_acquire().await.unwrap().is_some());
+    waiter.await.unwrap().fencing_token().await.unwrap();
 }

@@ -56,7 +56,7 @@ async fn release_is_repeated_for_the_longer_lease_of_a_waiter_that_inherited_the
     let (scene, lease) = (Scene::new(), ms(3_000));
     let client = scene.warm(scene.patient().local_handoff(10, LONG)).await;
     let guard = client.on(&scene.key).lease(lease).acquire().await.unwrap();
-    let heir = tokio::spawn(client.on(&scene.key).lease(10 * LONG).wait(LONG).acquire());
+    let heir = tokio::spawn(client.on(&scene.key).lease(10 * LONG).wait(2 * SOON).acquire());
     eventually("it waits", SOON, async || !client.held().waiting().is_empty()).await;
     scene.proxy.delay_replies(LONG);
     drop(guard);
