@@ -70,8 +70,7 @@ impl LockClient {
     /// # Errors
     ///
     /// - `Config`: the URL cannot be used; the message says why.
-    /// - `Backend`: the server rejected the client, or was unavailable for 3 seconds (`wait`).
-    /// - `Timeout`: the first attempt to connect was still in progress by then.
+    /// - `Backend`: the server rejected the client, or did not reply within 3 seconds (`wait`).
     ///
     /// # Examples
     ///
@@ -523,8 +522,7 @@ impl LockClientBuilder {
     /// # Errors
     ///
     /// - `Config`: a setting is invalid; the message names it.
-    /// - `Backend`: the store is unavailable, or rejected the client.
-    /// - `Timeout`: `wait` expired during the first attempt to connect.
+    /// - `Backend`: the store did not reply in time, or rejected the client.
     pub async fn connect(self) -> Result<LockClient, LockError> {
         let wait = self.defaults.resolve()?.wait();
         let client = self.build()?;

@@ -43,9 +43,8 @@ async fn connect_caller(state: &ClientState, wait: Duration) -> Result<(), LockE
         (Ok(outcome), _) => outcome.map_err(refusal::store),
         (Err(_), Some(error)) => Err(refusal::store(error)),
         (Err(_), None) => {
-            let text =
-                format!("the lock store did not answer within {wait:?}: check it, or raise wait");
-            Err(LockError::new(LockErrorKind::Timeout, text))
+            let text = format!("the lock store did not answer within {wait:?}");
+            Err(LockError::new(LockErrorKind::Backend, text))
         }
     }
 }

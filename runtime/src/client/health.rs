@@ -16,7 +16,7 @@ use crate::options::Release;
 impl LockClient {
     /// Checks that a lock can be taken and renewed now, by doing so with a key of this process that
     /// begins with `distlock:check:`. In a cluster it takes one on each primary. Unlike a read, this
-    /// fails on a server that is read-only or full, or where the user lacks a right.
+    /// fails on a server that is read-only or full, or where the user lacks a permission.
     ///
     /// Returns within the client's `wait`, which counts as 1 second at least and as 30 at most. Its
     /// locks are named `distlock:check` in metrics.
@@ -27,8 +27,7 @@ impl LockClient {
     ///
     /// # Errors
     ///
-    /// - `Backend`: the store is unavailable, or refused; the message says why.
-    /// - `Timeout`: the time was up before the store could answer.
+    /// - `Backend`: the store did not answer in time, or refused; the message says why.
     /// - `Lost`: the store lost the lock before its renewal.
     /// - `ShutDown`: the client was shut down.
     ///
@@ -52,10 +51,15 @@ impl LockClient {
             let checks = join_all(self.keys_of_other_shards()?.map(check));
             checks.await.into_iter().collect()
         };
-        timeout(bound, checking).await.unwrap_or_else(|_| {
-            let text = format!("the lock store did not grant and renew a lock within {bound:?}");
-            Err(LockError::new(LockErrorKind::Timeout, text))
-        })
+        match timeout(bound, checking).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(error)) if error.kind() != LockErrorKind::Timeout => Err(error),
+            _ => {
+                let text =
+                    format!("the lock store did not grant and renew a lock within {bound:?}");
+                Err(LockError::new(LockErrorKind::Backend, text))
+            }
+        }
     }
 
     async fn take_and_renew(&self, key: LockKey, wait: Duration) -> Result<(), LockError> {
