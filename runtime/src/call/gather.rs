@@ -18,6 +18,7 @@ use super::refused::Refused;
 use crate::error::LockError;
 use crate::hold::Hold;
 use crate::hold::caller::Caller;
+use crate::hold::refusal::Refusal;
 use crate::observe::attempt::Attempt;
 use crate::observe::name::Name;
 use crate::observe::telemetry;
@@ -43,6 +44,8 @@ pub(super) struct Wanted {
     /// The frame of an outer call that holds it.
     around: Option<FrameRef>,
     taken: Option<Taken>,
+    /// The holder that the last try has found, until the call gets the key.
+    holder: Option<Arc<str>>,
 }
 
 /// A lock that the call may yet give back, by dropping this.
@@ -78,7 +81,11 @@ impl Gathering {
                 next = 0;
             }
             let taken = self.wait_for(&keys[awaited]).await;
-            keys[awaited].taken = Some(taken.map_err(|refused| refused.after(next, keys.len()))?);
+            keys[awaited].taken = Some(taken.map_err(|refused| {
+                let holder = keys.iter().find_map(|key| key.holder.clone());
+                refused.after(next, keys.len()).knowing_of(holder)
+            })?);
+            keys[awaited].holder = None;
             next += if is_single_try { 1 } else { self.try_together(&mut keys[next..]).await };
         }
         let entries = Entries::all(keys.into_iter().map(|key| self.enter(key)), &self.settings);
@@ -135,7 +142,7 @@ impl Gathering {
     }
 
     /// An error counts as a miss: the wait that follows recovers from it, or reports it.
-    async fn try_once(&self, wanted: &Wanted) -> Option<Taken> {
+    async fn try_once(&self, wanted: &mut Wanted) -> Option<Taken> {
         consume_budget().await;
         if let Some(around) = &wanted.around {
             let entered = nested::try_enter(around, &self.client, &self.settings(wanted));
@@ -144,8 +151,15 @@ impl Gathering {
         let mut caller = self.caller(wanted).ok()?;
         let mut attempt = self.attempt(wanted);
         attempt.set_aside();
-        let hold = timeout(caller.settings().wait(), caller.try_once()).await.ok()??;
-        Some(Taken::new(hold, attempt, &caller))
+        let tried = timeout(caller.settings().wait(), caller.try_once()).await.ok()?;
+        match &tried {
+            Ok(_) => wanted.holder = None,
+            Err(Refusal::Held(holder)) => {
+                wanted.holder = holder.clone().or_else(|| caller.known_holder())
+            }
+            Err(_) => {}
+        }
+        Some(Taken::new(tried.ok()?, attempt, &caller))
     }
 
     /// Keeps a key for the body, and counts its hold.
@@ -190,7 +204,14 @@ impl Wanted {
         name: Name,
         capacity: Capacity,
     ) -> Self {
-        Self { key: key.into(), name, capacity, around: scope::find(client, key), taken: None }
+        Self {
+            key: key.into(),
+            name,
+            capacity,
+            around: scope::find(client, key),
+            taken: None,
+            holder: None,
+        }
     }
 }
 

@@ -139,9 +139,14 @@ impl Caller {
     }
 
     /// Instead of [`acquire`](Self::acquire): one try, whose failure is neither explained nor counted.
-    pub(crate) async fn try_once(&mut self) -> Option<Arc<Hold>> {
+    pub(crate) async fn try_once(&mut self) -> Result<Arc<Hold>, Refusal> {
         self.begun_at = self.client.now();
-        self.attempt(self.begun_at).await.ok()
+        self.attempt(self.begun_at).await
+    }
+
+    /// The holder of the key, as far as this process knows.
+    pub(crate) fn known_holder(&self) -> Option<Arc<str>> {
+        self.client.table().waiters.report(&self.key, self.begun_at, None).owner
     }
 
     /// Makes one attempt, starting at `now`.

@@ -194,7 +194,7 @@ pub(crate) fn store(error: StoreError) -> LockError {
 /// The holder that a call has been told of, unless it has let go or its lease may have ended.
 fn live_holder(client: &ClientState, report: &ContentionReport) -> Option<Arc<str>> {
     report.owner.clone().filter(|owner| match report.expected_end {
-        _ if report.held_here.is_some() => true,
+        _ if report.is_held => true,
         Some(end) => client.now() < end,
         // The store has not said how long the lease is. Of our own holds we know that they are over.
         None => !client.instance.made(owner),

@@ -232,3 +232,43 @@ async fn body_runs_unlocked_once_the_lease_of_the_known_holder_may_have_ended() 
 
     assert!(outcome.unwrap());
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_body_runs_unlocked_beside_the_holder_of_another_of_its_keys() {
+    #[distributed_lock(keys = ["a", "b", "c"], client = client, wait = "10s", on_unavailable = "run_unlocked")]
+    async fn cart(client: &LockClient) -> Result<(), LockError> {
+        Ok(())
+    }
+    let store = distlock::MemoryStore::new();
+    let client = LockClient::builder().memory_store(store.clone()).build().unwrap();
+    store.insert_foreign("b", "brief", Some(ms(1_000)));
+    store.insert_foreign("c", "lasting", Some(LONG));
+    let outage = async {
+        tokio::time::sleep(ms(100)).await;
+        store.go_down();
+    };
+
+    let (outcome, ()) = tokio::join!(cart(&client), outage);
+
+    assert_eq!(outcome.unwrap_err().kind(), LockErrorKind::Backend);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_body_runs_unlocked_beside_a_local_holder_that_began_during_its_wait() {
+    let store = distlock::MemoryStore::new();
+    let client = LockClient::builder().memory_store(store.clone()).build().unwrap();
+    let first = client.on("k").acquire().await.unwrap();
+    let second = async {
+        let (second, ()) = tokio::join!(client.on("k").acquire(), async {
+            tokio::time::sleep(ms(10)).await;
+            drop(first);
+        });
+        store.go_down();
+        client.on("other").try_acquire().await.unwrap_err();
+        second.unwrap()
+    };
+
+    let (_second, outcome) = tokio::join!(second, runs_unlocked(&client, "k", ms(1_000)));
+
+    assert_kind(outcome, LockErrorKind::Backend);
+}

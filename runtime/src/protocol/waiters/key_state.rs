@@ -30,6 +30,8 @@ pub(crate) struct ContentionReport {
     pub(crate) expected_end: Option<Timestamp>,
     /// The error of the contender's last request, if it got no reply.
     pub(crate) trouble: Option<StoreError>,
+    /// Whether any call of this process holds the lock now.
+    pub(crate) is_held: bool,
     /// The kind of lock that one call of this process has held ever since this caller came.
     pub(crate) held_here: Option<LockKind>,
     /// How many callers of this process wait.
@@ -160,7 +162,8 @@ impl KeyState {
         let others = self.contention.iter().flat_map(|it| it.other_holds.values());
         let mut holds = self.hold.iter().map(|(_, hold)| hold).chain(others);
         let held_here = holds.find(|hold| hold.since <= since).map(|hold| hold.kind);
-        let mut report = ContentionReport { owner, held_here, ..Default::default() };
+        let mut report =
+            ContentionReport { owner, is_held: self.is_held(), held_here, ..Default::default() };
         let Some(contention) = &self.contention else { return report };
         report.waiting = self.waiting();
         report.ahead = ticket.and_then(|it| contention.waiters.get(it)).map_or(0, |it| it.ahead);
