@@ -16,7 +16,7 @@ use crate::scope::held::HeldLock;
 
 /// A held lock; dropping it releases in the background.
 ///
-/// Nothing stops code that goes on after the lock is lost: check [`is_lost`](HeldLock::is_lost), or
+/// Nothing stops code that continues after the lock is lost: check [`is_lost`](HeldLock::is_lost), or
 /// run the code by [`scope`](Self::scope), by [`run`](crate::LockRequest::run) or under the
 /// attribute, which drop it.
 ///
@@ -49,9 +49,9 @@ impl LockGuard {
         self.entries
     }
 
-    /// Releases the lock and waits for the store's answer. If there is none, the release is repeated
-    /// in the background. With [`Release::Background`](crate::Release::Background) it is on its way, and not
-    /// waited for.
+    /// Releases the lock and waits for the store's reply. Without a reply, the release is retried
+    /// in the background. With [`Release::Background`](crate::Release::Background), returns without
+    /// waiting.
     ///
     /// # Cancel safety
     ///
@@ -59,8 +59,8 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// `Lost { completed: true }`, only with `strict`: the lock had ended before, so what was done
-    /// under it was perhaps not done alone.
+    /// `Lost { completed: true }`, only with `strict`: the lock was lost before the release, so
+    /// another holder may have run concurrently.
     pub async fn release(self) -> Result<(), LockError> {
         self.entries.release().await
     }
@@ -75,7 +75,7 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// `Lost`, `HoldLimit` or `ShutDown`, as the lock ended; `future` is dropped by then.
+    /// `Lost`, `HoldLimit` or `ShutDown` if the lock ended early; `future` has then been dropped.
     ///
     /// # Examples
     ///

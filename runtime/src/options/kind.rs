@@ -2,7 +2,7 @@
 
 use crate::util::instance::limit_of;
 
-/// How many callers may hold a lock at once, as requested by one of its owners.
+/// How many callers may hold a lock concurrently, as requested by one of its owners.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LockKind {

@@ -25,8 +25,8 @@ use crate::util::task;
 ///
 /// `future` is polled in place. It has got a lock as soon as a locked body has begun in it, or a
 /// guard was returned in it with all its keys. It has one from the start if it is polled inside a
-/// locked body, whose locks then last until it ends, and whose siblings wait if it is nested. A
-/// lost lock, `max_hold` and `shutdown` end a body as they always do.
+/// locked body, whose locks then last until it ends. If that body is a nested call, its siblings
+/// wait too. A lost lock, `max_hold` and `shutdown` still end a body.
 ///
 /// # Cancel safety
 ///

@@ -177,9 +177,10 @@ pub(super) fn compare_clocks(theirs: Duration) -> Finding {
     let ours = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let skew = ours.abs_diff(theirs);
     if skew < MAX_SKEW {
-        return Finding::right("clock", format!("{} from ours", time(skew)));
+        return Finding::right("clock", format!("{} from this host's", time(skew)));
     }
-    let text = format!("{} from ours: after a failover, fencing tokens may go back", time(skew));
+    let text =
+        format!("{} from this host's: after a failover, fencing tokens may go back", time(skew));
     Finding::wrong("clock", text).remedy("timedatectl set-ntp true")
 }
 

@@ -80,7 +80,7 @@ pub(crate) fn job_started(key: &LockKey, tick: Duration, wait: Duration) {
 pub(crate) fn job_cannot_work(key: &LockKey, error: &LockError) {
     event!(
         ERROR,
-        "a job cannot use the store: mend this before its next tick",
+        "a job cannot use the store: fix this before its next tick",
         "distlock.key" = key,
         "distlock.error" = error
     );
