@@ -246,8 +246,8 @@ impl LockLayer {
         self
     }
 
-    /// Lets requests run **without the lock** while the store is unavailable. Two of them may then
-    /// run concurrently; a warning is logged.
+    /// Lets requests run **without the lock** during an outage, unless a holder is known or the
+    /// set-up is wrong. Two of them may then run concurrently; a warning is logged.
     ///
     /// Defaults to off: they are answered with 503.
     pub fn run_unlocked_if_unavailable(mut self) -> Self {
