@@ -177,10 +177,9 @@ pub(super) fn compare_clocks(theirs: Duration) -> Finding {
     let ours = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let skew = ours.abs_diff(theirs);
     if skew < MAX_SKEW {
-        return Finding::right("clock", format!("{} from this host's", time(skew)));
+        return Finding::right("clock", format!("{} of skew", time(skew)));
     }
-    let text =
-        format!("{} from this host's: after a failover, fencing tokens may go back", time(skew));
+    let text = format!("{} of skew: after a failover, fencing tokens may go back", time(skew));
     Finding::wrong("clock", text).remedy("timedatectl set-ntp true")
 }
 
