@@ -205,12 +205,11 @@ pub(crate) fn owners_in(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// `text` with only the marks and the last digits of each owner. Those in between name the real
-/// process, and so differ from run to run.
+/// `text` with only the marks and the last digits of each owner or group. Those in between name the
+/// real process, and so differ from run to run.
 fn shortened(text: &str) -> String {
-    owners_in(text).fold(text.to_owned(), |text, owner| {
-        text.replace(owner, &format!("{}{}…{}", &owner[..3], &owner[5..6], &owner[31..]))
-    })
+    let ids = text.match_indices("/d1").filter_map(|(at, _)| text.get(at..at + 33));
+    ids.fold(text.to_owned(), |text, id| text.replace(id, &format!("/{}…{}", &id[3..4], &id[29..])))
 }
 
 /// How long each machine has been up at the start.
