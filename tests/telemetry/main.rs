@@ -10,7 +10,6 @@ mod duties;
 mod gauges;
 mod log;
 mod metrics;
-mod no_driver;
 mod stalled;
 mod stats;
 mod timeouts;
