@@ -82,7 +82,7 @@ impl Gathering {
             }
             let taken = self.wait_for(&keys[awaited]).await;
             keys[awaited].taken = Some(taken.map_err(|refused| {
-                let holder = keys.iter().find_map(|key| key.holder.clone());
+                let holder = keys.iter().find_map(|key| self.known_holder(key));
                 refused.after(next, keys.len()).knowing_of(holder)
             })?);
             keys[awaited].holder = None;
@@ -154,12 +154,17 @@ impl Gathering {
         let tried = timeout(caller.settings().wait(), caller.try_once()).await.ok()?;
         match &tried {
             Ok(_) => wanted.holder = None,
-            Err(Refusal::Held(holder)) => {
-                wanted.holder = holder.clone().or_else(|| caller.known_holder())
-            }
+            Err(Refusal::Held(holder)) => wanted.holder.clone_from(holder),
             Err(_) => {}
         }
         Some(Taken::new(tried.ok()?, attempt, &caller))
+    }
+
+    /// Who else holds a key, as far as this call and its process know.
+    fn known_holder(&self, wanted: &Wanted) -> Option<Arc<str>> {
+        let here = self.client.table().waiters.report(&wanted.key, self.begun_at, None);
+        let is_ours = matches!(wanted.taken, Some(Taken::New { .. }));
+        here.owner.filter(|_| here.is_held && !is_ours).or_else(|| wanted.holder.clone())
     }
 
     /// Keeps a key for the body, and counts its hold.

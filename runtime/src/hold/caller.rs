@@ -144,11 +144,6 @@ impl Caller {
         self.attempt(self.begun_at).await
     }
 
-    /// The holder of the key, as far as this process knows.
-    pub(crate) fn known_holder(&self) -> Option<Arc<str>> {
-        self.client.table().waiters.report(&self.key, self.begun_at, None).owner
-    }
-
     /// Makes one attempt, starting at `now`.
     async fn attempt(&mut self, mut now: Timestamp) -> Result<Arc<Hold>, Refusal> {
         poll_fn(|cx| Poll::Ready(self.enter(now, cx.waker()))).await?;

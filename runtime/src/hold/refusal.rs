@@ -196,9 +196,15 @@ fn live_holder(client: &ClientState, report: &ContentionReport) -> Option<Arc<st
     report.owner.clone().filter(|owner| match report.expected_end {
         _ if report.is_held => true,
         Some(end) => client.now() < end,
-        // The store has not said how long the lease is. Of our own holds we know that they are over.
-        None => !client.instance.made(owner),
+        // The store has not said how long the lease is. Of our own holds we know whether they are over.
+        None => !client.instance.made(owner) || outlasts_its_hold(owner),
     })
+}
+
+/// Whether `owner` keeps the key however short its work is.
+fn outlasts_its_hold(owner: &str) -> bool {
+    let marks = [Mark::Detached, Mark::MinHold, Mark::Resting];
+    OwnerId::of(owner).is_some_and(|id| marks.into_iter().any(|mark| id.has(mark)))
 }
 
 fn unanswered() -> LockError {
@@ -226,10 +232,7 @@ fn held_by_another(
     };
     let retry_after =
         report.expected_end.filter(|_| !never_ends).map(|end| end.since(client.now()));
-    // Such a holder keeps the key however short the work is.
-    let marks = [Mark::MinHold, Mark::Resting, Mark::Detached];
-    let id = owner.as_deref().and_then(OwnerId::of);
-    let stays = never_ends || id.is_some_and(|id| marks.into_iter().any(|mark| id.has(mark)));
+    let stays = never_ends || owner.as_deref().is_some_and(outlasts_its_hold);
     let turns = (report.waiting as u32).div_ceil(wanted.at_most()).max(1);
     let queue_time = report.usual_hold.filter(|_| !stays).map(|usual| usual.saturating_mul(turns));
     let is_ours = owner.as_deref().is_some_and(|owner| client.instance.made(owner));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use distlock::{LockClient, LockErrorKind};
-use testkit::{Proxy, StoreServer, eventually, patient};
+use testkit::{Proxy, StoreServer, patient};
 
 use crate::common::{LONG, LockText, literal, ms};
 

@@ -241,6 +241,12 @@ async fn no_body_runs_unlocked_beside_the_holder_of_another_of_its_keys() {
     }
     let store = distlock::MemoryStore::new();
     let client = LockClient::builder().memory_store(store.clone()).build().unwrap();
+    let local = client.on("c").lease(LONG).acquire().await.unwrap();
+    store.go_down();
+    assert_eq!(cart(&client).await.unwrap_err().owner(), Some(local.owner()));
+    store.come_up();
+    local.release().await.unwrap();
+
     store.insert_foreign("b", "brief", Some(ms(1_000)));
     store.insert_foreign("c", "lasting", Some(LONG));
     let outage = async {
