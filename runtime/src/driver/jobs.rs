@@ -206,8 +206,10 @@ impl Jobs {
         let client = &self.client;
         match error {
             Some(error) if error.is_unsent => {
-                Box::pin(client.unless_shut_down(client.note_unsent(&lock.key, asked_at, error)))
-                    .await;
+                Box::pin(
+                    client.unless_shut_down(client.note_unreached(&lock.key, asked_at, error)),
+                )
+                .await;
             }
             error => client.note_outcome(&lock.key, asked_at, error),
         }

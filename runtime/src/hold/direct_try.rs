@@ -141,11 +141,16 @@ impl<'a> DirectTry<'a> {
             }
         };
         let error = if let Err(Refusal::Store(error)) = &outcome { Some(error) } else { None };
+        let timeout_at = self.sent_at + client.tuning.response_timeout;
+        let was_cut = || !channel.is_open() && client.now() < timeout_at;
         match error {
-            // A cluster connects to a node as part of the request.
-            Some(error) if error.is_unsent => {
-                within(self.left(), Box::pin(client.note_unsent(&lock.key, self.sent_at, error)))
-                    .await?;
+            // Only this connection may have failed. A cluster opens it as part of the request.
+            Some(error) if error.is_unsent || was_cut() => {
+                within(
+                    self.left(),
+                    Box::pin(client.note_unreached(&lock.key, self.sent_at, error)),
+                )
+                .await?;
             }
             error => client.note_outcome(&lock.key, self.sent_at, error),
         }
@@ -181,7 +186,7 @@ impl<'a> DirectTry<'a> {
             let opened =
                 client.unless_shut_down(client.channel()).await.ok_or(Refusal::ShutDown)?;
             if let Err(error) = &opened {
-                client.unless_shut_down(client.note_unsent(&key, asked_at, error)).await;
+                client.unless_shut_down(client.note_unreached(&key, asked_at, error)).await;
             }
             opened.map_err(|error| Refusal::Store(error.unsent()))
         });

@@ -184,9 +184,9 @@ impl ClientState {
         self.availability.record(self.backend.shard(key), sent_at, error);
     }
 
-    /// Records that a request for `key` got no connection. The server may only have no room for one
-    /// more, so this begins no outage if a connection that is already open answers.
-    pub(crate) async fn note_unsent(
+    /// Records that a request for `key` got no connection, or lost it. That begins no outage if
+    /// another open connection answers: the server may only have no room for one more.
+    pub(crate) async fn note_unreached(
         &self,
         key: &Arc<str>,
         asked_at: Timestamp,

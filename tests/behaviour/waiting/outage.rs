@@ -278,3 +278,14 @@ async fn no_body_runs_unlocked_beside_a_local_holder_that_began_during_its_wait(
 
     assert_kind(outcome, LockErrorKind::Backend);
 }
+
+#[tokio::test]
+async fn cut_connection_is_no_outage_while_another_answers() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.address());
+    let client = patient(proxy.url()).wait(LONG).connect().await.unwrap();
+    proxy.refuse();
+    proxy.cut_at_next_request("SET");
+
+    assert_kind(runs_unlocked(&client, "k", Duration::ZERO).await, LockErrorKind::Backend);
+}
