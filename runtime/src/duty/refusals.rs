@@ -27,7 +27,7 @@ impl Refusals {
     pub(super) fn may_pass(&self, locks: &LockClient, error: &LockError) -> bool {
         let mut heard = self.0.lock();
         if error.kind() != LockErrorKind::Backend || error.is_retryable() {
-            heard.was_served |= error.kind() == LockErrorKind::Timeout;
+            heard.was_served |= error.kind() == LockErrorKind::Timeout && error.owner().is_some();
             heard.since = None;
             return error.is_retryable();
         }

@@ -149,13 +149,21 @@ async fn acquire(
     options: &RunArguments,
     patience: Patience,
 ) -> Result<LockGuard, LockError> {
-    let wait = patience.for_lock();
+    let mut wait = patience.for_lock();
     loop {
         let acquiring = request(locks, options).wait(wait.unwrap_or(A_YEAR)).acquire();
         let acquired =
             with_notice_if_slow(acquiring, async || report_holder(locks, &options.key).await).await;
         match acquired {
             Err(error) if wait.is_none() && error.kind() == LockErrorKind::Timeout => {}
+            // The store has not answered yet. A single try tells a busy lock from an outage.
+            Err(error)
+                if error.kind() == LockErrorKind::Timeout
+                    && error.owner().is_none()
+                    && wait != Some(Duration::ZERO) =>
+            {
+                wait = Some(Duration::ZERO);
+            }
             acquired => return acquired,
         }
     }

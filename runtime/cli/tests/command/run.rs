@@ -51,6 +51,17 @@ fn own_exit_codes_are_those_of_timeout() {
 }
 
 #[test]
+fn store_that_does_not_answer_within_a_short_wait_is_no_busy_lock() {
+    let (place, server) = (Place::shared(), testkit::RedisServer::start());
+    server.run::<()>(&["CLIENT", "PAUSE", "120000", "WRITE"]);
+
+    let mut run = place.distlock("run -w 500ms --status status K -- true");
+
+    assert_eq!(code(run.env("DISTLOCK_URL", server.url())), 125);
+    assert_eq!(place.read("status"), "failed\n");
+}
+
+#[test]
 fn url_comes_from_a_file() {
     let place = Place::shared();
     fs::write(place.folder.path().join("url"), format!("{}\n", place.server.url())).unwrap();
