@@ -30,8 +30,10 @@ thread_local! {
 pub(crate) struct Scope(Vec<Frames>);
 
 /// Restores the previous scope on drop, also during a panic.
+#[derive(Default)]
 #[must_use]
 pub(crate) enum Inside {
+    #[default]
     Unchanged,
     OnTop,
     InPlaceOf(Scope),
@@ -72,8 +74,14 @@ impl Scope {
 /// Puts `frames` on top of the scope of the running code, until the result is dropped.
 pub(crate) fn enter(frames: Option<&Frames>) -> Inside {
     let Some(frames) = frames else { return Inside::Unchanged };
-    with_current(|current| current.0.push(Arc::clone(frames)));
-    Inside::OnTop
+    with_current(|Scope(current)| {
+        // A guard's scope inside itself must not hide the nested calls in between.
+        if current.iter().any(|outer| Arc::ptr_eq(outer, frames)) {
+            return Inside::Unchanged;
+        }
+        current.push(Arc::clone(frames));
+        Inside::OnTop
+    })
 }
 
 /// The nearest frame around the running code of the lock that `client` has under `key`.

@@ -73,6 +73,15 @@ async fn scopes_of_two_guards_add_up() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn scope_of_a_guard_inside_itself_does_not_block() {
+    let client = LockClient::in_memory();
+    let guard = client.on("a").acquire().await.unwrap();
+    let nested = client.on("a").run(|_| guard.scope(call(&client, "a")));
+
+    assert_eq!(guard.scope(nested).await.unwrap().unwrap().unwrap(), Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn retry_of_a_nested_call_waits_for_work_that_must_finish() {
     let (client, inside) = (LockClient::in_memory(), Inside::default());
     let work = |inside: Inside| async move {
