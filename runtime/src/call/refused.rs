@@ -16,8 +16,7 @@ impl Refused {
     /// The refusal of a `caller`, which the log and the page for operators learn of.
     pub(super) fn of(caller: &Caller, error: LockError, attempt: Attempt) -> Self {
         let client = caller.client();
-        // A mistake in the set-up is no outage, but it also fails all calls until somebody acts.
-        if error.is_outage() || error.kind() == LockErrorKind::Backend && !error.is_retryable() {
+        if error.kind() == LockErrorKind::Backend {
             client.health.failed(client.now(), &error);
         }
         client.recent.refused(&error, caller.settings());

@@ -1,10 +1,10 @@
 //! Logs the start and the end of an outage once, however many calls fail.
 
-use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::telemetry;
+use crate::error::LockError;
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::mutex::Mutex;
 
@@ -27,7 +27,7 @@ struct Outage {
 
 impl StoreHealth {
     /// Records that a call failed because of the store.
-    pub(crate) fn failed(&self, now: Timestamp, error: &dyn Display) {
+    pub(crate) fn failed(&self, now: Timestamp, error: &LockError) {
         let mut outage = self.outage.lock();
         if let Some(outage) = &mut *outage {
             outage.last_failure_at = now;

@@ -122,7 +122,11 @@ pub(crate) fn overlong(lock: &Lock, held: Duration, usual: Duration) {
 }
 
 /// Calls of a client fail because its store is unreachable, or refuses them.
-pub(crate) fn store_lost(error: &dyn Display) {
+pub(crate) fn store_lost(error: &LockError) {
+    if !error.is_outage() {
+        event!(WARN, "a request for a lock failed", "distlock.error" = error);
+        return;
+    }
     event!(
         WARN,
         "the lock store is unavailable: calls fail until it is back",
