@@ -10,6 +10,7 @@ mod duties;
 mod gauges;
 mod log;
 mod metrics;
+mod no_driver;
 mod stalled;
 mod stats;
 mod timeouts;

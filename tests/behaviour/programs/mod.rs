@@ -3,7 +3,6 @@
 mod blocking;
 #[cfg(unix)]
 mod forks;
-mod no_driver;
 pub(crate) mod processes;
 mod program_end;
 mod runtimes;

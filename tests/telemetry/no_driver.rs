@@ -6,11 +6,14 @@ use distlock::{LockErrorKind, lock_key};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use testkit::{RedisServer, patient};
 
+use crate::log::{about, warnings};
+
 #[tokio::test]
 async fn calls_fail_with_the_cause_until_the_thread_can_start() {
     if testkit::ran_in_own_process() {
         return;
     }
+    drop(warnings());
     let server = RedisServer::start();
     let other = patient(server.url()).connect().await.unwrap();
     let guard = other.lock(lock_key!("detached")).acquire().await.unwrap();
@@ -36,5 +39,6 @@ async fn calls_fail_with_the_cause_until_the_thread_can_start() {
         assert_eq!(error.kind(), LockErrorKind::Backend, "{error}");
         assert!(error.is_retryable() && error.to_string().contains(cause), "{error}");
     }
+    assert_eq!(about(cause).len(), 1);
     assert!(locks.lock(lock_key!("free")).try_acquire().await.unwrap().is_some());
 }
