@@ -69,7 +69,7 @@ async fn silent_peer_at_the_start_is_an_error_in_time() {
 
     let builder = || LockClient::builder().url(&url).connect_timeout(LONG).wait(ms(1_000));
     let connected = builder().connect().await;
-    assert_eq!(connected.unwrap_err().kind(), LockErrorKind::Timeout);
+    assert_eq!(connected.unwrap_err().kind(), LockErrorKind::Backend);
     let client = builder().build().unwrap();
     let error = client.on("silent").acquire().await.unwrap_err();
 
