@@ -9,10 +9,8 @@ use redis::{
     RedisResult, Value,
 };
 
-use super::in_flight::InFlight;
 use super::io_task::IoTask;
 use super::socket::{Socket, Sockets};
-use super::write_merging::MergingStream;
 use crate::backend::redis::command::error;
 use crate::util::mutex::Mutex;
 
@@ -44,14 +42,8 @@ pub(crate) struct Dialed {
     pub(crate) dialect: Dialect,
 }
 
-/// The parts of the client that watch a connection.
-#[derive(Default)]
-pub(crate) struct Observers {
-    /// Gets the messages, and is dropped when the connection ends.
-    pub(crate) pushes: Option<Arc<dyn AsyncPushSender>>,
-    /// Writes are merged while this counts many requests.
-    pub(crate) in_flight: Option<Arc<InFlight>>,
-}
+/// Receives a connection's push messages, and is dropped when the connection ends.
+pub(crate) type Pushes = Option<Arc<dyn AsyncPushSender>>;
 
 impl Dialer {
     pub(crate) fn new(sockets: Sockets) -> Self {
@@ -59,12 +51,8 @@ impl Dialer {
     }
 
     /// Connects and signs in.
-    pub(crate) async fn dial(
-        &self,
-        info: &ConnectionInfo,
-        observers: Observers,
-    ) -> RedisResult<Dialed> {
-        let mut dialed = self.negotiate(info, observers).await?;
+    pub(crate) async fn dial(&self, info: &ConnectionInfo, pushes: Pushes) -> RedisResult<Dialed> {
+        let mut dialed = self.negotiate(info, pushes).await?;
         // Nothing has shown yet whether a password is needed. A server that needs one hangs up on
         // a long request, such as a script, and does not say why.
         if dialed.dialect != Dialect::Resp3
@@ -78,12 +66,12 @@ impl Dialer {
     }
 
     /// Connects in the best dialect that the address is not known to refuse.
-    async fn negotiate(&self, info: &ConnectionInfo, observers: Observers) -> RedisResult<Dialed> {
+    async fn negotiate(&self, info: &ConnectionInfo, pushes: Pushes) -> RedisResult<Dialed> {
         let address = info.addr().to_string();
         let known = self.dialects.lock().get(&address).copied().unwrap_or(Dialect::Resp3);
         let login = Login::of(info.redis_settings());
         let socket = self.sockets.open(info).await?;
-        let error = match begin(socket, known, login, &observers).await {
+        let error = match begin(socket, known, login, pushes.clone()).await {
             Err(error) if known == Dialect::Resp3 => error,
             outcome => return outcome,
         };
@@ -96,7 +84,7 @@ impl Dialer {
         } else {
             return Err(error);
         };
-        let dialed = begin(self.sockets.open(info).await?, dialect, login, &observers).await;
+        let dialed = begin(self.sockets.open(info).await?, dialect, login, pushes).await;
         let has_user = login.is_some_and(|login| login.user != DEFAULT_USER);
         let dialed = match dialed {
             Err(error) if dialect == Dialect::KeysOnly && has_user && error.is_io_error() => {
@@ -111,15 +99,14 @@ impl Dialer {
     /// Connects and signs in without `HELLO`.
     pub(crate) async fn dial_resp2(&self, info: &ConnectionInfo) -> RedisResult<Dialed> {
         let (socket, login) = (self.sockets.open(info).await?, Login::of(info.redis_settings()));
-        begin(socket, Dialect::Resp2, login, &Observers::default()).await
+        begin(socket, Dialect::Resp2, login, None).await
     }
 
     /// Whether a connection that works ends at `HELLO`. A server that restarts, or a load balancer
     /// without one, ends connections too, and must not be taken for such a proxy from then on.
     async fn hangs_up_on_hello(&self, info: &ConnectionInfo) -> bool {
         let Ok(socket) = self.sockets.open(info).await else { return false };
-        let Ok(mut dialed) = begin(socket, Dialect::Resp2, None, &Observers::default()).await
-        else {
+        let Ok(mut dialed) = begin(socket, Dialect::Resp2, None, None).await else {
             return false;
         };
         let works = match ask(&mut dialed.redis, &redis::cmd("PING")).await {
@@ -157,14 +144,11 @@ impl<'a> Login<'a> {
 /// Starts the protocol on a new socket. The `redis` crate sends only `HELLO`: it would report any
 /// reply to `AUTH` as a wrong password, and drop the code of a reply to `SELECT`.
 async fn begin(
-    mut stream: Socket,
+    stream: Socket,
     dialect: Dialect,
     login: Option<Login<'_>>,
-    observers: &Observers,
+    mut pushes: Pushes,
 ) -> RedisResult<Dialed> {
-    if let Some(in_flight) = &observers.in_flight {
-        stream = Box::pin(MergingStream::new(stream, Arc::clone(in_flight)));
-    }
     // Sending the library's name would cost two more commands per connect, and rights for them.
     let mut settings = RedisConnectionInfo::default().set_skip_set_lib_name();
     // We apply our own timeouts: those of the `redis` crate do not cover every step.
@@ -172,7 +156,6 @@ async fn begin(
         .set_connection_timeout(None)
         .set_response_timeout(None)
         .set_pipeline_buffer_size(PIPELINE_BUFFER);
-    let mut pushes = observers.pushes.clone();
     if dialect == Dialect::Resp3 {
         settings = settings.set_protocol(ProtocolVersion::RESP3);
         if let Some(Login { user, password }) = login {

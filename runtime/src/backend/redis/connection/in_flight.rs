@@ -10,7 +10,6 @@ use std::future::{Future, poll_fn};
 use std::panic::{self, AssertUnwindSafe};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -29,8 +28,6 @@ mod tests;
 pub(crate) struct InFlight {
     /// How long a request may wait for its reply.
     limit: Duration,
-    /// Whether the next write must not wait for others. Relaxed: it guards no other data.
-    is_urgent: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -115,7 +112,7 @@ impl InFlight {
             last_trip: Duration::ZERO,
             endings: 0,
         };
-        Arc::new(Self { limit, is_urgent: AtomicBool::new(false), state: Mutex::new(state) })
+        Arc::new(Self { limit, state: Mutex::new(state) })
     }
 
     /// How long a request may wait for its reply.
@@ -203,16 +200,6 @@ impl InFlight {
         state.silence += now.since(begun_at);
         state.counted = now;
         (has_timed_out || state.unanswered >= UNANSWERED_TO_CLOSE) && state.silence >= self.limit
-    }
-
-    /// Marks the next write as urgent: it does not wait to be merged with other requests.
-    pub(crate) fn hurry(&self) {
-        self.is_urgent.store(true, Ordering::Relaxed);
-    }
-
-    /// Returns whether the next write is urgent, and clears the flag.
-    pub(crate) fn take_urgency(&self) -> bool {
-        self.is_urgent.load(Ordering::Relaxed) && self.is_urgent.swap(false, Ordering::Relaxed)
     }
 
     /// The number of requests in flight, plus finished requests that were sent after the oldest.

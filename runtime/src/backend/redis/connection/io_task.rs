@@ -54,15 +54,13 @@ impl IoTask {
     }
 
     /// Writes the queued requests, as far as the socket accepts them now. If another thread is
-    /// polling the work, waits briefly for it. Calls `hurry` before each attempt, since the other
-    /// thread may have used up the urgency flag on an earlier write.
-    pub(crate) fn flush(&self, hurry: impl Fn()) {
+    /// polling the work, waits briefly for it.
+    pub(crate) fn flush(&self) {
         let work = &self.work;
         // Without a waker the task has not started yet; its first poll will write everything.
         if let Some(waker) = work.waker.get() {
             let begun_at = Instant::now();
             loop {
-                hurry();
                 // Unconstrained: the calling task's coop budget must not hold up the write.
                 let polled = pin!(unconstrained(poll_fn(|context| {
                     Poll::Ready(work.try_poll(context).is_some())
@@ -194,7 +192,7 @@ mod tests {
         let (_runtime, io_task) = started(&polls);
         let before = polls.load(Ordering::SeqCst);
 
-        io_task.flush(|| {});
+        io_task.flush();
 
         assert_eq!((before, polls.load(Ordering::SeqCst)), (1, 2));
     }
@@ -207,7 +205,7 @@ mod tests {
         drop(runtime);
 
         assert_eq!(Arc::strong_count(&polls), 1, "it is dropped");
-        io_task.flush(|| {});
+        io_task.flush();
         assert_eq!(polls.load(Ordering::SeqCst), 1);
     }
 
@@ -239,7 +237,7 @@ mod tests {
             io_task
         });
 
-        io_task.flush(|| {});
+        io_task.flush();
 
         runtime.block_on(tokio::task::yield_now());
         assert_eq!(Arc::strong_count(&alive), 1, "it is dropped");
@@ -258,7 +256,7 @@ mod tests {
             let io_task = IoTask::spawn(Box::pin(poll_fn(move |_| {
                 polls += 1;
                 if let Some(own) = inner.get() {
-                    own.flush(|| {});
+                    own.flush();
                 }
                 if polls == 3 {
                     done.take().map(|done| done.send(()));

@@ -45,7 +45,6 @@ pub(crate) mod socket;
 pub(crate) mod state;
 #[cfg(feature = "rustls")]
 pub(crate) mod tls;
-pub(crate) mod write_merging;
 
 /// An open connection. Each request keeps the connection and its I/O task alive until the reply
 /// arrives.
@@ -185,7 +184,7 @@ impl Connection {
             if let Some(reply) = poll_immediate(request.as_mut()).await {
                 return reply;
             }
-            connection.io_task.flush(|| connection.state.in_flight.hurry());
+            connection.io_task.flush();
             request.await
         }
     }

@@ -10,7 +10,7 @@ use redis::aio::MultiplexedConnection;
 use tokio::time::{Instant, sleep};
 
 use super::Connection;
-use super::dial::{Dialect, Dialed, Observers};
+use super::dial::{Dialect, Dialed};
 use super::failure::explain;
 use super::in_flight::InFlight;
 use super::introduction::{ServerRole, introduce};
@@ -89,11 +89,7 @@ async fn attempt(
     let state = Arc::new(ConnectionState::new(found, Arc::clone(owner), in_flight));
     let mut dialer = server.dialer.clone();
     dialer.sockets.address = address;
-    let observers = Observers {
-        pushes: Some(Arc::new(PushReceiver::new(&state))),
-        in_flight: Some(Arc::clone(&state.in_flight)),
-    };
-    let dialed = dialer.dial(&found.info, observers).await;
+    let dialed = dialer.dial(&found.info, Some(Arc::new(PushReceiver::new(&state)))).await;
     let mut dialed = dialed.map_err(|error| explain(&error, server, found))?;
     // Count the handshake as a request, to get a first round-trip time.
     let sent = state.in_flight.begin(Role::Harmless);

@@ -7,7 +7,7 @@ use redis::{ConnectionInfo, RedisError, RedisResult, Value};
 
 use super::service::{Master, Sentinels};
 use crate::backend::redis::command::error;
-use crate::backend::redis::connection::dial::{Dialed, Dialer, Observers};
+use crate::backend::redis::connection::dial::{Dialed, Dialer, Pushes};
 use crate::backend::redis::connection::greeting::field;
 use crate::backend::{StoreError, StoreResult};
 
@@ -32,7 +32,7 @@ impl Sentinels {
     /// Connects to a sentinel and asks it.
     pub(super) async fn ask_once(&self, dialer: &Dialer, sentinel: &ConnectionInfo) -> Report {
         let Dialed { redis: mut connection, io_task: _io_task, .. } =
-            match self.dial(dialer, sentinel, Observers::default()).await {
+            match self.dial(dialer, sentinel, None).await {
                 Ok(dialed) => dialed,
                 Err(error) => return Report::Failed(error),
             };
@@ -48,11 +48,11 @@ impl Sentinels {
         &self,
         dialer: &Dialer,
         sentinel: &ConnectionInfo,
-        observers: Observers,
+        pushes: Pushes,
     ) -> StoreResult<Dialed> {
         // There is no closure to wait for.
         let turn = self.sign_in.begin(&sentinel.addr().to_string(), Duration::ZERO).await?;
-        turn.end(dialer.dial(sentinel, observers).await.map_err(|error| explain(&error, sentinel)))
+        turn.end(dialer.dial(sentinel, pushes).await.map_err(|error| explain(&error, sentinel)))
     }
 }
 

@@ -21,7 +21,7 @@ use super::ask::ask;
 use super::epochs::Epochs;
 use super::service::Sentinels;
 use crate::backend::StoreResult;
-use crate::backend::redis::connection::dial::{Dialect, Dialed, Dialer, Observers};
+use crate::backend::redis::connection::dial::{Dialect, Dialed, Dialer};
 use crate::backend::redis::connection::state::ConnectionState;
 use crate::backend::redis::found::FoundServer;
 use crate::util::clock::Clock;
@@ -133,10 +133,9 @@ impl Asking {
             announce.notify_one();
             Ok::<_, RedisError>(())
         };
-        let observers = Observers { pushes: Some(Arc::new(pushes)), in_flight: None };
         let connecting = async {
             let Dialed { redis: mut connection, io_task, dialect, .. } =
-                watch.sentinels.dial(&watch.dialer, sentinel, observers).await.ok()?;
+                watch.sentinels.dial(&watch.dialer, sentinel, Some(Arc::new(pushes))).await.ok()?;
             if dialect == Dialect::Resp3 {
                 // If subscribing is forbidden, the sentinel is still polled once a second.
                 let _ = connection.subscribe(&ANNOUNCEMENTS[..]).await;
