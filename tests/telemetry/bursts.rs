@@ -29,6 +29,15 @@ async fn store_that_is_lost_is_told_once_and_once_when_it_is_back() {
     };
     call(long).await.unwrap();
 
+    // A missing permission is no outage, and does not hide the one that follows.
+    server.run::<()>(&["ACL", "SETUSER", "default", "resetkeys"]);
+    for _ in 0..2 {
+        assert_eq!(call(long).await.unwrap_err().kind(), LockErrorKind::Backend);
+    }
+    assert_eq!(about("a request for a lock failed").len(), 1);
+    assert!(about("the lock store is unavailable").is_empty());
+    server.run::<()>(&["ACL", "SETUSER", "default", "allkeys"]);
+
     proxy.refuse();
     proxy.cut();
     for _ in 0..20 {

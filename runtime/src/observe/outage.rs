@@ -23,21 +23,26 @@ struct Outage {
     began_at: Timestamp,
     last_failure_at: Timestamp,
     failures: usize,
+    /// Whether the store was logged as unavailable. A request that fails for another reason must
+    /// not hide that.
+    is_announced: bool,
 }
 
 impl StoreHealth {
     /// Records that a call failed because of the store.
     pub(crate) fn failed(&self, now: Timestamp, error: &LockError) {
         let mut outage = self.outage.lock();
-        if let Some(outage) = &mut *outage {
-            outage.last_failure_at = now;
-            outage.failures += 1;
-            return;
-        }
-        *outage = Some(Outage { began_at: now, last_failure_at: now, failures: 1 });
+        let new = Outage { began_at: now, last_failure_at: now, failures: 0, is_announced: false };
+        let current = outage.get_or_insert(new);
+        let is_news = current.failures == 0 || error.is_outage() && !current.is_announced;
+        current.last_failure_at = now;
+        current.failures += 1;
+        current.is_announced |= error.is_outage();
         self.is_down.store(true, Ordering::Relaxed);
         drop(outage);
-        telemetry::store_lost(error);
+        if is_news {
+            telemetry::store_lost(error);
+        }
     }
 
     /// The store served a call.
