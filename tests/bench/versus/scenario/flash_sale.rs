@@ -66,7 +66,7 @@ pub(super) fn work(job: &Job) {
 fn shop(contestant: Contestant, stock: MultiplexedConnection) -> Router {
     let route = match contestant {
         Contestant::Distlock(locks) => {
-            post(sell).route_layer(LockLayer::new(locks.client(), "bench:lock:0"))
+            post(sell).route_layer(LockLayer::new(locks.client(), "bench:lock:0").buffered())
         }
         other => post(sell).route_layer(from_fn_with_state(Arc::new(other), lock_by_hand)),
     };
