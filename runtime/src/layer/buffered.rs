@@ -112,6 +112,7 @@ where
             }
         };
         let LayerSettings { max_body_size, body_timeout, .. } = *self.settings;
+        #[expect(clippy::async_yields_async, reason = "it is the next state of the same future")]
         LockFuture::receiving(Box::pin(async move {
             let (time, limit) = match plan.time_left() {
                 Some(left) if left < body_timeout => (left, Limit::RequestDeadline),
