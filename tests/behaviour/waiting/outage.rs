@@ -70,7 +70,8 @@ impl Scene {
 
 #[track_caller]
 fn assert_kind(outcome: Result<bool, LockError>, kind: LockErrorKind) {
-    assert_eq!(outcome.as_ref().map_err(LockError::kind), Err(kind), "{outcome:?}");
+    let error = outcome.unwrap_err();
+    assert_eq!(error.kind(), kind, "{error}");
 }
 
 /// The runtime is blocked for longer than `wait` and than the timeouts.

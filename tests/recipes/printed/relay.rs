@@ -6,7 +6,8 @@ async fn relayed_pool(options: PgConnectOptions) -> PgPool {
     tokio::spawn(async move {
         while let Ok((mut near, _)) = listener.accept().await {
             let mut far = tokio::net::TcpStream::connect(&server).await.unwrap();
-            near.set_nodelay(true).and(far.set_nodelay(true)).unwrap();
+            near.set_nodelay(true).unwrap();
+            far.set_nodelay(true).unwrap();
             tokio::spawn(async move { tokio::io::copy_bidirectional(&mut near, &mut far).await });
         }
     });
