@@ -206,7 +206,8 @@ impl Caller {
                 // Another caller of this process is in the way, and cannot reach the store either.
                 Refusal::Held(None) => {
                     let report = self.client.table().waiters.report(&self.key, self.begun_at, None);
-                    report.owner.is_none() && report.trouble.is_some()
+                    report.owner.is_none()
+                        && (report.trouble.is_some() || self.client.outage(&self.key).is_some())
                 }
                 // An earlier try took the lock, and its answer was lost.
                 Refusal::Held(Some(owner)) => {
