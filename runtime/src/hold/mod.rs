@@ -193,9 +193,11 @@ impl Hold {
         ended
     }
 
-    /// Drops an ended hold without a release, since its lock has another owner by now.
-    pub(crate) fn forget(mut self) {
-        self.pending = PendingRelease::None;
+    /// Drops an ended hold whose lock got another owner by a request of `sent_at`. A release is
+    /// needed only if an unanswered request may take the lock for the old owner again.
+    pub(crate) fn forget(mut self, sent_at: Timestamp) {
+        let is_certain = self.granted.is_certain(sent_at);
+        self.pending = if is_certain { PendingRelease::None } else { PendingRelease::RepeatLogged };
     }
 
     async fn send_release(&self) -> StoreResult<Released> {

@@ -155,11 +155,11 @@ async fn transfer(
     }
     // The key must stay for at least the rest of `min_hold`.
     let within = within.max(lease.stays_for());
-    let former = Some(&lease.lock().owner);
+    let (former, sent_at) = (Some(&lease.lock().owner), client.now());
     match Takeover::begin(&client, former, detached.lock(), within, lease.deadline()).await {
         Ok(takeover) => {
             takeover.leave().await;
-            hold.forget();
+            hold.forget(sent_at);
             Ok(())
         }
         Err(NotReplaced::NotHeld(owner)) => {
