@@ -3,7 +3,6 @@
 //! Nothing here is called under a mutex: a subscriber is user code. Field names begin with
 //! `distlock.`, so that they do not hide the user's own. Contention is never logged as a warning.
 
-use std::fmt::Display;
 use std::time::Duration;
 
 use super::burst::Burst;
@@ -227,7 +226,7 @@ pub(crate) fn ambiguous_placeholder(lock: &str, reason: &str) {
 
 /// A request that matches no route was handled, and so without its lock.
 #[cfg(feature = "tower")]
-pub(crate) fn unmatched_request_handled(lock: &dyn Display) {
+pub(crate) fn unmatched_request_handled(lock: &dyn std::fmt::Display) {
     event!(
         WARN,
         "a request was handled without its lock: it matched no route and went to the fallback; \
