@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use distlock::{DetachedLock, LockClient, LockErrorKind, LockOptions, LockScope};
 use testkit::{
-    Proxy, RedisServer, Store, eventually, on_every_store, patient, scripts, unique_key,
+    Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, patient, scripts,
+    unique_key,
 };
 
 use crate::common::{LONG, LockText, SOON, begun, freed, literal, ms, queued, unpolled};
@@ -198,6 +199,24 @@ async fn no_request_of_an_attached_holder_cuts_a_later_lease_however_late_it_com
         let left = ms(server.run(&["PTTL", "order"]));
         assert!(left >= guard.remaining(), "{left:?} after {late}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn acquire_that_arrives_after_the_detached_lock_has_ended_is_released() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.address());
+    let web = LockClient::builder().url(proxy.url()).wait(LONG).connect().await.unwrap();
+    // The first request times out, and the lock is taken on another connection.
+    let _late = proxy.hold_next_request(acquire_command());
+    let guard = web.on("order").lease(10 * LONG).acquire().await.unwrap();
+    let owner: String = server.run(&["GET", "order"]);
+    let detached = guard.detach(LONG).await.unwrap();
+    let worker = patient(server.url()).build().unwrap();
+    worker.attach(&detached).await.unwrap().release().await.unwrap();
+
+    assert!(server.run::<bool>(&["SET", "order", &owner, "NX", "PX", "600000"]));
+
+    eventually("it is released", LONG, async || !server.run::<bool>(&["EXISTS", "order"])).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -290,3 +290,20 @@ async fn cut_connection_is_no_outage_while_another_answers() {
 
     assert_kind(runs_unlocked(&client, "k", Duration::ZERO).await, LockErrorKind::Backend);
 }
+
+#[tokio::test]
+async fn single_try_retries_an_outage_behind_a_caller_that_has_yet_to_fail() {
+    let scene = Scene::new("redis").await;
+    let client = scene.builder(LONG).wait(Duration::ZERO).build().unwrap();
+    scene.proxies[0].refuse();
+    assert!(runs_unlocked(&client, "a", Duration::ZERO).await.unwrap());
+    let mut first = Box::pin(client.on("a").acquire());
+    assert!(poll_once(first.as_mut()).await.is_pending());
+
+    let mut second = pin!(client.on("a").retry_errors(LONG).acquire());
+    assert!(poll_once(second.as_mut()).await.is_pending());
+
+    drop(first);
+    scene.proxies[0].heal();
+    second.await.unwrap().release().await.unwrap();
+}
