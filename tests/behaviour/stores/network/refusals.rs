@@ -66,8 +66,9 @@ async fn server_that_takes_no_writes_is_told_without_a_storm() {
     assert!(start.elapsed() < ms(1_000) + SLACK, "{:?}", start.elapsed());
     assert_eq!(error.kind(), LockErrorKind::Backend, "{error}");
     assert!(error.to_string().contains("NOREPLICAS"), "{error}");
-    let sent = log.since(mark);
-    assert!(sent.len() <= 25, "{} commands", sent.len());
+    let mut sent = log.since(mark);
+    sent.retain(|command| !command.starts_with("SCRIPT LOAD"));
+    assert!(sent.len() <= 15, "{sent:#?}");
     set(0).exec_async(&mut connection).await.unwrap();
     client.on(&scene.key).acquire().await.unwrap().release().await.unwrap();
 }
