@@ -204,8 +204,11 @@ impl Jobs {
 
     async fn note_outcome(&self, lock: &Lock, asked_at: Timestamp, error: Option<&StoreError>) {
         let client = &self.client;
+        let timeout_at = asked_at + client.tuning.response_timeout;
+        let was_cut = || self.channel.get_open().is_none() && client.now() < timeout_at;
         match error {
-            Some(error) if error.is_unsent => {
+            // Only this connection may have failed.
+            Some(error) if error.is_unsent || was_cut() => {
                 Box::pin(
                     client.unless_shut_down(client.note_unreached(&lock.key, asked_at, error)),
                 )

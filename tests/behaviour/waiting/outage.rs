@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use distlock::{LockClient, LockClientBuilder, LockError, LockErrorKind, distributed_lock};
-use testkit::{Proxy, RedisServer, StoreServer, eventually, patient, unique_key};
+use testkit::{Proxy, RedisServer, StoreServer, eventually, patient, scripts, unique_key};
 
 use crate::common::{ANSWERED, LONG, LockText, SOON, literal, ms, poll_once, queued_at};
 
@@ -289,6 +289,18 @@ async fn cut_connection_is_no_outage_while_another_answers() {
     proxy.cut_at_next_request("SET");
 
     assert_kind(runs_unlocked(&client, "k", Duration::ZERO).await, LockErrorKind::Backend);
+}
+
+#[tokio::test]
+async fn cut_connection_of_the_driver_is_no_outage_while_that_of_the_caller_answers() {
+    let server = RedisServer::start();
+    let _held = patient(server.url()).build().unwrap().on("k").acquire().await.unwrap();
+    let proxy = Proxy::start(server.address());
+    let client = patient(proxy.url()).wait(LONG).connect().await.unwrap();
+    proxy.refuse();
+    proxy.cut_at_next_request(&scripts::call_of(scripts::CONTEND));
+
+    assert_kind(runs_unlocked(&client, "k", ms(1_000)).await, LockErrorKind::Timeout);
 }
 
 #[tokio::test]
