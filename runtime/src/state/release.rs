@@ -49,7 +49,8 @@ pub(crate) fn in_background(client: &Arc<ClientState>, mut release: Release) {
     let sent_at = client.now();
     let mut request = request_in_order(client, &channel, &lock, release.stays_until);
     let waker = Arc::new(ReplyWaker { here: here.clone(), state: Mutex::new(WakerState::Sending) });
-    match request.as_mut().poll(&mut Context::from_waker(&Waker::from(Arc::clone(&waker)))) {
+    let on_reply = task::adopted_waker(Waker::from(Arc::clone(&waker)));
+    match request.as_mut().poll(&mut Context::from_waker(&on_reply)) {
         Poll::Ready(reply) => {
             note_reply(client, &lock, valid_until, &reply);
             if reply.is_err() {

@@ -7,6 +7,7 @@ use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -22,6 +23,9 @@ pub trait World {
 
     /// Takes over a task of the running thread. The runtime gets the result in its place.
     fn adopt(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()>;
+
+    /// Takes over a waker of the running thread, to which the tasks that it spawns belong.
+    fn adopt_waker(&self, waker: Waker) -> Waker;
 
     /// Runs a task as if on a new thread.
     fn start_thread(&self, task: BoxFuture<'static, ()>);

@@ -1,5 +1,7 @@
 //! Starts the library's tasks, so that a simulator can decide when each one runs.
 
+use std::task::Waker;
+
 use tokio::runtime::Handle;
 
 /// Spawns `task` on the current runtime.
@@ -27,4 +29,13 @@ pub(crate) fn adopted(
         Some(world) => Either::Left(world.adopt(Box::pin(task))),
         None => Either::Right(task),
     }
+}
+
+/// `waker`, which may spawn tasks when it is called.
+pub(crate) fn adopted_waker(waker: Waker) -> Waker {
+    #[cfg(feature = "__simulator")]
+    if let Some(world) = super::simulated::world() {
+        return world.adopt_waker(waker);
+    }
+    waker
 }

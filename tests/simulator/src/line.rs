@@ -133,12 +133,8 @@ impl Near {
 /// As the timeouts of the real stores, this counts in slices, of which a standstill uses up only one.
 async fn in_time<F: Future>(future: F) -> io::Result<F::Output> {
     let mut future = pin!(future);
-    let thread = sim().tasks.running();
     for _ in 0..10 {
-        // A background release whose timer fires gets a task outside of any thread, which no fault stops.
-        let paused_until = thread.map(|it| sim().tasks.paused_until(it)).unwrap_or_default();
-        let slice = paused_until.saturating_sub(sim().now()).saturating_add(TIMEOUT / 10);
-        if let Ok(output) = timeout(slice, &mut future).await {
+        if let Ok(output) = timeout(TIMEOUT / 10, &mut future).await {
             return Ok(output);
         }
     }

@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use crate::judge::Rule;
-use crate::world::Simulation;
+use crate::world::{Simulation, try_sim};
 
 #[derive(Default)]
 pub(crate) struct Tasks {
@@ -54,6 +54,10 @@ struct Woken {
 
 struct TaskWaker(u64, Arc<Woken>);
 
+/// Calls a waker in the name of its thread. Otherwise a timer would call it outside of any thread,
+/// and the task that it spawns would run on in a frozen process.
+struct ThreadWaker(Option<Thread>, Waker);
+
 impl Tasks {
     pub(crate) fn spawn(&self, thread: Option<Thread>, future: impl Future<Output = ()> + 'static) {
         let id = self.spawned.replace(self.spawned.get() + 1);
@@ -73,6 +77,10 @@ impl Tasks {
             }
         });
         Box::pin(ended.map(drop))
+    }
+
+    pub(crate) fn adopt_waker(&self, waker: Waker) -> Waker {
+        Waker::from(Arc::new(ThreadWaker(self.running(), waker)))
     }
 
     pub(crate) fn running(&self) -> Option<Thread> {
@@ -198,6 +206,15 @@ impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         self.1.ids.lock().unwrap().insert(self.0);
         self.1.scheduler.wake();
+    }
+}
+
+impl Wake for ThreadWaker {
+    fn wake(self: Arc<Self>) {
+        let Some(sim) = try_sim() else { return self.1.wake_by_ref() };
+        let before = sim.tasks.running.replace(self.0);
+        self.1.wake_by_ref();
+        sim.tasks.running.set(before);
     }
 }
 

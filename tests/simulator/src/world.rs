@@ -5,6 +5,7 @@ use std::fmt;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use distlock::__simulator::{Action, Inside, Line, World, set_world};
@@ -49,7 +50,12 @@ pub(crate) struct Simulation {
 
 /// The simulation of this thread. What the library holds must be `Send`, and so gets here this way.
 pub(crate) fn sim() -> Rc<Simulation> {
-    SIMULATION.with_borrow(Clone::clone).expect("a simulation is running")
+    try_sim().expect("a simulation is running")
+}
+
+/// The running simulation, unless it has ended.
+pub(crate) fn try_sim() -> Option<Rc<Simulation>> {
+    SIMULATION.with_borrow(Clone::clone)
 }
 
 /// Adds a line to the trace.
@@ -182,6 +188,10 @@ impl World for Simulation {
 
     fn adopt(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
         self.tasks.adopt(task)
+    }
+
+    fn adopt_waker(&self, waker: Waker) -> Waker {
+        self.tasks.adopt_waker(waker)
     }
 
     fn start_thread(&self, task: BoxFuture<'static, ()>) {
