@@ -42,6 +42,8 @@ struct State {
     first: u64,
     /// Whether there is a [`Timer`].
     has_timer: bool,
+    /// When it should run next. Any time beyond that is a stall of its runtime.
+    timer_due: Timestamp,
     /// Requests that ended without a reply since the last reply.
     unanswered: u32,
     /// How long such requests have waited. Time in which several waited counts once.
@@ -88,8 +90,6 @@ enum Timeout {
 /// The task that wakes the requests which have waited too long.
 struct Timer {
     in_flight: Arc<InFlight>,
-    /// When it should run next.
-    due: Timestamp,
     done: bool,
 }
 
@@ -106,6 +106,7 @@ impl InFlight {
             under_way: VecDeque::new(),
             first: 0,
             has_timer: false,
+            timer_due: Timestamp::ZERO,
             unanswered: 0,
             silence: Duration::ZERO,
             counted: Timestamp::ZERO,
@@ -143,7 +144,7 @@ impl InFlight {
         let number = state.first + state.under_way.len() as u64;
         let sent_at = CLOCK.now();
         state.under_way.push_back(Waiting { sent_at, phase: Phase::Waits(None) });
-        let has_timer = std::mem::replace(&mut state.has_timer, true);
+        let has_timer = state.expect_timer(sent_at);
         drop(state);
         if !has_timer {
             // The task ends within one timeout of the last request, or with its runtime.
@@ -193,10 +194,13 @@ impl InFlight {
     pub(crate) fn given_up(&self, sent: Sent) -> bool {
         let now = CLOCK.now();
         let mut state = self.state.lock();
-        let has_timed_out = state.find(sent.number).is_none();
+        // After a stall, callers may give up before the timer has noticed it.
+        state.discount_stall(now);
+        let waits_since = state.find(sent.number).map(|waiting| waiting.sent_at);
+        let has_timed_out = waits_since.is_none();
         state.end(sent.number);
         state.unanswered += 1;
-        let begun_at = sent.sent_at.max(state.counted);
+        let begun_at = waits_since.unwrap_or(sent.sent_at).max(state.counted);
         state.silence += now.since(begun_at);
         state.counted = now;
         (has_timed_out || state.unanswered >= UNANSWERED_TO_CLOSE) && state.silence >= self.limit
@@ -222,7 +226,7 @@ impl InFlight {
     /// Starts a timer on the current runtime, after the previous timer ended with its runtime.
     fn restart_timer(self: &Arc<Self>) {
         let Ok(here) = Handle::try_current() else { return };
-        let has_timer = std::mem::replace(&mut self.state.lock().has_timer, true);
+        let has_timer = self.state.lock().expect_timer(CLOCK.now());
         if !has_timer {
             // Outside the mutex: a runtime that shuts down drops the timer at once, which locks it.
             here.spawn(task::adopted(self.timer().run()));
@@ -230,25 +234,19 @@ impl InFlight {
     }
 
     fn timer(self: &Arc<Self>) -> Timer {
-        Timer { in_flight: Arc::clone(self), due: CLOCK.now(), done: false }
+        Timer { in_flight: Arc::clone(self), done: false }
     }
 
     fn next_step(&self) -> TimerStep {
-        let mut state = self.state.lock();
+        let (mut state, now) = (self.state.lock(), CLOCK.now());
+        state.discount_stall(now);
         let Some(oldest) = state.under_way.front() else {
             state.has_timer = false;
             return TimerStep::Stop;
         };
-        let rest = (oldest.sent_at + self.limit).since(CLOCK.now());
-        if rest.is_zero() { TimerStep::Overdue } else { TimerStep::Wait(rest) }
-    }
-
-    /// Moves the timeouts back by the time that has passed since the timer was `due`.
-    fn discount_stall(&self, due: Timestamp) {
-        let now = CLOCK.now();
-        for waiting in &mut self.state.lock().under_way {
-            waiting.sent_at = now.min(waiting.sent_at + stall(now.since(due)));
-        }
+        let slice = (oldest.sent_at + self.limit).since(now).min(self.limit / SLICES);
+        state.timer_due = now + slice.max(READING_TIME);
+        if slice.is_zero() { TimerStep::Overdue } else { TimerStep::Wait(slice) }
     }
 
     /// Gives up the requests that were overdue at `now`.
@@ -269,6 +267,25 @@ impl InFlight {
 }
 
 impl State {
+    /// Returns whether there is a timer. If not, the caller must start one.
+    fn expect_timer(&mut self, now: Timestamp) -> bool {
+        if !self.has_timer {
+            self.timer_due = now;
+        }
+        std::mem::replace(&mut self.has_timer, true)
+    }
+
+    /// Moves the timeouts back by the time that has passed since the timer was due.
+    fn discount_stall(&mut self, now: Timestamp) {
+        let stall = stall(now.since(self.timer_due));
+        if !stall.is_zero() {
+            self.timer_due = now;
+            for waiting in &mut self.under_way {
+                waiting.sent_at = now.min(waiting.sent_at + stall);
+            }
+        }
+    }
+
     fn find(&mut self, number: u64) -> Option<&mut Waiting> {
         let index = usize::try_from(number.checked_sub(self.first)?).ok()?;
         self.under_way.get_mut(index)
@@ -301,16 +318,10 @@ impl Waiting {
 
 impl Timer {
     async fn run(mut self) {
-        self.in_flight.discount_stall(self.due);
         while !self.done {
             match self.in_flight.next_step() {
                 TimerStep::Stop => self.done = true,
-                TimerStep::Wait(rest) => {
-                    let slice = rest.min(self.in_flight.limit / SLICES);
-                    self.due = CLOCK.now() + slice;
-                    sleep(slice).await;
-                    self.in_flight.discount_stall(self.due);
-                }
+                TimerStep::Wait(slice) => sleep(slice).await,
                 TimerStep::Overdue => {
                     let now = CLOCK.now();
                     // A runtime that was blocked handles its timers before its sockets: the reply may have

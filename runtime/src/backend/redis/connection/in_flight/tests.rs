@@ -101,6 +101,22 @@ async fn a_connection_is_silent_only_after_longer_than_it_took_to_answer() {
     assert!(in_flight.is_silent());
 }
 
+#[tokio::test]
+async fn requests_that_are_cancelled_after_a_stall_do_not_close_the_connection() {
+    let limit = Duration::from_secs(1);
+    for has_timer_run in [false, true] {
+        let in_flight = InFlight::new(limit);
+        let requests = [(); 3].map(|()| in_flight.begin(Role::Harmless));
+
+        std::thread::sleep(limit + LIMIT);
+        if has_timer_run {
+            tokio::task::yield_now().await;
+        }
+
+        assert_eq!(requests.map(|sent| in_flight.given_up(sent)), [false; 3]);
+    }
+}
+
 /// Polls its request from within its first wake-up, as the waker of a release in the background does.
 struct PollsInPlace {
     in_flight: Arc<InFlight>,
