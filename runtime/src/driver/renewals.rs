@@ -25,6 +25,7 @@ use crate::state::ClientState;
 use crate::state::watchdog::{Batch, HoldId, RenewalFailure};
 use crate::util::clock::Timestamp;
 use crate::util::task;
+use crate::util::timeout::READING_TIME;
 
 /// Renews the holds that `next` returns, one command at a time, until none is left.
 ///
@@ -154,7 +155,12 @@ async fn ask_own(client: &ClientState, channel: &dyn Channel, batch: &Batch) -> 
 }
 
 async fn ask(client: &ClientState, channel: &dyn Channel, batch: &Batch) -> Outcome {
-    match timeout(batch.patience(client.now()), channel.renew(&batch.renewals)).await {
+    let mut request = channel.renew(&batch.renewals);
+    if let Ok(replies) = timeout(batch.patience(client.now()), &mut request).await {
+        return replies.map_err(failed);
+    }
+    // If the process was frozen, the reply may have arrived and not been read yet.
+    match timeout(READING_TIME, request).await {
         Ok(replies) => replies.map_err(failed),
         Err(_) => Err(late("the store did not answer a renewal in time")),
     }
