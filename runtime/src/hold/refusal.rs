@@ -193,11 +193,13 @@ pub(crate) fn store(error: StoreError) -> LockError {
 
 /// The holder that a call has been told of, unless it has let go or its lease may have ended.
 fn live_holder(client: &ClientState, report: &ContentionReport) -> Option<Arc<str>> {
+    let is_ours =
+        |owner: &str| OwnerId::of(owner).map(OwnerId::client) == Some(client.instance.client());
     report.owner.clone().filter(|owner| match report.expected_end {
         _ if report.is_held => true,
         Some(end) => client.now() < end,
         // The store has not said how long the lease is. Of our own holds we know whether they are over.
-        None => !client.instance.made(owner) || outlasts_its_hold(owner),
+        None => !is_ours(owner) || outlasts_its_hold(owner),
     })
 }
 

@@ -76,22 +76,25 @@ fn assert_kind(outcome: Result<bool, LockError>, kind: LockErrorKind) {
 
 /// The runtime is blocked for longer than `wait` and than the timeouts.
 async fn blocked_runtime_is_no_outage(scene: Scene) {
-    let _held = scene.direct.lock_all(["a", "b", "c"].map(literal)).acquire().await.unwrap();
+    let _held =
+        scene.direct.lock_all(["a", "b", "c", "d", "e"].map(literal)).acquire().await.unwrap();
     let timeout = ms(8_000);
     let (client, new) = (scene.connected(timeout).await, scene.builder(timeout).build().unwrap());
     scene.delay_replies(ms(50));
     let mut calls = pin!(async {
         tokio::join!(
             runs_unlocked(&client, "a", ms(500)),
-            runs_unlocked(&client, "b", Duration::ZERO),
-            runs_unlocked(&new, "c", Duration::ZERO),
+            runs_unlocked(&client, "b", ms(500)),
+            runs_unlocked(&client, "c", ms(500)),
+            runs_unlocked(&client, "d", Duration::ZERO),
+            runs_unlocked(&new, "e", Duration::ZERO),
         )
     });
     assert!(poll_once(calls.as_mut()).await.is_pending());
 
     std::thread::sleep(timeout + ms(1_500));
 
-    for outcome in <[_; 3]>::from(calls.await) {
+    for outcome in <[_; 5]>::from(calls.await) {
         assert_kind(outcome, LockErrorKind::Timeout);
     }
 }
@@ -216,6 +219,25 @@ async fn no_body_runs_unlocked_beside_a_holder_that_the_call_knows_of() {
     for (error, holder) in [(of_here.unwrap_err(), here), (of_there.unwrap_err(), there)] {
         assert_eq!((error.kind(), error.owner()), (LockErrorKind::Backend, Some(holder.owner())));
     }
+}
+
+#[tokio::test]
+async fn no_body_runs_unlocked_beside_another_client_whose_lease_the_call_does_not_know() {
+    let server = RedisServer::start();
+    let held = patient(server.url()).build().unwrap().on("k").acquire().await.unwrap();
+    let proxy = Proxy::start(server.address());
+    let client = patient(proxy.url()).wait(LONG).connect().await.unwrap();
+    let contend = proxy.hold_next_request(&scripts::call_of(scripts::CONTEND));
+    let outage = async {
+        contend.reached().await;
+        proxy.refuse();
+        proxy.cut();
+    };
+
+    let (outcome, ()) = tokio::join!(runs_unlocked(&client, "k", ms(4_000)), outage);
+
+    let error = outcome.unwrap_err();
+    assert_eq!((error.kind(), error.owner()), (LockErrorKind::Backend, Some(held.owner())));
 }
 
 #[tokio::test(start_paused = true)]
