@@ -21,7 +21,8 @@ use tokio::runtime::Handle;
 
 use super::client::ClientState;
 use crate::backend::{
-    BoxFuture, Channel, DriverHome, Lock, Released, Renewal, Renewed, StoreError, StoreResult,
+    BoxFuture, Channel, DriverHome, Lock, Released, Renewal, Renewed, StoreError, StoreErrorKind,
+    StoreResult,
 };
 use crate::observe::telemetry;
 use crate::protocol::hold::End;
@@ -170,7 +171,7 @@ fn expire_after(
     Box::pin(async move {
         let released = match renewing.await?.first() {
             Some(Renewed::Renewed) => {
-                resting.await;
+                resting.await?;
                 Released::Freed
             }
             Some(Renewed::Foreign) => Released::Foreign,
@@ -189,12 +190,19 @@ fn expire_after(
 
 /// Gives a key that only stays `until` the end of its `min_hold` a marked owner. Viewers then do not
 /// take it for a dead holder, and a renewal that is still under way cannot keep it for another lease.
-/// The key ends by itself in any case, so a failure is ignored.
-async fn mark_resting(channel: Arc<dyn Channel>, lock: Lock, until: Timestamp, clock: Clock) {
-    if let Some(admin) = channel.into_admin() {
-        let left = until.since(clock.now()).max(Duration::from_millis(1));
-        let resting = Lock { owner: marked(&lock.owner, Mark::Resting), ..lock.clone() };
-        drop(admin.replace(Some(&lock.owner), &resting, left).await);
+/// Fails only if another try may succeed: the key ends by itself in any case.
+async fn mark_resting(
+    channel: Arc<dyn Channel>,
+    lock: Lock,
+    until: Timestamp,
+    clock: Clock,
+) -> StoreResult<()> {
+    let Some(admin) = channel.into_admin() else { return Ok(()) };
+    let left = until.since(clock.now()).max(Duration::from_millis(1));
+    let resting = Lock { owner: marked(&lock.owner, Mark::Resting), ..lock.clone() };
+    match admin.replace(Some(&lock.owner), &resting, left).await {
+        Err(error) if error.kind == StoreErrorKind::Unavailable => Err(error),
+        _ => Ok(()),
     }
 }
 

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use distlock::{LockErrorKind, LockOptions, Release};
 use testkit::{
-    Data, Proxy, RedisServer, Store, acquire_command, on_every_store, patient, unique_key,
+    Data, Proxy, RedisServer, Store, acquire_command, eventually, on_every_store, patient, scripts,
+    unique_key,
 };
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
@@ -174,4 +175,19 @@ async fn job_runs_though_the_answer_to_its_first_try_is_lost() {
     proxy.cut_at_next_reply(acquire_command());
     let options = once_a_tick().retry_errors(LONG);
     client.on(&key).options(options).run(|_| async {}).await.unwrap();
+}
+
+/// As long as the key has its old owner, a late renewal can keep it for a whole lease.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn release_is_repeated_until_the_key_has_a_resting_owner() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.address());
+    let client = patient(proxy.url()).build().unwrap();
+    let guard = client.on("k").min_hold(10 * LONG).acquire().await.unwrap();
+    let owner = guard.owner().to_owned();
+    proxy.cut_at_next_request(&scripts::call_of(scripts::REPLACE));
+
+    guard.release().await.unwrap();
+
+    eventually("it rests", LONG, async || server.run::<String>(&["GET", "k"]) != owner).await;
 }
