@@ -139,6 +139,7 @@ async fn end(guard: LockGuard, to: Option<(&Queue, Option<DetachedLock>)>) {
         let key = judge.key(&key);
         key.promises.clear();
         key.was_detached = true;
+        key.longest_within = key.longest_within.max(within);
         key.kept_until = key.kept_until.max(good_until + plan.grace());
     }
     let detached = maybe_drop(async {
