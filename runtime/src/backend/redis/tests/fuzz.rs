@@ -77,7 +77,7 @@ proptest! {
         if let Ok(renewed) = reply::renewed(&reply, count, "h:1") {
             prop_assert_eq!(renewed.len(), count);
         }
-        if let Ok(released) = reply::of_batch(reply.clone(), count, "h:1") {
+        if let Ok(released) = reply::of_batch(reply, count, "h:1") {
             prop_assert_eq!(released.len(), count);
         }
     }
