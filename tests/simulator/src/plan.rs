@@ -91,8 +91,8 @@ impl Plan {
         let mut leases: Vec<_> = (0..dice.pick(&[1, 2, 2, 3])).map(|_| lease()).collect();
         leases.sort();
         let claim = ms(dice.pick(&[50, 500, 500, 500, 2_000]));
-        // Any longer, and the client is right to say that the lease or the claim is too short.
-        let latency = ms(dice.pick(&[0, 1, 1, 2, 5, 25, 50])).min(leases[0] / 16).min(claim / 8);
+        // The manual asks for a lease of ten round trips. A claim needs four.
+        let latency = ms(dice.pick(&[0, 1, 1, 2, 5, 25, 50])).min(leases[0] / 20).min(claim / 8);
         Self {
             features,
             faults,
