@@ -86,8 +86,11 @@ impl Refusal {
         wanted: LockKind,
         report: &ContentionReport,
     ) -> LockError {
+        // A connection that broke while another answers is no error of the store.
+        let trouble =
+            report.trouble.as_ref().filter(|it| it.cause != Cause::Connection || it.is_unsent);
         match self {
-            Self::Held(owner) => match (owner.or_else(|| report.owner.clone()), &report.trouble) {
+            Self::Held(owner) => match (owner.or_else(|| report.owner.clone()), trouble) {
                 // No holder is known, so report the store error that the local waiters ran into.
                 (None, Some(trouble)) => store(trouble.clone()),
                 (owner, _) => held_by_another("lock is held", client, owner, wanted, report),
@@ -105,13 +108,13 @@ impl Refusal {
                 LockError::new(LockErrorKind::ShutDown, "the lock client was shut down")
             }
             Self::Store(error) => store(error),
-            Self::TimedOut => match (report.owner.clone(), report.trouble.clone()) {
+            Self::TimedOut => match (report.owner.clone(), trouble.cloned()) {
                 (None, None) => unanswered(),
                 (None, Some(trouble)) => store(trouble),
-                (owner, trouble) => {
+                (owner, _) => {
                     let text = "lock not obtained in time: it is busy, so retry or raise `wait`";
                     let error = held_by_another(text, client, owner, wanted, report);
-                    match trouble {
+                    match report.trouble.clone() {
                         Some(trouble) => error.with_source(trouble),
                         None => error,
                     }

@@ -341,3 +341,19 @@ async fn single_try_retries_an_outage_behind_a_caller_that_has_yet_to_fail() {
     scene.proxies[0].heal();
     second.await.unwrap().release().await.unwrap();
 }
+
+#[tokio::test]
+async fn call_behind_a_waiter_whose_connection_was_cut_gets_a_timeout() {
+    let server = RedisServer::start();
+    let _held = patient(server.url()).build().unwrap().on("k").acquire().await.unwrap();
+    let proxy = Proxy::start(server.address());
+    let client = patient(proxy.url()).wait(LONG).connect().await.unwrap();
+    proxy.cut_at_next_request(&scripts::call_of(scripts::CONTEND));
+    let retry = proxy.hold_next_request(&scripts::call_of(scripts::CONTEND));
+    let _waiter = tokio::spawn(client.on("k").acquire());
+    retry.reached().await;
+
+    for wait in [Duration::ZERO, ms(50)] {
+        assert_kind(runs_unlocked(&client, "k", wait).await, LockErrorKind::Timeout);
+    }
+}
