@@ -159,3 +159,28 @@ async fn lock_alone_passes_only_the_first_round() {
     assert_says(play(&[]).await, "no rounds");
     play(&[Round::NoFault]).await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn failure_names_every_key_of_a_call() {
+    let counter = Counter::default();
+    let keys = || ["a", "b"].map(LockKey::literal);
+    let race = race_rounds(
+        Round::ALL,
+        async || counter.set(0).await,
+        async |locks| locks.lock_all(keys()).run(|_| counter.add_blindly()).await,
+        async |locks| locks.lock(LockKey::literal("b")).run(|_| counter.add_blindly()).await,
+        async |_, _| assert_eq!(counter.get().await, 2),
+    );
+
+    assert_says(race.await, r#"It has locked {"a", "b"}"#);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unwrap_in_a_call_is_not_blamed_on_its_writes() {
+    let call = async |_| locked(yield_now()).await.unwrap();
+
+    let outcome = race_rounds(Round::ALL, async || (), call, call, async |(), ()| ()).await;
+
+    let text = outcome.unwrap_err().to_string();
+    assert!(text.contains("the check did not run") && !text.contains(STOPPED), "{text}");
+}

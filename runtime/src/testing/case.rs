@@ -38,6 +38,8 @@ pub(super) struct Case {
     pub(super) was_blocked: bool,
     /// Whether the first call was paused in a body that had its lock.
     pub(super) was_in_body: bool,
+    /// Whether both calls have returned, so that a panic comes from the check.
+    have_returned: bool,
 }
 
 impl Case {
@@ -82,7 +84,6 @@ impl Case {
         } else {
             // Its first step only takes its lock.
             self.stops[1] = self.turn(RIVAL, &mut rival, m.max(1), patience).await;
-            self.story += &format!(" It has locked {:?}.", rival.keys);
         }
         if m == 0 {
             self.story += "\n- Both calls run side by side.";
@@ -91,6 +92,7 @@ impl Case {
             self.turn(FIRST, &mut first, ALL_STEPS - 1, patience).await;
         }
         join(&mut first.future, &mut rival.future).await;
+        self.have_returned = true;
         let first = Pin::new(&mut first.future).take_output().expect("it was joined");
         let rival = Pin::new(&mut rival.future).take_output().expect("it was joined");
         self.story += &format!("\n- The first call returns {first:?}, and the rival {rival:?}.");
@@ -108,6 +110,7 @@ impl Case {
         patience: Duration,
     ) -> Stop {
         let (mut steps, mut stop) = (0, Stop::Paused);
+        let named_keys = call.keys.len();
         while steps < most && stop == Stop::Paused {
             let start = Instant::now();
             stop = call.step(patience).await;
@@ -121,6 +124,9 @@ impl Case {
             Stop::Ended => format!("\n- {name} runs to its end."),
             Stop::Paused => format!("\n- {name} runs {steps} step(s)."),
         };
+        if call.keys.len() > named_keys {
+            self.story += &format!(" It has locked {:?}.", call.keys);
+        }
         stop
     }
 
@@ -129,6 +135,7 @@ impl Case {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic");
         let advice = match round {
+            _ if !self.have_returned => PANICKED,
             _ if self.stops[0] == Stop::Ended => ALONE,
             Round::NoFault => NO_FAULT,
             Round::LossUnnoticed => UNNOTICED,
@@ -145,6 +152,8 @@ const RIVAL: &str = "The rival";
 const NO_LOCK: &str = "Nothing was tested: the first call took no lock, or took one from another \
     client. Build routers and services inside the closure, with the client that it gets.";
 const FAILS: &str = "Nothing was tested: the earlier call fails even alone. Check the set-up.";
+const PANICKED: &str = "The set-up or a call has panicked, so the check did not run. Let the calls \
+    return their errors instead of unwrapping them: one that loses its lock may return `Lost`.";
 const ALONE: &str = "The calls did not overlap. Does the set-up reset all that the check reads?";
 const NO_FAULT: &str = "No fault is needed for this. Both calls must lock the same key, and hold \
     it from the read until the commit. `let _ = ..` drops a guard immediately.";
