@@ -1,18 +1,21 @@
 //! The layers in one `ServiceBuilder` with those of tower and tower-http, on axum and tonic.
 
 use axum::Router;
+use axum::body::Bytes;
 use axum::middleware::{Next, from_fn};
 use axum::routing::post as on_post;
 use distlock::layer::{FinishLayer, LockLayer};
 use distlock::{HeldLock, LockClient};
 use futures_util::future::join_all;
-use http::StatusCode;
+use http::{HeaderValue, StatusCode};
 use testkit::http::{Connection, Version, serve};
 use tonic::transport::Server;
 use tower::ServiceBuilder;
 use tower::limit::GlobalConcurrencyLimitLayer;
 use tower_http::catch_panic::CatchPanicLayer;
+use tower_http::compression::CompressionLayer;
 use tower_http::cors::CorsLayer;
+use tower_http::decompression::RequestDecompressionLayer;
 use tower_http::limit::RequestBodyLimitLayer;
 use tower_http::timeout::TimeoutLayer;
 use tower_http::trace::TraceLayer;
@@ -75,6 +78,30 @@ async fn tonic_takes_the_stack() {
     let reply = connect(address).await.count(CountRequest {}).await.unwrap();
 
     assert!(reply.metadata().contains_key("x-key"));
+}
+
+#[tokio::test]
+async fn compressed_bodies_pass_in_both_directions() {
+    let stack = ServiceBuilder::new()
+        .layer(CompressionLayer::new())
+        .layer(RequestDecompressionLayer::new())
+        .layer(FinishLayer::new())
+        .layer(lock().buffered());
+    let echo = on_post(async |_: HeldLock, body: String| body);
+    let address = serve(Router::new().route("/", echo).layer(stack)).await;
+    let text = "one item, ".repeat(1000);
+
+    for version in [Version::Http1, Version::Http2] {
+        let send = async |gzip_header, body: Bytes| {
+            let mut request = post("/").map(|_| body.into());
+            request.headers_mut().insert(gzip_header, HeaderValue::from_static("gzip"));
+            let mut connection = Connection::open(address, version).await;
+            Answer::read(connection.send(request).await.unwrap()).await.unwrap()
+        };
+        let compressed = send("accept-encoding", text.clone().into()).await;
+        assert_eq!(compressed.header("content-encoding"), Some("gzip"));
+        assert_eq!(send("content-encoding", compressed.body).await.text(), text);
+    }
 }
 
 #[tokio::test(start_paused = true)]
