@@ -4,7 +4,7 @@
 //! cargo run --release -p distlock-simulator -- --minutes 30     fresh seeds, on both stores
 //! cargo run -p distlock-simulator -- --from 0 --seeds 1000      these seeds
 //! cargo run -p distlock-simulator -- --store redis --seed 7     the whole trace of one
-//! cargo run --release -p distlock-simulator -- --mutants 1500   that many seeds for each mutant of the scripts
+//! cargo run --release -p distlock-simulator -- --mutants 20000  that many seeds for each mutant of the scripts
 //! ```
 
 use std::collections::BTreeSet;
