@@ -15,11 +15,11 @@ use crate::util::shown::{OneLine, Quoted};
 ///
 /// ```
 /// # async fn demo(locks: distlock::LockClient) -> Result<(), distlock::LockError> {
-/// use distlock::{LockErrorKind, LockKey};
+/// use distlock::LockKey;
 ///
 /// match locks.lock(LockKey::literal("jobs:nightly")).acquire().await {
 ///     Ok(guard) => guard.release().await?,
-///     Err(error) if error.kind() == LockErrorKind::Timeout => println!("another instance runs it"),
+///     Err(error) if error.is_busy() => println!("another instance runs it"),
 ///     Err(error) => return Err(error),
 /// }
 /// # Ok(())
@@ -38,6 +38,8 @@ struct Inner {
     queue_time: Option<Duration>,
     /// The store refused permanently, as for a wrong password or a missing permission.
     refused: bool,
+    /// Somebody is known to hold the lock, or to queue for it. Not every `Timeout` means that.
+    is_busy: bool,
     /// The server of the key is unavailable. Not every `Backend` means that.
     is_outage: bool,
     /// Whether the line ends in `message` are the library's own.
@@ -82,7 +84,8 @@ pub enum LockErrorKind {
 }
 
 impl LockError {
-    /// An error of this kind, for tests of the code that handles it.
+    /// An error of this kind, for tests of the code that handles it. A `Timeout` or `QueueFull`
+    /// [is busy](Self::is_busy).
     ///
     /// ```
     /// use distlock::{LockError, LockErrorKind};
@@ -91,7 +94,9 @@ impl LockError {
     /// ```
     #[must_use]
     pub fn from_kind(kind: LockErrorKind) -> Self {
-        Self::new(kind, format!("a lock error of the kind {kind:?}"))
+        let mut error = Self::new(kind, format!("a lock error of the kind {kind:?}"));
+        error.0.is_busy = matches!(kind, LockErrorKind::QueueFull | LockErrorKind::Timeout);
+        error
     }
 
     pub(crate) fn new(kind: LockErrorKind, message: impl Into<Cow<'static, str>>) -> Self {
@@ -104,6 +109,7 @@ impl LockError {
             retry_after: None,
             queue_time: None,
             refused: false,
+            is_busy: false,
             is_outage: false,
             has_lines: false,
             status: None,
@@ -165,6 +171,12 @@ impl LockError {
         let mut error = Self::config(error.to_string());
         error.0.has_lines = true;
         error
+    }
+
+    #[must_use]
+    pub(crate) fn busy(mut self) -> Self {
+        self.0.is_busy = true;
+        self
     }
 
     #[must_use]
@@ -252,6 +264,30 @@ impl LockError {
             Kind::Config | Kind::ForeignValue | Kind::NotInstalled | Kind::Reentrant => 500,
             Kind::Backend | Kind::HoldLimit | Kind::Lost { .. } | Kind::ShutDown => 503,
         })
+    }
+
+    /// Whether the call failed only because somebody else holds the lock or queues for it, so that
+    /// it is safe to skip the work. This is the case that the attribute's `if_busy` covers.
+    ///
+    /// True for a `Timeout`, unless `wait` ended before the store answered, and for `QueueFull`,
+    /// unless the key's server is [unavailable](crate::guide::waiting#a-timeout-or-an-outage).
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
+    /// use std::time::Duration;
+    ///
+    /// use distlock::{LockClient, LockKey};
+    ///
+    /// let locks = LockClient::in_memory();
+    /// let mail = || locks.lock(LockKey::literal("mail")).wait(Duration::ZERO).acquire();
+    /// let guard = mail().await?;
+    /// assert!(mail().await.unwrap_err().is_busy());
+    /// # guard.release().await
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn is_busy(&self) -> bool {
+        self.0.is_busy
     }
 
     /// Whether a retry may succeed. True for `Timeout`, `QueueFull`, a `Lost` whose body did not

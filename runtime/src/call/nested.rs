@@ -43,7 +43,7 @@ pub(super) async fn enter(
     }
     let Ok(permit) = timeout(settings.wait(), around.enter()).await else {
         let text = "another nested call under the same lock was running for the whole wait";
-        let error = LockError::new(LockErrorKind::Timeout, text);
+        let error = LockError::new(LockErrorKind::Timeout, text).busy();
         let error = error.with_key(around.key()).with_waited(settings.wait());
         client.recent.refused(&error, settings);
         return Err(error);

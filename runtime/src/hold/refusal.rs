@@ -51,6 +51,8 @@ impl Refusal {
         report: &ContentionReport,
     ) -> LockError {
         let error = match self.outage(client, key, report) {
+            // Waiters fill the queue in an outage too, which says nothing about the lock.
+            Some(cause) if matches!(self, Self::QueueFull) => queue_full().with_source(cause),
             Some(cause) => store(cause).in_outage().with_owner(live_holder(client, report)),
             None => self.explain(client, wanted, report),
         };
@@ -66,7 +68,7 @@ impl Refusal {
     ) -> Option<StoreError> {
         let last_failure = match self {
             Self::Store(error) => Some(error),
-            Self::TimedOut => report.trouble.as_ref(),
+            Self::QueueFull | Self::TimedOut => report.trouble.as_ref(),
             Self::Held(None) if report.owner.is_none() => report.trouble.as_ref(),
             _ => return None,
         };
@@ -99,11 +101,7 @@ impl Refusal {
                 LockErrorKind::Config,
                 "locks need a tokio runtime with time and I/O enabled: call this from one",
             ),
-            Self::QueueFull => LockError::new(
-                LockErrorKind::QueueFull,
-                "max_waiters callers in this process are already waiting for the lock: try again \
-                 later, or raise max_waiters",
-            ),
+            Self::QueueFull => queue_full().busy(),
             Self::ShutDown => {
                 LockError::new(LockErrorKind::ShutDown, "the lock client was shut down")
             }
@@ -212,6 +210,12 @@ fn outlasts_its_hold(owner: &str) -> bool {
     OwnerId::of(owner).is_some_and(|id| marks.into_iter().any(|mark| id.has(mark)))
 }
 
+fn queue_full() -> LockError {
+    let text = "max_waiters callers in this process are already waiting for the lock: try again \
+                later, or raise max_waiters";
+    LockError::new(LockErrorKind::QueueFull, text)
+}
+
 fn unanswered() -> LockError {
     let text = "lock not obtained in time: wait ended before the store could answer, so raise it";
     LockError::new(LockErrorKind::Timeout, text)
@@ -249,7 +253,7 @@ fn held_by_another(
              callers each has: spread the calls evenly, or lengthen the turns with local_handoff"
         ),
     };
-    let error = LockError::new(LockErrorKind::Timeout, format!("{text}{hint}{ahead}"));
+    let error = LockError::new(LockErrorKind::Timeout, format!("{text}{hint}{ahead}")).busy();
     error.with_owner(owner).with_retry_after(retry_after).with_queue_time(queue_time)
 }
 
