@@ -62,6 +62,30 @@ async fn store_that_is_lost_is_told_once_and_once_when_it_is_back() {
     assert_eq!(about("the lock store is unavailable").len(), 1);
 }
 
+#[tokio::test]
+async fn nothing_is_back_after_a_failure_that_was_no_outage() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    drop(warnings());
+    let server = RedisServer::start();
+    let client = testkit::patient(server.url()).wait(Duration::from_secs(20)).build().unwrap();
+    let call = || client.lock(LockKey::literal("stock")).run(|_| async {});
+
+    // The second failure is logged only if the client has seen the first one end.
+    eventually("two failures are logged", Duration::from_secs(30), async || {
+        server.run::<()>(&["ACL", "SETUSER", "default", "allkeys"]);
+        tokio::time::sleep(Duration::from_millis(1_100)).await;
+        call().await.unwrap();
+        server.run::<()>(&["ACL", "SETUSER", "default", "resetkeys"]);
+        call().await.unwrap_err();
+        about("a request for a lock failed").len() >= 2
+    })
+    .await;
+
+    assert_eq!(about("the lock store is back"), [""; 0]);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_that_are_lost_together_are_told_in_a_few_lines() {
     const LOCKS: usize = 300;

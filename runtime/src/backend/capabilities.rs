@@ -21,6 +21,8 @@ pub(crate) struct Capabilities {
     /// Clients of format 2 cannot join the first holder of a shared or limited lock
     /// before it has renewed, so it does that soon.
     pub(crate) groups_by_renewal: bool,
+    /// Concurrent releases are combined into one request.
+    pub(crate) batches_releases: bool,
     pub(crate) holds_end: HoldsEnd,
     /// The store rounds shorter leases up to this one.
     pub(crate) shortest_lease: Duration,
@@ -60,6 +62,7 @@ impl Capabilities {
         has_queue: false,
         watches_holds: false,
         groups_by_renewal: false,
+        batches_releases: false,
         holds_end: HoldsEnd::WithLease,
         shortest_lease: Duration::ZERO,
     };

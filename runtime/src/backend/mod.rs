@@ -18,9 +18,9 @@
 //!   before every request that is first polled on this channel after the drop. (A dropped release may
 //!   take effect a little later, with the others that it is sent with.) So the reply to a later
 //!   release proves that nothing of the owner is left.
-//! * **Every request ends** within [`answers_within`](Channel::answers_within), if need be with an
-//!   error. After an error of kind [`Unavailable`](StoreErrorKind::Unavailable) the request may have
-//!   taken effect.
+//! * **Every request ends**, if need be with an error: once its connection has delivered no reply for
+//!   the response timeout. After an error of kind [`Unavailable`](StoreErrorKind::Unavailable) the
+//!   request may have taken effect.
 //! * **An owner is one attempt to get a lock**, a string that no other attempt ever uses; stores
 //!   compare it byte by byte. If a key is held by the very owner that asks, then either an earlier send
 //!   of this request took it and the reply was lost, or a release granted it. The store says so and
@@ -189,13 +189,15 @@ pub(crate) trait Channel: fmt::Debug + Send + Sync {
     /// replying. A closed channel never reopens.
     fn is_open(&self) -> bool;
 
-    /// How long a request takes at most, until there is a reply or an error. Time in which its
-    /// runtime does not run comes on top.
-    fn answers_within(&self) -> Duration;
+    /// The time since the channel, or the part of it that serves `key`, has delivered a reply.
+    /// Override this and [`retire`](Self::retire) if the store has connections.
+    fn silent_for(&self, _key: &str) -> Duration {
+        Duration::MAX
+    }
 
-    /// Closes the channel, or the part of it that serves `key`, if a reply is outstanding. Called
-    /// when the store replies on another channel, or when there is no time to check that.
-    fn retire(&self, key: &str);
+    /// Closes the channel, or the part of it that serves `key`. Called if it is silent while a
+    /// reply is outstanding, and another channel answers or there is no time to check that.
+    fn retire(&self, _key: &str) {}
 
     /// Whether the store can deliver [`Events`] on this channel. If not, contenders poll.
     fn delivers_events(&self) -> bool;

@@ -222,7 +222,7 @@ impl Wanted {
 
 impl Taken {
     fn new(hold: Arc<Hold>, attempt: Attempt, caller: &Caller) -> Self {
-        caller.client().health.served(caller.client().clock);
+        caller.client().outages.call_served();
         telemetry::acquired(hold.lease().lock());
         hold.lease().give_up_min_hold();
         Self::New { hold, attempt, asked_at: caller.call().begun_at }

@@ -17,7 +17,7 @@ impl Refused {
     pub(super) fn of(caller: &Caller, error: LockError, attempt: Attempt) -> Self {
         let client = caller.client();
         if error.kind() == LockErrorKind::Backend {
-            client.health.failed(client.now(), &error);
+            client.outages.call_failed(&error);
         }
         client.recent.refused(&error, caller.settings());
         Self { error, attempt }

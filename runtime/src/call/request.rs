@@ -100,7 +100,7 @@ fn acquire(client: &Arc<ClientState>, key: &NamedKey, settings: &Settings) -> Be
         let client = caller.client();
         match outcome {
             Ok(hold) => {
-                client.health.served(client.clock);
+                client.outages.call_served();
                 telemetry::acquired(hold.lease().lock());
                 let timer = attempt.acquired(hold.lease());
                 Ok(Entries::one(Entered::first(hold, caller.settings(), timer), caller.settings()))

@@ -392,8 +392,9 @@ impl LockClientBuilder {
         self
     }
 
-    /// Sets how long the store may take to reply. A release that times out is retried in the
-    /// background. Each node of a quorum gets a quarter of this time.
+    /// Sets how long the store may take to reply, counted from its last reply on that connection. A
+    /// release that times out is retried in the background. Each node of a quorum gets a quarter of
+    /// this time.
     ///
     /// Defaults to 1 second. More than a day counts as a day.
     pub fn response_timeout(mut self, response_timeout: Duration) -> Self {

@@ -42,7 +42,7 @@ impl DriverChannel {
         let opened = client.backend.open_listening(Arc::<ClientState>::downgrade(&client)).await;
         client.log_warnings();
         let channel = opened?;
-        *client.driver_channel.lock() = Some(Arc::downgrade(&channel));
+        client.channels.set_driver(&channel);
         let announced = channel.delivers_events();
         if !announced
             && client.capabilities.has_queue

@@ -24,6 +24,7 @@ use crate::state::{ClientState, release};
 use crate::util::backoff::Chance;
 use crate::util::clock::Timestamp;
 use crate::util::instance::is_owner;
+use crate::util::timeout::until_silent;
 
 /// What the jobs of one driver share.
 #[derive(Debug)]
@@ -31,15 +32,21 @@ pub(super) struct Jobs {
     client: Arc<ClientState>,
     channel: Arc<DriverChannel>,
     contends: Window<(Lock, Duration)>,
+    releases: Window<DueRelease>,
     renewals: Window<HoldId>,
 }
 
 impl Jobs {
     pub(super) fn new(client: Arc<ClientState>) -> Arc<Self> {
+        let releases = match client.capabilities.batches_releases {
+            true => Window::new(|_| REQUESTS_AT_ONCE * LARGEST_BATCH),
+            false => Window::new(|_| REQUESTS_AT_ONCE),
+        };
         Arc::new(Self {
             client,
+            releases,
             channel: Arc::default(),
-            contends: Window::new(|_| CONTENDS_AT_ONCE),
+            contends: Window::new(|_| REQUESTS_AT_ONCE),
             // Jobs grow with the backlog, so that no renewal waits for more than a few replies.
             renewals: Window::new(|waiting| 1 + waiting / (2 * LARGEST_BATCH)),
         })
@@ -85,10 +92,12 @@ impl Jobs {
             jobs.push(Box::pin(this().connect()));
         }
         for mut due in work.releases {
-            jobs.push(match due.channel.take() {
-                Some(channel) => Box::pin(this().release_on_callers_channel(due, channel)),
-                None => Box::pin(this().release(due)),
-            });
+            let shard = shard_of(&due.lock.key);
+            if let Some(channel) = due.channel.take() {
+                jobs.push(Box::pin(this().release_on_callers_channel(due, channel)));
+            } else if self.releases.add(shard, due) {
+                jobs.push(Box::pin(this().release_all(shard)));
+            }
         }
         jobs
     }
@@ -150,14 +159,21 @@ impl Jobs {
             .update(|table| table.waiters.confirmed(&claim.lock, companions, reply, granted));
     }
 
+    /// Sends the queued releases of `shard`, one at a time, until none is left.
+    async fn release_all(self: Arc<Self>, shard: usize) {
+        while let Some(due) = self.releases.next(shard, 1).pop() {
+            self.release(due).await;
+        }
+    }
+
     /// Sends a release on the driver's channel.
-    async fn release(self: Arc<Self>, due: DueRelease) {
+    async fn release(&self, due: DueRelease) {
         let client = &self.client;
         let mut request = pin!(async {
             let channel = self.channel.get(client).await?;
             let sent_at = client.now();
             let reply = release::request(client, &channel, &due.lock, due.stays_until).await;
-            reply.inspect(|_| client.note_outcome(&due.lock.key, sent_at, None))
+            reply.inspect(|_| client.outages.record(&due.lock.key, sent_at, None))
         });
         let reply = match timeout(ANSWERED_WITHIN, &mut request).await {
             Ok(reply) => reply,
@@ -196,26 +212,20 @@ impl Jobs {
         let text = "the caller's connection did not answer in time";
         self.note_release(&due, &Err(StoreError::unavailable(text)));
         // If the channel is only slow, its answer still settles the release for good.
-        if let Ok(reply @ Ok(_)) = timeout(channel.answers_within(), request).await {
+        let (limit, silent_for) =
+            (client.tuning.response_timeout, || channel.silent_for(&due.lock.key));
+        if let Some(reply @ Ok(_)) = until_silent(limit, silent_for, request.as_mut()).await {
             client.update(|table| table.releases.settle(due.id, client.now()));
             release::note_reply(client, &due.lock, None, &reply);
         }
     }
 
     async fn note_outcome(&self, lock: &Lock, asked_at: Timestamp, error: Option<&StoreError>) {
-        let client = &self.client;
-        let timeout_at = asked_at + client.tuning.response_timeout;
-        let was_cut = || self.channel.get_open().is_none() && client.now() < timeout_at;
-        match error {
-            // Only this connection may have failed.
-            Some(error) if error.is_unsent || was_cut() => {
-                Box::pin(
-                    client.unless_shut_down(client.note_unreached(&lock.key, asked_at, error)),
-                )
-                .await;
-            }
-            error => client.note_outcome(&lock.key, asked_at, error),
-        }
+        let (client, key) = (&self.client, &lock.key);
+        let Some(error) = error else { return client.outages.record(key, asked_at, None) };
+        let is_cut = self.channel.get_open().is_none();
+        let recorded = client.outages.record_failure(key, asked_at, error, is_cut);
+        Box::pin(client.unless_shut_down(recorded)).await;
     }
 
     fn note_release(&self, due: &DueRelease, reply: &StoreResult<Released>) {
@@ -248,6 +258,6 @@ fn poll_if_holder_is_foreign(contended: Contended) -> Contended {
 /// How long the driver waits for the reply to a release before it stops relying on the channel.
 const ANSWERED_WITHIN: Duration = Duration::from_millis(100);
 
-/// The most contends in flight per shard, enough to fill a round trip on a typical network. Each
-/// takes a few kilobytes until its reply, and the allocator then keeps that memory.
-const CONTENDS_AT_ONCE: usize = 64;
+/// The most contends in flight per shard, and the most releases or batches of them. That fills a round
+/// trip on a typical network, and a renewal never queues behind more.
+const REQUESTS_AT_ONCE: usize = 64;

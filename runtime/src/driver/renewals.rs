@@ -25,7 +25,7 @@ use crate::state::ClientState;
 use crate::state::watchdog::{Batch, HoldId, RenewalFailure};
 use crate::util::clock::Timestamp;
 use crate::util::task;
-use crate::util::timeout::READING_TIME;
+use crate::util::timeout::until_silent;
 
 /// Renews the holds that `next` returns, one command at a time, until none is left.
 ///
@@ -75,7 +75,7 @@ type Outcome = Result<Vec<Renewed>, RenewalFailure>;
 async fn send(client: Arc<ClientState>, own: Arc<DriverChannel>, batch: Batch) {
     let (client, own) = (&client, &own);
     let borrowed =
-        if batch.is_retry { client.callers.channels(&*client.backend) } else { Vec::new() };
+        if batch.is_retry { client.channels.of_callers(&*client.backend) } else { Vec::new() };
     let channel = match borrowed.first() {
         Some(channel) => Arc::clone(channel),
         None => match open(client, own, &batch).await {
@@ -107,7 +107,8 @@ async fn ask_all(
     batch: &Batch,
 ) -> Outcome {
     let on_own = async { ask_own(client, &*open(client, own, batch).await?, batch).await };
-    let on_borrowed = borrowed.iter().map(|channel| ask(client, &**channel, batch).boxed());
+    let on_borrowed =
+        borrowed.iter().map(|channel| ask(client, &**channel, batch, || Duration::MAX).boxed());
     let mut requests: FuturesUnordered<_> =
         [on_own.boxed()].into_iter().chain(on_borrowed).collect();
     let mut outcome: Outcome = Err(late("the store did not answer a renewal in time"));
@@ -142,27 +143,28 @@ async fn open(
     }
 }
 
-/// Asks on the driver's channel, and retires it if it does not answer.
+/// Asks on the driver's channel, and retires it if it falls silent. While it delivers replies, the
+/// renewal waits for its turn: a second one would only queue behind it.
 async fn ask_own(client: &ClientState, channel: &dyn Channel, batch: &Batch) -> Outcome {
-    let outcome = ask(client, channel, batch).await;
-    // There is no time to find out whether the store is slow or the connection dead.
-    if outcome.as_ref().is_err_and(|failure| failure.is_timeout)
-        && let Some(renewal) = batch.renewals.first()
-    {
-        channel.retire(&renewal.lock.key);
+    let key = &batch.renewals[0].lock.key;
+    let outcome = ask(client, channel, batch, || channel.silent_for(key)).await;
+    // There is no time to find out whether the store has stalled or the connection is dead.
+    if outcome.as_ref().is_err_and(|failure| failure.is_timeout) {
+        channel.retire(key);
     }
     outcome
 }
 
-async fn ask(client: &ClientState, channel: &dyn Channel, batch: &Batch) -> Outcome {
+async fn ask(
+    client: &ClientState,
+    channel: &dyn Channel,
+    batch: &Batch,
+    silent_for: impl Fn() -> Duration,
+) -> Outcome {
     let mut request = channel.renew(&batch.renewals);
-    if let Ok(replies) = timeout(batch.patience(client.now()), &mut request).await {
-        return replies.map_err(failed);
-    }
-    // If the process was frozen, the reply may have arrived and not been read yet.
-    match timeout(READING_TIME, request).await {
-        Ok(replies) => replies.map_err(failed),
-        Err(_) => Err(late("the store did not answer a renewal in time")),
+    match until_silent(batch.patience(client.now()), silent_for, request.as_mut()).await {
+        Some(replies) => replies.map_err(failed),
+        None => Err(late("the store did not answer a renewal in time")),
     }
 }
 
@@ -188,7 +190,7 @@ fn renewed(client: &Arc<ClientState>, batch: &Batch, outcome: &Outcome, sent_at:
     // An answered batch is for one shard. A retry has failed on all connections.
     let error = reply_to(0).err().map(|failure| &failure.error);
     if error.is_none() || batch.is_retry && !failure.is_timeout {
-        client.note_outcome(&batch.renewals[0].lock.key, sent_at, error);
+        client.outages.record(&batch.renewals[0].lock.key, sent_at, error);
     }
     let now = client.now();
     let mut ended = Vec::new();

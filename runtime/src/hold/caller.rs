@@ -43,8 +43,6 @@ pub(crate) struct Caller {
     /// When `wait` ends. `None` for a single try, which the store's own time-outs bound.
     until: Option<Timestamp>,
     place: QueuePlace,
-    /// The channel on which the direct try got no answer.
-    failed_on: Option<Arc<dyn Channel>>,
     /// Why the last grant could not be used, if there was one.
     late_grant: Option<Box<Refusal>>,
 }
@@ -83,7 +81,6 @@ impl Caller {
             begun_at: Timestamp::ZERO,
             until: None,
             place: QueuePlace::None,
-            failed_on: None,
             late_grant: None,
         }
     }
@@ -184,8 +181,7 @@ impl Caller {
             }
             Err(refusal) if direct.is_worth_waiting(&refusal) => {
                 let DirectTry { lock, failed_on, .. } = direct;
-                self.failed_on = failed_on;
-                return self.queue_up(ticket, lock, refusal).map(|()| None);
+                return self.queue_up(ticket, lock, refusal, failed_on).map(|()| None);
             }
             // The caller would wait, but `max_waiters` is zero.
             Err(Refusal::Held(_)) if until.is_some() => return Err(Refusal::QueueFull),
@@ -207,7 +203,7 @@ impl Caller {
                 Refusal::Held(None) => {
                     let report = self.client.table().waiters.report(&self.key, self.begun_at, None);
                     report.owner.is_none()
-                        && (report.trouble.is_some() || self.client.outage(&self.key).is_some())
+                        && (report.trouble.is_some() || self.client.outages.of(&self.key).is_some())
                 }
                 // An earlier try took the lock, and its answer was lost.
                 Refusal::Held(Some(owner)) => {
@@ -292,8 +288,15 @@ impl Caller {
         pending.begin(&self.settings, self.call(), self.client.now())
     }
 
-    /// Becomes a waiter, after the direct try for `lock` has ended with `refusal`.
-    fn queue_up(&mut self, ticket: Ticket, lock: Lock, refusal: Refusal) -> Result<(), Refusal> {
+    /// Becomes a waiter, after the direct try for `lock` has ended with `refusal`, perhaps by a
+    /// request that has `failed_on` a channel.
+    fn queue_up(
+        &mut self,
+        ticket: Ticket,
+        lock: Lock,
+        refusal: Refusal,
+        failed_on: Option<Arc<dyn Channel>>,
+    ) -> Result<(), Refusal> {
         let now = self.client.now();
         let failed = match refusal {
             Refusal::Held(holder) => FailedTry::Held(holder),
@@ -316,7 +319,7 @@ impl Caller {
         }
         // The request may yet take the lock, for an owner that no contender goes on with.
         if is_unanswered && !matches!(adopted, Ok(true)) {
-            let settled_by = self.failed_on.clone().map_or(SettledBy::Finding, SettledBy::AnswerOn);
+            let settled_by = failed_on.map_or(SettledBy::Finding, SettledBy::AnswerOn);
             let release = Release::new(lock, settled_by, now + settings.lease);
             release::in_background(&self.client, release);
         }
@@ -368,9 +371,6 @@ impl Caller {
         });
         if offered.is_ready() {
             self.place = QueuePlace::None;
-            if let (Poll::Ready(Ok(_)), Some(channel)) = (&offered, self.failed_on.take()) {
-                channel.retire(&self.key);
-            }
         }
         offered
     }

@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use super::Grant;
 use super::pending_grant::PendingGrant;
 use super::refusal::{Refusal, within};
-use crate::backend::{Acquired, Channel, Issued, Lock, StoreErrorKind};
+use crate::backend::{Acquired, Channel, Issued, Lock, StoreError, StoreErrorKind};
 use crate::options::Settings;
 use crate::protocol::hold::Granted;
 use crate::protocol::releases::{Release, ReleaseProgress, SettledBy};
@@ -116,10 +116,7 @@ impl<'a> DirectTry<'a> {
             Some(channel) => channel,
             None => Box::pin(self.connect()).await?,
         };
-        // No timer is needed if the channel's own timeout ends sooner.
-        let is_bounded =
-            self.until.is_none_or(|until| self.sent_at + channel.answers_within() < until);
-        let left = if is_bounded { None } else { self.left() };
+        let left = self.left();
         let (lock, lease) = (&self.lock, self.settings.first_lease());
         let pending = |sent_at, token| {
             let granted = Granted::new(sent_at, lease);
@@ -140,21 +137,10 @@ impl<'a> DirectTry<'a> {
                 Err(error) => Err(error.into()),
             }
         };
-        let error = if let Err(Refusal::Store(error)) = &outcome { Some(error) } else { None };
-        let timeout_at = self.sent_at + client.tuning.response_timeout;
-        let was_cut = || !channel.is_open() && client.now() < timeout_at;
-        match error {
-            // Only this connection may have failed. A cluster opens it as part of the request.
-            Some(error) if error.is_unsent || was_cut() => {
-                within(
-                    self.left(),
-                    Box::pin(client.note_unreached(&lock.key, self.sent_at, error)),
-                )
-                .await?;
-            }
-            error => client.note_outcome(&lock.key, self.sent_at, error),
-        }
-        if let Some(error) = error {
+        if let Err(Refusal::Store(error)) = &outcome {
+            let recorded =
+                client.outages.record_failure(&lock.key, self.sent_at, error, !channel.is_open());
+            within(self.left(), Box::pin(recorded)).await?;
             self.failed_on = Some(Arc::clone(&channel));
             let must_release = match error.kind {
                 // A waiter reuses this owner, so no release may be sent for it.
@@ -166,6 +152,8 @@ impl<'a> DirectTry<'a> {
             if must_release && !error.is_unsent {
                 return outcome;
             }
+        } else {
+            client.outages.record(&lock.key, self.sent_at, None);
         }
         unanswered.channel = None;
         match outcome {
@@ -183,12 +171,13 @@ impl<'a> DirectTry<'a> {
         let (client, key, asked_at) =
             (Arc::clone(self.client), Arc::clone(&self.lock.key), self.sent_at);
         let mut opening = Box::pin(async move {
-            let opened =
-                client.unless_shut_down(client.channel()).await.ok_or(Refusal::ShutDown)?;
+            let opened = client.unless_shut_down(client.channel()).await;
+            let opened = opened.ok_or(Refusal::ShutDown)?.map_err(StoreError::unsent);
             if let Err(error) = &opened {
-                client.unless_shut_down(client.note_unreached(&key, asked_at, error)).await;
+                let recorded = client.outages.record_failure(&key, asked_at, error, false);
+                client.unless_shut_down(recorded).await;
             }
-            opened.map_err(|error| Refusal::Store(error.unsent()))
+            opened.map_err(Refusal::Store)
         });
         let opened = within(self.left(), &mut opening).await;
         self.sent_at = self.client.now();

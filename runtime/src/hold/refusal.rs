@@ -72,13 +72,7 @@ impl Refusal {
             Self::Held(None) if report.owner.is_none() => report.trouble.as_ref(),
             _ => return None,
         };
-        match last_failure {
-            Some(error) if error.cause == Cause::Request => None,
-            // What a server says to a new connection, such as "too many clients", is about that one.
-            Some(error) if error.cause == Cause::Server && !error.is_unsent => Some(error.clone()),
-            Some(error) => client.outage(key).map(|_| error.clone()),
-            None => client.outage(key),
-        }
+        client.outages.behind(key, last_failure)
     }
 
     /// The error while the store is available.

@@ -15,7 +15,6 @@ pub(crate) mod metrics;
 #[path = "no_metrics.rs"]
 mod metrics;
 pub(crate) mod name;
-pub(crate) mod outage;
 #[cfg(feature = "page")]
 pub(crate) mod recent;
 #[cfg(not(feature = "page"))]

@@ -1,28 +1,23 @@
 //! What all parts of one client share.
 
-use std::future::ready;
-use std::pin::pin;
 use std::sync::{Arc, MutexGuard, Weak};
 use std::time::Duration;
 use std::{fmt, io};
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
-use super::availability::Availability;
-use super::callers::Callers;
+use super::channels::Channels;
 use super::home::Home;
+use super::outage::Outages;
 use super::table::{DriverConnection, DriverLocation, LockTable, Phase};
 use crate::backend::roll_call::{RollCall, Roster};
 use crate::backend::{
-    Backend, Capabilities, Cause, Channel, DriverHome, Events, HoldsEnd, Issued, Lock, StoreError,
+    Backend, Capabilities, Channel, DriverHome, Events, HoldsEnd, Issued, Lock, StoreError,
     StoreResult,
 };
 use crate::error::LockError;
 use crate::observe::by_name::Snapshot;
-use crate::observe::outage::StoreHealth;
 use crate::observe::recent::Recent;
 use crate::observe::telemetry;
 use crate::options::Settings;
@@ -34,7 +29,6 @@ use crate::util::backoff::Chance;
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::instance::Instance;
 use crate::util::mutex::Mutex;
-use crate::util::timeout::within;
 
 /// The shared state of a client.
 pub(crate) struct ClientState {
@@ -47,13 +41,10 @@ pub(crate) struct ClientState {
     pub(crate) namespace: Option<Arc<str>>,
     pub(crate) tuning: Tuning,
     table: Mutex<LockTable>,
-    availability: Availability,
-    pub(crate) health: StoreHealth,
+    pub(crate) outages: Arc<Outages>,
     pub(crate) recent: Recent,
     pub(crate) home: Home,
-    pub(crate) callers: Callers,
-    /// The channel that the driver has opened last.
-    pub(crate) driver_channel: Mutex<Option<Weak<dyn Channel>>>,
+    pub(crate) channels: Arc<Channels>,
     /// Notified when the driver has work sooner than it expects.
     pub(crate) wake_driver: Notify,
     /// Notified when the driver has opened its channel, or has failed to.
@@ -97,6 +88,8 @@ impl ClientState {
         let process = Process { clock, instance: instance.clone() };
         let pace = Pace { poll: tuning.poll, ..Pace::new(tuning.claim) };
         let waiters = Waiters::new(process, pace, tuning.hand_off);
+        let channels = Arc::default();
+        let outages = Outages::new(&backend, &channels, tuning.response_timeout);
         let client = Arc::new_cyclic(|this| Self {
             driver_home: backend.driver_home(),
             backend,
@@ -106,12 +99,10 @@ impl ClientState {
             namespace,
             tuning,
             table: Mutex::new(LockTable::new(waiters, capabilities.watches_holds)),
-            availability: Availability::default(),
-            health: StoreHealth::default(),
+            outages,
             recent: Recent::new(clock),
             home: Home::default(),
-            callers: Callers::default(),
-            driver_channel: Mutex::default(),
+            channels,
             wake_driver: Notify::new(),
             connection_tried: Notify::new(),
             closing: Notify::new(),
@@ -164,7 +155,7 @@ impl ClientState {
         self.home.check().map_err(StoreError::refused)?;
         if self.renews_on_own_thread() {
             // Before opening, which goes on if this call is dropped.
-            self.callers.add_current();
+            self.channels.add_current();
         }
         let opened = self.backend.open().await;
         if opened.is_ok() {
@@ -172,40 +163,6 @@ impl ClientState {
         }
         self.log_warnings();
         opened
-    }
-
-    /// Why the server of `key` is unavailable, if it is.
-    pub(crate) fn outage(&self, key: &str) -> Option<StoreError> {
-        self.availability.outage(self.backend.shard(key))
-    }
-
-    /// Records how a request for `key` has ended: with an `error`, or with an answer.
-    pub(crate) fn note_outcome(&self, key: &str, sent_at: Timestamp, error: Option<&StoreError>) {
-        self.availability.record(self.backend.shard(key), sent_at, error);
-    }
-
-    /// Records that a request for `key` got no connection, or lost it. That begins no outage if
-    /// another open connection answers: the server may only have no room for one more.
-    pub(crate) async fn note_unreached(
-        &self,
-        key: &Arc<str>,
-        asked_at: Timestamp,
-        error: &StoreError,
-    ) {
-        let would_begin = error.cause != Cause::Request && self.outage(key).is_none();
-        if !(would_begin && self.answers_on_open_channel(key).await) {
-            self.note_outcome(key, asked_at, Some(error));
-        }
-    }
-
-    async fn answers_on_open_channel(&self, key: &Arc<str>) -> bool {
-        let mut channels = self.callers.channels(&*self.backend);
-        channels.extend(self.driver_channel.lock().as_ref().and_then(Weak::upgrade));
-        channels.retain(|channel| channel.is_open());
-        let replies: FuturesUnordered<_> = channels.iter().map(|it| it.inspect(key)).collect();
-        let any = replies.any(|reply| ready(reply.is_ok()));
-        // The channel of a runtime that is not polled neither answers nor times out.
-        within(self.tuning.response_timeout, pin!(any)).await == Some(true)
     }
 
     /// Gets a fencing token for a lock that is ours. `None` if the store says that it is not.

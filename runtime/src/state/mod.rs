@@ -4,10 +4,10 @@
 //! [`LockTable`], behind one mutex that is only ever held briefly. Callers update the table, and the
 //! [driver](crate::driver) does the work that results.
 
-mod availability;
-mod callers;
+mod channels;
 mod client;
 mod home;
+mod outage;
 pub(crate) mod release;
 mod roll_call;
 mod table;

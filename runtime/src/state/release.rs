@@ -223,7 +223,7 @@ impl SentRelease {
         self.answered = true;
         // A request that is given up is followed by a release. So this is how calls that cannot wait
         // for a timeout, or even for an answer, learn of an outage and of its end.
-        self.client.note_outcome(&self.lock.key, self.sent_at, reply.as_ref().err());
+        self.client.outages.record(&self.lock.key, self.sent_at, reply.as_ref().err());
         let now = self.client.now();
         let is_first =
             self.client.update(|table| table.releases.answered_directly(self.id, reply, now));

@@ -42,6 +42,9 @@ pub trait Line: Send + Sync {
     /// Whether the client may still get replies.
     fn is_open(&self) -> bool;
 
+    /// The time since the last reply.
+    fn silent_for(&self) -> Duration;
+
     /// Closes the connection if a reply is outstanding.
     fn retire(&self);
 

@@ -1,4 +1,4 @@
-//! Timeouts that do not mistake a blocked runtime for a slow peer.
+//! Timeouts that mistake neither a blocked runtime nor a queue of our own requests for a dead peer.
 //!
 //! A timeout is counted in [slices](SLICES). However long the runtime is blocked or the process is
 //! frozen, that uses up only one of them.
@@ -6,14 +6,48 @@
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::clock::{Clock, Timestamp};
+
+/// When a connection has last delivered a reply. Relaxed: no other memory is read by it.
+#[derive(Debug, Default)]
+#[allow(dead_code, reason = "for the stores that have servers")]
+pub(crate) struct LastReply(AtomicU64);
+
+#[allow(dead_code, reason = "for the stores that have servers")]
+impl LastReply {
+    /// Records a reply, and returns the time.
+    pub(crate) fn note(&self) -> Timestamp {
+        let now = Clock::Boot.now();
+        self.0.store(now.as_nanos(), Ordering::Relaxed);
+        now
+    }
+
+    /// Awaits a `request` of another crate, which does not show its round trips: each reply wakes it.
+    pub(crate) async fn noting_wakes<F: Future>(
+        self: &Arc<Self>,
+        request: Pin<&mut F>,
+    ) -> F::Output {
+        let this = Arc::clone(self);
+        on_wake(request, move || _ = this.note()).await
+    }
+
+    pub(crate) fn at(&self) -> Timestamp {
+        Timestamp::from_nanos(self.0.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn elapsed(&self) -> Duration {
+        Clock::Boot.now().since(self.at())
+    }
+}
+
 /// Returns the output of `future`, or `None` if it is not ready within `limit`.
-pub(crate) async fn within<F: Future>(
+pub(crate) async fn within<F: Future + ?Sized>(
     limit: Duration,
     mut future: Pin<&mut F>,
 ) -> Option<F::Output> {
@@ -29,6 +63,22 @@ pub(crate) async fn within<F: Future>(
     Box::pin(timeout(READING_TIME, future)).await.ok()
 }
 
+/// Like [`within`], but `limit` begins anew with each reply on a connection, which has been
+/// `silent_for` some time.
+pub(crate) async fn until_silent<F: Future + ?Sized>(
+    limit: Duration,
+    silent_for: impl Fn() -> Duration,
+    mut future: Pin<&mut F>,
+) -> Option<F::Output> {
+    let mut left = limit;
+    loop {
+        if let Some(output) = within(left, future.as_mut()).await {
+            return Some(output);
+        }
+        left = limit.checked_sub(silent_for())?;
+    }
+}
+
 /// For how long our own side did not run, given that a timer has fired so `late`.
 pub(crate) fn stall(late: Duration) -> Duration {
     // Timers are rounded up to milliseconds, which must not add up.
@@ -42,19 +92,17 @@ pub(crate) fn stall(late: Duration) -> Duration {
 /// `limit` begins anew whenever it is woken.
 pub(crate) async fn each_trip_within<F: Future>(
     limit: Duration,
-    mut future: Pin<&mut F>,
+    future: Pin<&mut F>,
 ) -> Option<F::Output> {
+    // Relaxed: waking the task orders the write before the task's next poll.
     let is_woken = Arc::new(AtomicBool::new(false));
+    let noted = Arc::clone(&is_woken);
+    let mut future = pin!(on_wake(future, move || noted.store(true, Ordering::Relaxed)));
     let trips = async {
         loop {
-            let mut trip = poll_fn(|context| {
-                if is_woken.swap(false, Ordering::Relaxed) {
-                    return Poll::Ready(None);
-                }
-                let noting =
-                    Noting { is_woken: Arc::clone(&is_woken), task: context.waker().clone() };
-                let waker = Waker::from(Arc::new(noting));
-                future.as_mut().poll(&mut Context::from_waker(&waker)).map(Some)
+            let mut trip = poll_fn(|context| match is_woken.swap(false, Ordering::Relaxed) {
+                true => Poll::Ready(None),
+                false => future.as_mut().poll(context).map(Some),
             });
             if let Some(output) = within(limit, Pin::new(&mut trip)).await? {
                 return Some(output);
@@ -64,16 +112,26 @@ pub(crate) async fn each_trip_within<F: Future>(
     within(limit.saturating_mul(MOST_TRIPS), pin!(trips)).await?
 }
 
+/// Awaits `future`, and calls `note` whenever that is woken.
+fn on_wake<F: Future>(
+    mut future: Pin<&mut F>,
+    note: impl Fn() + Clone + Send + Sync + 'static,
+) -> impl Future<Output = F::Output> {
+    poll_fn(move |context| {
+        let noting = Noting { note: note.clone(), task: context.waker().clone() };
+        future.as_mut().poll(&mut Context::from_waker(&Waker::from(Arc::new(noting))))
+    })
+}
+
 /// A waker that notes its use, and wakes the `task`.
-struct Noting {
-    /// Relaxed: waking the task orders the write before the task's next poll.
-    is_woken: Arc<AtomicBool>,
+struct Noting<N> {
+    note: N,
     task: Waker,
 }
 
-impl Wake for Noting {
+impl<N: Fn() + Send + Sync + 'static> Wake for Noting<N> {
     fn wake(self: Arc<Self>) {
-        self.is_woken.store(true, Ordering::Relaxed);
+        (self.note)();
         self.task.wake_by_ref();
     }
 }

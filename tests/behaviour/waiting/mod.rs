@@ -7,5 +7,6 @@ mod lost_wake_ups;
 mod order;
 pub(crate) mod outage;
 mod passed_on;
+mod slow_store;
 mod unpolled;
 mod wake_up;

@@ -18,6 +18,7 @@ macro_rules! on_servers {
         )*}
     };
 }
+pub(super) use on_servers;
 
 on_servers!(blocked_runtime_is_no_outage: redis quorum postgres mysql etcd zookeeper);
 on_servers!(distance_is_no_outage: redis quorum postgres mysql etcd zookeeper);
@@ -36,19 +37,21 @@ pub(crate) async fn runs_unlocked(
 }
 
 /// A store with a proxy in front of each of its servers.
-struct Scene {
+pub(super) struct Scene {
+    pub(super) store: &'static str,
     /// A client that bypasses the proxies.
-    direct: LockClient,
-    proxies: Vec<Proxy>,
+    pub(super) direct: LockClient,
+    pub(super) proxies: Vec<Proxy>,
     server: StoreServer,
 }
 
 impl Scene {
-    async fn new(store: &str) -> Self {
+    pub(super) async fn new(store: &'static str) -> Self {
         let server = StoreServer::start(store).unwrap();
         let direct = patient(server.url_by(&server.addresses())).wait(LONG).build().unwrap();
         direct.migrate().await.unwrap();
-        Self { direct, proxies: server.addresses().into_iter().map(Proxy::blind).collect(), server }
+        let proxies = server.addresses().into_iter().map(Proxy::blind).collect();
+        Self { store, direct, proxies, server }
     }
 
     fn builder(&self, timeout: Duration) -> LockClientBuilder {
@@ -57,7 +60,7 @@ impl Scene {
         builder.connect_timeout(timeout).response_timeout(timeout)
     }
 
-    async fn connected(&self, timeout: Duration) -> LockClient {
+    pub(super) async fn connected(&self, timeout: Duration) -> LockClient {
         let client = self.builder(timeout).connect().await.unwrap();
         client.on("warm").run(|_| async {}).await.unwrap();
         client
@@ -69,7 +72,7 @@ impl Scene {
 }
 
 #[track_caller]
-fn assert_kind(outcome: Result<bool, LockError>, kind: LockErrorKind) {
+pub(super) fn assert_kind(outcome: Result<bool, LockError>, kind: LockErrorKind) {
     let error = outcome.unwrap_err();
     assert_eq!(error.kind(), kind, "{error}");
 }

@@ -29,6 +29,8 @@ pub(crate) enum Fault {
     Outage,
     /// The connection loses all further messages in one direction.
     Silence,
+    /// The store answers one request after the other, slowly but steadily.
+    Slowness,
 }
 
 /// The faults of a run so far.
@@ -49,7 +51,7 @@ struct Strike {
 
 impl Fault {
     /// A late message is behind the most faults of a lock, and so is here twice.
-    pub(crate) const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::Block,
         Self::Cut,
         Self::Death,
@@ -60,6 +62,7 @@ impl Fault {
         Self::NoScripts,
         Self::Outage,
         Self::Silence,
+        Self::Slowness,
     ];
 }
 
@@ -85,6 +88,10 @@ impl Faults {
         self.has_struck(process, |strike| matches!(strike.fault, Cut | Delay | Outage | Silence))
     }
 
+    pub(crate) fn has_slowed(&self, process: usize) -> bool {
+        self.has_struck(process, |strike| strike.fault == Fault::Slowness)
+    }
+
     pub(crate) fn has_cut(&self, process: usize) -> bool {
         self.has_struck(process, |strike| strike.fault == Fault::Cut)
     }
@@ -103,6 +110,11 @@ impl Faults {
 
     pub(crate) fn last_end(&self) -> Duration {
         self.last_end.get()
+    }
+
+    /// Records that the effect of a fault lasts until `end`.
+    pub(crate) fn last_until(&self, end: Duration) {
+        self.last_end.set(self.last_end.get().max(end));
     }
 
     /// How long the clients may take to act on a change, counted from the end of the last fault.
@@ -154,6 +166,11 @@ impl Faults {
             Fault::NoScripts => sim.store.borrow_mut().forget_scripts(),
             Fault::Outage => begin_outage(sim, process, end),
             Fault::Silence => network.break_lane(id, direction),
+            Fault::Slowness => {
+                let gap = ms(dice.pick(&[20, 150, 400]));
+                let connections = network.connections_of(process);
+                connections.into_iter().for_each(|id| network.slow_down(id, end, gap));
+            }
         }
     }
 
@@ -162,7 +179,7 @@ impl Faults {
         let end =
             sim.now() + sim.plan.time(&sim.dice, sim.dice.pick(&[ms(200), ms(3_000), LONGEST]));
         note!("{fault:?} of p{process} until {}", end.as_millis());
-        self.last_end.set(self.last_end.get().max(end));
+        self.last_until(end);
         let is_mild = match fault {
             // Until the driver has connected, renewals borrow the callers' connection. And a script that
             // must be sent again doubles their round trip.

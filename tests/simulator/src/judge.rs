@@ -30,7 +30,8 @@ pub enum Rule {
     /// Without a fault, a detached lock can be attached in its time, and nothing else can.
     Detached,
     /// No hold lasts longer than its `max_hold`, and no key longer than the leases that were asked for.
-    /// No hold begins with the longer lease of another caller.
+    /// No hold begins with the longer lease of another caller. Without a fault, a body has all of its
+    /// `max_hold`.
     Expiry,
     /// No lock has room for long while somebody waits for it. Without a fault, readers do not refuse a
     /// reader, and no try is refused for a lock that its own process has released.
@@ -41,7 +42,7 @@ pub enum Rule {
     /// Without a fault, a key stays for its `min_hold`.
     MinHold,
     /// Without a fault, no call ends in `Backend`. Only a fault of the network makes the store
-    /// unavailable: no distance does, and no blocked or frozen client.
+    /// unavailable: no distance does, no slow store, and no blocked or frozen client.
     NoBackend,
     /// A client that can renew loses no lock, and notices in time if it is taken.
     NoLoss,
@@ -408,7 +409,8 @@ impl Key {
             };
             let mut excused_until = sim.faults.last_end();
             // `within` counts from the arrival of the request, which may be late. The digit has the marks.
-            if owner[5..6] >= *"8" && sim.faults.has_hit_network(process) {
+            let may_be_late = sim.faults.has_hit_network(process) || sim.faults.has_slowed(process);
+            if owner[5..6] >= *"8" && may_be_late {
                 excused_until += self.longest_within;
             }
             let unused = now.min(*ends).saturating_sub(excused_until.max(*used_at));

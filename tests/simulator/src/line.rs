@@ -2,9 +2,9 @@
 
 use std::io;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use distlock::__simulator::{Action, Line};
@@ -17,9 +17,15 @@ use crate::world::{note, sim};
 
 /// Connects `process`.
 pub(crate) async fn open(process: usize, closed: Action) -> io::Result<Arc<dyn Line>> {
-    let id = in_time(Network::connect(process)).await??;
+    let id = in_time(Network::connect(process), || Duration::MAX).await??;
     let (inbox, mut arrived) = mpsc::unbounded_channel::<Option<Action>>();
-    let near = Arc::new(Near { id, inbox, is_open: true.into(), unanswered: 0.into() });
+    let near = Arc::new(Near {
+        id,
+        inbox,
+        is_open: true.into(),
+        unanswered: 0.into(),
+        heard_at: Mutex::default(),
+    });
     let (sim, ending, reading) = (sim(), Arc::clone(&near), Arc::clone(&near));
     sim.network.on_end(id, Direction::ToClient, Box::new(move || ending.receive(None)));
     // As on a socket, nothing is read while the thread stands still.
@@ -45,11 +51,17 @@ struct Near {
     inbox: mpsc::UnboundedSender<Option<Action>>,
     is_open: AtomicBool,
     unanswered: AtomicUsize,
+    /// When the last reply was read.
+    heard_at: Mutex<Duration>,
 }
 
 impl Line for Connection {
     fn is_open(&self) -> bool {
         self.0.is_open.load(Relaxed)
+    }
+
+    fn silent_for(&self) -> Duration {
+        self.0.silent_for()
     }
 
     fn retire(&self) {
@@ -80,6 +92,7 @@ impl Line for Connection {
             sim.judge.borrow_mut().see_store(&sim, owners.iter().map(|owner| &**owner));
             Arc::clone(&far).send_back(Box::new(move || {
                 far.unanswered.fetch_sub(1, Relaxed);
+                *far.heard_at.lock().unwrap() = crate::world::sim().now();
                 // The request may have been dropped.
                 let _ = reply.send(());
             }));
@@ -93,7 +106,7 @@ impl Line for Connection {
                     () = near.inbox.closed() => Err(io::ErrorKind::ConnectionReset.into()),
                 }
             };
-            in_time(replied).await.inspect_err(|_| near.close())?
+            in_time(replied, || near.silent_for()).await.inspect_err(|_| near.close())?
         })
     }
 
@@ -114,6 +127,10 @@ impl Drop for Connection {
 }
 
 impl Near {
+    fn silent_for(&self) -> Duration {
+        sim().now() - *self.heard_at.lock().unwrap()
+    }
+
     fn send_back(self: Arc<Self>, action: Action) {
         let id = self.id;
         sim().network.send(id, Direction::ToClient, Box::new(move || self.receive(Some(action))));
@@ -130,13 +147,15 @@ impl Near {
     }
 }
 
-/// As the timeouts of the real stores, this counts in slices, of which a standstill uses up only one.
-async fn in_time<F: Future>(future: F) -> io::Result<F::Output> {
-    let mut future = pin!(future);
-    for _ in 0..10 {
+/// As the timeouts of the real stores, this counts in slices, of which a standstill uses up only one,
+/// and begins anew with each reply.
+async fn in_time<F: Future>(future: F, silent_for: impl Fn() -> Duration) -> io::Result<F::Output> {
+    let (mut future, mut slices) = (pin!(future), 0);
+    while slices < 10 {
         if let Ok(output) = timeout(TIMEOUT / 10, &mut future).await {
             return Ok(output);
         }
+        slices = if silent_for() <= TIMEOUT / 10 { 0 } else { slices + 1 };
     }
     Err(io::ErrorKind::TimedOut.into())
 }

@@ -52,6 +52,8 @@ struct Connection {
 struct Lane {
     /// No message arrives before this.
     busy_until: Duration,
+    /// Until when each message takes a time of its own, after the one before it.
+    slow: Option<(Duration, Duration)>,
     /// Whether messages get lost.
     is_broken: bool,
     /// Tells the receiver that the connection has ended.
@@ -141,6 +143,11 @@ impl Network {
         self.with_lane(id, direction, |lane| lane.busy_until = lane.busy_until.max(until));
     }
 
+    /// Lets the store take the time of a `gap` for each request that is sent `until` then.
+    pub(crate) fn slow_down(&self, id: ConnectionId, until: Duration, gap: Duration) {
+        self.with_lane(id, Direction::ToStore, |lane| lane.slow = Some((until, gap)));
+    }
+
     /// Keeps `process` from connecting.
     pub(crate) fn begin_outage(&self, process: usize, until: Duration, outage: Outage) {
         self.outages.borrow_mut().insert(process, (until, outage));
@@ -183,6 +190,10 @@ impl Network {
         let at = sim.now() + latency + sim.dice.up_to(latency.min(sim.plan.latency - latency));
         let at = self.with_lane(id, direction, |lane| {
             lane.busy_until = lane.busy_until.max(at);
+            if let Some((_, gap)) = lane.slow.filter(|(until, _)| sim.now() < *until) {
+                lane.busy_until += gap;
+                sim.faults.last_until(lane.busy_until);
+            }
             (!lane.is_broken).then_some(lane.busy_until)
         });
         if let Some(at) = at {

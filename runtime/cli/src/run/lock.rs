@@ -57,7 +57,7 @@ impl Patience {
     ) -> Result<T, LockError> {
         loop {
             match request().await {
-                Err(error) if is_outage(&error) && !self.for_store().is_zero() => {
+                Err(error) if is_worth_repeating(&error) && !self.for_store().is_zero() => {
                     sleep(PAUSE).await;
                 }
                 outcome => return outcome,
@@ -66,7 +66,7 @@ impl Patience {
     }
 }
 
-fn is_outage(error: &LockError) -> bool {
+fn is_worth_repeating(error: &LockError) -> bool {
     error.kind() == LockErrorKind::Backend && error.is_retryable()
 }
 
@@ -159,7 +159,7 @@ async fn acquire(
             // The store has not answered yet. A single try tells a busy lock from an outage.
             Err(error)
                 if error.kind() == LockErrorKind::Timeout
-                    && error.owner().is_none()
+                    && !error.is_busy()
                     && wait != Some(Duration::ZERO) =>
             {
                 wait = Some(Duration::ZERO);

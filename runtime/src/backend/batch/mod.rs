@@ -357,10 +357,6 @@ const MOST_YIELDS: usize = 4;
 /// A batch is halved only if each half has at least this many requests.
 const SMALLEST_SHARE: usize = 16;
 
-/// How long a request waits at most until it is sent, whatever blocks its worker: twice the interval of the
-/// backup.
-pub(crate) const SENT_WITHIN: Duration = BLOCKED_AFTER.saturating_mul(2);
-
 /// The backup's interval: longer than a busy runtime takes to run all ready tasks once.
 const BLOCKED_AFTER: Duration = Duration::from_millis(20);
 

@@ -15,7 +15,7 @@ use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
     Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreResult,
 };
-use crate::util::timeout::{MOST_TRIPS, READING_TIME, each_trip_within};
+use crate::util::timeout::{LastReply, MOST_TRIPS, until_silent, within};
 
 #[derive(Debug)]
 pub(super) struct EtcdChannel {
@@ -90,8 +90,17 @@ impl EtcdChannel {
                     Ok(_) if !session.is_open() => Err(closed(address)),
                     Ok(_permit) => {
                         // Most requests take several round trips, which a busy etcd does answer.
-                        let working = pin!(work(requests));
-                        each_trip_within(limit, working).await.unwrap_or_else(|| {
+                        let (working, own) = (pin!(work(requests)), Arc::<LastReply>::default());
+                        let working = pin!(own.noting_wakes(working));
+                        let silent_for = || own.elapsed().min(session.last_reply.elapsed());
+                        let working = pin!(until_silent(limit, silent_for, working));
+                        // Replies come in any order, so those of others may never stop.
+                        let outcome = tokio::select! {
+                            biased;
+                            outcome = within(limit * MOST_TRIPS, working) => outcome.flatten(),
+                            () = session.closed().wait() => Some(Err(closed(address))),
+                        };
+                        outcome.unwrap_or_else(|| {
                             session.close();
                             let text = format!("etcd at {address} did not answer within {limit:?}");
                             Err(StoreError::unavailable(text))
@@ -127,8 +136,8 @@ impl Channel for EtcdChannel {
         self.requests.session.is_open()
     }
 
-    fn answers_within(&self) -> Duration {
-        self.requests.session.config().response_timeout * (QUEUES_FOR + MOST_TRIPS) + READING_TIME
+    fn silent_for(&self, _key: &str) -> Duration {
+        self.requests.session.last_reply.elapsed()
     }
 
     fn retire(&self, _key: &str) {

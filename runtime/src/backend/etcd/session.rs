@@ -22,6 +22,7 @@ use super::status::{explain, is_broken, is_full, is_lease_gone, is_login_lapsed}
 use super::wire::Wire;
 use crate::backend::servers::Server;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
+use crate::util::timeout::LastReply;
 
 pub(super) struct Session {
     config: Arc<EtcdConfig>,
@@ -29,6 +30,7 @@ pub(super) struct Session {
     wire: Wire,
     logged_in: Arc<LoggedIn>,
     closed: Closed,
+    pub(super) last_reply: LastReply,
 }
 
 /// A flag that marks a connection as unusable, because it has ended or because the outcome of a
@@ -65,7 +67,8 @@ impl Session {
         let Ok(wire) = Wire::open(stream, origin, &config, move || ended.close()).await else {
             return Err(hung_up(&config, &server).await);
         };
-        let session = Self { config, address, wire, logged_in, closed };
+        let session =
+            Self { config, address, wire, logged_in, closed, last_reply: LastReply::default() };
         match session.greet().await {
             Ok(()) => Ok(session),
             Err(status) if is_broken(&status) => Err(hung_up(&session.config, &server).await),
@@ -228,7 +231,7 @@ impl Session {
         let token = self.logged_in.token();
         match send(token.clone()).await {
             Err(status) if self.config.signs_in() && is_login_lapsed(&status) => {}
-            outcome => return outcome,
+            outcome => return outcome.inspect(|_| _ = self.last_reply.note()),
         }
         self.sign_in(token.as_ref()).await?;
         send(self.logged_in.token()).await

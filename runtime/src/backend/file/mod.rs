@@ -165,13 +165,6 @@ impl Channel for FileChannel {
         true
     }
 
-    fn answers_within(&self) -> Duration {
-        Duration::ZERO
-    }
-
-    // There is no connection to close.
-    fn retire(&self, _key: &str) {}
-
     fn delivers_events(&self) -> bool {
         self.listener.as_ref().is_some_and(|listener| listener.watch.is_some())
     }

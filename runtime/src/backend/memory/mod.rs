@@ -292,13 +292,6 @@ impl Channel for MemoryChannel {
         true
     }
 
-    fn answers_within(&self) -> Duration {
-        Duration::ZERO
-    }
-
-    // There is no connection to close.
-    fn retire(&self, _key: &str) {}
-
     fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {
         let (lock, claim) = (lock.clone(), self.claim);
         self.store

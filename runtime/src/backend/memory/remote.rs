@@ -122,8 +122,8 @@ impl Channel for RemoteChannel {
         self.line.is_open()
     }
 
-    fn answers_within(&self) -> Duration {
-        Duration::from_secs(1)
+    fn silent_for(&self, _key: &str) -> Duration {
+        self.line.silent_for()
     }
 
     fn retire(&self, _key: &str) {

@@ -16,7 +16,6 @@ use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
     Occupancy, Released, Renewal, Renewed, Replaced, StoreError, StoreErrorKind, StoreResult,
 };
-use crate::util::timeout::READING_TIME;
 
 #[derive(Debug)]
 pub(super) struct MysqlChannel {
@@ -123,9 +122,8 @@ impl Channel for MysqlChannel {
         self.connection.is_open()
     }
 
-    fn answers_within(&self) -> Duration {
-        // Renewals may take a second try.
-        2 * (self.connection.config().answers_within() + READING_TIME)
+    fn silent_for(&self, _key: &str) -> Duration {
+        self.connection.silent_for()
     }
 
     fn retire(&self, _key: &str) {

@@ -90,7 +90,7 @@ impl MysqlConfig {
     }
 
     /// The timeout of a step, including the time that the database may wait for a row lock.
-    pub(super) fn answers_within(&self) -> Duration {
+    pub(super) fn longest_silence(&self) -> Duration {
         self.response_timeout + ROW_WAIT
     }
 }

@@ -30,7 +30,7 @@ use super::step::{Step, Tables};
 use crate::backend::reporter::Reporter;
 use crate::backend::{BoxFuture, StoreError, StoreResult};
 use crate::util::mutex::Mutex;
-use crate::util::timeout::{SLICES, each_trip_within, stall};
+use crate::util::timeout::{MOST_TRIPS, SLICES, each_trip_within, stall};
 
 pub(super) struct Connection {
     config: Arc<MysqlConfig>,
@@ -114,10 +114,6 @@ impl Connection {
         Ok(connection)
     }
 
-    pub(super) fn config(&self) -> &MysqlConfig {
-        &self.config
-    }
-
     pub(super) fn tables(&self) -> &Tables {
         &self.tables
     }
@@ -130,6 +126,10 @@ impl Connection {
             Session::Busy => true,
             Session::Closed => false,
         }
+    }
+
+    pub(super) fn silent_for(&self) -> Duration {
+        self.state.lock().heard_at.elapsed()
     }
 
     /// Closes the connection, which fails all pending and future steps.
@@ -169,14 +169,14 @@ impl Connection {
     ) -> BoxFuture<StoreResult<T>> {
         let (connection, step) = (Arc::clone(self), Arc::new(step));
         Box::pin(async move {
-            let asked_at = Instant::now();
-            loop {
-                let reply = connection.send(&step, asked_at).await;
+            for _ in 0..MOST_TRIPS {
+                let reply = connection.send(&step).await;
                 let rows = reply.unwrap_or_else(|_| Err(connection.closed_error()))?;
                 if let Some(output) = read(&rows)? {
                     return Ok(output);
                 }
             }
+            Err(StoreError::transient("the lock changed hands during each try to read it"))
         })
     }
 
@@ -186,13 +186,13 @@ impl Connection {
     }
 
     /// Writes a step, or queues it behind the steps in flight.
-    fn send(self: &Arc<Self>, step: &Arc<Step>, asked_at: Instant) -> oneshot::Receiver<Reply> {
-        let (responder, reply) = Responder::new(asked_at);
+    fn send(self: &Arc<Self>, step: &Arc<Step>) -> oneshot::Receiver<Reply> {
+        let (responder, reply) = Responder::new();
         let mut state = self.state.lock();
         if matches!(state.session, Session::Closed) {
             return reply;
         }
-        state.unanswered.push((Arc::clone(&responder), asked_at));
+        state.unanswered.push((Arc::clone(&responder), Instant::now()));
         let patience = step.patience.unwrap_or(self.config.response_timeout);
         state.waiting.push(QueuedStep::new(Arc::clone(step), responder, patience));
         let is_timed = mem::replace(&mut state.is_timed, true);
@@ -236,24 +236,23 @@ impl Connection {
         }
     }
 
-    /// Fails overdue steps, not counting the time since this check was `due`. Returns when to check
-    /// again, or `None` after two idle checks in a row.
+    /// Fails the steps for which nothing was heard in time, not counting the time since this check was
+    /// `due`. Returns when to check again, or `None` after two idle checks in a row.
     fn fail_overdue(&self, due: Instant, was_idle: &mut bool) -> Option<Instant> {
-        let limit = self.config.answers_within();
+        let limit = self.config.longest_silence();
         let mut state = self.state.lock();
         // Keep steps whose callers are gone: their timeout can still reveal a dead connection.
         state.unanswered.retain(|(responder, _)| !responder.has_responded());
-        let now = Instant::now();
+        let (now, heard_at) = (Instant::now(), state.heard_at);
         let (mut late, mut next) = (Vec::new(), now + limit / SLICES);
         for (responder, since) in &mut state.unanswered {
-            *since = now.min(*since + stall(now - due));
+            *since = now.min(*since + stall(now - due)).max(heard_at);
             if *since + limit <= now {
                 late.push(Arc::clone(responder));
             } else {
                 next = next.min(*since + limit);
             }
         }
-        let is_silent = late.iter().any(|responder| state.heard_at < responder.asked_at);
         let is_idle = state.unanswered.is_empty();
         if mem::replace(was_idle, is_idle) && is_idle {
             state.is_timed = false;
@@ -264,7 +263,7 @@ impl Connection {
         let text = format!("the database at {name} did not answer within {limit:?}");
         let silence = StoreError::unavailable(text);
         late.iter().for_each(|responder| responder.respond(Err(silence.clone())));
-        if is_silent {
+        if !late.is_empty() {
             self.close();
         }
         Some(next)

@@ -120,7 +120,7 @@ mod tests {
     /// A step whose text is its name, and whose key is the first letter of that.
     fn queued(name: &str, patience: Duration) -> QueuedStep {
         let step = Step { sql: name.to_owned(), keys: vec![name[..1].into()], ..Step::default() };
-        QueuedStep::new(Arc::new(step), Responder::new(Instant::now()).0, patience)
+        QueuedStep::new(Arc::new(step), Responder::new().0, patience)
     }
 
     fn names<'a>(steps: impl IntoIterator<Item = &'a QueuedStep>) -> Vec<&'a str> {

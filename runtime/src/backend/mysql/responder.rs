@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 use super::row::TextRow;
 use crate::backend::StoreResult;
@@ -14,7 +13,6 @@ use crate::util::mutex::Mutex;
 /// Hold no mutex while calling `respond`: the caller may be polled within that call, and send its
 /// next step.
 pub(super) struct Responder {
-    pub(super) asked_at: Instant,
     sender: Mutex<Option<Sender>>,
 }
 
@@ -24,9 +22,9 @@ pub(super) type Reply = StoreResult<Vec<TextRow>>;
 type Sender = oneshot::Sender<Reply>;
 
 impl Responder {
-    pub(super) fn new(asked_at: Instant) -> (Arc<Self>, oneshot::Receiver<Reply>) {
+    pub(super) fn new() -> (Arc<Self>, oneshot::Receiver<Reply>) {
         let (sender, receiver) = oneshot::channel();
-        (Arc::new(Self { asked_at, sender: Mutex::new(Some(sender)) }), receiver)
+        (Arc::new(Self { sender: Mutex::new(Some(sender)) }), receiver)
     }
 
     /// Sends `reply` to the caller. Later calls do nothing.

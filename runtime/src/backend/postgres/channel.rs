@@ -7,12 +7,10 @@ use super::call::{Call, duration, millis, number, owner, text};
 use super::connection::Connection;
 use super::groups::{self, GroupBatches, contended};
 use super::renewals::{self, lease_millis, renewed};
-use crate::backend::batch::SENT_WITHIN;
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, Lock, Released, Renewal,
     Renewed, StoreError, StoreResult,
 };
-use crate::util::timeout::READING_TIME;
 
 #[derive(Debug)]
 pub(super) struct PostgresChannel {
@@ -37,14 +35,12 @@ impl Channel for PostgresChannel {
         self.connection.is_open()
     }
 
-    fn answers_within(&self) -> Duration {
-        self.connection.config().response_timeout + READING_TIME + SENT_WITHIN
+    fn silent_for(&self, _key: &str) -> Duration {
+        self.connection.last_reply.elapsed()
     }
 
     fn retire(&self, _key: &str) {
-        if self.connection.owes_a_reply() {
-            self.connection.close();
-        }
+        self.connection.close();
     }
 
     fn delivers_events(&self) -> bool {

@@ -2,16 +2,17 @@
 
 use std::fmt;
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::{FutureExt, TryStreamExt};
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
-use tokio_postgres::{AsyncMessage, Client, Error, SimpleQueryRow};
+use tokio_postgres::{AsyncMessage, Client, Error, SimpleQueryRow, SimpleQueryStream};
 
 use super::call::{Call, Patience, Rows, last_rows};
 use super::config::PostgresConfig;
@@ -26,7 +27,7 @@ use super::{dial, messages};
 use crate::backend::reporter::Reporter;
 use crate::backend::{BoxFuture, StoreError, StoreResult};
 use crate::util::clock::{Clock, Timestamp};
-use crate::util::timeout::within;
+use crate::util::timeout::{LastReply, until_silent};
 
 /// A connection to the server, or to a pooler.
 pub(super) struct Connection {
@@ -47,11 +48,15 @@ pub(super) struct Connection {
     reader: AbortHandle,
     /// Set by `close`, and never cleared. Relaxed: a stale read only leads to a failed request.
     closed: AtomicBool,
-    /// The number of calls sent; `answered` is the number of the latest call with a reply. Replies
-    /// arrive in order, so the two differ while a reply is outstanding. Relaxed: they are only
-    /// compared with each other.
-    sent: AtomicU64,
-    answered: AtomicU64,
+    pub(super) last_reply: Arc<LastReply>,
+    /// The runtime that the connection belongs to.
+    home: Handle,
+}
+
+/// The reply to a call. If its caller leaves, a task reads it: it still shows that the server answers.
+struct Reply<'a> {
+    connection: &'a Connection,
+    unread: Option<Pin<Box<SimpleQueryStream>>>,
 }
 
 impl Connection {
@@ -82,8 +87,8 @@ impl Connection {
             latest: LatestCalls::default(),
             reader: reader.abort_handle(),
             closed: AtomicBool::new(false),
-            sent: AtomicU64::new(0),
-            answered: AtomicU64::new(0),
+            last_reply: Arc::default(),
+            home: Handle::current(),
         })
     }
 
@@ -99,10 +104,6 @@ impl Connection {
 
     pub(super) fn listens_to(&self) -> &str {
         &self.listens_to
-    }
-
-    pub(super) fn owes_a_reply(&self) -> bool {
-        self.answered.load(Ordering::Relaxed) < self.sent.load(Ordering::Relaxed)
     }
 
     /// Closes the connection, which fails all pending requests.
@@ -150,7 +151,11 @@ impl Connection {
         let (began, mut waited) = (Clock::Boot.now(), None);
         loop {
             let left = limit.saturating_sub(waited.unwrap_or_default());
-            let Some(result) = within(left, pin!(self.send_once(call, patience))).await else {
+            // A repeated call has only the rest of its time.
+            let silent_for =
+                || if waited.is_some() { Duration::MAX } else { self.last_reply.elapsed() };
+            let sending = pin!(self.send_once(call, patience));
+            let Some(result) = until_silent(left, silent_for, sending).await else {
                 if let Some(key) = key {
                     blocked.insert(key);
                 }
@@ -216,9 +221,11 @@ impl Connection {
             } else {
                 call.message(&format!("SET LOCAL lock_timeout = {}", timeout_millis(lock_wait)))
             };
-            let number = self.sent.fetch_add(1, Ordering::Relaxed) + 1;
-            let result = self.client.simple_query(&message).await;
-            self.answered.fetch_max(number, Ordering::Relaxed);
+            let stream = Box::pin(self.client.simple_query_raw(&message).await?);
+            let mut reply = Reply { connection: self, unread: Some(stream) };
+            let result = reply.unread.as_mut().expect("it was just set").try_collect().await;
+            reply.unread = None;
+            self.last_reply.note();
             match result {
                 Err(error) if is_prepared && is_unprepared(&error) => {
                     self.is_prepared.store(false, Ordering::Relaxed);
@@ -234,6 +241,15 @@ impl Connection {
             self.name, call.function
         );
         StoreError::transient(text)
+    }
+}
+
+impl Drop for Reply<'_> {
+    fn drop(&mut self) {
+        let Some(unread) = self.unread.take() else { return };
+        let last_reply = Arc::clone(&self.connection.last_reply);
+        // The task ends with the reply, or with the connection.
+        self.connection.home.spawn(unread.try_collect::<Vec<_>>().map(move |_| last_reply.note()));
     }
 }
 

@@ -1,17 +1,13 @@
 //! Acquires and releases of shared and limited locks. Those of one moment go in one transaction, so
 //! they wait once for a busy key, and once for the disk.
 
-use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::call::{Call, Rows, by_position, duration, millis, number, owner, text};
 use super::connection::Connection;
 use crate::backend::batch::{Batched, Batcher, Link, fail_all};
-use crate::backend::{
-    BoxFuture, Contended, Lock, Released, StoreError, StoreErrorKind, StoreResult,
-};
-use crate::util::timeout::within;
+use crate::backend::{BoxFuture, Contended, Lock, Released, StoreErrorKind, StoreResult};
 
 /// The pending batches of one connection.
 #[derive(Default)]
@@ -39,17 +35,11 @@ impl GroupBatches {
         lock: &Lock,
         lease: Duration,
     ) -> StoreResult<Contended> {
-        let start = Instant::now();
         let request = Enter { lock: lock.clone(), lease };
         if let Some(reply) = self.enters.submit(connection, request).await? {
             return Ok(reply);
         }
-        // Both calls together have the time of one request.
-        let timeout = connection.config().response_timeout;
-        let alone = enter(connection, lock, lease, None);
-        within(timeout.saturating_sub(start.elapsed()), pin!(alone)).await.unwrap_or_else(|| {
-            Err(StoreError::unavailable(format!("postgres did not answer within {timeout:?}")))
-        })
+        enter(connection, lock, lease, None).await
     }
 
     pub(super) async fn leave(

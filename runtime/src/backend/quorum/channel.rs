@@ -51,16 +51,16 @@ impl Channel for QuorumChannel {
         is_open
     }
 
-    /// A fencing token takes two rounds.
-    fn answers_within(&self) -> Duration {
-        // All nodes have the same timeout.
-        self.quorum.nodes.first().map_or(Duration::ZERO, |node| 2 * node.answers_within())
+    /// The time in which a majority has replied.
+    fn silent_for(&self, key: &str) -> Duration {
+        let mut times: Vec<_> = self.connections.iter().map(|it| it.silent_for(key)).collect();
+        *times.select_nth_unstable(self.quorum.majority() - 1).1
     }
 
     fn retire(&self, key: &str) {
-        for connection in &self.connections {
-            connection.retire(key);
-        }
+        let of_majority = self.silent_for(key);
+        let silent = self.connections.iter().filter(|it| it.silent_for(key) >= of_majority);
+        silent.filter_map(|it| it.channel()).for_each(|channel| channel.retire(key));
     }
 
     fn acquire(&self, lock: &Lock, lease: Duration) -> BoxFuture<StoreResult<Acquired>> {

@@ -6,9 +6,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 use super::node::{Node, as_node};
-use crate::backend::{
-    BoxFuture, Channel, Events, NodeChannel, StoreError, StoreErrorKind, StoreResult,
-};
+use crate::backend::{BoxFuture, Channel, Events, NodeChannel, StoreResult};
 use crate::util::mutex::Mutex;
 
 /// The connection of one channel to one node.
@@ -23,8 +21,6 @@ struct ConnectionState {
     channel: Option<Arc<dyn NodeChannel>>,
     /// Whether a listening channel is being opened.
     opening: bool,
-    /// The number of requests sent since the last reply.
-    unanswered: u32,
 }
 
 impl NodeConnection {
@@ -48,7 +44,7 @@ impl NodeConnection {
         channel: Option<Arc<dyn NodeChannel>>,
         events: Option<Arc<NodeEvents>>,
     ) -> Arc<Self> {
-        let state = ConnectionState { channel, opening: false, unanswered: 0 };
+        let state = ConnectionState { channel, opening: false };
         Arc::new(Self { node: Arc::clone(node), state: Mutex::new(state), events })
     }
 
@@ -96,31 +92,21 @@ impl NodeConnection {
         Ok(opened)
     }
 
-    /// Wraps `request` in the node's timeout, and tracks whether the node replies.
+    /// Wraps `request` in the node's timeout. That holds for a slow node too, or the others would let
+    /// it fall ever further behind. But such a node is not down.
     pub(super) fn with_timeout<T: 'static>(
         self: &Arc<Self>,
+        key: &Arc<str>,
         request: impl Future<Output = StoreResult<T>> + Send + 'static,
     ) -> BoxFuture<StoreResult<T>> {
-        let connection = Arc::clone(self);
-        Box::pin(async move {
-            connection.state.lock().unanswered += 1;
-            let reply = connection.node.within(request).await;
-            if !matches!(&reply, Err(StoreError { kind: StoreErrorKind::Unavailable, .. })) {
-                connection.state.lock().unanswered = 0;
-            }
-            reply
-        })
+        let (connection, key) = (Arc::clone(self), Arc::clone(key));
+        Box::pin(
+            async move { connection.node.within(request, || connection.silent_for(&key)).await },
+        )
     }
 
-    /// Closes the connection if the node has not answered its last requests.
-    pub(super) fn retire(&self, key: &str) {
-        let silent = {
-            let state = self.state.lock();
-            if state.unanswered > 0 { state.channel.clone() } else { None }
-        };
-        if let Some(channel) = silent {
-            channel.retire(key);
-        }
+    pub(super) fn silent_for(&self, key: &str) -> Duration {
+        self.channel().map_or(Duration::MAX, |channel| channel.silent_for(key))
     }
 }
 

@@ -11,7 +11,7 @@ use crate::backend::{BoxFuture, Holder, StoreErrorKind, StoreResult, contender_o
 pub(super) fn inspect(round: Round, key: Arc<str>) -> BoxFuture<StoreResult<Option<Holder>>> {
     return_early(move |mut decide: Decide<Option<Holder>>| async move {
         let mut failures = Failures::new(round.connections.len());
-        let mut requests = round.ask_all(&mut failures, |channel| channel.inspect(&key));
+        let mut requests = round.ask_all(&key, &mut failures, |channel| channel.inspect(&key));
         let mut seen = Vec::new();
         loop {
             let foreign = failures.count_of(StoreErrorKind::Foreign);

@@ -80,6 +80,7 @@ impl Backend for QuorumBackend {
                  could exceed the limit or starve an exclusive waiter: use one server, Sentinel \
                  or a cluster",
             ),
+            batches_releases: true,
             min_hold: Ok(()),
             detach: Ok(()),
             admin: Err(

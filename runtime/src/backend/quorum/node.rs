@@ -57,22 +57,23 @@ impl Node {
         self.timeout + OWN_TIMEOUT_FIRST
     }
 
-    /// The reply to `request`, or an error if there is none in time.
+    /// The reply to `request`, or an error if there is none in time, on a connection that has then
+    /// been `silent_for` some time.
     pub(super) async fn within<T>(
         &self,
         request: impl Future<Output = StoreResult<T>>,
+        silent_for: impl FnOnce() -> Duration,
     ) -> StoreResult<T> {
         if Handle::try_current().is_err() {
             // A guard may be dropped outside a runtime, where there are no timers. The request is
             // then polled once, which is enough for an in-process store to reply.
             return request.await;
         }
-        within(self.answers_within(), pin!(request)).await.unwrap_or_else(|| Err(self.silent()))
-    }
-
-    fn silent(&self) -> StoreError {
-        let text = format!("node {} did not answer within {:?}", self.index + 1, self.timeout);
-        StoreError::unavailable(text)
+        within(self.answers_within(), pin!(request)).await.unwrap_or_else(|| {
+            let text = format!("node {} did not answer within {:?}", self.index + 1, self.timeout);
+            let is_slow = silent_for() < self.timeout;
+            Err(if is_slow { StoreError::transient(text) } else { StoreError::unavailable(text) })
+        })
     }
 
     /// The error for a request that is not sent because the node is down.
@@ -173,7 +174,9 @@ impl DeleteTask {
     async fn send(&mut self) {
         let replies = match self.node.command_channel().await {
             Ok(channel) => {
-                let delete = |owed: &OwedDelete| self.node.within(channel.free(&owed.ballot.lock));
+                let delete = |owed: &OwedDelete| {
+                    self.node.within(channel.free(&owed.ballot.lock), || Duration::MAX)
+                };
                 join_all(self.taken.iter().map(delete)).await
             }
             Err(error) => vec![Err(error); self.taken.len()],

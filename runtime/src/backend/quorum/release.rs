@@ -32,7 +32,7 @@ pub(super) fn release(
             let deletes = [&ballot, &places].map(|ballot| ballot.as_ref().map(begin));
             let channel = connection.channel_or_open();
             if let Some(channel) = &channel {
-                let request = connection.with_timeout(free(&**channel, &at_nodes));
+                let request = connection.with_timeout(&at_nodes.key, free(&**channel, &at_nodes));
                 let request =
                     deletes.into_iter().flatten().fold(request, |it, delete| delete.track(it));
                 requests.add(node, request);
@@ -98,7 +98,7 @@ pub(super) async fn wake(
     for (connection, channel) in round.connections.iter().zip(channels) {
         // If this fails, contenders still poll.
         if let Some(channel) = channel
-            && let Ok(true) = connection.with_timeout(channel.wake(key, claim)).await
+            && let Ok(true) = connection.with_timeout(key, channel.wake(key, claim)).await
         {
             return true;
         }

@@ -69,7 +69,9 @@ impl Renewing {
                     // Wait for the connection, in the background if need be, so that a node that
                     // comes back gets the lock with the next renewal.
                     let channel = connection.reach().await?;
-                    let replies = connection.with_timeout(channel.renew(&renewals)).await?;
+                    let key =
+                        renewals.first().map(|it| Arc::clone(&it.lock.key)).unwrap_or_default();
+                    let replies = connection.with_timeout(&key, channel.renew(&renewals)).await?;
                     Ok((channel, replies))
                 }),
             );
@@ -179,7 +181,7 @@ impl Renewing {
             };
             let owner = Arc::clone(&ballot.lock.owner);
             let request = TakeRequest::Acquire.send(channel, ballot.lock.clone(), lease);
-            let request = self.round.connections[node].with_timeout(request);
+            let request = self.round.connections[node].with_timeout(&ballot.lock.key, request);
             self.restores.add(
                 node,
                 Box::pin(async move {

@@ -33,13 +33,16 @@ impl Round {
     /// Prepares `request` for every connected node. The other nodes are added to `failures`.
     pub(super) fn ask_all<T: 'static>(
         &self,
+        key: &Arc<str>,
         failures: &mut Failures,
         request: impl Fn(&dyn NodeChannel) -> BoxFuture<StoreResult<T>>,
     ) -> Requests<StoreResult<T>> {
         let mut requests = Requests::new();
         for (node, connection) in self.connections.iter().enumerate() {
             match connection.channel_or_open() {
-                Some(channel) => requests.add(node, connection.with_timeout(request(&*channel))),
+                Some(channel) => {
+                    requests.add(node, connection.with_timeout(key, request(&*channel)));
+                }
                 None => failures.add(connection.node.down()),
             }
         }

@@ -207,7 +207,7 @@ impl Taking {
             return;
         };
         let reply = request.send(Arc::clone(&channel), self.ballot.lock.clone(), lease);
-        let reply = connection.with_timeout(reply);
+        let reply = connection.with_timeout(&self.owner.key, reply);
         self.requests.add(node, Box::pin(async { Ended { reply: reply.await, guard, channel } }));
     }
 
@@ -301,7 +301,8 @@ impl Taking {
         }
         while let Some((node, channel)) = self.set_on.pop() {
             let delete = DeleteRequest::begin(&self.quorum, Arc::clone(&self.ballot), node);
-            let request = self.connections[node].with_timeout(channel.free(&self.ballot.lock));
+            let request = self.connections[node]
+                .with_timeout(&self.owner.key, channel.free(&self.ballot.lock));
             self.deletes.add(node, delete.track(request));
         }
     }
@@ -315,8 +316,10 @@ impl Taking {
             let connection = &self.connections[node];
             // Without a connection, dropping the guard schedules a retry.
             let Some(channel) = connection.channel() else { continue };
-            self.deletes
-                .add(node, delete.track(connection.with_timeout(channel.free(&self.owner))));
+            self.deletes.add(
+                node,
+                delete.track(connection.with_timeout(&self.owner.key, channel.free(&self.owner))),
+            );
         }
     }
 

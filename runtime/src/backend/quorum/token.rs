@@ -17,7 +17,8 @@ pub(super) fn issue(round: Round, lock: Lock) -> BoxFuture<StoreResult<Issued>> 
     return_early(move |mut decide: Decide<Issued>| async move {
         let ballot = round.quorum.ballots().live(&lock);
         let at_nodes = ballot.map_or(lock, |ballot| ballot.lock.clone());
-        let mut issuing = TokenRound::begin(&round, |channel| channel.issue_token(&at_nodes, None));
+        let mut issuing =
+            TokenRound::begin(&round, &at_nodes, |channel| channel.issue_token(&at_nodes, None));
         decide.decide(match issuing.outcome().await {
             Ok(Issued::Token(highest)) => raise_counters(&round, &at_nodes, highest).await,
             other => other,
@@ -32,7 +33,7 @@ pub(super) async fn raise_counters(
     at_nodes: &Lock,
     token: u64,
 ) -> StoreResult<Issued> {
-    let mut raising = TokenRound::begin(round, |channel| channel.raise(at_nodes, token));
+    let mut raising = TokenRound::begin(round, at_nodes, |channel| channel.raise(at_nodes, token));
     // A node that answers late may still raise its counter, which does no harm.
     match raising.outcome().await {
         Ok(Issued::Token(_)) => Ok(Issued::Token(token)),
@@ -50,11 +51,12 @@ struct TokenRound {
 impl TokenRound {
     fn begin(
         round: &Round,
+        lock: &Lock,
         request: impl Fn(&dyn NodeChannel) -> BoxFuture<StoreResult<Issued>>,
     ) -> Self {
         let nodes = round.connections.len();
         let mut failures = Failures::new(nodes);
-        Self { nodes, requests: round.ask_all(&mut failures, request), failures }
+        Self { nodes, requests: round.ask_all(&lock.key, &mut failures, request), failures }
     }
 
     /// Reads replies until the outcome is certain. If a majority replies with tokens, the outcome

@@ -20,14 +20,13 @@ use super::list;
 use super::re_release;
 use super::server::{Fact, Server};
 use super::token;
-use crate::backend::batch::{Batcher, SENT_WITHIN};
+use crate::backend::batch::Batcher;
 use crate::backend::roll_call::{Line, RollCall, RollCallChannel, Traffic};
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Freed, Holder, Issued, ListPage, Lock,
     NodeChannel, Occupancy, PrimaryChannel, Released, Renewal, Renewed, Replaced, StoreError,
     StoreResult,
 };
-use crate::util::timeout::READING_TIME;
 
 pub(crate) struct RedisChannel {
     connection: Arc<Connection>,
@@ -138,9 +137,8 @@ impl Channel for RedisChannel {
         self.connection.state().is_open()
     }
 
-    fn answers_within(&self) -> Duration {
-        // A token or a place in a group may take a second request.
-        2 * (self.connection.server.config.response_timeout + READING_TIME) + SENT_WITHIN
+    fn silent_for(&self, _key: &str) -> Duration {
+        self.connection.state().in_flight.silent_for()
     }
 
     fn retire(&self, _key: &str) {

@@ -18,7 +18,11 @@ pub enum LockFormat {
 impl LockFormat {
     pub(super) fn capabilities(self) -> Capabilities {
         match self {
-            Self::Distlock => Capabilities { groups_by_renewal: true, ..Capabilities::FULL },
+            Self::Distlock => Capabilities {
+                groups_by_renewal: true,
+                batches_releases: true,
+                ..Capabilities::FULL
+            },
             Self::Redisson => Capabilities {
                 shared: Err(
                     "shared and limited locks are not supported in Redisson's format: use a client \

@@ -132,9 +132,8 @@ impl Channel for LeaveFreeChannel {
         self.store.is_open()
     }
 
-    /// A release is two requests.
-    fn answers_within(&self) -> Duration {
-        2 * self.store.answers_within()
+    fn silent_for(&self, key: &str) -> Duration {
+        self.store.silent_for(key)
     }
 
     fn retire(&self, key: &str) {

@@ -79,6 +79,7 @@ impl Server {
             #[cfg(feature = "rustls")]
             encryption: config.encryption.clone(),
             address: None,
+            last_reply: None,
             connect_timeout: config.connect_timeout,
         });
         #[cfg(feature = "sentinel")]

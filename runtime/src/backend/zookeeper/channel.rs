@@ -7,7 +7,6 @@ use std::time::Duration;
 use async_io::Timer;
 use futures_util::future::{Either, select};
 
-use super::config::ZookeeperConfig;
 use super::session::{Session, Sessions};
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
@@ -36,31 +35,32 @@ impl ZookeeperChannel {
     {
         let (session, sessions) = (Arc::clone(&self.session), Arc::clone(&self.sessions));
         Box::pin(async move {
-            let config = &sessions.config;
-            let done = with_timeout(work.clone()(Arc::clone(&session)), config).await;
+            let done = with_timeout(work.clone()(Arc::clone(&session)), &sessions).await;
             if done.is_ok() || session.is_open() {
                 return done;
             }
             let again = async { work(Arc::clone(&sessions).open().await?).await };
-            with_timeout(again, config).await
+            with_timeout(again, &sessions).await
         })
     }
 }
 
-/// Runs `work` with the response timeout. Uses an `async_io` timer, because a release must also
-/// work while the caller's runtime is shutting down and has no timers.
+/// Runs `work` until the servers have been silent for the response timeout. Uses an `async_io` timer,
+/// because a release must also work while the caller's runtime is shutting down and has no timers.
 async fn with_timeout<T>(
     work: impl Future<Output = StoreResult<T>>,
-    config: &ZookeeperConfig,
+    Sessions { config, last_reply, .. }: &Sessions,
 ) -> StoreResult<T> {
-    let limit = config.response_timeout;
-    let mut work = pin!(work);
-    for _ in 0..SLICES {
+    let (limit, work) = (config.response_timeout, pin!(work));
+    let (mut work, mut silent_slices) = (pin!(last_reply.noting_wakes(work)), 0);
+    while silent_slices < SLICES {
+        let heard_at = last_reply.at();
         // `work` is polled first, so that a reply counts even if a blocked runtime polls it late.
         if let Either::Left((result, _)) = select(work.as_mut(), Timer::after(limit / SLICES)).await
         {
             return result;
         }
+        silent_slices = if last_reply.at() == heard_at { silent_slices + 1 } else { 0 };
     }
     Err(StoreError::unavailable(format!("{config:?} did not answer within {limit:?}")))
 }
@@ -70,8 +70,8 @@ impl Channel for ZookeeperChannel {
         self.session.is_open()
     }
 
-    fn answers_within(&self) -> Duration {
-        self.session.config.response_timeout
+    fn silent_for(&self, _key: &str) -> Duration {
+        self.sessions.last_reply.elapsed()
     }
 
     // Nothing to do: the session fails over by itself, and closing it would end all its locks.

@@ -21,6 +21,7 @@ use crate::backend::{StoreError, StoreResult};
 use crate::util::attempt::{Attempt, Report};
 use crate::util::mutex::Mutex;
 use crate::util::own_thread;
+use crate::util::timeout::LastReply;
 
 /// The session of one client.
 pub(super) struct Session {
@@ -41,6 +42,7 @@ pub(super) struct Session {
 pub(super) struct Sessions {
     pub(super) config: Arc<ZookeeperConfig>,
     pub(super) reporter: Reporter,
+    pub(super) last_reply: Arc<LastReply>,
     slot: Mutex<SessionSlot>,
 }
 
@@ -53,7 +55,7 @@ enum SessionSlot {
 impl Sessions {
     pub(super) fn new(config: ZookeeperConfig) -> Self {
         let (config, reporter) = (Arc::new(config), Reporter::default());
-        Self { config, reporter, slot: Mutex::new(SessionSlot::None) }
+        Self { config, reporter, last_reply: Arc::default(), slot: Mutex::new(SessionSlot::None) }
     }
 
     /// The session, if it has not ended.

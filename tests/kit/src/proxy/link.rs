@@ -107,7 +107,8 @@ impl Link<'_> {
     async fn carry_requests(&self, mut client: ReadHalf<'_>, server: WriteHalf<'_>) {
         let (transfers, arriving) = unbounded_channel();
         let read = async move {
-            let mut buffer = Vec::new();
+            // A small buffer would cut a long request into pieces, which a throttle delays one by one.
+            let mut buffer = Vec::with_capacity(1 << 16);
             while client.read_buf(&mut buffer).await.is_ok_and(|length| length > 0) {
                 while let Some(length) = self.next_length(&buffer) {
                     if self.request(buffer.drain(..length).collect(), &transfers).is_break() {

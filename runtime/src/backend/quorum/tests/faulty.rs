@@ -243,10 +243,6 @@ impl Channel for FaultyChannel {
         self.link.closed.get().is_none()
     }
 
-    fn answers_within(&self) -> Duration {
-        Duration::MAX
-    }
-
     fn retire(&self, _key: &str) {
         let _ = self.link.closed.set(());
     }

@@ -10,7 +10,6 @@ use super::connection_set::ConnectionSet;
 use super::nodes::Nodes;
 use super::renew;
 use super::replicas;
-use super::requests::WAKE_WITHIN;
 use super::router::{ClusterRouter, RouteError};
 use crate::backend::redis::command::admin_reply;
 use crate::backend::redis::command::fence::FenceKey;
@@ -71,9 +70,8 @@ impl Channel for ClusterChannel {
         self.0.connections.is_open()
     }
 
-    fn answers_within(&self) -> Duration {
-        // At worst one batch, and then three separate requests if the slot is moving.
-        4 * self.0.limit() + WAKE_WITHIN
+    fn silent_for(&self, key: &str) -> Duration {
+        self.connection_of(key).map_or(Duration::MAX, |it| it.state().in_flight.silent_for())
     }
 
     fn retire(&self, key: &str) {

@@ -248,4 +248,4 @@ impl ClusterRouter {
 }
 
 /// The extra time that a release may spend on waking the next contender.
-pub(super) const WAKE_WITHIN: Duration = Duration::from_millis(100);
+const WAKE_WITHIN: Duration = Duration::from_millis(100);

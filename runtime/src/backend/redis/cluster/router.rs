@@ -184,23 +184,17 @@ impl ClusterRouter {
         config.connect_timeout + config.response_timeout + READING_TIME
     }
 
-    /// The longest that a request can take: one direct attempt, plus `search_limit`.
-    pub(super) fn limit(&self) -> Duration {
-        let config = &self.nodes.cluster().config().node;
-        config.response_timeout + READING_TIME + self.search_limit()
-    }
-
-    /// Runs several steps under the timeout of a single request.
+    /// Bounds the time of several steps. That is no outage: a silent node fails its step sooner.
     pub(super) async fn in_time<T>(
         &self,
         steps: impl Future<Output = Result<T, RouteError>>,
     ) -> Result<T, RouteError> {
-        let limit = self.limit();
+        let limit = self.nodes.cluster().config().node.response_timeout + self.search_limit();
         // Boxed, so that this rare path does not enlarge every request's future.
         let mut steps = Box::pin(steps);
         within(limit, steps.as_mut()).await.unwrap_or_else(|| {
             let text = format!("the nodes of the cluster did not answer within {limit:?}");
-            Err(StoreError::unavailable(text).into())
+            Err(StoreError::transient(text).into())
         })
     }
 

@@ -2,7 +2,8 @@
 //! connection.
 //!
 //! One timer watches all requests of a connection, since all have the same timeout. A timer for
-//! each request would cost two system calls whenever the runtime has no other timer.
+//! each request would cost two system calls whenever the runtime has no other timer. A timeout begins
+//! anew with each reply to an earlier request.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -20,7 +21,7 @@ use crate::backend::redis::command::role::Role;
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::mutex::Mutex;
 use crate::util::task;
-use crate::util::timeout::{READING_TIME, SLICES, stall};
+use crate::util::timeout::{LastReply, READING_TIME, SLICES, stall};
 
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,8 @@ mod tests;
 pub(crate) struct InFlight {
     /// How long a request may wait for its reply.
     limit: Duration,
+    /// The socket notes here the replies that nobody waits for any more.
+    pub(super) last_reply: Arc<LastReply>,
     state: Mutex<State>,
 }
 
@@ -36,10 +39,14 @@ pub(crate) struct InFlight {
 #[derive(Debug)]
 struct State {
     /// The requests in the order of sending, starting with the oldest that has neither ended nor
-    /// timed out. So the queue holds at most the requests sent within `limit`.
+    /// timed out.
     under_way: VecDeque<Waiting>,
     /// The sequence number of the first request in `under_way`.
     first: u64,
+    /// The number of the first request that no later one has overtaken with its reply.
+    first_in_line: u64,
+    /// When the last reply came, or later if the runtime has stalled since.
+    heard_at: Timestamp,
     /// Whether there is a [`Timer`].
     has_timer: bool,
     /// When it should run next. Any time beyond that is a stall of its runtime.
@@ -105,6 +112,8 @@ impl InFlight {
         let state = State {
             under_way: VecDeque::new(),
             first: 0,
+            first_in_line: 0,
+            heard_at: Timestamp::ZERO,
             has_timer: false,
             timer_due: Timestamp::ZERO,
             unanswered: 0,
@@ -113,12 +122,16 @@ impl InFlight {
             last_trip: Duration::ZERO,
             endings: 0,
         };
-        Arc::new(Self { limit, state: Mutex::new(state) })
+        Arc::new(Self { limit, last_reply: Arc::default(), state: Mutex::new(state) })
     }
 
     /// How long a request may wait for its reply.
     pub(crate) fn limit(&self) -> Duration {
         self.limit
+    }
+
+    pub(crate) fn silent_for(&self) -> Duration {
+        self.last_reply.elapsed()
     }
 
     /// Sends `request` by polling it once, unless a `Role::Ends` request was sent since the count
@@ -175,9 +188,8 @@ impl InFlight {
     pub(crate) fn answered(&self, sent: Sent) {
         let mut state = self.state.lock();
         state.end(sent.number);
-        state.unanswered = 0;
-        state.silence = Duration::ZERO;
-        state.counted = CLOCK.now();
+        state.first_in_line = state.first_in_line.max(sent.number);
+        state.hear(self.last_reply.note());
         state.last_trip = state.counted.since(sent.sent_at);
     }
 
@@ -196,6 +208,7 @@ impl InFlight {
         let mut state = self.state.lock();
         // After a stall, callers may give up before the timer has noticed it.
         state.discount_stall(now);
+        state.hear(self.last_reply.at());
         let waits_since = state.find(sent.number).map(|waiting| waiting.sent_at);
         let has_timed_out = waits_since.is_none();
         state.end(sent.number);
@@ -240,24 +253,23 @@ impl InFlight {
     fn next_step(&self) -> TimerStep {
         let (mut state, now) = (self.state.lock(), CLOCK.now());
         state.discount_stall(now);
-        let Some(oldest) = state.under_way.front() else {
+        state.hear(self.last_reply.at());
+        let Some(since) = state.oldest_waits_since() else {
             state.has_timer = false;
             return TimerStep::Stop;
         };
-        let slice = (oldest.sent_at + self.limit).since(now).min(self.limit / SLICES);
+        let slice = (since + self.limit).since(now).min(self.limit / SLICES);
         state.timer_due = now + slice.max(READING_TIME);
         if slice.is_zero() { TimerStep::Overdue } else { TimerStep::Wait(slice) }
     }
 
     /// Gives up the requests that were overdue at `now`.
-    fn expire(&self, now: Timestamp) {
+    pub(super) fn expire(&self, now: Timestamp) {
         let mut wakers = Vec::new();
         let mut state = self.state.lock();
-        while let Some(oldest) = state.under_way.front_mut()
-            && oldest.sent_at + self.limit <= now
-        {
-            wakers.extend(oldest.take_waker());
-            state.under_way.pop_front();
+        state.hear(self.last_reply.at());
+        while state.oldest_waits_since().is_some_and(|since| since + self.limit <= now) {
+            wakers.extend(state.under_way.pop_front().and_then(|mut oldest| oldest.take_waker()));
             state.first += 1;
         }
         state.forget_ended();
@@ -275,11 +287,26 @@ impl State {
         std::mem::replace(&mut self.has_timer, true)
     }
 
+    /// Takes note of the last reply, which came `at` this time.
+    fn hear(&mut self, at: Timestamp) {
+        self.heard_at = self.heard_at.max(at);
+        if at >= self.counted {
+            (self.unanswered, self.silence, self.counted) = (0, Duration::ZERO, at);
+        }
+    }
+
+    /// When the timeout of the oldest request began.
+    fn oldest_waits_since(&self) -> Option<Timestamp> {
+        let sent_at = self.under_way.front()?.sent_at;
+        Some(if self.first < self.first_in_line { sent_at } else { sent_at.max(self.heard_at) })
+    }
+
     /// Moves the timeouts back by the time that has passed since the timer was due.
     fn discount_stall(&mut self, now: Timestamp) {
         let stall = stall(now.since(self.timer_due));
         if !stall.is_zero() {
             self.timer_due = now;
+            self.heard_at = now.min(self.heard_at + stall);
             for waiting in &mut self.under_way {
                 waiting.sent_at = now.min(waiting.sent_at + stall);
             }

@@ -191,9 +191,13 @@ impl Connection {
 
     /// Closes the connection if requests wait in vain: the server may answer on another one.
     pub(crate) fn close_if_silent(&self) {
-        if self.state.in_flight.is_silent() {
-            let reason = "redis stopped answering on this connection";
-            self.state.close(reason);
+        let in_flight = &self.state.in_flight;
+        let is_dead = in_flight.silent_for() >= in_flight.limit();
+        if is_dead || in_flight.is_silent() {
+            self.state.close("redis stopped answering on this connection");
+        }
+        if is_dead {
+            in_flight.expire(Timestamp::NEVER);
         }
     }
 

@@ -3,6 +3,8 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::future::select_ok;
@@ -10,6 +12,7 @@ use redis::aio::AsyncStream;
 use redis::io::tcp::TcpSettings;
 use redis::io::tcp::socket2::SockRef;
 use redis::{ConnectionAddr, ConnectionInfo, ErrorKind, RedisError, RedisResult};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 #[cfg(unix)]
 use tokio::net::UnixStream;
@@ -17,6 +20,7 @@ use tokio::net::UnixStream;
 #[cfg(feature = "rustls")]
 use super::tls::Encryption;
 use crate::backend::lookup::lookup;
+use crate::util::timeout::LastReply;
 
 /// Opens sockets, in clear or encrypted.
 #[derive(Clone, Debug)]
@@ -26,10 +30,15 @@ pub(crate) struct Sockets {
     /// The one address of the host to connect to. `None` for any.
     pub(crate) address: Option<SocketAddr>,
     pub(crate) connect_timeout: Duration,
+    /// Where to note that something has arrived.
+    pub(crate) last_reply: Option<Arc<LastReply>>,
 }
 
 /// An open socket of any kind.
 pub(super) type Socket = Pin<Box<dyn AsyncStream + Send>>;
+
+/// A socket that notes its reads. The `redis` crate drops the reply to a cancelled request unseen.
+struct Watched(Socket, Arc<LastReply>);
 
 impl Sockets {
     /// The addresses of a server. `None` stands for a socket that has none.
@@ -48,6 +57,14 @@ impl Sockets {
     }
 
     pub(super) async fn open(&self, info: &ConnectionInfo) -> RedisResult<Socket> {
+        let socket = self.open_unwatched(info).await?;
+        Ok(match &self.last_reply {
+            Some(last_reply) => Box::pin(Watched(socket, Arc::clone(last_reply))),
+            None => socket,
+        })
+    }
+
+    async fn open_unwatched(&self, info: &ConnectionInfo) -> RedisResult<Socket> {
         #[cfg(feature = "__simulator")]
         if let Some(opening) = crate::util::simulated::world().map(|world| world.open_socket()) {
             return Ok(Box::into_pin(opening.await?));
@@ -96,5 +113,33 @@ impl Sockets {
             SockRef::from(&stream).set_tcp_keepalive(keepalive)?;
         }
         Ok(stream)
+    }
+}
+
+impl AsyncRead for Watched {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.0.as_mut().poll_read(cx, buffer).map_ok(|()| _ = self.1.note())
+    }
+}
+
+impl AsyncWrite for Watched {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.0.as_mut().poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.0.as_mut().poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.0.as_mut().poll_shutdown(cx)
     }
 }

@@ -100,7 +100,10 @@ impl ConnectionState {
     fn silent(&self) -> StoreError {
         let limit = self.in_flight.limit();
         let message = format!("redis at {} did not answer within {limit:?}", self.address);
-        StoreError::unavailable(message)
+        match self.in_flight.silent_for() < limit {
+            true => StoreError::transient(message),
+            false => StoreError::unavailable(message),
+        }
     }
 }
 

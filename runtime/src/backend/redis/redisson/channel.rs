@@ -49,8 +49,8 @@ impl<D: Deployment> Channel for RedissonChannel<D> {
         self.0.inner().is_open()
     }
 
-    fn answers_within(&self) -> Duration {
-        self.0.inner().answers_within()
+    fn silent_for(&self, key: &str) -> Duration {
+        self.0.inner().silent_for(key)
     }
 
     fn retire(&self, key: &str) {

@@ -100,9 +100,8 @@ impl<C: Channel + ?Sized + 'static> Channel for ReplicatedChannel<C> {
         self.main.is_open() && self.connection.channel.is_open()
     }
 
-    /// Allows for a renewal and a `WAIT` in the running round, and again in the request's own.
-    fn answers_within(&self) -> Duration {
-        self.main.answers_within() + 4 * self.connection.channel.answers_within()
+    fn silent_for(&self, key: &str) -> Duration {
+        self.main.silent_for(key).min(self.connection.channel.silent_for(key))
     }
 
     fn retire(&self, key: &str) {

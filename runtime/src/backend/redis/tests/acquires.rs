@@ -146,7 +146,7 @@ fn a_worker_that_is_blocked_holds_up_no_acquire_of_another_one() {
         is_blocked.await.unwrap();
 
         let other = channel.acquire(&lock("other", "ours"), LEASE);
-        let answer = tokio::time::timeout(channel.answers_within() + SLACK, other).await;
+        let answer = tokio::time::timeout(2 * SLACK, other).await;
 
         drop(unblock);
         blocking.await.unwrap();

@@ -143,7 +143,7 @@ async fn without_the_right_to_issue_a_token_nothing_is_taken() {
 
 /// The first reply says that there is no counter, and the second request gets no reply.
 #[tokio::test]
-async fn a_token_in_two_steps_ends_within_the_limit_of_its_channel() {
+async fn a_token_in_two_steps_ends_within_two_timeouts() {
     let server = RedisServer::start();
     let mut config = server.config();
     config.response_timeout = Duration::from_secs(3);
@@ -170,5 +170,5 @@ async fn a_token_in_two_steps_ends_within_the_limit_of_its_channel() {
     let took = begun.elapsed();
     assert_eq!(kind_of(issued), StoreErrorKind::Unavailable);
     assert_eq!(server.run::<String>(&["GET", "k"]), "ours", "the first step was done");
-    assert!(took < channel.answers_within() + Duration::from_millis(1500), "{took:?}");
+    assert!(took < Duration::from_millis(2 * 3000 + 1500), "{took:?}");
 }

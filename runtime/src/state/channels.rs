@@ -1,0 +1,82 @@
+//! The channels that a client has open, on which one request can be tried when another has failed.
+
+use std::future::pending;
+use std::sync::{Arc, Weak};
+
+use tokio::runtime::Handle;
+
+use crate::backend::{Backend, Channel};
+use crate::util::mutex::Mutex;
+
+#[derive(Debug, Default)]
+pub(crate) struct Channels {
+    /// The runtimes that have called the client. The store keeps a channel for each.
+    runtimes: Mutex<Vec<Handle>>,
+    /// The channel that the driver has opened last.
+    driver: Mutex<Option<Weak<dyn Channel>>>,
+}
+
+impl Channels {
+    /// Adds the calling runtime. Forgets those that have ended, since a handle keeps files open.
+    pub(crate) fn add_current(&self) {
+        let Ok(here) = Handle::try_current() else { return };
+        let mut runtimes = self.runtimes.lock();
+        if runtimes.iter().all(|known| known.id() != here.id()) {
+            runtimes.retain(is_alive);
+            runtimes.push(here);
+        }
+    }
+
+    pub(super) fn is_on_callers_runtime(&self) -> bool {
+        let is_known = |here: Handle| self.runtimes.lock().iter().any(|it| it.id() == here.id());
+        Handle::try_current().is_ok_and(is_known)
+    }
+
+    pub(crate) fn set_driver(&self, channel: &Arc<dyn Channel>) {
+        *self.driver.lock() = Some(Arc::downgrade(channel));
+    }
+
+    /// The driver's channel, if it is open.
+    pub(super) fn of_driver(&self) -> Option<Arc<dyn Channel>> {
+        let channel = self.driver.lock().as_ref()?.upgrade();
+        channel.filter(|channel| channel.is_open())
+    }
+
+    /// The open channels of the callers. Each answers only while its runtime is polled.
+    pub(crate) fn of_callers(&self, backend: &dyn Backend) -> Vec<Arc<dyn Channel>> {
+        let runtimes = self.runtimes.lock().clone();
+        let channel_of = |runtime: &Handle| {
+            let _context = runtime.enter();
+            backend.channel()
+        };
+        runtimes.iter().filter_map(channel_of).collect()
+    }
+}
+
+/// A runtime that has ended drops a new task at once.
+fn is_alive(runtime: &Handle) -> bool {
+    let probe = runtime.spawn(pending::<()>());
+    let is_alive = !probe.is_finished();
+    probe.abort();
+    is_alive
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::runtime::Builder;
+
+    use super::*;
+
+    #[test]
+    fn each_runtime_is_listed_once_until_it_has_ended() {
+        let channels = Channels::default();
+        let runtime = || Builder::new_current_thread().build().unwrap();
+        let lasting = runtime();
+        for _ in 0..5 {
+            lasting.block_on(async { channels.add_current() });
+            runtime().block_on(async { channels.add_current() });
+        }
+        let runtimes = channels.runtimes.lock();
+        assert_eq!((runtimes.len(), runtimes[0].id()), (2, lasting.handle().id()));
+    }
+}

@@ -1,0 +1,214 @@
+//! Decides what an outage is.
+//!
+//! A server is unavailable when a connection to it fails, when it says so (it is read-only, loading
+//! or full), or when a connection stays silent for a timeout. The outage lasts until the server
+//! answers again. A server is one [shard](Backend::shard), and a quorum is one shard.
+//!
+//! * Of the requests that have ended, the one that was sent last decides.
+//! * One failed connection does not count while another answers.
+//! * A timeout is no outage, and closes no connection, while that connection keeps delivering
+//!   replies to earlier requests: the queue is then our own. So the stores count a timeout from the
+//!   last reply, and without the time in which our own side did not run.
+
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+
+use super::channels::Channels;
+use crate::backend::{Backend, Cause, StoreError};
+use crate::error::LockError;
+use crate::observe::telemetry;
+use crate::util::clock::{Clock, Timestamp};
+use crate::util::mutex::Mutex;
+use crate::util::task;
+use crate::util::timeout::within;
+
+/// Which servers of a client's store are unavailable, and what the log has been told of that.
+pub(crate) struct Outages {
+    backend: Arc<dyn Backend>,
+    channels: Arc<Channels>,
+    clock: Clock,
+    response_timeout: Duration,
+    /// The deciding request of each shard.
+    latest: Mutex<BTreeMap<usize, Outcome>>,
+    failed_calls: Mutex<Option<FailedCalls>>,
+    /// Whether there are `failed_calls`, so that calls to a healthy store need not take that mutex.
+    ///
+    /// Written under the mutex. Relaxed: a call that misses a change leaves the log entry to the next.
+    have_calls_failed: AtomicBool,
+}
+
+struct Outcome {
+    sent_at: Timestamp,
+    outage: Option<StoreError>,
+}
+
+/// A series of calls that failed because of the store. It is logged once.
+struct FailedCalls {
+    first_at: Timestamp,
+    last_at: Timestamp,
+    count: usize,
+    /// Whether the store was logged as unavailable.
+    is_outage: bool,
+}
+
+impl Outages {
+    pub(super) fn new(
+        backend: &Arc<dyn Backend>,
+        channels: &Arc<Channels>,
+        response_timeout: Duration,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            backend: Arc::clone(backend),
+            channels: Arc::clone(channels),
+            clock: backend.clock(),
+            response_timeout,
+            latest: Mutex::default(),
+            failed_calls: Mutex::default(),
+            have_calls_failed: AtomicBool::new(false),
+        })
+    }
+
+    /// Why the server of `key` is unavailable, if it is.
+    pub(crate) fn of(&self, key: &str) -> Option<StoreError> {
+        let shard = self.backend.shard(key);
+        self.latest.lock().get(&shard)?.outage.clone()
+    }
+
+    /// The outage that has kept the lock of `key` from a call, given its `last_failure`.
+    pub(crate) fn behind(
+        &self,
+        key: &str,
+        last_failure: Option<&StoreError>,
+    ) -> Option<StoreError> {
+        match last_failure {
+            Some(error) if error.cause == Cause::Request => None,
+            // What a server says to a new connection, such as "too many clients", is about that one.
+            Some(error) if error.cause == Cause::Server && !error.is_unsent => Some(error.clone()),
+            Some(error) => self.of(key).map(|_| error.clone()),
+            None => self.of(key),
+        }
+    }
+
+    /// Records how a request for `key` has ended: with an `error`, or with an answer.
+    pub(crate) fn record(
+        self: &Arc<Self>,
+        key: &Arc<str>,
+        sent_at: Timestamp,
+        error: Option<&StoreError>,
+    ) {
+        if error.is_some_and(StoreError::is_transient) {
+            // It neither begins an outage nor ends one. A refusal, in contrast, is an answer.
+            return;
+        }
+        let (shard, outage) =
+            (self.backend.shard(key), error.filter(|it| it.cause != Cause::Request));
+        let mut latest = self.latest.lock();
+        if latest.get(&shard).is_some_and(|known| known.sent_at > sent_at) {
+            return;
+        }
+        let before = latest.insert(shard, Outcome { sent_at, outage: outage.cloned() });
+        drop(latest);
+        if outage.is_some_and(|error| self.is_timeout(sent_at, error))
+            && before.is_none_or(|before| before.outage.is_none())
+            && self.channels.is_on_callers_runtime()
+        {
+            task::spawn(Arc::clone(self).check_connections(Arc::clone(key)));
+        }
+    }
+
+    /// Like [`record`](Self::record), for a request that may have got no connection, or lost it:
+    /// `is_cut` says whether its channel has closed. That begins no outage if another open
+    /// connection answers, since the server may only have no room for one more.
+    pub(crate) async fn record_failure(
+        self: &Arc<Self>,
+        key: &Arc<str>,
+        sent_at: Timestamp,
+        error: &StoreError,
+        is_cut: bool,
+    ) {
+        let is_unreached = error.is_unsent || is_cut && !self.is_timeout(sent_at, error);
+        let would_begin = error.cause != Cause::Request && self.of(key).is_none();
+        if !(is_unreached && would_begin && self.answers_on_open_channel(key).await) {
+            self.record(key, sent_at, Some(error));
+        }
+    }
+
+    /// Logs the first of a series of calls that fail because of the store. A failure of another kind
+    /// does not hide the outage that follows it.
+    pub(crate) fn call_failed(&self, error: &LockError) {
+        let (now, mut failed_calls) = (self.clock.now(), self.failed_calls.lock());
+        let none = FailedCalls { first_at: now, last_at: now, count: 0, is_outage: false };
+        let failed = failed_calls.get_or_insert(none);
+        let is_news = failed.count == 0 || error.is_outage() && !failed.is_outage;
+        failed.last_at = now;
+        failed.count += 1;
+        failed.is_outage |= error.is_outage();
+        self.have_calls_failed.store(true, Ordering::Relaxed);
+        drop(failed_calls);
+        if is_news {
+            telemetry::store_lost(error);
+        }
+    }
+
+    /// Ends the series of failed calls, unless some still fail, and logs the end of an outage.
+    pub(crate) fn call_served(&self) {
+        if !self.have_calls_failed.load(Ordering::Relaxed) {
+            return;
+        }
+        let (now, mut failed_calls) = (self.clock.now(), self.failed_calls.lock());
+        let Some(over) = failed_calls.take_if(|it| now.since(it.last_at) >= RECOVERY_TIME) else {
+            return;
+        };
+        self.have_calls_failed.store(false, Ordering::Relaxed);
+        drop(failed_calls);
+        if over.is_outage {
+            telemetry::store_back(over.count, over.last_at.since(over.first_at));
+        }
+    }
+
+    fn is_timeout(&self, sent_at: Timestamp, error: &StoreError) -> bool {
+        let has_waited = self.clock.now() >= sent_at + self.response_timeout;
+        has_waited && error.cause == Cause::Connection && !error.is_unsent
+    }
+
+    async fn answers_on_open_channel(&self, key: &Arc<str>) -> bool {
+        let mut channels = self.channels.of_callers(&*self.backend);
+        channels.extend(self.channels.of_driver());
+        let replies: FuturesUnordered<_> = channels.iter().map(|it| it.inspect(key)).collect();
+        let any = replies.any(|reply| ready(reply.is_ok()));
+        // The channel of a runtime that is not polled neither answers nor times out.
+        let answer = within(self.response_timeout, pin!(any)).await;
+        answer
+            .unwrap_or_else(|| channels.iter().any(|it| it.silent_for(key) < self.response_timeout))
+    }
+
+    /// Asks on the driver's connection and on a new one, after a caller's has fallen silent.
+    ///
+    /// A firewall forgets all idle connections together. If the new one answers first, the driver's
+    /// is given up too, which spares the waiters a second timeout.
+    async fn check_connections(self: Arc<Self>, key: Arc<str>) {
+        let (asked_at, driver) = (self.clock.now(), self.channels.of_driver());
+        let on_driver = async { driver.as_ref()?.inspect(&key).await.ok() };
+        let on_new = async { self.backend.open().await.ok()?.inspect(&key).await.ok() };
+        tokio::select! {
+            biased;
+            Some(_) = on_driver => {}
+            Some(_) = on_new => {}
+            else => return,
+        }
+        self.record(&key, asked_at, None);
+        if let Some(driver) = driver.filter(|it| it.silent_for(&key) >= self.response_timeout) {
+            driver.retire(&key);
+        }
+    }
+}
+
+/// The time without failures after which a series of failed calls is over.
+const RECOVERY_TIME: Duration = Duration::from_secs(1);
