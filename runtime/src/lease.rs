@@ -37,8 +37,8 @@ pub(crate) struct Lease {
     ///
     /// AcqRel on the one transition away from zero: the first token counts for the whole hold.
     token: AtomicU64,
-    /// When `max_hold` ends.
-    limit: Timestamp,
+    /// When `max_hold` ends, in nanoseconds of `clock`. Relaxed: it changes only before the body begins.
+    limit: AtomicU64,
     /// Until when the key stays in the store, also after the release: the end of `min_hold` in nanoseconds of
     /// `clock`, or zero.
     ///
@@ -72,7 +72,7 @@ impl Lease {
             deadline: AtomicU64::new(hold.deadline().as_nanos()),
             state: AtomicU8::new(HELD),
             token: AtomicU64::new(token.unwrap_or(0)),
-            limit: hold.limit(),
+            limit: AtomicU64::new(hold.limit().as_nanos()),
             stays_until: AtomicU64::new(hold.min_hold_end().as_nanos()),
             asked_until: AtomicU64::new(0),
             ended: OnceLock::new(),
@@ -118,7 +118,7 @@ impl Lease {
     /// As [`over`](Self::over), for a caller that has just looked at the clock of the lease.
     pub(crate) fn over_at(&self, now: Timestamp) -> Option<Ended> {
         let is_held = self.state.load(Ordering::Acquire) == HELD;
-        if is_held && now < self.limit && now < self.deadline() {
+        if is_held && now < self.limit() && now < self.deadline() {
             return None;
         }
         if is_held {
@@ -136,13 +136,13 @@ impl Lease {
     /// Ends a hold whose time is up at `now`.
     #[cold]
     fn run_out(&self, now: Timestamp) {
-        self.end(if now >= self.limit { End::Limit } else { End::Expired });
+        self.end(if now >= self.limit() { End::Limit } else { End::Expired });
     }
 
     /// How long the hold is valid without another renewal.
     pub(crate) fn remaining(&self) -> Duration {
         match self.over() {
-            None => self.deadline().min(self.limit).since(self.now()),
+            None => self.deadline().min(self.limit()).since(self.now()),
             Some(_) => Duration::ZERO,
         }
     }
@@ -188,7 +188,11 @@ impl Lease {
 
     /// When `max_hold` ends.
     pub(crate) fn limit(&self) -> Timestamp {
-        self.limit
+        Timestamp::from_nanos(self.limit.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn set_limit(&self, limit: Timestamp) {
+        self.limit.store(limit.as_nanos(), Ordering::Relaxed);
     }
 
     /// Until when the key stays in the store, also after the release.

@@ -147,7 +147,7 @@ impl Future for Acquire {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
         if let Progress::NotBegun(request) = &mut this.progress {
-            let waiting = match request.begin() {
+            let waiting = match request.begin(this.on_unavailable == OnUnavailable::RunUnlocked) {
                 Begun::Decided(Ok(entries)) => {
                     this.progress = Progress::Done;
                     return Poll::Ready(Ok(this.finish_at_once(entries)));
@@ -172,7 +172,8 @@ impl Acquire {
             unreachable!("a call that blocks begins here");
         };
         let client = request.client().cloned();
-        let outcome = match (request.begin(), client) {
+        let begun = request.begin(self.on_unavailable == OnUnavailable::RunUnlocked);
+        let outcome = match (begun, client) {
             (Begun::Decided(Ok(entries)), _) => return Ok(self.finish_at_once(entries)),
             (Begun::Decided(refused), _) => refused,
             (Begun::Waiting(_), None) => unreachable!("what waits has a client"),

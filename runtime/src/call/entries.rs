@@ -267,5 +267,5 @@ impl Leaving {
     }
 }
 
-/// How many requests one call has in flight. A store must answer them all within one timeout.
+/// How many requests one call has in flight, and how many releases its drop sends by itself.
 pub(super) const CONCURRENT_KEYS: usize = 256;

@@ -1,8 +1,8 @@
 //! Gets the locks of a call with several keys.
 //!
 //! The call waits for one key, and then tries the others together. If one is busy, it gives back
-//! those that follow in byte order, and waits for that one. It never waits for a key while it holds
-//! a later one, so no two calls can deadlock.
+//! those that follow in byte order, and waits for that one. After a second miss it takes the rest
+//! one by one. It never waits for a key while it holds a later one, so no two calls can deadlock.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -34,6 +34,7 @@ pub(super) struct Gathering {
     pub(super) begun_at: Timestamp,
     /// Its `wait` is for all keys together.
     pub(super) settings: Settings,
+    pub(super) may_run_unlocked: bool,
 }
 
 /// One of the keys.
@@ -41,6 +42,8 @@ pub(super) struct Wanted {
     key: Arc<str>,
     name: Name,
     capacity: Capacity,
+    /// How many keys of the call sort before it.
+    position: usize,
     /// The frame of an outer call that holds it.
     around: Option<FrameRef>,
     taken: Option<Taken>,
@@ -65,28 +68,27 @@ impl Gathering {
         // A refusal may come immediately, and a retry loop must not starve other tasks.
         consume_budget().await;
         // Two single tries that took their keys together could each get half, and both fail.
-        let is_single_try = self.settings.wait().is_zero();
+        let mut rounds = if self.settings.wait().is_zero() { 0 } else { ROUNDS };
         // The call has exactly the keys before this one.
         let mut next = 0;
-        let mut shortcuts = if is_single_try { 0 } else { SHORTCUTS };
         while next < keys.len() {
-            let mut awaited = next;
-            if shortcuts > 0 {
-                shortcuts -= 1;
-                awaited += self.longest_queue(&keys[next..]);
-            }
+            let awaited = next + if rounds > 0 { self.longest_queue(&keys[next..]) } else { 0 };
             if awaited > next {
                 // A cart that queues for a hot item must not block its other items.
                 give_back(&mut keys);
                 next = 0;
             }
-            let taken = self.wait_for(&keys[awaited]).await;
-            keys[awaited].taken = Some(taken.map_err(|refused| {
-                let holder = keys.iter().find_map(|key| self.known_holder(key));
-                refused.after(next, keys.len()).knowing_of(holder)
-            })?);
-            keys[awaited].holder = None;
-            next += if is_single_try { 1 } else { self.try_together(&mut keys[next..]).await };
+            match self.wait_for(&keys[awaited]).await {
+                Ok(taken) => (keys[awaited].taken, keys[awaited].holder) = (Some(taken), None),
+                Err(mut refused) => {
+                    if refused.error.is_outage() {
+                        refused = self.look_beyond(refused, awaited, &mut keys).await;
+                    }
+                    return Err(refused.after(next, keys.len()));
+                }
+            }
+            next += if rounds > 0 { self.try_together(&mut keys[next..]).await } else { 1 };
+            rounds = rounds.saturating_sub(1);
         }
         let entries = Entries::all(keys.into_iter().map(|key| self.enter(key)), &self.settings);
         // It counts from here: an earlier key may have been held for longer than that already.
@@ -120,7 +122,7 @@ impl Gathering {
         match caller.acquire().await {
             Ok(hold) => {
                 attempt.set_aside();
-                Ok(Taken::new(hold, attempt, &caller))
+                Ok(Taken::new(hold, attempt, &caller, wanted))
             }
             Err(refusal) => Err(Refused::of(&caller, caller.error(refusal, spent), attempt)),
         }
@@ -157,7 +159,36 @@ impl Gathering {
             Err(Refusal::Held(holder)) => wanted.holder.clone_from(holder),
             Err(_) => {}
         }
-        Some(Taken::new(tried.ok()?, attempt, &caller))
+        Some(Taken::new(tried.ok()?, attempt, &caller, wanted))
+    }
+
+    /// Adds to the outage that has `refused` one key what is known of the others: no body runs
+    /// unlocked beside a holder. A call that may do so first tries its keys on the other servers.
+    async fn look_beyond(&self, mut refused: Refused, down: usize, keys: &mut [Wanted]) -> Refused {
+        let (client, mut settings) = (&self.client, self.settings);
+        settings.set_wait(Duration::ZERO);
+        let single = Self { client: Arc::clone(client), settings, ..*self };
+        let down = client.backend.shard(&keys[down].key);
+        for chunk in keys.chunks_mut(CONCURRENT_KEYS).filter(|_| self.may_run_unlocked) {
+            let others = chunk.iter_mut().filter(|it| {
+                let is_up =
+                    client.backend.shard(&it.key) != down && client.outages.of(&it.key).is_none();
+                is_up && it.taken.is_none()
+            });
+            let tries = join_all(others.map(|key| async {
+                let mut miss = single.wait_for(key).await.map(|_| key.holder = None).err()?;
+                miss.attempt.set_aside();
+                Some(miss.error).filter(|error| !error.is_outage())
+            }));
+            if let Some(error) = tries.await.into_iter().flatten().next() {
+                return Refused { error, ..refused };
+            }
+        }
+        if refused.error.owner().is_none() {
+            let holder = keys.iter().find_map(|key| self.known_holder(key));
+            refused.error = refused.error.with_owner(holder);
+        }
+        refused
     }
 
     /// Who else holds a key, as far as this call and its process know.
@@ -167,12 +198,13 @@ impl Gathering {
         here.owner.filter(|_| here.is_held && !is_ours).or_else(|| wanted.holder.clone())
     }
 
-    /// Keeps a key for the body, and counts its hold.
+    /// Keeps a key for the body. Its hold counts in the statistics, and against `max_hold`, from now.
     fn enter(&self, mut wanted: Wanted) -> Entered {
         match wanted.taken.take().expect("the call has all its keys") {
             Taken::Nested(entered) => entered,
             Taken::New { hold, attempt, asked_at } => {
-                self.client.table().watchdog.count(hold.id(), asked_at);
+                let max_hold = self.settings.max_hold();
+                self.client.update(|table| table.watchdog.keep(hold.id(), asked_at, max_hold));
                 let timer = attempt.acquired(hold.lease());
                 Entered::first(hold, &self.settings(&wanted), timer)
             }
@@ -191,7 +223,7 @@ impl Gathering {
 
     fn caller(&self, wanted: &Wanted) -> Result<Caller, LockError> {
         let mut settings = self.client.adapt(self.settings(wanted))?;
-        settings.is_tentative = true;
+        settings.make_tentative();
         let (client, key) = (Arc::clone(&self.client), Arc::clone(&wanted.key));
         Ok(Caller::new(client, key, wanted.name.clone(), settings))
     }
@@ -208,11 +240,13 @@ impl Wanted {
         key: &str,
         name: Name,
         capacity: Capacity,
+        position: usize,
     ) -> Self {
         Self {
             key: key.into(),
             name,
             capacity,
+            position,
             around: scope::find(client, key),
             taken: None,
             holder: None,
@@ -221,7 +255,10 @@ impl Wanted {
 }
 
 impl Taken {
-    fn new(hold: Arc<Hold>, attempt: Attempt, caller: &Caller) -> Self {
+    fn new(mut hold: Arc<Hold>, attempt: Attempt, caller: &Caller, wanted: &Wanted) -> Self {
+        if wanted.position >= CONCURRENT_KEYS {
+            Arc::get_mut(&mut hold).expect("nobody has entered it yet").leave_release_to_driver();
+        }
         caller.client().outages.call_served();
         telemetry::acquired(hold.lease().lock());
         hold.lease().give_up_min_hold();
@@ -233,6 +270,6 @@ fn give_back(keys: &mut [Wanted]) {
     keys.iter_mut().for_each(|key| key.taken = None);
 }
 
-/// How many of a call's waits may skip ahead to a hot key. Only byte order is sure to get all keys,
-/// but one miss may be bad luck.
-const SHORTCUTS: u8 = 2;
+/// How many of a call's waits may skip ahead to a hot key, and are followed by a try of all others.
+/// Only byte order is sure to get all keys and to waste no request, but one miss may be bad luck.
+const ROUNDS: u8 = 2;

@@ -1,7 +1,5 @@
 //! A call that did not get its lock.
 
-use std::sync::Arc;
-
 use crate::error::{LockError, LockErrorKind};
 use crate::hold::caller::Caller;
 use crate::observe::attempt::Attempt;
@@ -21,14 +19,6 @@ impl Refused {
         }
         client.recent.refused(&error, caller.settings());
         Self { error, attempt }
-    }
-
-    /// Adds to an outage the `holder` of any of the call's keys, beside which no body runs unlocked.
-    pub(super) fn knowing_of(mut self, holder: Option<Arc<str>>) -> Self {
-        if self.error.is_outage() && self.error.owner().is_none() {
-            self.error = self.error.with_owner(holder);
-        }
-        self
     }
 
     /// Adds to a `Timeout` that the call had `got` so many of `all` its keys.

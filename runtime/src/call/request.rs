@@ -62,9 +62,11 @@ pub(super) type Waiting = BoxFuture<Result<Entries, Refused>>;
 
 impl Request {
     /// Begins the request, once, in the scope of the running code.
-    pub(super) fn begin(&mut self) -> Begun {
+    pub(super) fn begin(&mut self, may_run_unlocked: bool) -> Begun {
         match self {
-            Self::All { client, keys, settings } => gather(client, keys, settings),
+            Self::All { client, keys, settings } => {
+                gather(client, keys, settings, may_run_unlocked)
+            }
             Self::One { client, key, settings } => match scope::find(client, &key.text) {
                 Some(around) => reenter(&around, client, key, settings),
                 None => acquire(client, key, settings),
@@ -121,7 +123,7 @@ fn reenter(
 ) -> Begun {
     let entered = match nested::try_enter(around, client, settings) {
         Ok(Some(entered)) => entered,
-        Ok(None) => return gather(client, slice::from_ref(key), settings),
+        Ok(None) => return gather(client, slice::from_ref(key), settings, false),
         Err(error) => {
             // Only a refusal is counted: a nested call that enters does not ask the store.
             let attempt = Attempt::new(&key.name, &key.text, client.clock, settings);
@@ -134,11 +136,19 @@ fn reenter(
 }
 
 /// Acquires or re-enters each of `keys`. A drop in between releases those that are held already.
-fn gather(client: &Arc<ClientState>, keys: &[NamedKey], settings: &Settings) -> Begun {
-    let want = |key: &NamedKey| Wanted::new(client, &key.text, key.name.clone(), key.capacity);
-    let gathering =
-        Gathering { client: Arc::clone(client), settings: *settings, begun_at: client.now() };
-    Begun::Waiting(Box::pin(gathering.take_all(keys.iter().map(want).collect())))
+fn gather(
+    client: &Arc<ClientState>,
+    keys: &[NamedKey],
+    settings: &Settings,
+    may_run_unlocked: bool,
+) -> Begun {
+    let want = |(at, key): (_, &NamedKey)| {
+        Wanted::new(client, &key.text, key.name.clone(), key.capacity, at)
+    };
+    let keys = keys.iter().enumerate().map(want).collect();
+    let (client, begun_at) = (Arc::clone(client), client.now());
+    let gathering = Gathering { client, settings: *settings, begun_at, may_run_unlocked };
+    Begun::Waiting(Box::pin(gathering.take_all(keys)))
 }
 
 /// Uses up task budget before an immediate refusal, so that a retry loop cannot starve other tasks.

@@ -33,6 +33,8 @@ pub(crate) struct Hold {
     granted: Granted,
     end_state: EndState,
     pending: PendingRelease,
+    /// Whether a release that nobody waits for is always sent by the driver.
+    is_left_to_driver: bool,
 }
 
 /// A lock that the store has granted.
@@ -110,7 +112,15 @@ impl Hold {
         let lease = Arc::new(Lease::new(lock, client.clock, now, &hold, token));
         let id = table.hold_begins(hold, Arc::clone(&lease), call, now);
         let (client, pending) = (Arc::clone(client), PendingRelease::Release);
-        Self { client, lease, id, granted, end_state: EndState::NotBegun, pending }
+        Self {
+            client,
+            lease,
+            id,
+            granted,
+            end_state: EndState::NotBegun,
+            pending,
+            is_left_to_driver: false,
+        }
     }
 
     pub(crate) fn client(&self) -> &Arc<ClientState> {
@@ -123,6 +133,12 @@ impl Hold {
 
     pub(crate) fn id(&self) -> HoldId {
         self.id
+    }
+
+    /// For one of very many holds that end together. The driver batches their releases, where their
+    /// caller would write each by itself and block its thread.
+    pub(crate) fn leave_release_to_driver(&mut self) {
+        self.is_left_to_driver = true;
     }
 
     /// Ends the hold. Returns the outcome, as of [`release`](Self::release), if the caller has
@@ -173,10 +189,7 @@ impl Hold {
         let end_state = self.end_with(ReleaseBy::DriverIfPossible);
         if matches!(end_state, EndState::NotBegun | EndState::Begun(None)) {
             self.pending = PendingRelease::None;
-            release::in_background(
-                &self.client,
-                release_of(&self.client, &self.lease, self.granted),
-            );
+            self.send_in_background(release_of(&self.client, &self.lease, self.granted));
         }
     }
 
@@ -198,6 +211,14 @@ impl Hold {
     pub(crate) fn forget(mut self, sent_at: Timestamp) {
         let is_certain = self.granted.is_certain(sent_at);
         self.pending = if is_certain { PendingRelease::None } else { PendingRelease::RepeatLogged };
+    }
+
+    fn send_in_background(&self, release: Release) {
+        if self.is_left_to_driver {
+            release::leave_to_driver(&self.client, release);
+        } else {
+            release::in_background(&self.client, release);
+        }
     }
 
     async fn send_release(&self) -> StoreResult<Released> {
@@ -279,7 +300,7 @@ impl Drop for Hold {
                 _ => None,
             };
             let release = release_of(&self.client, &self.lease, self.granted);
-            release::in_background(&self.client, Release { valid_until, ..release });
+            self.send_in_background(Release { valid_until, ..release });
         }
         self.client.update(|table| {
             table.waiters.hold_ended(self.lease.lock());

@@ -165,6 +165,12 @@ impl Settings {
         Self { lease: self.max_hold.min(nanos(lease)), ..self }
     }
 
+    /// For one of several keys: its body begins only when the call has them all, within `wait`.
+    pub(crate) fn make_tentative(&mut self) {
+        self.is_tentative = true;
+        self.max_hold = self.max_hold.saturating_add(self.wait);
+    }
+
     pub(crate) fn without_max_hold(self) -> Self {
         Self { max_hold: NO_CAP, ..self }
     }

@@ -172,6 +172,15 @@ impl HoldState {
         }
     }
 
+    /// Lets `max_hold` end at another time. The deadline stays: only a renewal moves it.
+    pub(crate) fn move_max_hold_end(&mut self, end: Timestamp) {
+        self.limit = end - self.max_hold_end.since(self.limit);
+        self.max_hold_end = end;
+        if self.renew_at == Timestamp::NEVER {
+            self.plan_renewal(self.granted);
+        }
+    }
+
     /// Lets the hold last for the whole of `max_hold`, without a margin for clock drift. For stores
     /// in which locks do not expire.
     #[must_use]
@@ -467,6 +476,18 @@ mod tests {
         assert_eq!(hold.next_renewal(at(4_001)), Some(millis(60_000)));
         hold.renewed(at(4_001), millis(60_000));
         assert_eq!(hold.next_step(), at(4_001) + LEASE / 3);
+    }
+
+    #[test]
+    fn later_limit_moves_no_deadline_and_resumes_the_renewals() {
+        let mut hold = hold_from(at(0), Some(LEASE));
+        let deadline = hold.deadline();
+        assert_eq!(hold.next_step(), deadline, "the grant covers all of max_hold");
+
+        hold.move_max_hold_end(at(15_000));
+
+        assert_eq!((hold.deadline(), hold.limit()), (deadline, at(15_000 - 100 - 2)));
+        assert_eq!(hold.next_step(), at(0) + LEASE / 3);
     }
 
     #[test]

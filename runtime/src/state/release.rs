@@ -144,7 +144,7 @@ pub(crate) fn note_reply(
 }
 
 /// Leaves a release to the driver, unless a store without a driver thread answers it at once.
-fn leave_to_driver(client: &ClientState, release: Release) {
+pub(crate) fn leave_to_driver(client: &ClientState, release: Release) {
     if client.driver_home == DriverHome::Caller
         && let Some(channel) = client.backend.channel()
         && let Some(reply @ Ok(_)) =

@@ -111,9 +111,15 @@ impl Watchdog {
         id
     }
 
-    /// Enters a tentative hold, which was asked for at `asked_at`, in the statistics.
-    pub(crate) fn count(&mut self, id: HoldId, asked_at: Timestamp) {
+    /// Keeps a tentative hold for its body: it enters the statistics as asked for at `asked_at`, and
+    /// its `max_hold` begins.
+    pub(crate) fn keep(&mut self, id: HoldId, asked_at: Timestamp, max_hold: Option<Duration>) {
         let Some(watched) = self.holds.get_mut(&id) else { return };
+        if let Some(max_hold) = max_hold.filter(|_| watched.lease.over().is_none()) {
+            watched.hold.move_max_hold_end(watched.lease.now() + max_hold);
+            watched.lease.set_limit(watched.hold.limit());
+            watched.schedule(id, &mut self.due);
+        }
         watched.is_counted = true;
         self.by_name.get_mut(watched.name).hold_begins(asked_at, watched.lease.begun_at());
     }

@@ -2,4 +2,5 @@
 
 mod hot_keys;
 mod key;
+mod large_carts;
 mod several_keys;

@@ -154,6 +154,9 @@ impl Call {
             self.check_wait(error.kind() == LockErrorKind::Timeout);
             self.check_refusal(error);
         }
+        if outcome.as_ref().is_err_and(|error| error.kind() == LockErrorKind::HoldLimit) {
+            self.check_max_hold();
+        }
         note!("the call of {} ends", self.begun_at.as_millis());
         expect_no_trouble(&outcome);
         None
@@ -284,6 +287,16 @@ impl Call {
             Rule::Wait,
             text,
         );
+    }
+
+    /// However long the call has waited for its other keys.
+    fn check_max_hold(&self) {
+        let sim = sim();
+        let had = self.body_begun_at.get().map_or(Duration::ZERO, |at| sim.now() - at);
+        let with_margin = had + self.lease / 100 + ms(3);
+        let is_due = self.max_hold.is_some_and(|it| with_margin >= sim.plan.on_client_clock(it));
+        let is_excused = self.is_reentry || !sim.faults.has_spared(self.process);
+        sim.require(is_due || is_excused, Rule::Expiry, || format!("{self:?} had only {had:?}"));
     }
 
     fn check_refusal(&self, error: &LockError) {

@@ -1,6 +1,7 @@
 //! A Redis Cluster.
 
 mod batches;
+mod dead_shard;
 mod failover;
 mod groups;
 mod java_format;
