@@ -1,6 +1,40 @@
 //! As much of the Redis protocol as the proxy needs: where a frame ends, what words a request has,
 //! and whether a frame from the server answers a request.
 
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+
+/// One end of a connection, read frame by frame.
+pub(super) struct Peer {
+    pub(super) stream: TcpStream,
+    buffer: Vec<u8>,
+}
+
+impl Peer {
+    pub(super) fn new(stream: TcpStream) -> io::Result<Self> {
+        stream.set_nodelay(true)?;
+        Ok(Self { stream, buffer: Vec::new() })
+    }
+
+    pub(super) fn ask(&mut self, request: &[u8]) -> io::Result<Vec<u8>> {
+        self.stream.write_all(request)?;
+        self.frame()
+    }
+
+    pub(super) fn frame(&mut self) -> io::Result<Vec<u8>> {
+        loop {
+            if let Some(length) = frame_length(&self.buffer) {
+                return Ok(self.buffer.drain(..length).collect());
+            }
+            let mut more = [0; 16 * 1024];
+            match self.stream.read(&mut more)? {
+                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                length => self.buffer.extend_from_slice(&more[..length]),
+            }
+        }
+    }
+}
+
 /// The length of the first complete frame in `bytes`, RESP2, RESP3 or an inline request; `None` if it
 /// is not complete yet.
 pub(super) fn frame_length(bytes: &[u8]) -> Option<usize> {

@@ -1,18 +1,20 @@
 //! A proxy that spreads keys over several Redis servers, and sends a script or a transaction to the
 //! server of its first key.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::thread;
 
 use super::redis_server::RedisServer;
-use super::resp::{frame_length, words};
+use super::resp::{Peer, words};
 
 /// The proxy and its two servers. Its threads end with their connections, or with the process.
 #[derive(Debug)]
 pub struct ShardingProxy {
     address: SocketAddr,
     servers: [RedisServer; 2],
+    /// The keys of the second server begin with this. Without it, keys are spread by a hash.
+    prefix: Option<&'static str>,
 }
 
 /// What a [`ShardingProxy`] does with a command that has no key.
@@ -28,6 +30,19 @@ pub enum Keyless {
 
 impl ShardingProxy {
     pub fn start(keyless: Keyless, password: Option<&'static str>) -> Self {
+        Self::start_with(keyless, password, None)
+    }
+
+    /// Starts a proxy that sends the keys with `prefix` to one server, and all others to the other.
+    pub fn by_prefix(keyless: Keyless, prefix: &'static str) -> Self {
+        Self::start_with(keyless, None, Some(prefix))
+    }
+
+    fn start_with(
+        keyless: Keyless,
+        password: Option<&'static str>,
+        prefix: Option<&'static str>,
+    ) -> Self {
         let servers = [(); 2].map(|()| RedisServer::start());
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let address = listener.local_addr().expect("it is bound");
@@ -35,10 +50,10 @@ impl ShardingProxy {
         thread::spawn(move || {
             while let Ok((client, _)) = listener.accept() {
                 // An error means that the client or a server has gone.
-                thread::spawn(move || serve(client, upstream, keyless, password));
+                thread::spawn(move || serve(client, upstream, keyless, password, prefix));
             }
         });
-        Self { address, servers }
+        Self { address, servers, prefix }
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -50,7 +65,7 @@ impl ShardingProxy {
     }
 
     pub fn server_of(&self, key: &str) -> &RedisServer {
-        &self.servers[shard_of(key)]
+        &self.servers[shard_of(key, self.prefix)]
     }
 }
 
@@ -59,6 +74,7 @@ fn serve(
     [first, second]: [SocketAddr; 2],
     keyless: Keyless,
     password: Option<&str>,
+    prefix: Option<&str>,
 ) -> io::Result<()> {
     let mut client = Peer::new(client)?;
     let mut servers =
@@ -86,7 +102,7 @@ fn serve(
             }
             (["EXEC"], _) => servers[transaction.take().flatten().unwrap_or(0)].ask(&request)?,
             (_, Some(key)) => {
-                let shard = transaction.flatten().unwrap_or_else(|| shard_of(key));
+                let shard = transaction.flatten().unwrap_or_else(|| shard_of(key, prefix));
                 if transaction == Some(None) {
                     transaction = Some(Some(shard));
                     servers[shard].ask(b"MULTI\r\n")?;
@@ -108,46 +124,16 @@ fn serve(
 fn key_of<'a>(words: &[&'a str]) -> Option<&'a str> {
     match words {
         ["EVAL" | "EVALSHA", _, count, key, ..] if *count != "0" => Some(key),
-        ["GET" | "SET" | "XADD" | "ZREVRANGE", key, ..] => Some(key),
+        ["DEL" | "GET" | "SET" | "XADD" | "ZREVRANGE", key, ..] => Some(key),
         _ => None,
     }
 }
 
-fn shard_of(key: &str) -> usize {
-    key.bytes().map(usize::from).sum::<usize>() % 2
+fn shard_of(key: &str, prefix: Option<&str>) -> usize {
+    let hash = || key.bytes().map(usize::from).sum::<usize>() % 2;
+    prefix.map_or_else(hash, |prefix| key.starts_with(prefix).into())
 }
 
 fn line(text: &str) -> Vec<u8> {
     format!("{text}\r\n").into_bytes()
-}
-
-/// One end of a connection, read frame by frame.
-struct Peer {
-    stream: TcpStream,
-    buffer: Vec<u8>,
-}
-
-impl Peer {
-    fn new(stream: TcpStream) -> io::Result<Self> {
-        stream.set_nodelay(true)?;
-        Ok(Self { stream, buffer: Vec::new() })
-    }
-
-    fn ask(&mut self, request: &[u8]) -> io::Result<Vec<u8>> {
-        self.stream.write_all(request)?;
-        self.frame()
-    }
-
-    fn frame(&mut self) -> io::Result<Vec<u8>> {
-        loop {
-            if let Some(length) = frame_length(&self.buffer) {
-                return Ok(self.buffer.drain(..length).collect());
-            }
-            let mut more = [0; 16 * 1024];
-            match self.stream.read(&mut more)? {
-                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-                length => self.buffer.extend_from_slice(&more[..length]),
-            }
-        }
-    }
 }
