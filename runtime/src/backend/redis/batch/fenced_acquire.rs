@@ -16,7 +16,7 @@ use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::{error, reply};
 use crate::backend::redis::connection::Connection;
-use crate::backend::{Acquired, Issued, Lock, StoreError, StoreResult};
+use crate::backend::{Acquired, Issued, Lock, StoreError, StoreErrorKind, StoreResult};
 
 /// One owner's attempt to acquire a free lock, and to get a token for it.
 pub(crate) struct FencedAcquire {
@@ -75,11 +75,12 @@ async fn transact(
         _ if executed.len() != acquires.len() => None,
         Some(Value::BulkString(id)) => fence::counter_reply(&id),
         Some(Value::Nil) => Some(CounterReply::Unready),
-        // The error is about the counter, and not about a lock.
-        Some(Value::ServerError(error)) if error.code() == "WRONGTYPE" => {
-            return Err(error::no_token(connection.address()));
+        Some(Value::ServerError(error)) => {
+            let error = connection.failed(&error.into());
+            // A wrong type is that of the counter, and not of a lock.
+            let is_foreign = error.kind == StoreErrorKind::Foreign;
+            return Err(if is_foreign { error::no_token(connection.address()) } else { error });
         }
-        Some(Value::ServerError(error)) => return Err(connection.failed(&error.into())),
         _ => None,
     };
     let Some(counter) = counter else {

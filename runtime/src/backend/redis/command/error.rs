@@ -224,7 +224,8 @@ pub(crate) fn is_syntax_error(error: &RedisError) -> bool {
 }
 
 /// The server's code for the error. Redis before 7.0 wraps the error of a command in a script: in `ERR Error
-/// running script` if the script failed, in `@user_script` if the script returned it.
+/// running script` if the script failed, in `@user_script` if the script returned it. Other products
+/// put words of their own before it, or leave it out.
 pub(crate) fn code(error: &RedisError) -> &str {
     let code = error.code().unwrap_or_default();
     let detail = error.detail().unwrap_or_default();
@@ -238,10 +239,13 @@ pub(crate) fn code(error: &RedisError) -> &str {
     {
         return "NOPERM";
     }
+    if code != "FENCE" && (code == "-WRONGTYPE" || detail.contains("WRONGTYPE ")) {
+        return "WRONGTYPE";
+    }
     if !from_script {
         return code;
     }
-    let codes = ["MASTERDOWN", "MISCONF", "NOREPLICAS", "OOM", "READONLY", "WRONGTYPE"];
+    let codes = ["MASTERDOWN", "MISCONF", "NOREPLICAS", "OOM", "READONLY"];
     detail.split([' ', '-']).find(|word| codes.contains(word)).unwrap_or(code)
 }
 

@@ -38,7 +38,7 @@ if not holder then
   return GRANTED
 end
 if type(holder) == 'table' then
-  if string.sub(holder.err, 1, 9) == 'WRONGTYPE' then
+  if string.find(holder.err, 'WRONGTYPE ') then
     return FOREIGN
   end
   return holder

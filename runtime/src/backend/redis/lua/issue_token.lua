@@ -24,7 +24,7 @@ end
 local id = redis.pcall('XADD', fence, 'NOMKSTREAM', 'MAXLEN', 0, '*', '', '')
 if type(id) == 'table' then
   -- The prefix FENCE tells the client that the counter has the wrong type, not the lock.
-  return string.sub(id.err, 1, 9) == 'WRONGTYPE' and redis.error_reply('FENCE ' .. id.err) or id
+  return string.find(id.err, 'WRONGTYPE ') and redis.error_reply('FENCE ' .. id.err) or id
 end
 local ms, number
 if id then

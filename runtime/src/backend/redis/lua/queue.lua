@@ -35,4 +35,4 @@ end
 if remaining_ms < -1 then
   remaining_ms = 0
 end
-return {holder, remaining_ms, redis.call('ZRANK', queue, contender)}
+return {holder, remaining_ms, redis.call('ZRANK', queue, contender) or 0}

@@ -23,7 +23,7 @@ local raised = redis.pcall('XADD', fence, 'MAXLEN', 0, id, '', '')
 -- "equal or smaller" means that the counter has already reached the token.
 if type(raised) == 'table' and not string.find(raised.err, 'equal or smaller', 1, true) then
   -- The prefix FENCE tells the client that the counter has the wrong type, not the lock.
-  local misplaced = string.sub(raised.err, 1, 9) == 'WRONGTYPE'
+  local misplaced = string.find(raised.err, 'WRONGTYPE ')
   return misplaced and redis.error_reply('FENCE ' .. raised.err) or raised
 end
 return token

@@ -18,7 +18,7 @@ if not holder then
   return GONE
 end
 if type(holder) == 'table' then
-  if string.sub(holder.err, 1, 9) == 'WRONGTYPE' then
+  if string.find(holder.err, 'WRONGTYPE ') then
     return FOREIGN
   end
   return holder

@@ -113,5 +113,5 @@ local function release(lock, queue, waiters, owner)
     return is_foreign(holder, redis.call('PTTL', lock)) and FOREIGN or TAKEN
   end
   -- WRONGTYPE concerns only this key. Any other error would fail the other reads too.
-  return string.sub(holder.err, 1, 9) == 'WRONGTYPE' and FOREIGN or holder
+  return string.find(holder.err, 'WRONGTYPE ') and FOREIGN or holder
 end

@@ -21,7 +21,7 @@ local RENEWED, GONE, TAKEN, FOREIGN = 1, 2, 3, 4
 local function renew(lock, holder, owner, lease_ms)
   if type(holder) == 'table' then
     -- Any other error, such as a missing right, says nothing about the holder.
-    return string.sub(holder.err, 1, 9) == 'WRONGTYPE' and FOREIGN or holder
+    return string.find(holder.err, 'WRONGTYPE ') and FOREIGN or holder
   elseif not holder then
     -- Only a master may say so, since a replica may not have received the lock yet. A replica
     -- refuses this write; on a master it changes nothing.
@@ -38,7 +38,8 @@ local function renew(lock, holder, owner, lease_ms)
     local ttl_ms, asked_ms = redis.call('PTTL', lock), tonumber(lease_ms)
     reply = redis.pcall('PEXPIRE', lock, asked_ms < 0 and -asked_ms or math.max(ttl_ms, asked_ms))
   end
-  return type(reply) == 'table' and reply or RENEWED
+  -- On Kvrocks the clock runs on during a script, so the key may have expired since it was read.
+  return type(reply) == 'table' and reply or reply == 1 and RENEWED or GONE
 end
 
 -- Read all holders with one MGET. A key without a result is read again with GET: the lock is free,

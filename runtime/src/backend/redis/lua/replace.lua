@@ -47,8 +47,9 @@ end
 
 if not string.match(value, '^shared%+%d+/%x+$') or redis.call('EXISTS', holders) == 0 then
   if value == owner then
-    redis.call('PEXPIRE', lock, math.max(ttl_ms, lease_ms))
-    return {'', -1}
+    -- The key may have expired since it was read, see renew.lua.
+    local kept = redis.call('PEXPIRE', lock, math.max(ttl_ms, lease_ms))
+    return kept == 1 and {'', -1} or GONE
   end
   if is_foreign(value, ttl_ms) then
     return FOREIGN
@@ -66,17 +67,19 @@ local function place_ends(member)
   return ends > now and ends or nil
 end
 
--- Lets both keys expire together with the last hold, but not before `ends`.
+-- Lets both keys expire together with the last hold, but not before `ends`. Returns whether both still exist.
 local function keep_keys(ends)
   local last = redis.call('ZREVRANGE', holders, 0, 0, 'WITHSCORES')
-  local left_ms = string.format('%.0f', math.max(tonumber(last[2]), ends) - now)
-  redis.call('PEXPIRE', lock, left_ms)
-  redis.call('PEXPIRE', holders, left_ms)
+  local left_ms = string.format('%.0f', math.max(tonumber(last[2]) or 0, ends) - now)
+  local kept = redis.call('PEXPIRE', lock, left_ms) + redis.call('PEXPIRE', holders, left_ms)
+  return kept == 2
 end
 
 local mine = place_ends(owner)
 if mine then
-  keep_keys(now + lease_ms)
+  if not keep_keys(now + lease_ms) then
+    return GONE
+  end
   redis.call('ZADD', holders, string.format('%.0f', math.max(mine, now + lease_ms)), owner)
   return {'', -1}
 end
@@ -87,8 +90,10 @@ local ends = place_ends(former)
 if not ends then
   return {redis.call('ZREVRANGE', holders, 0, 0)[1]}
 end
+if not keep_keys(now + lease_ms) then
+  return GONE
+end
 -- One command ends the former hold and begins the new one, so a stopped script leaves exactly one of them.
-keep_keys(now + lease_ms)
 redis.call('ZADD', holders, 0, former, string.format('%.0f', now + lease_ms), owner)
 redis.call('ZREM', holders, former)
 keep_keys(now)

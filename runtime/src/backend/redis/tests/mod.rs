@@ -17,6 +17,7 @@ mod fences;
 mod fuzz;
 mod groups;
 mod old;
+mod other_scripts;
 mod releases;
 mod rights;
 mod runtimes;

@@ -15,7 +15,7 @@ local contender, lease_ms, keep_ms, channel = ARGV[3], tonumber(ARGV[4]), ARGV[5
 
 local holder = redis.pcall('GET', lock)
 if type(holder) == 'table' then
-  return string.sub(holder.err, 1, 9) == 'WRONGTYPE' and FOREIGN or holder
+  return string.find(holder.err, 'WRONGTYPE ') and FOREIGN or holder
 end
 if holder == contender then
   forget(contender)

@@ -3,7 +3,7 @@
 return for_each_lock(answers, function(positions)
   local holder = redis.pcall('GET', lock)
   if type(holder) == 'table' then
-    return string.sub(holder.err, 1, 9) == 'WRONGTYPE' and FOREIGN or holder
+    return string.find(holder.err, 'WRONGTYPE ') and FOREIGN or holder
   end
   local group, is_clear
   for _, i in ipairs(positions) do

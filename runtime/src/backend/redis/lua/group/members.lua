@@ -43,9 +43,10 @@ local function write(group, ends_ms)
   if value ~= group.value or ends_ms ~= group.ends_ms then
     local ttl_ms = string.format('%.0f', math.max(1, ends_ms - group.now))
     -- PEXPIRE comes first: a server that is out of memory allows SET and ZADD only after the script has written.
-    redis.call('PEXPIRE', holders, ttl_ms)
+    local kept = redis.call('PEXPIRE', holders, ttl_ms)
     redis.call('SET', lock, value, 'PX', ttl_ms)
-    group.value, group.ends_ms, group.is_changed = value, ends_ms, true
+    -- If `holders` has expired since it was read, ZADD makes it anew, and `save` must write again to give it a TTL.
+    group.value, group.ends_ms, group.is_changed = kept == 1 and value, ends_ms, true
   end
 end
 

@@ -7,7 +7,7 @@ local RENEWED, GONE, TAKEN, FOREIGN = 1, 2, 3, 4
 local function group_to_renew(positions, offset)
   local holder = redis.pcall('GET', lock)
   if type(holder) == 'table' then
-    return nil, string.sub(holder.err, 1, 9) == 'WRONGTYPE' and FOREIGN or holder
+    return nil, string.find(holder.err, 'WRONGTYPE ') and FOREIGN or holder
   end
   local group = holder and named_group(holder)
   if group == false then

@@ -26,6 +26,6 @@ end
 local token = redis.pcall('INCR', KEYS[2])
 if type(token) == 'table' then
   -- The prefix FENCE tells the client that the counter has the wrong type, not the lock.
-  return string.sub(token.err, 1, 9) == 'WRONGTYPE' and redis.error_reply('FENCE ' .. token.err) or token
+  return string.find(token.err, 'WRONGTYPE ') and redis.error_reply('FENCE ' .. token.err) or token
 end
 return token

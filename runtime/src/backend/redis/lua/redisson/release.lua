@@ -23,7 +23,7 @@ end
 
 local state = state_of(lock)
 if type(state) == 'table' then
-  return string.sub(state.err, 1, 9) == 'WRONGTYPE' and 4 or state
+  return string.find(state.err, 'WRONGTYPE ') and 4 or state
 elseif state == FOREIGN then
   return 4
 elseif state == FREE then

@@ -16,7 +16,7 @@ for i, lock in ipairs(KEYS) do
   local owner, lease_ms = ARGV[2 * i - 1], tonumber(ARGV[2 * i])
   local state = state_of(lock)
   if type(state) == 'table' then
-    if string.sub(state.err, 1, 9) ~= 'WRONGTYPE' then
+    if not string.find(state.err, 'WRONGTYPE ') then
       return state
     end
     codes[i] = 4
@@ -39,7 +39,8 @@ for i, lock in ipairs(KEYS) do
     if type(reply) == 'table' then
       return reply
     end
-    codes[i] = 1
+    -- The key may have expired since it was read, see ../renew.lua.
+    codes[i] = reply == 1 and 1 or 2
   end
 end
 return codes

@@ -29,7 +29,10 @@ if not is_ours and former ~= '' and redis.call('HEXISTS', lock, former) == 0 the
   return {holder_of(lock)}
 end
 -- The key is never deleted: while its slot moves, it could not be made again, and the lock would be free.
-redis.call('PEXPIRE', lock, math.max(ttl_ms, lease_ms))
+if redis.call('PEXPIRE', lock, math.max(ttl_ms, lease_ms)) == 0 then
+  -- It has expired since it was read, see ../renew.lua.
+  return 2
+end
 redis.call('HSET', lock, owner, 1)
 local fields = redis.call('HSCAN', lock, '0')[2]
 for i = 1, #fields, 2 do
