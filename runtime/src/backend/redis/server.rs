@@ -63,7 +63,8 @@ pub(crate) enum Fact {
     DeclaresKeys,
     /// A `HELLO` reply did not say whether it is a master.
     HidesRole,
-    /// It has refused RESP3, as proxies do.
+    /// It may be a proxy: it has refused RESP3 or a script with two keys, or calls itself neither
+    /// Redis nor Valkey.
     Proxied,
     /// It is named as a single server, but has redirected keys to other nodes of its cluster.
     Redirects,

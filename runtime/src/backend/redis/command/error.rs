@@ -242,6 +242,9 @@ pub(crate) fn code(error: &RedisError) -> &str {
     if code != "FENCE" && (code == "-WRONGTYPE" || detail.contains("WRONGTYPE ")) {
         return "WRONGTYPE";
     }
+    if detail.contains("in same slot") {
+        return "CROSSSLOT";
+    }
     if !from_script {
         return code;
     }

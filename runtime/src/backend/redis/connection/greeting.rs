@@ -11,6 +11,8 @@ pub(crate) struct Greeting {
     pub(crate) version: String,
     /// Older than Redis 7. Valkey and others are not, whatever their version: they began later.
     pub(crate) is_old: bool,
+    /// Whether it calls itself Redis or Valkey.
+    pub(crate) is_familiar: bool,
     /// Whether the reply has a `role` field.
     pub(crate) has_role: bool,
     pub(crate) is_replica: bool,
@@ -28,6 +30,7 @@ impl Greeting {
         Self {
             version: format!("{server} {version}"),
             is_old: server == "redis" && major.is_some_and(|major| major < 7),
+            is_familiar: matches!(server, "redis" | "valkey"),
             has_role: !field("role").is_empty(),
             is_replica: matches!(field("role"), "replica" | "slave"),
             is_sentinel: field("mode") == "sentinel",

@@ -83,6 +83,9 @@ pub(super) async fn introduce(
     if !greeting.has_role {
         server.learn(Fact::HidesRole);
     }
+    if !greeting.is_familiar || sharding::has_own_rules(to(&asked.sharding)) {
+        server.learn(Fact::Proxied);
+    }
     if sharding::is_sharded(to(&asked.sharding)) {
         server.learn(Fact::Sharded);
     }
