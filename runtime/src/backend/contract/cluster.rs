@@ -73,8 +73,8 @@ impl TestStore for Visit {
         for node in self.nodes() {
             for kind in ["CHANNELS", "SHARDCHANNELS"] {
                 let channels: Vec<String> = node.run(&["PUBSUB", kind]);
-                // Do not count the channel that all clients share.
-                let channels = channels.iter().filter(|name| *name != "distlock:all");
+                // Only the channels for grants, whose names have more parts.
+                let channels = channels.iter().filter(|name| name.matches(':').count() > 1);
                 names.extend(channels.map(|name| name[name.rfind(':').unwrap()..].to_owned()));
             }
         }

@@ -37,7 +37,7 @@ pub(crate) struct RedisChannel {
 
 /// Whether a channel receives grant notifications.
 enum Subscription {
-    /// No: the server does not allow it to subscribe.
+    /// No: it may not subscribe, or messages do not arrive as pushes.
     Denied,
     /// No: it was not opened with `open_listening`.
     NotListening,
@@ -244,9 +244,7 @@ impl Channel for RedisChannel {
     }
 
     fn delivers_events(&self) -> bool {
-        // Without the right to publish, releases notify nobody, so all contenders poll.
         matches!(self.subscription, Subscription::Subscribed(_))
-            && self.connection.server.publishes()
     }
 
     fn into_node(self: Arc<Self>) -> Option<Arc<dyn NodeChannel>> {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 
 use super::command::group::Admission;
 use super::command::request::AcquireMode;
@@ -36,7 +36,7 @@ pub(crate) struct Server {
     /// Whether the server's `HELLO` reply shows that it is not old. Relaxed, like `old`.
     says_new: AtomicBool,
     /// One bit for each [`Fact`] that is known. Relaxed: the bits guard no other data.
-    facts: AtomicU8,
+    facts: AtomicU16,
     /// The address at which the user's rights were last checked.
     rights_at: Mutex<Option<Arc<str>>>,
     /// Whether the user may publish on ordinary and on sharded channels. Both are true until the
@@ -68,6 +68,8 @@ pub(crate) enum Fact {
     Proxied,
     /// It is named as a single server, but has redirected keys to other nodes of its cluster.
     Redirects,
+    /// A message that a script published did not arrive as a push.
+    SendsNoPushes,
     /// It is a proxy that was seen to spread the keys over several servers.
     Sharded,
     /// It would go on granting locks after it was made a replica.
@@ -101,7 +103,7 @@ impl Server {
             version: Mutex::default(),
             old: AtomicBool::new(false),
             says_new: AtomicBool::new(false),
-            facts: AtomicU8::new(0),
+            facts: AtomicU16::new(0),
             rights_at: Mutex::default(),
             publishes: AtomicBool::new(true),
             publishes_sharded: AtomicBool::new(true),
@@ -208,6 +210,10 @@ impl Server {
     pub(crate) fn note_publishing(&self, ordinary: bool, sharded: bool) {
         self.publishes.store(ordinary, Ordering::Relaxed);
         self.publishes_sharded.store(sharded, Ordering::Relaxed);
+    }
+
+    pub(crate) fn note_publishing_fails(&self) {
+        self.publishes.store(false, Ordering::Relaxed);
     }
 
     /// Whether sentinels say where the server is.

@@ -8,6 +8,7 @@ use crate::common::{LONG, LockText};
 mod certificates;
 mod demotion;
 mod greeting;
+mod other_messages;
 mod other_routes;
 mod proxies;
 mod urls;

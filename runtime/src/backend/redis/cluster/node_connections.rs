@@ -84,14 +84,14 @@ impl NodeConnections {
         let node = Node { address: address.clone(), purpose };
         let server = self.cluster.server(address);
         let owner = Arc::new(NodeOwner { connections: Arc::downgrade(self), node: node.clone() });
-        // Nodes forward ordinary messages, so each of these connections receives all of them.
-        let channels: &[&str] = match purpose {
-            Purpose::Requests if self.events.is_some() => &[messages::ALL_CLIENTS],
-            _ => &[],
-        };
+        let listens = purpose == Purpose::Requests && self.events.is_some();
+        let cluster = Arc::clone(&self.cluster);
         let hears = Arc::clone(&self.hears_all_clients);
         let open = move || {
             Box::pin(async move {
+                // Nodes forward ordinary messages, so each of these connections receives them all.
+                let channels: &[&str] =
+                    if listens { &[cluster.name(), messages::ALL_CLIENTS] } else { &[] };
                 let opened = open(&server, owner, channels).await?;
                 if purpose == Purpose::Requests {
                     hears.store(opened.is_subscribed, Ordering::Relaxed);

@@ -71,6 +71,7 @@ scripts! { OF_REDISSON:
 // Not preloaded: these may be resent out of order, and some are rarely needed.
 script! { HELD = "../lua/owner.lua" "../lua/held.lua" }
 script! { LOOK = "../lua/now.lua" "../lua/owner.lua" "../lua/look.lua" }
+script! { PROBE = "../lua/probe.lua" }
 script! { REDISSON_HELD = "../lua/redisson/holder.lua" "../lua/redisson/held.lua" }
 script! { RIGHTS = "../lua/rights.lua" }
 script! { ROUTE = "../lua/route.lua" }
@@ -143,6 +144,7 @@ mod tests {
         let all = OF_DISTLOCK.iter().chain(OF_REDISSON).copied().chain([
             &HELD,
             &LOOK,
+            &PROBE,
             &REDISSON_HELD,
             &REDISSON_REPLACE,
             &REPLACE,

@@ -43,6 +43,7 @@ pub(crate) mod rights;
 mod sharding;
 pub(crate) mod socket;
 pub(crate) mod state;
+mod subscription;
 #[cfg(feature = "rustls")]
 pub(crate) mod tls;
 
@@ -98,7 +99,7 @@ impl Connection {
     /// Whether messages can be told from replies.
     #[cfg(feature = "cluster")]
     pub(crate) fn takes_subscriptions(&self) -> bool {
-        self.dialect == Dialect::Resp3
+        self.dialect == Dialect::Resp3 && !self.server.is(Fact::SendsNoPushes)
     }
 
     /// Like [`send`](Self::send), in the form that a `Channel` returns: boxed, and with the reply

@@ -6,7 +6,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use redis::ConnectionAddr::TcpTls;
-use redis::aio::MultiplexedConnection;
 use tokio::time::{Instant, sleep};
 
 use super::Connection;
@@ -15,6 +14,7 @@ use super::failure::explain;
 use super::in_flight::InFlight;
 use super::introduction::{ServerRole, introduce};
 use super::state::{ConnectionState, Owner, PushReceiver};
+use super::subscription::{Subscription, subscribe};
 use crate::backend::race::first_address;
 use crate::backend::redis::command::error;
 use crate::backend::redis::command::role::Role;
@@ -26,12 +26,13 @@ use crate::util::timeout::each_trip_within;
 /// A new connection, and whether it receives grant notifications.
 pub(crate) struct Opened {
     pub(crate) connection: Arc<Connection>,
-    /// Whether a subscription was requested and the server allowed it.
+    /// Whether a subscription was requested, and a message has arrived on it.
     pub(crate) is_subscribed: bool,
 }
 
 /// Finds the server, connects, signs in, checks the user's rights, loads the scripts, and
-/// subscribes to `channels` if there are any: each round trip within the connect timeout.
+/// subscribes to `channels` if there are any: each round trip within the connect timeout. The
+/// first of them gets a message for a test, so it should not be one for all clients.
 ///
 /// A host name, such as a Kubernetes service, may lead to the master or to a replica. So if it
 /// has led to a replica and to no master, this retries for up to the connect timeout.
@@ -102,32 +103,20 @@ async fn attempt(
     if role? == ServerRole::Replica {
         return Ok(None);
     }
-    let is_subscribed = !channels.is_empty()
-        && dialect == Dialect::Resp3
-        && subscribe(&mut redis, channels, &found.address).await?;
+    let channels = if dialect == Dialect::Resp3 { channels } else { &[] };
+    let subscription = subscribe(server, &mut redis, &state, channels).await;
+    let is_subscribed = match subscription.map_err(|it| error::explain(&it, &found.address))? {
+        Subscription::Heard => true,
+        Subscription::None => false,
+        Subscription::Unheard => {
+            drop((redis, io_task));
+            return Box::pin(attempt(server, found, owner, &[], address)).await;
+        }
+    };
     let (server, refusing_since) = (Arc::clone(server), OnceLock::new());
     let connection =
         Arc::new(Connection { redis, io_task, dialect, refusing_since, state, server });
     Ok(Some(Opened { connection, is_subscribed }))
-}
-
-/// Subscribes, and returns whether the server allowed it. A name that ends in `*` is a pattern.
-async fn subscribe(
-    redis: &mut MultiplexedConnection,
-    channels: &[&str],
-    address: &str,
-) -> StoreResult<bool> {
-    let (patterns, names): (Vec<&str>, Vec<&str>) =
-        channels.iter().partition(|channel| channel.ends_with('*'));
-    let mut subscribed = redis.subscribe(names).await;
-    if subscribed.is_ok() && !patterns.is_empty() {
-        subscribed = redis.psubscribe(patterns).await;
-    }
-    match subscribed {
-        Ok(()) => Ok(true),
-        Err(error) if error::is_forbidden(&error) || error::is_unknown_command(&error) => Ok(false),
-        Err(error) => Err(error::explain(&error, address)),
-    }
 }
 
 fn no_master(found: &FoundServer) -> StoreError {

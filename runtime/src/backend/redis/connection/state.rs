@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use redis::aio::{AsyncPushSender, SendError};
 use redis::{PushInfo, PushKind, Value};
+use tokio::sync::Notify;
 
 use super::in_flight::{InFlight, Sent};
 use crate::backend::redis::command::role::Role;
@@ -25,6 +26,8 @@ pub(crate) struct ConnectionState {
     /// The reason why the connection was closed.
     closed: OnceLock<String>,
     pub(crate) in_flight: Arc<InFlight>,
+    /// Notified of each message that arrives as a push.
+    pub(super) pushed: Notify,
 }
 
 /// Receives the events of a connection. The connection's own code calls these methods, so they must
@@ -44,7 +47,8 @@ impl ConnectionState {
         in_flight: Arc<InFlight>,
     ) -> Self {
         let (address, epoch) = (Arc::clone(&found.address), found.epoch);
-        Self { address, epoch, owner, opened: OnceLock::new(), closed: OnceLock::new(), in_flight }
+        let (opened, closed) = Default::default();
+        Self { address, epoch, owner, opened, closed, in_flight, pushed: Notify::new() }
     }
 
     pub(crate) fn address(&self) -> &str {
@@ -162,6 +166,7 @@ impl AsyncPushSender for PushReceiver {
         match push.kind {
             PushKind::Disconnection => self.0.close("the server or the network ended it"),
             PushKind::Message | PushKind::PMessage | PushKind::SMessage => {
+                self.0.pushed.notify_one();
                 self.0.owner.message(&push.data);
             }
             // The library never unsubscribes.

@@ -55,6 +55,7 @@ impl Workload {
             "LOOK" => (all, vec!["3"]),
             "MOVING_MEMBER" if take == "0" => (vec![lock, holders], vec![member]),
             "MOVING_MEMBER" => (vec![lock, holders], vec![member, renewal]),
+            "PROBE" => (vec![lock], vec![CHANNEL]),
             "RAISE" => (vec![lock, "fence"], vec![alone, self.pick(&["7", "8000000000002047"])]),
             "REDISSON_INSPECT" | "ROUTE" => (vec![lock], vec![]),
             "REDISSON_ISSUE_TOKEN" => (vec![lock, "counter"], vec![alone, take]),

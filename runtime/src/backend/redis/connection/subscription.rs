@@ -1,0 +1,85 @@
+//! Subscribes a new connection, and finds out whether it may carry requests as well.
+//!
+//! Replies are matched to requests by their order. A message that is not marked as a push passes
+//! for a reply, and each later request gets the reply to the one before: the null of a free lock
+//! then grants a held one. So a connection is used only after a message has arrived as a push.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::future::{OptionFuture, join3};
+use redis::aio::MultiplexedConnection;
+use redis::{Pipeline, RedisResult};
+use tokio::task::unconstrained;
+
+use super::state::ConnectionState;
+use crate::backend::redis::command::{error, script};
+use crate::backend::redis::server::{Fact, Server};
+use crate::util::timeout::within;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Subscription {
+    /// A message has arrived as a push.
+    Heard,
+    /// The connection is not subscribed.
+    None,
+    /// It is subscribed, but no push has arrived. It must not be used.
+    Unheard,
+}
+
+/// Subscribes to `channels`, and lets a script publish to the first, in one round trip. A name that
+/// ends in `*` is a pattern. If no push arrives, `server` remembers that.
+pub(super) async fn subscribe(
+    server: &Server,
+    redis: &mut MultiplexedConnection,
+    state: &ConnectionState,
+    channels: &[&str],
+) -> RedisResult<Subscription> {
+    let can_hear = server.publishes() && !server.is(Fact::SendsNoPushes);
+    let Some(first) = channels.first().filter(|_| can_hear) else { return Ok(Subscription::None) };
+    let (patterns, names): (Vec<&str>, Vec<&str>) =
+        channels.iter().partition(|channel| channel.ends_with('*'));
+    let (mut by_name, mut by_pattern, probe) = (redis.clone(), redis.clone(), probe(server, first));
+    // Unconstrained, so that each is sent at its first poll, and in this order.
+    let (named, patterned, published) = unconstrained(join3(
+        by_name.subscribe(names),
+        OptionFuture::from((!patterns.is_empty()).then(|| by_pattern.psubscribe(patterns))),
+        redis.send_packed_commands(&probe, 0, probe.len()),
+    ))
+    .await;
+
+    let mut is_subscribed = false;
+    for outcome in [named].into_iter().chain(patterned) {
+        match outcome {
+            Ok(()) => is_subscribed = true,
+            Err(error) if error::is_forbidden(&error) || error::is_unknown_command(&error) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    if !is_subscribed {
+        return Ok(Subscription::None);
+    }
+    match published?.iter().find_map(error::in_reply) {
+        Some(error) if !error::is_permanent(&error) => return Err(error),
+        // A cluster may still have sharded channels.
+        Some(_) => server.note_publishing_fails(),
+        None if within(LATE_PUSH, pin!(state.pushed.notified())).await.is_some() => {
+            return Ok(Subscription::Heard);
+        }
+        None => _ = server.learn(Fact::SendsNoPushes),
+    }
+    Ok(Subscription::Unheard)
+}
+
+/// Publishes twice. Redis sends the first message before the second reply, so there the outcome
+/// does not depend on timing.
+fn probe(server: &Server, channel: &str) -> Pipeline {
+    let is_node = server.is(Fact::Clustered) || server.is(Fact::Redirects);
+    let mut call = script::PROBE.call(usize::from(!is_node));
+    call.arg((!is_node).then_some("distlock:probe")).arg(channel.replace('*', "distlock"));
+    let call = script::PROBE.call_in_full(&call);
+    redis::pipe().add_command(call.clone()).add_command(call).clone()
+}
+
+/// How long after the replies a push may arrive, on a server that delivers from another thread.
+const LATE_PUSH: Duration = Duration::from_millis(100);
