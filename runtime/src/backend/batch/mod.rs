@@ -30,6 +30,11 @@ mod tests;
 pub(crate) trait Link: Send + Sync + 'static {
     /// Whether the server has answered all requests.
     fn is_idle(&self) -> bool;
+
+    /// Fails once replies may belong to other requests.
+    fn check_in_step(&self) -> StoreResult<()> {
+        Ok(())
+    }
 }
 
 /// A request that can be sent with others like it.
@@ -168,7 +173,9 @@ impl<R: Batched> Batcher<R> {
         };
         // In this order, since the reply must be dropped first.
         let (_leaving, reply) = (Leaving(self), reply);
-        reply.await.unwrap_or_else(|_| Err(runtime_ended()))
+        let reply = reply.await.unwrap_or_else(|_| Err(runtime_ended()))?;
+        // Since the batch was read, a reply in it or before it may have turned out to be a stray.
+        connection.check_in_step().map(|()| reply)
     }
 
     fn join(&self, request: R, may_join: bool) -> Joined<R> {

@@ -89,7 +89,7 @@ impl RedisChannel {
             }
             let request = Request::enter(&lock, lease, connection.server.admission());
             let reply = Box::pin(connection.send(&request)).await?;
-            reply::entered(reply, &lock, connection.address())
+            reply::entered(reply, &lock, connection.state())
         })
     }
 
@@ -104,7 +104,7 @@ impl RedisChannel {
             let request =
                 Request::leave(&lock, Admission { claim, ..connection.server.admission() });
             let reply = Box::pin(connection.send(&request)).await?;
-            reply::left(&reply, connection.address())
+            reply::left(&reply, connection.state())
         })
     }
 
@@ -210,7 +210,7 @@ impl Channel for RedisChannel {
         let connection = Arc::clone(&self.connection);
         Box::pin(async move {
             let reply = connection.send(&request).await?;
-            let (renewed, brought) = reply::brought(&reply, connection.address())?;
+            let (renewed, brought) = reply::brought(&reply, connection.state())?;
             confirm_losses(&connection, &[renewed]).await?;
             Ok((renewed, brought))
         })
@@ -349,7 +349,7 @@ impl PrimaryChannel for RedisChannel {
             // Not pipelined: a script that had to be resent would arrive after the `WAIT`.
             let renewed = renewing.await?;
             let reply = connection.send(&Request::wait(replicas, within)).await?;
-            Ok((renewed, reply::acknowledged(reply, connection.address())?))
+            Ok((renewed, reply::acknowledged(reply, connection.state())?))
         })
     }
 }

@@ -23,7 +23,7 @@ pub(super) async fn page(
 ) -> StoreResult<(HeldLocks, u64)> {
     let format = connection.server.config.format;
     let reply = connection.send(&Request::scan(prefix, cursor, format)).await?;
-    let (keys, next) = admin_reply::scanned(&reply, connection.address())?;
+    let (keys, next) = admin_reply::scanned(&reply, connection.state())?;
     let mut found = Vec::new();
     for keys in keys.chunks(READ_AT_ONCE) {
         found.append(&mut held(connection, keys).await?);
@@ -50,7 +50,7 @@ async fn held(connection: &Arc<Connection>, keys: &[Arc<str>]) -> StoreResult<He
         match connection.send(&Request::held(keys, Declared::None, format)).await {
             // Some providers refuse scripts that do not declare their keys.
             Err(failure) if failure.error.kind == StoreErrorKind::Refused => {}
-            reply => return admin_reply::held(&reply?, keys, connection.address()),
+            reply => return admin_reply::held(&reply?, keys, connection.state()),
         }
     }
     let is_clustered = connection.server.is(Fact::Clustered);
@@ -69,7 +69,7 @@ async fn held(connection: &Arc<Connection>, keys: &[Arc<str>]) -> StoreResult<He
             Err(failure) if is_clustered && failure.error.kind == StoreErrorKind::Refused => {
                 Ok(Vec::new())
             }
-            reply => admin_reply::held(&reply?, &keys, connection.address()),
+            reply => admin_reply::held(&reply?, &keys, connection.state()),
         }
     });
     let parts: StoreResult<Vec<_>> = join_all(scripts).await.into_iter().collect();

@@ -1,5 +1,8 @@
 //! Servers whose messages cannot be told from replies, or do not arrive.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use testkit::{Imitation, Proxy, RedisServer, eventually, patient};
 
 use crate::common::{LONG, LockText, queued_at};
@@ -58,4 +61,33 @@ async fn waiter_polls_where_scripts_cannot_publish() {
     let body = "if ... == 'PUBLISH' then return real('ECHO') end return real(...)";
     let imitation = Imitation::of_calls_in_scripts(server.address(), body);
     waiter_polls_without_a_subscription(&server, &imitation).await;
+}
+
+/// A stray frame gives the null of a free lock to the next acquire, whose lock is held.
+#[tokio::test]
+async fn unexpected_reply_ends_its_connection_and_grants_nothing() {
+    let server = RedisServer::start();
+    let strays = Arc::new(AtomicBool::new(false));
+    let is_due = Arc::clone(&strays);
+    let imitation = Imitation::of_replies(server.address(), move |frame| {
+        let is_due = frame == "_\r\n" && is_due.swap(false, Ordering::SeqCst);
+        if is_due { format!("*1\r\n+stray\r\n{frame}") } else { frame }
+    });
+    let locks = patient(imitation.url()).lease(LONG).connect().await.unwrap();
+    let holder = patient(server.url()).lease(LONG).build().unwrap();
+    let guard = holder.on("held").acquire().await.unwrap();
+    strays.store(true, Ordering::SeqCst);
+
+    let (free, held) = tokio::join!(
+        biased;
+        locks.on("free").retry_errors(LONG).try_acquire(),
+        locks.on("held").retry_errors(LONG).try_acquire()
+    );
+
+    // Both count as unanswered, and are asked again on a new connection.
+    assert!(!strays.load(Ordering::SeqCst));
+    assert!(held.unwrap().is_none(), "a held lock was granted");
+    free.unwrap().unwrap().release().await.unwrap();
+    assert!(!server.run::<bool>(&["EXISTS", "free"]));
+    guard.release().await.unwrap();
 }

@@ -33,7 +33,7 @@ impl Batched for Acquire {
     async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Reply> {
         let request = Request::acquire(&self.lock, self.lease, connection.server.acquire_mode());
         let reply = connection.send_if_served(&request).await?;
-        reply.map(|reply| reply::acquired(reply, connection.address())).transpose()
+        reply.map(|reply| reply::acquired(reply, connection.state())).transpose()
     }
 
     async fn together(
@@ -61,7 +61,7 @@ impl Batched for Acquire {
 /// Reads the reply to a `SET` in a pipeline, which may be an error reply.
 pub(super) fn read_set(reply: Value, connection: &Connection) -> StoreResult<Acquired> {
     let Value::ServerError(error) = reply else {
-        return reply::acquired(reply, connection.address());
+        return reply::acquired(reply, connection.state());
     };
     Err(set_failed(&error.into(), connection))
 }

@@ -84,7 +84,7 @@ async fn transact(
         _ => None,
     };
     let Some(counter) = counter else {
-        return Err(reply::unexpected(&Value::Array(executed), connection.address()));
+        return Err(reply::unexpected(&Value::Array(executed), connection.state()));
     };
     let progress = executed.into_iter().zip(acquires).map(|(reply, acquire)| {
         Ok(match (read_set(reply, connection)?, counter) {
@@ -106,7 +106,7 @@ fn refused(
     connection: &Connection,
 ) -> StoreResult<Vec<StoreResult<Progress>>> {
     let error_in = |reply| error::in_reply(reply).map(|error| set_failed(&error, connection));
-    let unexpected = || reply::unexpected(refusal, connection.address());
+    let unexpected = || reply::unexpected(refusal, connection.state());
     let [multi, sets @ .., counter] = queued else { return Err(unexpected()) };
     if let Some(error) = error_in(multi).or_else(|| error_in(counter)) {
         return Err(error);

@@ -69,11 +69,11 @@ impl Batched for Enter {
         if mode == AcquireMode::Script || server.other_holders.are_expected() {
             let request = Request::enter(lock, *lease, server.admission());
             let reply = connection.send_if_served(&request).await?;
-            return reply.map(|it| reply::entered(it, lock, connection.address())).transpose();
+            return reply.map(|it| reply::entered(it, lock, connection.state())).transpose();
         }
         let request = Request::acquire(lock, *lease, mode);
         let Some(reply) = connection.send_if_served(&request).await? else { return Ok(None) };
-        match reply::acquired(reply, connection.address())? {
+        match reply::acquired(reply, connection.state())? {
             Acquired::HeldBy(holder) if may_have_room(&holder, lock) => {
                 server.other_holders.note_seen();
                 Ok(None)
@@ -89,7 +89,7 @@ impl Batched for Enter {
         let holds: Vec<_> = enters.into_iter().map(|Self(hold)| hold).collect();
         let admission = connection.server.admission();
         let read = |(reply, hold): (Option<Value>, &Renewal)| {
-            reply.map(|it| reply::entered(it, &hold.lock, connection.address())).transpose()
+            reply.map(|it| reply::entered(it, &hold.lock, connection.state())).transpose()
         };
         match send_batch(&connection, GroupStep::Enter, &holds, admission).await {
             Ok(replies) => replies.into_iter().zip(&holds).map(read).collect(),
@@ -111,7 +111,7 @@ impl Batched for Leave {
     async fn alone(self, connection: &Arc<Connection>) -> StoreResult<Self::Reply> {
         let admission = Admission { claim: self.claim, ..connection.server.admission() };
         let reply = connection.send_if_served(&Request::leave(&self.lock, admission)).await?;
-        reply.map(|it| reply::left(&it, connection.address())).transpose()
+        reply.map(|it| reply::left(&it, connection.state())).transpose()
     }
 
     async fn together(
@@ -123,9 +123,8 @@ impl Batched for Leave {
         let admission = Admission { claim, ..connection.server.admission() };
         let holds: Vec<_> =
             leaves.into_iter().map(|leave| Renewal::new(leave.lock, Duration::ZERO)).collect();
-        let read = |reply: Option<Value>| {
-            reply.map(|it| reply::left(&it, connection.address())).transpose()
-        };
+        let read =
+            |reply: Option<Value>| reply.map(|it| reply::left(&it, connection.state())).transpose();
         match send_batch(&connection, GroupStep::Leave, &holds, admission).await {
             Ok(replies) => replies.into_iter().map(read).collect(),
             Err(error) => fail_all(&error, holds.len()),
@@ -140,7 +139,7 @@ pub(crate) async fn renew(
 ) -> StoreResult<Vec<Option<Renewed>>> {
     let replies =
         send_batch(connection, GroupStep::Renew, batch, connection.server.admission()).await?;
-    let read = |reply| reply::renewed_one(&reply, connection.address());
+    let read = |reply| reply::renewed_one(&reply, connection.state());
     replies.into_iter().map(|reply| reply.map(read).transpose()).collect()
 }
 

@@ -7,6 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::connection::Connection;
+use crate::backend::StoreResult;
 use crate::backend::batch::{Batcher, Link};
 
 pub(crate) mod acquire;
@@ -34,5 +35,9 @@ impl fmt::Debug for Batches {
 impl Link for Connection {
     fn is_idle(&self) -> bool {
         self.state().in_flight.under_way() == 0
+    }
+
+    fn check_in_step(&self) -> StoreResult<()> {
+        self.state().check_in_step()
     }
 }

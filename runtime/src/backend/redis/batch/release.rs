@@ -39,7 +39,7 @@ impl Batched for Release {
         let Self { lock, claim } = &self;
         let request = Request::release(slice::from_ref(lock), *claim, Declared::All);
         let Some(reply) = connection.send_if_served(&request).await? else { return Ok(None) };
-        let freed = reply::released_one(&reply, connection.address())?;
+        let freed = reply::released_one(&reply, connection.state())?;
         let_others_in(connection, lock, &freed).await;
         Ok(Some(freed))
     }
@@ -119,9 +119,9 @@ pub(crate) async fn several(
         if locks.len() == 1 {
             vec![Some(reply)]
         } else {
-            reply::of_batch(reply, locks.len(), connection.address())?
+            reply::of_batch(reply, locks.len(), connection.state())?
         }
     };
-    let read = |reply| reply::released_one(&reply, connection.address());
+    let read = |reply| reply::released_one(&reply, connection.state());
     replies.into_iter().map(|reply| reply.map(read).transpose()).collect()
 }

@@ -36,7 +36,7 @@ async fn shared(connection: &Connection, batch: &[Renewal]) -> StoreResult<Vec<R
         }
         let request = Request::renew_in_group(renewal, connection.server.admission());
         let reply = Box::pin(connection.send(&request)).await?;
-        reply::renewed_one(&reply, connection.address())
+        reply::renewed_one(&reply, connection.state())
     });
     join_all(results).await.into_iter().collect()
 }
@@ -65,5 +65,5 @@ async fn exclusive(connection: &Connection, batch: &[Renewal]) -> StoreResult<Ve
 
 async fn by_one_script(connection: &Connection, batch: &[Renewal]) -> StoreResult<Vec<Renewed>> {
     let request = Request::renew(batch, connection.server.config.format, Declared::All);
-    reply::renewed(&connection.send(&request).await?, batch.len(), connection.address())
+    reply::renewed(&connection.send(&request).await?, batch.len(), connection.state())
 }

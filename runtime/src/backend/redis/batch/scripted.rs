@@ -31,7 +31,7 @@ pub(crate) async fn send<T>(
     let is_one_key = holds.windows(2).all(|pair| lock(&pair[0]).key == lock(&pair[1]).key);
     if is_one_key || server.takes_several_locks() {
         return match connection.send(&request(holds, Declared::All)).await {
-            Ok(reply) => reply::of_batch(reply, holds.len(), connection.address()),
+            Ok(reply) => reply::of_batch(reply, holds.len(), connection.state()),
             // A refusal may be about one of the keys, and comes before the script runs.
             Err(failure)
                 if failure.error.kind == StoreErrorKind::Refused
@@ -47,7 +47,7 @@ pub(crate) async fn send<T>(
         && !server.is(Fact::DeclaresKeys)
     {
         return match connection.send(&request(holds, Declared::None)).await {
-            Ok(reply) => reply::of_batch(reply, holds.len(), connection.address()),
+            Ok(reply) => reply::of_batch(reply, holds.len(), connection.state()),
             Err(failure) if failure.is_refusal => {
                 if connection.state().is_open() {
                     server.learn(Fact::DeclaresKeys);

@@ -56,6 +56,6 @@ pub(super) async fn replace(
 ) -> Result<Replaced, RouteError> {
     let request = Request::replace(former, lock, lease);
     let position = router.nodes.order.position(&lock.owner, request.role);
-    let (reply, address) = router.route(slot(lock.key.as_bytes()), &request, position).await?;
-    Ok(admin_reply::replaced(reply, &address)?)
+    let (reply, node) = router.route(slot(lock.key.as_bytes()), &request, position).await?;
+    Ok(admin_reply::replaced(reply, &node)?)
 }

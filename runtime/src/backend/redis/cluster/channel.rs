@@ -3,8 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redis::Value;
-
 use super::admin;
 use super::connection_set::ConnectionSet;
 use super::nodes::Nodes;
@@ -15,6 +13,7 @@ use crate::backend::redis::command::admin_reply;
 use crate::backend::redis::command::fence::FenceKey;
 use crate::backend::redis::command::messages::roll_key;
 use crate::backend::redis::command::reply;
+use crate::backend::redis::command::reply::Reader;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::slot::slot;
 use crate::backend::redis::connection::Connection;
@@ -43,12 +42,12 @@ impl ClusterChannel {
         &self,
         key: &Arc<str>,
         request: Request,
-        read: fn(Value, &str) -> StoreResult<T>,
+        read: Reader<T>,
     ) -> BoxFuture<StoreResult<T>> {
         let (router, key) = (self.0.clone(), Arc::clone(key));
         Box::pin(async move {
-            let (reply, address) = router.route_harmless(&key, &request).await?;
-            read(reply, &address)
+            let (reply, node) = router.route_harmless(&key, &request).await?;
+            read(reply, &node)
         })
     }
 

@@ -29,7 +29,7 @@ impl ClusterRouter {
         let position = self.nodes.order.position(&lock.owner, request.role);
         // Boxed, so that this rare path does not enlarge every request's future.
         match Box::pin(self.route(slot, &request, position)).await {
-            Ok((reply, address)) => Ok(reply::entered(reply, lock, &address)?),
+            Ok((reply, node)) => Ok(reply::entered(reply, lock, &node)?),
             Err(split @ RouteError::Split(_)) => {
                 match Box::pin(self.acquire(lock, lease, position.late())).await? {
                     Acquired::HeldBy(holder) if group::may_have_room(&holder, lock) => Err(split),
@@ -66,7 +66,7 @@ impl ClusterRouter {
     ) -> Result<Released, RouteError> {
         let request = Request::leave(lock, Admission { claim, ..self.admission() });
         match self.route(slot(lock.key.as_bytes()), &request, position).await {
-            Ok((reply, address)) => Ok(reply::left(&reply, &address)?),
+            Ok((reply, node)) => Ok(reply::left(&reply, &node)?),
             Err(RouteError::Split(_)) => {
                 Ok(self.release_without_queue(lock, claim, position.late()).await?.released)
             }
@@ -80,7 +80,7 @@ impl ClusterRouter {
         request: &Request,
     ) -> Result<(Renewed, usize), RouteError> {
         let position = self.nodes.order.position(&holder.owner, request.role);
-        let (reply, address) = self.route(slot(holder.key.as_bytes()), request, position).await?;
-        Ok(reply::brought(&reply, &address)?)
+        let (reply, node) = self.route(slot(holder.key.as_bytes()), request, position).await?;
+        Ok(reply::brought(&reply, &node)?)
     }
 }

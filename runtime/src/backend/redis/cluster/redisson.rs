@@ -3,11 +3,10 @@
 
 use std::time::Duration;
 
-use redis::Value;
-
 use super::channel::ClusterChannel;
 use super::router::{ClusterRouter, Reply, RouteError};
 use super::send_order::SendPosition;
+use crate::backend::redis::command::reply::Reader;
 use crate::backend::redis::command::reply::issued;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::role::Role;
@@ -38,7 +37,7 @@ impl Deployment for InCluster {
         &self,
         lock: &Lock,
         request: Request,
-        read: fn(Value, &str) -> StoreResult<T>,
+        read: Reader<T>,
     ) -> BoxFuture<StoreResult<T>> {
         let (router, lock) = (self.router().clone(), lock.clone());
         Box::pin(async move {
@@ -70,7 +69,7 @@ impl Deployment for InCluster {
             let contenders = &router.nodes.cluster().contenders;
             contenders.add(&lock, keep);
             let (reply, node) = send(&router, &lock.key, &request, position).await?;
-            let hears = || subscription.is_some_and(|it| it.hears(&node));
+            let hears = || subscription.is_some_and(|it| it.hears(node.address()));
             Ok(contenders.answered(&lock, reply::holder(reply, &node)?, hears))
         })
     }

@@ -88,7 +88,7 @@ async fn renew_together(connection: &Connection, batch: &[Renewal]) -> StoreResu
         }
     };
     let replies = scripted::send(connection, batch, |it| &it.lock, Role::Harmless, request).await?;
-    let read = |reply| reply::renewed_one(&reply, connection.address());
+    let read = |reply| reply::renewed_one(&reply, connection.state());
     replies.into_iter().map(|reply| reply.map_or(Ok(Renewed::Unanswered), read)).collect()
 }
 
@@ -99,7 +99,7 @@ async fn renew_alone(
 ) -> Result<(Renewed, Arc<str>), RouteError> {
     let send = |request: Request| async move {
         let (reply, node) = router.route_harmless(&renewal.lock.key, &request).await?;
-        Ok::<_, RouteError>((reply::renewed_one(&reply, &node)?, node))
+        Ok::<_, RouteError>((reply::renewed_one(&reply, &node)?, node.address().into()))
     };
     if is_shared(renewal) {
         match send(Request::renew_in_group(renewal, router.admission())).await {

@@ -55,7 +55,7 @@ async fn wait(
     let request = Request::wait(replicas, within);
     let position = router.nodes.order.position("", request.role);
     match router.send(connection, &request, position).await? {
-        Outcome::Executed((reply, address)) => Ok(reply::acknowledged(reply, &address)?),
+        Outcome::Executed((reply, node)) => Ok(reply::acknowledged(reply, &node)?),
         Outcome::Redirected(_) => Err(lost(&connection.server.name).into()),
     }
 }

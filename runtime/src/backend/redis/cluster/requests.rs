@@ -70,8 +70,8 @@ impl ClusterRouter {
     ) -> Result<Acquired, RouteError> {
         let slot = slot(lock.key.as_bytes());
         let request = Request::acquire(lock, lease, self.server(slot)?.acquire_mode());
-        let (reply, address) = self.route(slot, &request, position).await?;
-        Ok(reply::acquired(reply, &address)?)
+        let (reply, node) = self.route(slot, &request, position).await?;
+        Ok(reply::acquired(reply, &node)?)
     }
 
     pub(super) async fn contend(
@@ -92,7 +92,7 @@ impl ClusterRouter {
         };
         match self.route(slot, &request, position).await {
             Ok((reply, node)) => {
-                let is_heard = subscription.is_none_or(|it| it.hears(&node));
+                let is_heard = subscription.is_none_or(|it| it.hears(node.address()));
                 Ok(match reply::contended(reply, &node)? {
                     // The subscription would miss this node's grant. The next attempt resubscribes.
                     Contended::Queued { holder, remaining, .. } if !is_heard => {
@@ -136,7 +136,7 @@ impl ClusterRouter {
         let request = Request::issue_token(lock, FenceKey::in_slot_of(&lock.key), take);
         let position = self.nodes.order.position(&lock.owner, request.role);
         match self.route(slot(lock.key.as_bytes()), &request, position).await {
-            Ok((reply, address)) => Ok(reply::issued(reply, &address)?),
+            Ok((reply, node)) => Ok(reply::issued(reply, &node)?),
             Err(RouteError::Split(_)) => {
                 let position = position.late();
                 self.in_time(self.issue_token_in_steps(lock, take, position)).await
@@ -163,8 +163,8 @@ impl ClusterRouter {
         }
         let slot = slot(lock.key.as_bytes());
         let request = Request::next_token(FenceKey::Slot(slot));
-        let (reply, address) = self.route(slot, &request, position).await?;
-        let issued = Issued::Token(reply::next_token(&reply, &address)?);
+        let (reply, node) = self.route(slot, &request, position).await?;
+        let issued = Issued::Token(reply::next_token(&reply, &node)?);
         Ok(match self.inspect(&lock.key).await? {
             None => Issued::Gone,
             Some(holder) if holder.owner == lock.owner => issued,
@@ -183,8 +183,8 @@ impl ClusterRouter {
         }
         let request = Request::release(std::slice::from_ref(lock), claim, Declared::All);
         match self.route(slot, &request, position).await {
-            Ok((reply, address)) => {
-                let freed = reply::released_one(&reply, &address)?;
+            Ok((reply, node)) => {
+                let freed = reply::released_one(&reply, &node)?;
                 self.let_others_in(lock, &freed, position).await;
                 Ok(freed)
             }
@@ -203,9 +203,8 @@ impl ClusterRouter {
         position: SendPosition<'_>,
     ) -> Result<Freed, RouteError> {
         let release = async |request| -> Result<Freed, RouteError> {
-            let (reply, address) =
-                self.route(slot(lock.key.as_bytes()), &request, position).await?;
-            Ok(reply::released_one(&reply, &address)?)
+            let (reply, node) = self.route(slot(lock.key.as_bytes()), &request, position).await?;
+            Ok(reply::released_one(&reply, &node)?)
         };
         let mut freed = release(Request::release_alone(lock)).await?;
         if freed.released == Released::Taken && !lock.kind.is_exclusive() {
@@ -237,13 +236,13 @@ impl ClusterRouter {
     pub(super) async fn inspect(&self, key: &Arc<str>) -> Result<Option<Holder>, RouteError> {
         let (slot, request) = (slot(key.as_bytes()), Request::inspect(key));
         let position = self.nodes.order.position("", request.role);
-        let (reply, address) = match self.route(slot, &request, position).await {
+        let (reply, node) = match self.route(slot, &request, position).await {
             Err(RouteError::Split(_)) => {
                 self.route(slot, &Request::inspect_alone(key), position.late()).await?
             }
             answer => answer?,
         };
-        Ok(reply::holder(reply, &address)?)
+        Ok(reply::holder(reply, &node)?)
     }
 }
 

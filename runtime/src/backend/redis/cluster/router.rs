@@ -20,6 +20,7 @@ use crate::backend::redis::command::group::Admission;
 use crate::backend::redis::command::request::Request;
 use crate::backend::redis::command::slot::slot;
 use crate::backend::redis::connection::Connection;
+use crate::backend::redis::connection::state::ConnectionState;
 use crate::backend::redis::server::Server;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::timeout::{READING_TIME, within};
@@ -31,8 +32,8 @@ pub(super) struct ClusterRouter {
     pub(super) connections: Arc<ConnectionSet>,
 }
 
-/// A reply, and the name of the node that gave it.
-pub(super) type Reply = (Value, Arc<str>);
+/// A reply, and the connection that it came from.
+pub(super) type Reply = (Value, Arc<ConnectionState>);
 
 /// Why a routed request failed.
 #[derive(Debug)]
@@ -136,7 +137,7 @@ impl ClusterRouter {
         let sent = position.send(connection.send(request)).await;
         let failure = match sent.unwrap_or_else(|| Err(overtaken().into())) {
             Ok(reply) => {
-                return Ok(Outcome::Executed((reply, Arc::clone(&connection.server.name))));
+                return Ok(Outcome::Executed((reply, Arc::clone(connection.state()))));
             }
             Err(failure) => failure,
         };

@@ -67,8 +67,8 @@ pub(super) struct Subscription {
 
 impl Subscription {
     /// Whether this subscription is still open, and is on `node`.
-    pub(super) fn hears(&self, node: &Arc<str>) -> bool {
-        self.connection.state().is_open() && self.connection.server.name == *node
+    pub(super) fn hears(&self, node: &str) -> bool {
+        self.connection.state().is_open() && self.connection.address() == node
     }
 }
 

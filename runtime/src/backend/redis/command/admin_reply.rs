@@ -6,14 +6,15 @@ use std::sync::Arc;
 use redis::Value;
 
 use super::reply::{foreign, info_field, remaining, text, unexpected};
+use crate::backend::redis::connection::state::ConnectionState;
 use crate::backend::roll_call::Traffic;
-use crate::backend::{Holder, Occupancy, Replaced, StoreResult};
+use crate::backend::{Holder, Occupancy, Replaced, StoreError, StoreResult};
 
 /// The holders and waiters of a lock.
-pub(crate) fn occupancy(reply: Value, address: &str) -> StoreResult<Occupancy> {
+pub(crate) fn occupancy(reply: Value, from: &ConnectionState) -> StoreResult<Occupancy> {
     match reply {
-        Value::Int(3) => Err(foreign(address)),
-        reply => read(&reply, address, |reply| {
+        Value::Int(3) => Err(foreign(from)),
+        reply => read(&reply, from, |reply| {
             let [Value::Array(holders), Value::Array(waiting), Value::Int(total)] = parts(reply)?
             else {
                 return None;
@@ -29,12 +30,12 @@ pub(crate) fn occupancy(reply: Value, address: &str) -> StoreResult<Occupancy> {
 
 /// The keys of a `SCAN` reply, and the next cursor: 0 after the last page. Skips keys that are not
 /// UTF-8, since they cannot be locks.
-pub(crate) fn scanned(reply: &Value, address: &str) -> StoreResult<(Vec<Arc<str>>, u64)> {
-    let Some([cursor, keys]) = parts(reply) else { return Err(unexpected(reply, address)) };
+pub(crate) fn scanned(reply: &Value, from: &ConnectionState) -> StoreResult<(Vec<Arc<str>>, u64)> {
+    let Some([cursor, keys]) = parts(reply) else { return Err(unexpected(reply, from)) };
     let (Value::BulkString(digits), Value::Array(keys)) = (cursor, keys) else {
-        return Err(unexpected(cursor, address));
+        return Err(unexpected(cursor, from));
     };
-    let Ok(next) = text(digits).parse() else { return Err(unexpected(cursor, address)) };
+    let Ok(next) = text(digits).parse() else { return Err(unexpected(cursor, from)) };
     let texts = keys.iter().filter_map(|key| match key {
         Value::BulkString(key) => from_utf8(key).ok(),
         _ => None,
@@ -43,31 +44,33 @@ pub(crate) fn scanned(reply: &Value, address: &str) -> StoreResult<(Vec<Arc<str>
 }
 
 /// The lines of the answers to a roll call.
-pub(crate) fn roll(reply: Value, address: &str) -> StoreResult<Vec<Arc<str>>> {
+pub(crate) fn roll(reply: Value, from: &ConnectionState) -> StoreResult<Vec<Arc<str>>> {
     match reply {
         Value::Array(lines) => Ok(lines.iter().filter_map(owner).collect()),
-        reply => Err(unexpected(&reply, address)),
+        reply => Err(unexpected(&reply, from)),
     }
 }
 
 /// The number of socket reads that the server has processed. The number of commands would not do:
 /// it includes the commands in the listing's own scripts.
 #[expect(clippy::needless_pass_by_value, reason = "all readers of replies have this signature")]
-pub(crate) fn traffic(reply: Value, address: &str) -> StoreResult<Traffic> {
+pub(crate) fn traffic(reply: Value, from: &ConnectionState) -> StoreResult<Traffic> {
     let statistics: String = redis::from_redis_value_ref(&reply).unwrap_or_default();
     let reads = info_field(&statistics, "total_reads_processed:").and_then(|it| it.parse().ok());
-    Ok(Traffic {
-        server: address.into(),
-        requests: reads.ok_or_else(|| unexpected(&reply, address))?,
-    })
+    let uncounted = || StoreError::transient(format!("redis at {from} does not count its reads"));
+    Ok(Traffic { server: from.address().into(), requests: reads.ok_or_else(uncounted)? })
 }
 
 /// Keys of locks, each with its holders.
 pub(crate) type HeldLocks = Vec<(Arc<str>, Vec<Holder>)>;
 
 /// The locks among the requested `keys`. Each has exactly one holder: the value under its key.
-pub(crate) fn held(reply: &Value, keys: &[Arc<str>], address: &str) -> StoreResult<HeldLocks> {
-    read(reply, address, |reply| {
+pub(crate) fn held(
+    reply: &Value,
+    keys: &[Arc<str>],
+    from: &ConnectionState,
+) -> StoreResult<HeldLocks> {
+    read(reply, from, |reply| {
         let mut locks = Vec::new();
         for entry in parts(reply)?.chunks(3) {
             let [Value::Int(position), rest @ ..] = entry else { return None };
@@ -80,11 +83,11 @@ pub(crate) fn held(reply: &Value, keys: &[Arc<str>], address: &str) -> StoreResu
     })
 }
 
-pub(crate) fn replaced(reply: Value, address: &str) -> StoreResult<Replaced> {
+pub(crate) fn replaced(reply: Value, from: &ConnectionState) -> StoreResult<Replaced> {
     match reply {
         Value::Int(2) => Ok(Replaced::Gone),
-        Value::Int(3) => Err(foreign(address)),
-        reply => read(&reply, address, |reply| match parts(reply)? {
+        Value::Int(3) => Err(foreign(from)),
+        reply => read(&reply, from, |reply| match parts(reply)? {
             [holder] => owner(holder).map(Replaced::HeldBy),
             [_, Value::Int(left_ms)] => Some(Replaced::Done { remaining: remaining(*left_ms) }),
             _ => None,
@@ -92,8 +95,12 @@ pub(crate) fn replaced(reply: Value, address: &str) -> StoreResult<Replaced> {
     }
 }
 
-fn read<T>(reply: &Value, address: &str, read: impl FnOnce(&Value) -> Option<T>) -> StoreResult<T> {
-    read(reply).ok_or_else(|| unexpected(reply, address))
+fn read<T>(
+    reply: &Value,
+    from: &ConnectionState,
+    read: impl FnOnce(&Value) -> Option<T>,
+) -> StoreResult<T> {
+    read(reply).ok_or_else(|| unexpected(reply, from))
 }
 
 fn parts(reply: &Value) -> Option<&[Value]> {

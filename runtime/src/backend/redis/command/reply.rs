@@ -7,28 +7,32 @@ use redis::Value;
 
 #[cfg(feature = "cluster")]
 use super::fence::{self, CounterReply};
+use crate::backend::redis::connection::state::ConnectionState;
 use crate::backend::{
     Acquired, Contended, Freed, Holder, Issued, Lock, Released, Renewed, StoreError,
     StoreErrorKind, StoreResult, contender_of,
 };
 use crate::util::instance::is_owner;
 
-pub(crate) fn acquired(reply: Value, address: &str) -> StoreResult<Acquired> {
+/// Reads a reply that came from a connection.
+pub(crate) type Reader<T> = fn(Value, &ConnectionState) -> StoreResult<T>;
+
+pub(crate) fn acquired(reply: Value, from: &ConnectionState) -> StoreResult<Acquired> {
     match reply {
         Value::Nil => Ok(Acquired::Granted),
         Value::BulkString(holder) => Ok(Acquired::HeldBy(text(&holder))),
-        other => Err(unexpected(&other, address)),
+        other => Err(unexpected(&other, from)),
     }
 }
 
-pub(crate) fn contended(reply: Value, address: &str) -> StoreResult<Contended> {
+pub(crate) fn contended(reply: Value, from: &ConnectionState) -> StoreResult<Contended> {
     let places = match reply {
         Value::Int(1) => return Ok(Contended::Granted),
         Value::Int(2) => return Ok(Contended::Mine),
-        Value::Int(3) => return Err(foreign(address)),
-        Value::BulkString(value) => return Err(without_ttl(&text(&value), address)),
+        Value::Int(3) => return Err(foreign(from)),
+        Value::BulkString(value) => return Err(without_ttl(&text(&value), from)),
         Value::Array(places) => places,
-        other => return Err(unexpected(&other, address)),
+        other => return Err(unexpected(&other, from)),
     };
     match places.as_slice() {
         [Value::BulkString(holder), Value::Int(remaining_ms), Value::Int(ahead)] => {
@@ -38,36 +42,36 @@ pub(crate) fn contended(reply: Value, address: &str) -> StoreResult<Contended> {
                 ahead: usize::try_from(*ahead).unwrap_or(0),
             })
         }
-        _ => Err(unexpected(&Value::Array(places), address)),
+        _ => Err(unexpected(&Value::Array(places), from)),
     }
 }
 
 /// Parses the reply to `Request::enter`.
-pub(crate) fn entered(reply: Value, lock: &Lock, address: &str) -> StoreResult<Acquired> {
-    Ok(contended(reply, address)?.into_acquired(lock))
+pub(crate) fn entered(reply: Value, lock: &Lock, from: &ConnectionState) -> StoreResult<Acquired> {
+    Ok(contended(reply, from)?.into_acquired(lock))
 }
 
 /// Parses the reply to `Request::leave`.
-pub(crate) fn left(reply: &Value, address: &str) -> StoreResult<Released> {
-    Ok(released_one(reply, address)?.released)
+pub(crate) fn left(reply: &Value, from: &ConnectionState) -> StoreResult<Released> {
+    Ok(released_one(reply, from)?.released)
 }
 
 /// Parses the reply to `Request::bring_along`.
-pub(crate) fn brought(reply: &Value, address: &str) -> StoreResult<(Renewed, usize)> {
+pub(crate) fn brought(reply: &Value, from: &ConnectionState) -> StoreResult<(Renewed, usize)> {
     if let Value::Array(parts) = reply
         && let [code, Value::Int(brought)] = parts.as_slice()
         && let Ok(brought) = usize::try_from(*brought)
     {
-        return Ok((renewed_one(code, address)?, brought));
+        return Ok((renewed_one(code, from)?, brought));
     }
-    Err(unexpected(reply, address))
+    Err(unexpected(reply, from))
 }
 
 /// Splits the reply of a script for several holds. `None` for a request that has failed.
 pub(crate) fn of_batch(
     reply: Value,
     count: usize,
-    address: &str,
+    from: &ConnectionState,
 ) -> StoreResult<Vec<Option<Value>>> {
     match reply {
         Value::Int(1) => Ok(vec![Some(reply); count]),
@@ -75,7 +79,7 @@ pub(crate) fn of_batch(
             let is_done = |answer: &Value| !matches!(answer, Value::Int(0));
             Ok(answers.into_iter().map(|answer| Some(answer).filter(is_done)).collect())
         }
-        other => Err(unexpected(&other, address)),
+        other => Err(unexpected(&other, from)),
     }
 }
 
@@ -84,39 +88,43 @@ pub(crate) fn served<T>(reply: Option<T>) -> StoreResult<T> {
     reply.ok_or_else(|| StoreError::unavailable("redis did not execute the request"))
 }
 
-pub(crate) fn issued(reply: Value, address: &str) -> StoreResult<Issued> {
+pub(crate) fn issued(reply: Value, from: &ConnectionState) -> StoreResult<Issued> {
     match reply {
         Value::BulkString(holder) => Ok(Issued::HeldBy(text(&holder))),
         Value::Int(token) if token > 0 => Ok(Issued::Token(token.unsigned_abs())),
         Value::Nil => Ok(Issued::Gone),
-        other => Err(unexpected(&other, address)),
+        other => Err(unexpected(&other, from)),
     }
 }
 
 /// Parses the reply to `Request::next_token`.
 #[cfg(feature = "cluster")]
-pub(crate) fn next_token(reply: &Value, address: &str) -> StoreResult<u64> {
-    let Value::BulkString(id) = reply else { return Err(unexpected(reply, address)) };
+pub(crate) fn next_token(reply: &Value, from: &ConnectionState) -> StoreResult<u64> {
+    let Value::BulkString(id) = reply else { return Err(unexpected(reply, from)) };
     match fence::counter_reply(id) {
         Some(CounterReply::Token(token)) => Ok(token),
         Some(CounterReply::Unready) => Err(StoreError::transient(format!(
-            "the clock of redis at {address} is too far behind to issue a fencing token"
+            "the clock of redis at {from} is too far behind to issue a fencing token"
         ))),
-        None => Err(unexpected(reply, address)),
+        None => Err(unexpected(reply, from)),
     }
 }
 
 /// Parses exactly `count` answers or fails, since a missing answer would shift the others.
-pub(crate) fn renewed(reply: &Value, count: usize, address: &str) -> StoreResult<Vec<Renewed>> {
+pub(crate) fn renewed(
+    reply: &Value,
+    count: usize,
+    from: &ConnectionState,
+) -> StoreResult<Vec<Renewed>> {
     let codes = reply.as_sequence().filter(|codes| codes.len() == count);
     let all = codes.and_then(|codes| codes.iter().map(renewal_found).collect());
-    all.ok_or_else(|| unexpected(reply, address))
+    all.ok_or_else(|| unexpected(reply, from))
 }
 
 /// Parses the reply to a single renewal. The scripts for exclusive holds wrap it in an array.
-pub(crate) fn renewed_one(reply: &Value, address: &str) -> StoreResult<Renewed> {
+pub(crate) fn renewed_one(reply: &Value, from: &ConnectionState) -> StoreResult<Renewed> {
     let code = if let Some([code]) = reply.as_sequence() { code } else { reply };
-    renewal_found(code).ok_or_else(|| unexpected(reply, address))
+    renewal_found(code).ok_or_else(|| unexpected(reply, from))
 }
 
 fn renewal_found(code: &Value) -> Option<Renewed> {
@@ -130,8 +138,8 @@ fn renewal_found(code: &Value) -> Option<Renewed> {
 }
 
 /// Parses the reply to a single release, which is not wrapped in an array.
-pub(crate) fn released_one(reply: &Value, address: &str) -> StoreResult<Freed> {
-    release_found(reply).ok_or_else(|| unexpected(reply, address))
+pub(crate) fn released_one(reply: &Value, from: &ConnectionState) -> StoreResult<Freed> {
+    release_found(reply).ok_or_else(|| unexpected(reply, from))
 }
 
 fn release_found(answer: &Value) -> Option<Freed> {
@@ -147,25 +155,25 @@ fn release_found(answer: &Value) -> Option<Freed> {
 }
 
 /// Parses the reply to `WAIT`: the number of replicas that acknowledged.
-pub(crate) fn acknowledged(reply: Value, address: &str) -> StoreResult<u32> {
+pub(crate) fn acknowledged(reply: Value, from: &ConnectionState) -> StoreResult<u32> {
     match reply {
         Value::Int(count) => Ok(u32::try_from(count).unwrap_or(0)),
-        other => Err(unexpected(&other, address)),
+        other => Err(unexpected(&other, from)),
     }
 }
 
-pub(crate) fn woken(reply: Value, address: &str) -> StoreResult<bool> {
+pub(crate) fn woken(reply: Value, from: &ConnectionState) -> StoreResult<bool> {
     match reply {
         Value::Int(told) => Ok(told != 0),
-        other => Err(unexpected(&other, address)),
+        other => Err(unexpected(&other, from)),
     }
 }
 
-pub(crate) fn holder(reply: Value, address: &str) -> StoreResult<Option<Holder>> {
+pub(crate) fn holder(reply: Value, from: &ConnectionState) -> StoreResult<Option<Holder>> {
     let Value::Array(parts) = reply else {
         return match reply {
             Value::Nil => Ok(None),
-            other => Err(unexpected(&other, address)),
+            other => Err(unexpected(&other, from)),
         };
     };
     match parts.as_slice() {
@@ -173,11 +181,11 @@ pub(crate) fn holder(reply: Value, address: &str) -> StoreResult<Option<Holder>>
             let owner = text(owner);
             // A string without TTL is a lock only if it is an owner string whose TTL was removed.
             if *remaining_ms == -1 && !is_owner(contender_of(&owner)) {
-                return Err(without_ttl(&owner, address));
+                return Err(without_ttl(&owner, from));
             }
             Ok(Some(Holder { owner, remaining: remaining(*remaining_ms) }))
         }
-        _ => Err(unexpected(&Value::Array(parts), address)),
+        _ => Err(unexpected(&Value::Array(parts), from)),
     }
 }
 
@@ -210,11 +218,11 @@ fn millis(remaining_ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(remaining_ms).unwrap_or(0))
 }
 
-pub(super) fn foreign(address: &str) -> StoreError {
+pub(super) fn foreign(from: &ConnectionState) -> StoreError {
     StoreError::new(
         StoreErrorKind::Foreign,
         format!(
-            "at redis {address} the key holds a string without TTL or a value of another type, \
+            "at redis {from} the key holds a string without TTL or a value of another type, \
              not a lock: give another library's lock a TTL, write redisson+ before the URL for a \
              Redisson lock, or choose another key"
         ),
@@ -223,19 +231,21 @@ pub(super) fn foreign(address: &str) -> StoreError {
 
 /// The error for a string without TTL. Quotes the value only if it looks like a lock token, since
 /// anything else may be user data.
-fn without_ttl(value: &str, address: &str) -> StoreError {
+fn without_ttl(value: &str, from: &ConnectionState) -> StoreError {
     if !is_hex_id(value) {
-        return foreign(address);
+        return foreign(from);
     }
     let text = format!(
-        "at redis {address} the key holds {value:?} without TTL, like a redis-py lock without a \
+        "at redis {from} the key holds {value:?} without TTL, like a redis-py lock without a \
          timeout: give that lock a timeout, so that this client can wait for it"
     );
     StoreError::new(StoreErrorKind::Foreign, text)
 }
 
-pub(crate) fn unexpected(reply: &Value, address: &str) -> StoreError {
-    StoreError::transient(format!("redis at {address} sent an unexpected reply: {reply:?}"))
+/// Ends the connection: the reply may be another request's, and so may all later ones.
+pub(crate) fn unexpected(reply: &Value, from: &ConnectionState) -> StoreError {
+    from.close_out_of_step();
+    StoreError::transient(format!("redis at {from} sent an unexpected reply: {reply:?}"))
 }
 
 #[cfg(test)]
@@ -245,18 +255,21 @@ mod tests {
     #[test]
     fn an_owner_of_another_program_may_be_any_bytes() {
         let reply = Value::BulkString(vec![b'x', 0xFF]);
-        assert_eq!(acquired(reply, "h:1").unwrap(), Acquired::HeldBy("x\u{FFFD}".into()));
+        assert_eq!(
+            acquired(reply, &ConnectionState::unconnected()).unwrap(),
+            Acquired::HeldBy("x\u{FFFD}".into())
+        );
     }
 
     #[test]
     fn a_batch_is_answered_in_whole_or_not_at_all() {
         let codes = |codes: &[i64]| Value::Array(codes.iter().copied().map(Value::Int).collect());
         assert_eq!(
-            renewed(&codes(&[1, 2, 3, 4]), 4, "h:1").unwrap(),
+            renewed(&codes(&[1, 2, 3, 4]), 4, &ConnectionState::unconnected()).unwrap(),
             [Renewed::Renewed, Renewed::Gone, Renewed::Taken, Renewed::Foreign]
         );
         for (reply, count) in [(codes(&[1]), 2), (codes(&[1, 9]), 2), (Value::Nil, 1)] {
-            let error = renewed(&reply, count, "h:1").unwrap_err();
+            let error = renewed(&reply, count, &ConnectionState::unconnected()).unwrap_err();
             assert_eq!(error.kind, StoreErrorKind::Unavailable);
         }
     }
@@ -264,7 +277,10 @@ mod tests {
     #[test]
     fn a_value_without_ttl_is_no_lock() {
         let reply = |ttl| Value::Array(vec![Value::BulkString(b"x".to_vec()), Value::Int(ttl)]);
-        let remaining = |ttl| holder(reply(ttl), "h:1").map(|holder| holder.unwrap().remaining);
+        let remaining = |ttl| {
+            holder(reply(ttl), &ConnectionState::unconnected())
+                .map(|holder| holder.unwrap().remaining)
+        };
         assert_eq!(remaining(-1).unwrap_err().kind, StoreErrorKind::Foreign);
         assert_eq!(remaining(-2).unwrap(), Duration::ZERO);
         assert_eq!(remaining(1500).unwrap(), Duration::from_millis(1500));

@@ -25,6 +25,7 @@ use self::dial::Dialect;
 use self::io_task::IoTask;
 use self::state::{ConnectionState, UnderWay};
 use super::command::error::{self, Redirect};
+use super::command::reply::Reader;
 use super::command::request::Request;
 use super::command::role::Role;
 use super::server::{Fact, Server};
@@ -107,10 +108,10 @@ impl Connection {
     pub(crate) fn request<T: 'static>(
         self: &Arc<Self>,
         request: Request,
-        read: fn(Value, &str) -> StoreResult<T>,
+        read: Reader<T>,
     ) -> BoxFuture<StoreResult<T>> {
         let connection = Arc::clone(self);
-        Box::pin(async move { read(connection.send(&request).await?, connection.address()) })
+        Box::pin(async move { read(connection.send(&request).await?, connection.state()) })
     }
 
     /// Sends `request` at the first poll, and waits for the reply. Redirects are returned in the

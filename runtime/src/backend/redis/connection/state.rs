@@ -25,6 +25,8 @@ pub(crate) struct ConnectionState {
     opened: OnceLock<()>,
     /// The reason why the connection was closed.
     closed: OnceLock<String>,
+    /// Set once replies may no longer belong to their requests.
+    out_of_step: OnceLock<()>,
     pub(crate) in_flight: Arc<InFlight>,
     /// Notified of each message that arrives as a push.
     pub(super) pushed: Notify,
@@ -47,8 +49,17 @@ impl ConnectionState {
         in_flight: Arc<InFlight>,
     ) -> Self {
         let (address, epoch) = (Arc::clone(&found.address), found.epoch);
-        let (opened, closed) = Default::default();
-        Self { address, epoch, owner, opened, closed, in_flight, pushed: Notify::new() }
+        let (opened, closed, out_of_step) = Default::default();
+        Self {
+            address,
+            epoch,
+            owner,
+            opened,
+            closed,
+            out_of_step,
+            in_flight,
+            pushed: Notify::new(),
+        }
     }
 
     pub(crate) fn address(&self) -> &str {
@@ -67,10 +78,20 @@ impl ConnectionState {
     /// Fails once the connection is closed.
     pub(crate) fn check(&self) -> StoreResult<()> {
         self.closed.get().map_or(Ok(()), |reason| {
+            self.check_in_step()?;
             let message =
                 format!("the connection to redis at {} was closed: {reason}", self.address);
             Err(StoreError::unavailable(message))
         })
+    }
+
+    /// Fails once replies may no longer belong to their requests.
+    pub(crate) fn check_in_step(&self) -> StoreResult<()> {
+        if self.out_of_step.get().is_none() {
+            return Ok(());
+        }
+        let message = format!("redis at {self} sent an unexpected reply to another request");
+        Err(StoreError::transient(message))
     }
 
     /// Registers a request that is being sent. Fails once the connection is closed.
@@ -93,6 +114,12 @@ impl ConnectionState {
         }
     }
 
+    /// Closes the connection after an unexpected reply. Requests in flight count as unanswered.
+    pub(crate) fn close_out_of_step(&self) {
+        self.out_of_step.get_or_init(|| ());
+        self.close("it sent an unexpected reply");
+    }
+
     /// Closes the connection if a later failover made `found` the master.
     #[cfg(feature = "sentinel")]
     pub(crate) fn close_if_replaced_by(&self, found: &FoundServer) {
@@ -108,6 +135,27 @@ impl ConnectionState {
             true => StoreError::transient(message),
             false => StoreError::unavailable(message),
         }
+    }
+}
+
+#[cfg(test)]
+impl ConnectionState {
+    /// For tests that only parse replies.
+    pub(crate) fn unconnected() -> Self {
+        struct Nobody;
+        impl Owner for Nobody {
+            fn closed(&self, _connection: &ConnectionState) {}
+        }
+        let info = "redis://h:1".parse().unwrap();
+        let found = FoundServer { info, address: "h:1".into(), epoch: 0 };
+        Self::new(&found, Arc::new(Nobody), InFlight::new(std::time::Duration::ZERO))
+    }
+}
+
+/// The server's address.
+impl fmt::Display for ConnectionState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.address)
     }
 }
 
@@ -132,6 +180,7 @@ impl UnderWay<'_> {
     /// Waits for `reply`, until the request times out.
     pub(crate) async fn wait<F: Future>(&self, reply: Pin<&mut F>) -> StoreResult<F::Output> {
         let reply = self.state.in_flight.within_limit(self.sent, reply).await;
+        self.state.check_in_step()?;
         // If the connection was closed in the meantime, that is the more useful error.
         reply.ok_or_else(|| self.state.check().err().unwrap_or_else(|| self.state.silent()))
     }

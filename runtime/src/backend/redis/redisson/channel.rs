@@ -4,9 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use redis::Value;
-
 use super::reply;
+use crate::backend::redis::command::reply::Reader;
 use crate::backend::redis::command::request::Request;
 use crate::backend::roll_call::RollCallChannel;
 use crate::backend::{
@@ -27,7 +26,7 @@ pub(crate) trait Deployment: fmt::Debug + Send + Sync + 'static {
         &self,
         lock: &Lock,
         request: Request,
-        read: fn(Value, &str) -> StoreResult<T>,
+        read: Reader<T>,
     ) -> BoxFuture<StoreResult<T>>;
 
     fn contend(

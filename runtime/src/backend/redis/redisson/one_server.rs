@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redis::Value;
-
 use super::channel::{Deployment, RedissonChannel};
 use super::contenders::Contenders;
 use super::names::{channel_of, token_of};
 use super::reply;
 use crate::backend::redis::channel::RedisChannel;
+use crate::backend::redis::command::reply::Reader;
 use crate::backend::redis::command::reply::issued;
 use crate::backend::redis::command::request::Request;
 use crate::backend::{
@@ -40,12 +39,12 @@ impl Deployment for OneServer {
         &self,
         _lock: &Lock,
         request: Request,
-        read: fn(Value, &str) -> StoreResult<T>,
+        read: Reader<T>,
     ) -> BoxFuture<StoreResult<T>> {
         let connection = Arc::clone(self.redis.connection());
         Box::pin(async move {
             match connection.send(&request).await {
-                Ok(reply) => read(reply, connection.address()),
+                Ok(reply) => read(reply, connection.state()),
                 Err(failure) => Err(reply::explained(failure.error, connection.address())),
             }
         })

@@ -13,6 +13,7 @@ use super::config_from_url;
 use crate::backend::redis::command::side_keys::SideKey;
 use crate::backend::redis::command::slot::slot;
 use crate::backend::redis::command::{error, messages, reply};
+use crate::backend::redis::connection::state::ConnectionState;
 use crate::backend::{Events, StoreErrorKind};
 
 /// Any reply, biased towards the replies of our scripts.
@@ -68,16 +69,17 @@ impl Events for Heard {
 proptest! {
     #[test]
     fn any_reply_is_understood_or_refused(reply in reply(), count in 0_usize..4) {
+        let from = ConnectionState::unconnected();
         // No parser may panic, whatever the reply.
-        let _ = reply::acquired(reply.clone(), "h:1");
-        let _ = reply::contended(reply.clone(), "h:1");
-        let _ = reply::issued(reply.clone(), "h:1");
-        let _ = reply::released_one(&reply, "h:1");
-        let _ = reply::holder(reply.clone(), "h:1");
-        if let Ok(renewed) = reply::renewed(&reply, count, "h:1") {
+        let _ = reply::acquired(reply.clone(), &from);
+        let _ = reply::contended(reply.clone(), &from);
+        let _ = reply::issued(reply.clone(), &from);
+        let _ = reply::released_one(&reply, &from);
+        let _ = reply::holder(reply.clone(), &from);
+        if let Ok(renewed) = reply::renewed(&reply, count, &from) {
             prop_assert_eq!(renewed.len(), count);
         }
-        if let Ok(released) = reply::of_batch(reply, count, "h:1") {
+        if let Ok(released) = reply::of_batch(reply, count, &from) {
             prop_assert_eq!(released.len(), count);
         }
     }
@@ -86,8 +88,9 @@ proptest! {
     fn any_bytes_from_the_server_are_understood_or_refused(bytes in wire()) {
         match parse_redis_value(&bytes).and_then(Value::extract_error) {
             Ok(value) => {
-                let _ = reply::acquired(value.clone(), "h:1");
-                let _ = reply::renewed(&value, 1, "h:1");
+                let from = ConnectionState::unconnected();
+                let _ = reply::acquired(value.clone(), &from);
+                let _ = reply::renewed(&value, 1, &from);
             }
             Err(refused) => {
                 let explained = error::explain(&refused, "h:1");
