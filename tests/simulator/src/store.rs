@@ -50,8 +50,11 @@ impl Store {
         }
         let mut server = Box::new(Server::new());
         if let Some(Rewrite { from, to }) = run.rewrite.clone() {
+            // The rehearsal gets the original. A client that refuses the server would break no rule.
+            let is_rehearsal = "string.find(KEYS[1] or '', ':rehearsal:')";
             server.rewrite_scripts(move |text| {
-                text.contains(&from).then(|| text.replace(&from, &to))
+                let changed = text.contains(&from).then(|| text.replace(&from, &to))?;
+                Some(format!("if {is_rehearsal} then\n{text}\nelse\n{changed}\nend"))
             });
         }
         Self::Redis(server, BTreeMap::new())

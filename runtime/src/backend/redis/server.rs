@@ -3,7 +3,7 @@
 use std::fmt;
 use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, Ordering};
 
 use super::command::group::Admission;
 use super::command::request::AcquireMode;
@@ -30,11 +30,12 @@ pub(crate) struct Server {
     pub(super) other_holders: OtherHolders,
     /// The name and version from the latest `HELLO` reply. A failover may change them.
     version: Mutex<String>,
-    /// Whether the server is known to be older than Redis 7. Relaxed: after a stale read, the
-    /// client sends an unsupported command and learns the truth from the error.
+    /// Whether that reply shows a server older than Redis 7. Relaxed: it guards no other data.
     old: AtomicBool,
-    /// Whether the server's `HELLO` reply shows that it is not old. Relaxed, like `old`.
-    says_new: AtomicBool,
+    /// A [`Trust`]. Relaxed: it guards no other data, and is set before a connection is handed out.
+    trust: AtomicU8,
+    /// A slot that this node of a cluster serves, as far as is known. Relaxed: it is only a hint.
+    slot: AtomicU16,
     /// One bit for each [`Fact`] that is known. Relaxed: the bits guard no other data.
     facts: AtomicU16,
     /// The address at which the user's rights were last checked.
@@ -50,6 +51,19 @@ pub(crate) struct Server {
     pub(crate) master: Option<Arc<MasterWatch>>,
     #[cfg(feature = "sentinel")]
     pub(crate) recent_releases: RecentReleases,
+}
+
+/// What the latest rehearsal has shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Trust {
+    /// The server keeps a lock, and `SET` with `NX` and `GET` takes one or names its holder.
+    Command,
+    /// It keeps a lock that a script has taken.
+    Script,
+    /// Nothing: the key of the rehearsal did not reach a server. Scripts take the locks.
+    Unproven,
+    /// There is no result yet, so nothing may be granted.
+    Untried,
 }
 
 /// What a client learns of a server once, and never forgets.
@@ -102,7 +116,8 @@ impl Server {
             other_holders: OtherHolders::default(),
             version: Mutex::default(),
             old: AtomicBool::new(false),
-            says_new: AtomicBool::new(false),
+            trust: AtomicU8::new(Trust::Untried as u8),
+            slot: AtomicU16::new(0),
             facts: AtomicU16::new(0),
             rights_at: Mutex::default(),
             publishes: AtomicBool::new(true),
@@ -113,6 +128,15 @@ impl Server {
             #[cfg(feature = "sentinel")]
             recent_releases: RecentReleases::default(),
         }
+    }
+
+    /// A node of a cluster that serves `slot`, if one is known.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn of_cluster(config: RedisConfig, slot: Option<u16>) -> Self {
+        let server = Self { is_routed: true, ..Self::new(config) };
+        server.learn(Fact::Clustered);
+        server.note_slot(slot);
+        server
     }
 
     /// Resolves the server's address, within a part of the connect timeout.
@@ -126,23 +150,44 @@ impl Server {
         Ok(FoundServer { info, address, epoch: 0 })
     }
 
-    /// Records the version from a `HELLO` reply.
+    /// Records the version from a `HELLO` reply. Another version has to earn its own trust.
     pub(crate) fn greeted(&self, greeting: &Greeting) {
         let mut version = self.version.lock();
-        // An unchanged version must not undo `mark_old`: a proxy may claim too new a version.
         if *version != greeting.version {
             version.clone_from(&greeting.version);
             self.old.store(greeting.is_old, Ordering::Relaxed);
-            self.says_new.store(!greeting.is_old, Ordering::Relaxed);
+            self.note_trust(Trust::Untried);
         }
     }
 
-    /// How to acquire locks on this server. Acquires are pipelined only if the server reports a new
-    /// version, because a pipelined command cannot fall back to a script.
+    pub(crate) fn trusts(&self, trust: Trust) -> bool {
+        self.trust.load(Ordering::Relaxed) == trust as u8
+    }
+
+    pub(crate) fn note_trust(&self, trust: Trust) {
+        self.trust.store(trust as u8, Ordering::Relaxed);
+    }
+
+    /// Whether a rehearsal must come before the next grant.
+    pub(crate) fn is_untried(&self) -> bool {
+        self.trusts(Trust::Untried) && !self.config.is_read_only
+    }
+
+    /// The slot for a rehearsal, if this is a node of a cluster.
+    pub(crate) fn slot(&self) -> Option<u16> {
+        self.is_routed.then(|| self.slot.load(Ordering::Relaxed))
+    }
+
+    #[cfg(feature = "cluster")]
+    pub(crate) fn note_slot(&self, slot: Option<u16>) {
+        self.slot.store(slot.unwrap_or_default(), Ordering::Relaxed);
+    }
+
+    /// How to acquire locks on this server.
     pub(crate) fn acquire_mode(&self) -> AcquireMode {
-        if self.old.load(Ordering::Relaxed) {
+        if !self.trusts(Trust::Command) {
             AcquireMode::Script
-        } else if self.says_new.load(Ordering::Relaxed) && self.takes_several_locks() {
+        } else if self.takes_several_locks() {
             AcquireMode::Together
         } else {
             AcquireMode::Command
@@ -157,11 +202,6 @@ impl Server {
     /// Whether this client only reads, and may say so by `EVAL_RO`.
     pub(crate) fn has_read_only_scripts(&self) -> bool {
         self.config.is_read_only && !self.old.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn mark_old(&self) {
-        self.old.store(true, Ordering::Relaxed);
-        self.says_new.store(false, Ordering::Relaxed);
     }
 
     pub(crate) fn is(&self, fact: Fact) -> bool {

@@ -11,6 +11,7 @@ mod greeting;
 mod other_messages;
 mod other_routes;
 mod proxies;
+mod rehearsal;
 mod urls;
 
 /// Takes a lock, and returns what `look` sees of its key meanwhile.

@@ -10,6 +10,7 @@ use crate::backend::redis::command::request::{AcquireMode, Request};
 use crate::backend::redis::command::role::Role;
 use crate::backend::redis::command::{error, reply};
 use crate::backend::redis::connection::Connection;
+use crate::backend::redis::server::Trust;
 use crate::backend::{Acquired, Lock, StoreError, StoreResult};
 
 /// One owner's attempt to acquire a free lock.
@@ -68,8 +69,8 @@ pub(super) fn read_set(reply: Value, connection: &Connection) -> StoreResult<Acq
 
 pub(super) fn set_failed(error: &RedisError, connection: &Connection) -> StoreError {
     if error::is_syntax_error(error) {
-        // The server is older than it said: the next acquires go by script.
-        connection.server.mark_old();
+        // A proxy has led to an older server than in the rehearsal.
+        connection.server.note_trust(Trust::Script);
     }
     connection.failed(error)
 }

@@ -180,9 +180,14 @@ impl Discovery {
     async fn ask_nodes(&self, hint: Option<Address>, count: usize) -> StoreResult<Found> {
         let cluster = self.connections.cluster();
         let ask = |address| ask_node(&self.connections, address);
+        let is_first = cluster.topology().is_none();
         // Each question ends by its own timeouts.
         let layout = cluster.ask_any(self.candidates(hint, count), ask).await?;
-        Ok(if cluster.update(layout) { Found::Changes } else { Found::Nothing })
+        let found = if cluster.update(layout) { Found::Changes } else { Found::Nothing };
+        if is_first {
+            self.connections.rehearse().await?;
+        }
+        Ok(found)
     }
 
     /// The nodes to ask, starting with the most likely to answer.

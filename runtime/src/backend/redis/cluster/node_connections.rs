@@ -18,6 +18,7 @@ use crate::backend::per_runtime::{current_runtime, given_up};
 use crate::backend::redis::command::messages;
 use crate::backend::redis::connection::Connection;
 use crate::backend::redis::connection::open::open;
+use crate::backend::redis::connection::rehearsal::Verdict;
 use crate::backend::redis::connection::state::{ConnectionState, Owner};
 use crate::backend::redis::format::LockFormat;
 use crate::backend::{Events, StoreError, StoreResult};
@@ -116,6 +117,19 @@ impl NodeConnections {
         let connections = &self;
         let open = |address| async move { connections.get(&address, Purpose::Requests).await };
         drop(self.cluster.ask_any(topology.primaries().to_vec(), open).await);
+    }
+
+    /// Tries the nodes that were reached before their slots were known. Fails only if one is
+    /// refused: any other failure is left to its first grant.
+    pub(super) async fn rehearse(&self) -> StoreResult<()> {
+        for (_, connection) in self.pool.opened() {
+            if connection.server.is_untried()
+                && let Ok(Verdict::Refused(error)) = connection.rehearse().await
+            {
+                return Err(error);
+            }
+        }
+        Ok(())
     }
 
     /// Whether a connection for requests to the node is open.

@@ -9,7 +9,7 @@ use super::topology::{Address, Layout, Topology};
 use crate::backend::race::first_node;
 use crate::backend::redis::format::LockFormat;
 use crate::backend::redis::redisson::contenders::Contenders;
-use crate::backend::redis::server::{Fact, Server};
+use crate::backend::redis::server::Server;
 use crate::backend::reporter::Reporter;
 use crate::backend::{Events, StoreResult, StoreWarning};
 use crate::util::mutex::Mutex;
@@ -127,6 +127,9 @@ impl ClusterState {
         }
         let topology = Arc::new(Topology::new(layout));
         known.servers.retain(|address, _| topology.primaries().contains(address));
+        for (address, server) in &known.servers {
+            server.note_slot(topology.slot_of(address));
+        }
         let before = known.topology.replace(Arc::clone(&topology));
         drop(known);
         let has_new_primary = before.as_ref().is_some_and(|before| {
@@ -148,10 +151,9 @@ impl ClusterState {
         if let Some(server) = self.known.lock().servers.get(address) {
             return Arc::clone(server);
         }
-        let mut server = Server::new(self.config.at(address));
-        server.is_routed = true;
-        server.learn(Fact::Clustered);
         let mut known = self.known.lock();
+        let slot = known.topology.as_ref().and_then(|topology| topology.slot_of(address));
+        let server = Server::of_cluster(self.config.at(address), slot);
         let server = known.servers.entry(address.clone()).or_insert_with(|| Arc::new(server));
         Arc::clone(server)
     }

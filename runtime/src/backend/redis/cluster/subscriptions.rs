@@ -101,8 +101,7 @@ impl Subscriptions {
     pub(super) async fn probe(self: &Arc<Self>) {
         let Some(topology) = self.connections.cluster().topology() else { return };
         let attempt = |address: Address| {
-            let index = topology.primaries().iter().position(|primary| *primary == address);
-            let slot = index.and_then(|index| topology.slot_of(index)).unwrap_or_default();
+            let slot = topology.slot_of(&address).unwrap_or_default();
             async move { self.subscribe(&address, slot, None).await }
         };
         drop(self.connections.cluster().ask_any(topology.primaries().to_vec(), attempt).await);

@@ -63,8 +63,9 @@ impl Topology {
         &self.layout.replicas
     }
 
-    /// Some slot that the primary at `index` serves.
-    pub(super) fn slot_of(&self, index: usize) -> Option<u16> {
+    /// Some slot that the node at `address` serves.
+    pub(super) fn slot_of(&self, address: &Address) -> Option<u16> {
+        let index = self.primaries().iter().position(|primary| primary == address)?;
         let slot = self.layout.owners.iter().position(|owner| usize::from(*owner) == index)?;
         u16::try_from(slot).ok()
     }
@@ -172,7 +173,7 @@ mod tests {
         assert_eq!(topology.replicas(), [Address::new("10.0.0.2", 7001)]);
         let owners = [0, 99, 100, 16_383].map(|slot| topology.owner(slot).unwrap());
         assert_eq!(owners, [0, 0, 1, 1]);
-        assert_eq!(topology.slot_of(1), Some(100));
+        assert_eq!(topology.slot_of(&topology.primaries()[1]), Some(100));
     }
 
     #[test]

@@ -32,7 +32,7 @@ pub(crate) struct Request {
 pub(crate) enum AcquireMode {
     /// One `SET` for each lock, falling back to a script if the server rejects it.
     Command,
-    /// A script, since the server is older than Redis 7.
+    /// A script, since `SET` with `NX` and `GET` is not known to work, as before Redis 7.
     Script,
     /// One `SET` for each lock. Several may share a pipeline.
     Together,
@@ -284,16 +284,32 @@ impl Request {
         }
     }
 
+    /// The command, with the text of a script in place of its hash.
+    pub(crate) fn in_full(self) -> Cmd {
+        match self.form {
+            Form::Script(script) => script.call_in_full(&self.command),
+            Form::Plain | Form::SetGet => self.command,
+        }
+    }
+
+    /// Whether the request only gives a lock that is held to another owner.
+    pub(crate) fn transfers(&self) -> bool {
+        self.runs_one_of(&[&script::REDISSON_REPLACE, &script::REPLACE])
+    }
+
     /// Whether a replica would answer the request from its own, perhaps stale, data.
     pub(crate) fn only_reads(&self) -> bool {
-        let readers = [
+        self.runs_one_of(&[
             &script::HELD,
             &script::INSPECT,
             &script::LOOK,
             &script::REDISSON_HELD,
             &script::REDISSON_INSPECT,
-        ];
-        matches!(self.form, Form::Script(script) if readers.iter().any(|it| ptr::eq(*it, script)))
+        ])
+    }
+
+    fn runs_one_of(&self, scripts: &[&Script]) -> bool {
+        matches!(self.form, Form::Script(script) if scripts.iter().any(|it| ptr::eq(*it, script)))
     }
 
     /// Whether the request has no key by which a proxy could choose a server.

@@ -1,5 +1,5 @@
 //! The first requests on a connection: the database, the server's version and role, the scripts,
-//! the user's rights, and the settings that matter to locks.
+//! the user's rights, the settings that matter to locks, and the rehearsal.
 //!
 //! They take one round trip. A reply that says "not now" fails the attempt, so that the questions
 //! are asked again; any other refusal of a question that locks can do without is passed over.
@@ -11,6 +11,7 @@ use redis::{Cmd, Pipeline, RedisError, Value};
 
 use super::dial::{DEFAULT_USER, Dialect, Dialed};
 use super::greeting::{Greeting, evicting_policy, has_writable_replicas};
+use super::rehearsal::{self, Verdict};
 use super::rights::{self, Rights};
 use super::sharding;
 use crate::backend::redis::command::{error, script};
@@ -36,6 +37,7 @@ struct Questions {
     sharding: Range<usize>,
     replicas: Range<usize>,
     eviction: Range<usize>,
+    rehearsal: Range<usize>,
 }
 
 /// Asks the questions, and records the answers in `server`.
@@ -96,25 +98,32 @@ pub(super) async fn introduce(
     if let [memory] = to(&asked.eviction) {
         server.note_eviction(evicting_policy(memory));
     }
-    let [in_full, by_hash] = to(&asked.rights) else { return Ok(ServerRole::Master) };
-    let rights = if server.config.is_read_only {
-        Rights::read_for_looking(in_full, address)?
-    } else {
-        Rights::read(in_full, by_hash, address)?
-    };
-    if rights.is_read_only && !server.is_routed {
-        return Ok(ServerRole::Replica);
+    if let [in_full, by_hash] = to(&asked.rights) {
+        let rights = if server.config.is_read_only {
+            Rights::read_for_looking(in_full, address)?
+        } else {
+            Rights::read(in_full, by_hash, address)?
+        };
+        if rights.is_read_only && !server.is_routed {
+            return Ok(ServerRole::Replica);
+        }
+        let mut replicas = to(&asked.replicas).first().cloned();
+        if replicas.is_none() && rights.reads_settings && minds_replicas(server, dialect) {
+            let reply = dialed.redis.send_packed_command(&replicas_question()).await;
+            replicas = Some(reply.map_err(|error| error::explain(&error, address))?);
+        }
+        if replicas.as_ref().is_some_and(has_writable_replicas) {
+            server.learn(Fact::WritableAsReplica);
+        }
+        server.note_publishing(!rights.denies("publish"), !rights.denies("spublish"));
+        server.note_rights(address);
     }
-    let mut replicas = to(&asked.replicas).first().cloned();
-    if replicas.is_none() && rights.reads_settings && minds_replicas(server, dialect) {
-        let reply = dialed.redis.send_packed_command(&replicas_question()).await;
-        replicas = Some(reply.map_err(|error| error::explain(&error, address))?);
+    // After the rights, whose error names all that is missing.
+    if let replies @ [_, ..] = to(&asked.rehearsal)
+        && let Verdict::Refused(error) = rehearsal::judge(server, replies, address)
+    {
+        return Err(error);
     }
-    if replicas.as_ref().is_some_and(has_writable_replicas) {
-        server.learn(Fact::WritableAsReplica);
-    }
-    server.note_publishing(!rights.denies("publish"), !rights.denies("spublish"));
-    server.note_rights(address);
     Ok(ServerRole::Master)
 }
 
@@ -149,6 +158,9 @@ impl Questions {
         }
         if takes_any && !server.is(Fact::AskedForEviction) {
             asked.eviction = asked.add([redis::cmd("INFO").arg("memory").take()]);
+        }
+        if is_first && !server.config.is_read_only || server.is_untried() {
+            asked.rehearsal = asked.add(rehearsal::questions(server));
         }
         asked
     }

@@ -23,12 +23,13 @@ use tokio::task::unconstrained;
 
 use self::dial::Dialect;
 use self::io_task::IoTask;
+use self::rehearsal::Verdict;
 use self::state::{ConnectionState, UnderWay};
 use super::command::error::{self, Redirect};
 use super::command::reply::Reader;
 use super::command::request::Request;
 use super::command::role::Role;
-use super::server::{Fact, Server};
+use super::server::{Fact, Server, Trust};
 use crate::backend::{BoxFuture, StoreError, StoreResult};
 use crate::util::clock::{Clock, Timestamp};
 
@@ -40,6 +41,7 @@ pub(crate) mod in_flight;
 mod introduction;
 pub(crate) mod io_task;
 pub(crate) mod open;
+pub(crate) mod rehearsal;
 pub(crate) mod rights;
 mod sharding;
 pub(crate) mod socket;
@@ -122,11 +124,15 @@ impl Connection {
         // Unconstrained: otherwise a task that has used up its coop budget would not send at the
         // first poll, and a later request could overtake this one.
         let round_trip = pin!(unconstrained(self.round_trip(&request.command, mode)));
-        match under_way.wait(round_trip).await? {
+        let reply = match under_way.wait(round_trip).await? {
             // Boxed so that this rare path does not enlarge every request's future.
             Err(error) => Box::pin(self.fall_back(request, mode, error, under_way)).await,
             reply => self.finish(under_way, reply),
+        }?;
+        if request.role == Role::Takes && self.server.is_untried() && !request.transfers() {
+            Box::pin(self.rehearse_before_grant()).await?;
         }
+        Ok(reply)
     }
 
     /// Like [`send`](Self::send), but returns `None` if the request was
@@ -151,6 +157,38 @@ impl Connection {
         pipeline: &Pipeline,
         role: Role,
     ) -> StoreResult<Vec<Value>> {
+        let replies = self.pipelined(pipeline, role).await?;
+        if role == Role::Takes && self.server.is_untried() {
+            Box::pin(self.rehearse_before_grant()).await?;
+        }
+        Ok(replies)
+    }
+
+    /// Rehearses on an open connection. A refusal closes it, so that the next one is refused too.
+    pub(crate) async fn rehearse(&self) -> StoreResult<Verdict> {
+        let mut pipeline = redis::pipe();
+        for command in rehearsal::questions(&self.server) {
+            pipeline.add_command(command);
+        }
+        let replies = self.pipelined(&pipeline, Role::Harmless).await?;
+        let verdict = rehearsal::judge(&self.server, &replies, self.address());
+        if let Verdict::Refused(error) = &verdict {
+            self.state.close(&error.message);
+        }
+        Ok(verdict)
+    }
+
+    /// Withholds a reply that may be a grant until the server has passed. The request went first, so
+    /// that it kept its place in the order; so an error must say that it may have taken effect.
+    async fn rehearse_before_grant(&self) -> StoreResult<()> {
+        match self.rehearse().await? {
+            Verdict::Admitted => Ok(()),
+            Verdict::Postponed(error) => Err(StoreError::declined(self.failed(&error).message)),
+            Verdict::Refused(error) => Err(StoreError::transient(error.message)),
+        }
+    }
+
+    async fn pipelined(&self, pipeline: &Pipeline, role: Role) -> StoreResult<Vec<Value>> {
         let under_way = self.state.begin(role)?;
         let mut redis = self.redis.clone();
         let replies = Box::pin(async {
@@ -280,7 +318,7 @@ impl Connection {
             return self.finish(under_way, Err(error));
         };
         if error::is_syntax_error(&error) {
-            self.server.mark_old();
+            self.server.note_trust(Trust::Script);
         }
         let (in_flight, endings) = (&self.state.in_flight, under_way.sent.endings);
         let mut again = pin!(unconstrained(self.round_trip(&command, mode)));

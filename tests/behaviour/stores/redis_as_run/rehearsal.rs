@@ -1,0 +1,174 @@
+//! A server is tried with a lock before it is trusted with one.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use testkit::{Imitation, Proxy, RedisServer, eventually, patient};
+use tokio::time::sleep;
+
+use super::{refusal_of, serve_all_slots};
+use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED};
+
+const NOT_LITERAL: &str = "bad lua script for redis cluster, first parameter of \
+                           redis.call/redis.pcall must be a single literal string";
+
+/// As Alibaba's proxy with `script_check_enable`.
+fn checking_scripts(server: &RedisServer) -> Imitation {
+    Imitation::of_requests(server.address(), |words| {
+        let mut calls = words.iter().flat_map(|word| word.split("call(").skip(1));
+        calls.any(|call| !call.starts_with('\'')).then(|| format!("-ERR {NOT_LITERAL}"))
+    })
+}
+
+/// As Upstash's page on `SET` has it: the reply is null also if `NX` prevents the write.
+fn hiding_the_holder(server: &RedisServer) -> Imitation {
+    Imitation::of_requests(server.address(), |words| {
+        if words[0] == "SET" {
+            let script = "redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2])";
+            *words = ["EVAL", script, "1", &words[1], &words[2], &words[6]].map(Into::into).into();
+        }
+        None
+    })
+}
+
+fn keys_of(server: &RedisServer) -> Vec<String> {
+    server.run(&["KEYS", "*"])
+}
+
+async fn assert_exclusive(url: &str) {
+    let [first, second] = [(); 2].map(|()| patient(url).lease(LONG).build().unwrap());
+    let guard = first.on("stock").acquire().await.unwrap();
+    assert!(second.on("stock").try_acquire().await.unwrap().is_none());
+    assert!(second.on("stock").shared().try_acquire().await.unwrap().is_none());
+    assert!(second.on("stock").fencing().try_acquire().await.unwrap().is_none());
+    guard.release().await.unwrap();
+}
+
+#[tokio::test]
+async fn server_that_cannot_release_is_refused_in_its_own_words() {
+    let server = RedisServer::start();
+    let proxy = checking_scripts(&server);
+    for scheme in ["", "redisson+"] {
+        let text = refusal_of(&format!("{scheme}{}", proxy.url())).await;
+
+        assert!(text.contains(NOT_LITERAL) && text.contains("release"), "{text}");
+        assert_eq!(keys_of(&server), [""; 0]);
+    }
+}
+
+#[tokio::test]
+async fn cluster_that_cannot_release_is_refused() {
+    let node = RedisServer::with_arguments(&["--cluster-enabled", "yes"]);
+    serve_all_slots(&node).await;
+    let (from, proxy) = (format!(":{}\r\n", node.port()), checking_scripts(&node));
+    let port = Arc::new(std::sync::OnceLock::new());
+    let named = Arc::clone(&port);
+    // The node must name the proxy as its address.
+    let front = Imitation::of_replies(proxy.address(), move |frame| {
+        frame.replace(&from, &format!(":{}\r\n", named.wait()))
+    });
+    port.set(front.address().port()).unwrap();
+
+    let text = refusal_of(&format!("redis-cluster://{}", front.address())).await;
+
+    assert!(text.contains(NOT_LITERAL), "{text}");
+}
+
+#[tokio::test]
+async fn server_that_grants_twice_or_does_not_renew_is_refused() {
+    for (body, told) in [
+        ("if ... == 'GET' then return false end return real(...)", "second owner"),
+        ("if ... == 'PEXPIRE' then return 0 end return real(...)", "renew"),
+    ] {
+        let server = RedisServer::start();
+
+        let text = refusal_of(&Imitation::of_calls_in_scripts(server.address(), body).url()).await;
+
+        assert!(text.contains(told), "{text}");
+        assert_eq!(keys_of(&server), [""; 0]);
+    }
+}
+
+#[tokio::test]
+async fn script_takes_over_where_set_does_not_name_the_holder() {
+    let server = RedisServer::start();
+    assert_exclusive(&hiding_the_holder(&server).url()).await;
+}
+
+#[tokio::test]
+async fn route_that_fails_for_the_rehearsal_proves_nothing() {
+    let server = RedisServer::start();
+    for (reply, from_word) in [
+        ("-no upstream host", ""),
+        ("-MOVED 1 127.0.0.1:1", ""),
+        // The shard dies after it has granted the lock.
+        ("-ERR Connection refused", "Renews"),
+    ] {
+        let is_dead = AtomicBool::new(false);
+        let proxy = Imitation::of_requests(server.address(), move |words| {
+            let has = |text| words.iter().any(|word| word.contains(text));
+            let is_rehearsed = has("distlock:") && has(":rehearsal:");
+            is_dead.fetch_or(is_rehearsed && has(from_word), Ordering::SeqCst);
+            (is_rehearsed && is_dead.load(Ordering::SeqCst)).then(|| reply.to_owned())
+        });
+        assert_exclusive(&proxy.url()).await;
+    }
+}
+
+#[tokio::test]
+async fn rehearsal_leaves_no_key_and_counts_in_no_statistics() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.address());
+
+    let locks = patient(proxy.url()).connect().await.unwrap();
+
+    assert!(proxy.requests().iter().any(|request| request.contains(":rehearsal:")));
+    assert_eq!(keys_of(&server), [""; 0]);
+    assert_eq!(locks.stats(), patient(proxy.url()).build().unwrap().stats());
+}
+
+/// Settings under which a server takes no new lock, each with the value that ends that.
+const NO_NEW_LOCKS: [[&str; 3]; 2] = [["maxmemory", "1", "0"], ["min-replicas-to-write", "1", "0"]];
+
+#[tokio::test]
+async fn holder_reconnects_to_a_full_server_and_renews_and_releases() {
+    // Without `HELLO`, each connection rehearses.
+    let reconnect = async |arguments: &[&str]| {
+        let server = RedisServer::with_arguments(arguments);
+        let proxy = Proxy::start(server.address());
+        let locks = patient(proxy.url()).wait(LONG).connect().await.unwrap();
+        let guard = locks.on("stock").lease(RENEWED).acquire().await.unwrap();
+
+        server.run::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+        proxy.cut();
+        sleep(PAST_ONE_LEASE).await;
+
+        guard.release().await.unwrap();
+        eventually("the lock is released", LONG, async || keys_of(&server).is_empty()).await;
+        server.run::<()>(&["CONFIG", "SET", "maxmemory", "0"]);
+        locks.on("stock").acquire().await.unwrap().release().await.unwrap();
+    };
+    tokio::join!(reconnect(&[]), reconnect(&["--rename-command", "HELLO", ""]));
+}
+
+#[tokio::test]
+async fn server_that_took_no_lock_at_connect_is_tried_before_its_first_grant() {
+    for [setting, on, off] in NO_NEW_LOCKS {
+        let server = RedisServer::start();
+        let holder = patient(server.url()).lease(LONG).build().unwrap();
+        let guard = holder.on("held").acquire().await.unwrap();
+        server.run::<()>(&["CONFIG", "SET", setting, on]);
+        let connect = async |proxy: Imitation| patient(proxy.url()).connect().await.unwrap();
+        let unfit = connect(checking_scripts(&server)).await;
+        let fit = connect(hiding_the_holder(&server)).await;
+        server.run::<()>(&["CONFIG", "SET", setting, off]);
+
+        let text = unfit.on("stock").try_acquire().await.unwrap_err().to_string();
+        assert!(text.contains(NOT_LITERAL), "{setting}: {text}");
+        for _ in 0..2 {
+            assert!(fit.on("held").try_acquire().await.unwrap().is_none(), "{setting}");
+        }
+        fit.on("free").try_acquire().await.unwrap().unwrap().release().await.unwrap();
+        guard.release().await.unwrap();
+    }
+}
