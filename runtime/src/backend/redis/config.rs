@@ -41,6 +41,8 @@ pub(crate) struct RedisConfig {
     pub(crate) format: LockFormat,
     /// Whether the client only looks at locks, and so needs no right to write.
     pub(crate) is_read_only: bool,
+    /// Whether the URL vouches that scripts are atomic, which no rehearsal can show.
+    pub(crate) has_atomic_scripts: bool,
 }
 
 impl RedisConfig {
@@ -51,17 +53,19 @@ impl RedisConfig {
 
     /// Reads the URL of one server, of a Unix socket, or of sentinels.
     pub(crate) fn read(url: &mut StoreUrl) -> Result<Self, String> {
-        if url.scheme().ends_with("-sentinel") {
-            return under_sentinels(url);
-        }
         let mut reader = Reader { url, form: FORM };
+        let has_atomic_scripts = reader.has_atomic_scripts()?;
+        if reader.url.scheme().ends_with("-sentinel") {
+            return Ok(Self { has_atomic_scripts, ..under_sentinels(url)? });
+        }
         let info = if reader.url.scheme().ends_with("unix") {
             on_socket(&mut reader)?
         } else {
             on_host(&mut reader)?
         };
         reader.take_protocol();
-        Ok(Self { is_doubtful: reader.url.is_doubtful(), ..Self::at(Endpoint::Fixed(info)) })
+        let is_doubtful = reader.url.is_doubtful();
+        Ok(Self { is_doubtful, has_atomic_scripts, ..Self::at(Endpoint::Fixed(info)) })
     }
 
     /// Names the server in messages, until its address is known.
@@ -82,6 +86,7 @@ impl RedisConfig {
             claim: DEFAULT_CLAIM,
             format: LockFormat::default(),
             is_read_only: false,
+            has_atomic_scripts: false,
         }
     }
 

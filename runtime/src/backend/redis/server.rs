@@ -73,7 +73,7 @@ pub(crate) enum Fact {
     AskedForEviction,
     /// It is a cluster node, or has refused keys of several slots: those of a script must share one.
     Clustered,
-    /// It has refused a script that uses keys without declaring them.
+    /// It has refused a script that uses keys without declaring them, or would not isolate it.
     DeclaresKeys,
     /// A `HELLO` reply did not say whether it is a master.
     HidesRole,

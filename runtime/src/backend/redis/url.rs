@@ -123,6 +123,14 @@ impl Reader<'_> {
         Ok(has_tls)
     }
 
+    pub(super) fn has_atomic_scripts(&mut self) -> Result<bool, String> {
+        match self.take_all(&["atomic_scripts"])?.pop().as_deref() {
+            None | Some("false") => Ok(false),
+            Some("true") => Ok(true),
+            Some(_) => Err(self.unusable("atomic_scripts is neither true nor false")),
+        }
+    }
+
     /// RESP3 is used wherever the server has it, so a wish for it needs no warning.
     pub(super) fn take_protocol(&mut self) {
         let wishes = self.untaken(|name| name == "protocol");

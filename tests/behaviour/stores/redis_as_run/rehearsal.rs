@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use testkit::{Imitation, Proxy, RedisServer, eventually, patient};
 use tokio::time::sleep;
 
-use super::{refusal_of, serve_all_slots};
+use super::{assert_locks_at, refusal_of, serve_all_slots};
 use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED};
 
 const NOT_LITERAL: &str = "bad lua script for redis cluster, first parameter of \
@@ -171,4 +171,19 @@ async fn server_that_took_no_lock_at_connect_is_tried_before_its_first_grant() {
         fit.on("free").try_acquire().await.unwrap().unwrap().release().await.unwrap();
         guard.release().await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn garnet_is_refused_unless_the_url_vouches_for_its_scripts() {
+    let server = RedisServer::start();
+    let greeting =
+        [("server", "redis"), ("version", "7.4.3"), ("garnet_version", "1.0"), ("role", "master")];
+    let url = Imitation::of_greeting(server.address(), &greeting).url();
+
+    for unvouched in [url.clone(), format!("{url}?atomic_scripts=false")] {
+        let text = refusal_of(&unvouched).await;
+        assert!(text.contains("--lua-transaction-mode") && text.contains("atomic_scripts=true"));
+    }
+    assert_locks_at(&format!("{url}?atomic_scripts=true"), &server).await;
+    patient(&url).read_only().connect().await.unwrap();
 }

@@ -33,9 +33,14 @@ impl ClusterConfig {
         let settings = reader.login()?.set_db(reader.database(&path, "hosts")?);
         let first = info(address(hosts[0].clone(), reader.has_tls()?), settings);
         reader.take_protocol();
+        let has_atomic_scripts = reader.has_atomic_scripts()?;
         let names = hosts.iter().map(|host| host.name.clone()).collect();
         Ok(Self {
-            node: RedisConfig { names, ..RedisConfig::at(Endpoint::Fixed(first)) },
+            node: RedisConfig {
+                names,
+                has_atomic_scripts,
+                ..RedisConfig::at(Endpoint::Fixed(first))
+            },
             seeds: hosts.iter().map(|host| Address::new(&host.name, host.port)).collect(),
             subscribed_for: SUBSCRIBED_FOR,
             has_sharded_channels: true,

@@ -13,6 +13,8 @@ pub(crate) struct Greeting {
     pub(crate) is_old: bool,
     /// Whether it calls itself Redis or Valkey.
     pub(crate) is_familiar: bool,
+    /// Garnet calls itself Redis, but its scripts are atomic only with a setting that it does not show.
+    pub(crate) is_garnet: bool,
     /// Whether the reply has a `role` field.
     pub(crate) has_role: bool,
     pub(crate) is_replica: bool,
@@ -31,6 +33,7 @@ impl Greeting {
             version: format!("{server} {version}"),
             is_old: server == "redis" && major.is_some_and(|major| major < 7),
             is_familiar: matches!(server, "redis" | "valkey"),
+            is_garnet: !field("garnet_version").is_empty(),
             has_role: !field("role").is_empty(),
             is_replica: matches!(field("role"), "replica" | "slave"),
             is_sentinel: field("mode") == "sentinel",

@@ -67,6 +67,13 @@ pub(super) async fn introduce(
         );
         return Err(StoreError::refused(text));
     }
+    if greeting.is_garnet && !server.config.is_read_only {
+        if !server.config.has_atomic_scripts {
+            return Err(not_atomic(address));
+        }
+        // Its transaction covers only the keys that a script declares.
+        server.learn(Fact::DeclaresKeys);
+    }
     // Not that of `HELLO`, which proxies refuse in many ways.
     let others = replies.iter().enumerate().filter(|(index, _)| !asked.hello.contains(index));
     let refusals: Vec<_> = others.filter_map(|(_, reply)| error::in_reply(reply)).collect();
@@ -183,6 +190,13 @@ fn minds_replicas(server: &Server, dialect: Dialect) -> bool {
 
 fn replicas_question() -> Cmd {
     redis::cmd("CONFIG").arg("GET").arg("replica-read-only").take()
+}
+
+fn not_atomic(address: &str) -> StoreError {
+    StoreError::refused(format!(
+        "redis at {address} is Garnet, which can grant a lock twice unless its scripts are atomic: \
+         start it with --lua and --lua-transaction-mode, then add atomic_scripts=true to the URL"
+    ))
 }
 
 fn no_database(refusal: &RedisError, found: &FoundServer) -> StoreError {
