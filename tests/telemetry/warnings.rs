@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use distlock::{LockClient, LockKey, Release};
-use testkit::{RedisServer, eventually, unique_key};
+use testkit::{Imitation, RedisServer, eventually, unique_key};
 
 use crate::log::{about, warnings};
 
@@ -57,6 +57,27 @@ async fn policy_that_evicts_locks_is_told_once_for_each_client() {
     use_both_connections(&server, &server.url().replace("//", "//app:secret@")).await;
     assert_eq!(about(&server.address().to_string()), [""; 0]);
     assert_eq!(about("secret"), [""; 0]);
+}
+
+/// The role is KeyDB's, and the policy Dragonfly's.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn active_replica_and_unknown_policy_are_told_once_for_each_client() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    drop(warnings());
+    let server = RedisServer::start();
+    let evicting = Imitation::of_replies(server.address(), |frame| {
+        // The length stays the same.
+        frame.replace("policy:noeviction", "policy:eviction  ")
+    });
+    let greeting = [("server", "redis"), ("version", "6.3.4"), ("role", "active-replica")];
+    let active = Imitation::of_greeting(server.address(), &greeting);
+    for (imitation, text) in [(evicting, "may evict locks"), (active, "active replica")] {
+        use_both_connections(&server, &imitation.url()).await;
+        let told = about(&imitation.address().to_string());
+        assert!(told.len() == 2 && told[0].contains(text), "{told:?}");
+    }
 }
 
 /// Without access to the channel, waiters poll, and one warning says so.

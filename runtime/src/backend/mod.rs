@@ -168,7 +168,7 @@ pub(crate) enum StoreWarning {
     #[cfg_attr(not(feature = "redis"), expect(dead_code))]
     PartOfCluster { address: Arc<str> },
     /// Anything else. `text` says what it is, and what to do.
-    #[cfg_attr(not(feature = "postgres"), allow(dead_code))]
+    #[cfg_attr(not(any(feature = "postgres", feature = "redis")), allow(dead_code))]
     Setting { address: Arc<str>, text: String },
 }
 

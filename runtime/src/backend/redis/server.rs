@@ -69,6 +69,8 @@ pub(crate) enum Trust {
 /// What a client learns of a server once, and never forgets.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Fact {
+    /// It takes writes and replicates those of other servers.
+    ActiveReplica,
     /// It was asked what it does when its memory is full.
     AskedForEviction,
     /// It is a cluster node, or has refused keys of several slots: those of a script must share one.

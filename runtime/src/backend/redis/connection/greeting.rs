@@ -17,6 +17,8 @@ pub(crate) struct Greeting {
     pub(crate) is_garnet: bool,
     /// Whether the reply has a `role` field.
     pub(crate) has_role: bool,
+    /// KeyDB's role for a server that takes writes, as its peers do.
+    pub(crate) is_active_replica: bool,
     pub(crate) is_replica: bool,
     pub(crate) is_sentinel: bool,
 }
@@ -35,6 +37,7 @@ impl Greeting {
             is_familiar: matches!(server, "redis" | "valkey"),
             is_garnet: !field("garnet_version").is_empty(),
             has_role: !field("role").is_empty(),
+            is_active_replica: field("role") == "active-replica",
             is_replica: matches!(field("role"), "replica" | "slave"),
             is_sentinel: field("mode") == "sentinel",
         }
@@ -58,7 +61,7 @@ pub(crate) fn field<'a>(reply: &'a Value, name: &str) -> Option<&'a str> {
 /// `volatile-*` is no better than `allkeys-*`.
 pub(crate) fn evicting_policy(reply: &Value) -> Option<String> {
     let policy = info_field(text(reply)?, "maxmemory_policy:")?;
-    (policy.starts_with("allkeys-") || policy.starts_with("volatile-")).then(|| policy.to_owned())
+    (policy != "noeviction").then(|| policy.to_owned())
 }
 
 /// Whether the reply to `CONFIG GET replica-read-only` says that a replica takes writes.
@@ -118,6 +121,7 @@ mod tests {
             ("allkeys-lru", true),
             ("allkeys-random", true),
             ("volatile-ttl", true),
+            ("eviction", true),
         ] {
             let info = format!("# Memory\r\nmaxmemory:0\r\nmaxmemory_policy:{policy}\r\n");
             let told = evicting_policy(&Value::BulkString(info.into_bytes()));

@@ -102,6 +102,11 @@ pub(super) async fn introduce(
     if refusals.iter().any(|it| error::code(it) == "MOVED") && server.learn(Fact::Redirects) {
         server.warn(StoreWarning::PartOfCluster { address: Arc::clone(address) });
     }
+    if greeting.is_active_replica && server.learn(Fact::ActiveReplica) {
+        let text = "it is an active replica, and its peers grant the same locks: let all clients \
+                    use the same server";
+        server.warn(StoreWarning::Setting { address: Arc::clone(address), text: text.to_owned() });
+    }
     if let [memory] = to(&asked.eviction) {
         server.note_eviction(evicting_policy(memory));
     }
