@@ -154,6 +154,25 @@ async fn failed_release_of_a_dropped_guard_is_told() {
     assert!(told[0].contains("release got no answer"), "{told:?}");
 }
 
+#[tokio::test]
+async fn release_that_the_store_refuses_is_told_with_its_words() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    drop(warnings());
+    let (server, key) = (RedisServer::start(), unique_key("refused"));
+    let proxy = testkit::Proxy::start(server.address());
+    let client = testkit::patient(proxy.url()).connect().await.unwrap();
+    let guard = client.lock(LockKey::literal(key.clone())).acquire().await.unwrap();
+    proxy.answer_next("EVALSHA", "-ERR bad lua script");
+
+    guard.release().await.unwrap();
+
+    eventually("it is told", Duration::from_secs(20), async || !about(&key).is_empty()).await;
+    let told = about(&key);
+    assert!(told[0].contains("refused a release") && told[0].contains("bad lua"), "{told:?}");
+}
+
 /// The thread is blocked, so the driver cannot notice the expiry before the guard is dropped.
 #[tokio::test]
 async fn lock_that_ran_out_is_told_by_whoever_notices() {

@@ -10,7 +10,7 @@ use super::metrics;
 use super::name::Name;
 #[cfg(feature = "tracing")]
 use super::spans;
-use crate::backend::{Lock, StoreError, StoreWarning};
+use crate::backend::{Cause, Lock, StoreError, StoreErrorKind, StoreWarning};
 use crate::error::LockError;
 use crate::protocol::hold::End;
 
@@ -153,13 +153,24 @@ pub(crate) fn renewal_failed(locks: usize, error: &StoreError) {
     );
 }
 
-/// A release got no answer and is repeated in the background.
+/// A release got an error or no answer, and is repeated in the background.
 pub(crate) fn release_unanswered(lock: &Lock, error: &StoreError) {
     static UNANSWERED: Burst = Burst::new();
     metrics::release_failed("unanswered");
-    if UNANSWERED.allows(|more| {
-        event!(WARN, "more releases got no answer", "distlock.releases" = more);
+    if !UNANSWERED.allows(|more| {
+        event!(WARN, "more releases got no answer, or were refused", "distlock.releases" = more);
     }) {
+        return;
+    }
+    if error.cause == Cause::Server || error.kind == StoreErrorKind::Refused {
+        event!(
+            WARN,
+            "the store refused a release, so the lock may stay until its lease ends",
+            "distlock.key" = lock.key,
+            "distlock.owner" = lock.owner,
+            "distlock.error" = error
+        );
+    } else {
         event!(
             WARN,
             "release got no answer, repeating it in the background",
