@@ -1,4 +1,4 @@
-//! A Redis server: version, rights, eviction, replicas, clock.
+//! A Redis server: version, rights, eviction, replicas, clock, and the rehearsal of a lock.
 
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -23,8 +23,20 @@ pub(super) async fn check(url: &str) -> Vec<Finding> {
     for server in &servers {
         findings.extend((!is_in_url).then(|| Finding::note("server", server.address())));
         findings.extend(check_server(server, &scheme).await);
+        findings.push(rehearsal(server).await);
     }
     findings
+}
+
+async fn rehearsal(server: &ExaminedServer) -> Finding {
+    match server.rehearse().await {
+        Ok(Some(found)) => Finding::right("rehearsal", found),
+        Ok(None) => Finding::note(
+            "rehearsal",
+            "no result: the server takes no new lock, or no route leads to the keys distlock:*",
+        ),
+        Err(error) => Finding::wrong("rehearsal", error),
+    }
 }
 
 /// Checks one server as the URL's user. Forbidden checks are skipped, and the missing right is
@@ -67,12 +79,16 @@ impl Info {
     }
 
     fn version(&self) -> Option<Finding> {
-        // Valkey also reports a Redis version, for old clients.
-        let valkey = self.get("valkey_version").map(|version| format!("Valkey {version}"));
+        // These also report a Redis version, which says little about them.
+        for product in ["Dragonfly", "Garnet", "Kvrocks", "Valkey"] {
+            if let Some(version) = self.get(&format!("{}_version", product.to_lowercase())) {
+                return Some(Finding::right("version", format!("{product} {version}")));
+            }
+        }
         let version = self.get("redis_version")?;
         let mut numbers = version.split('.').map_while(|number| number.parse::<u32>().ok());
         let number = (numbers.next()?, numbers.next()?);
-        let text = valkey.unwrap_or_else(|| format!("Redis {version}"));
+        let text = format!("Redis {version}");
         Some(if number >= OLDEST {
             Finding::right("version", text)
         } else {
@@ -85,7 +101,9 @@ impl Info {
     }
 
     fn eviction(&self) -> Finding {
-        let policy = self.get("maxmemory_policy").unwrap_or("unknown");
+        let Some(policy) = self.get("maxmemory_policy") else {
+            return Finding::note("eviction", "the server names no policy");
+        };
         if policy == "noeviction" {
             return Finding::right("eviction", "none");
         }
@@ -96,6 +114,10 @@ impl Info {
     }
 
     fn replicas(&self) -> Finding {
+        if self.get("role") == Some("active-replica") {
+            return Finding::wrong("replicas", "its active replicas grant the same locks")
+                .remedy("let all clients use the same server");
+        }
         if self.get("role") != Some("master") {
             return Finding::wrong("replicas", "this server is a replica, which grants no locks")
                 .remedy("name the master in the URL");
@@ -204,6 +226,7 @@ mod tests {
         assert!(!info(8_999_000, "online").replicas().is_wrong());
         assert!(info(1_000, "online").replicas().is_wrong());
         assert!(info(8_999_000, "wait_bgsave").replicas().is_wrong());
+        assert!(format!("{:?}", Info("role:active-replica".into()).replicas()).contains("active"));
         assert!(Info("role:slave\r\n".to_owned()).replicas().is_wrong());
     }
 
@@ -213,6 +236,7 @@ mod tests {
             Info(format!("redis_version:{version}\r\n")).version().unwrap().is_wrong()
         };
         assert!(is_wrong("6.0.16") && is_wrong("5.0.7"));
+        assert!(!is_wrong("4.0.0\r\nkvrocks_version:2.14.0"));
         assert!(!is_wrong("6.2.0") && !is_wrong("7.0.15") && !is_wrong("10.0.0"));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use testkit::RedisServer;
+use testkit::{Imitation, RedisServer};
 use testkit::{PostgresServer, postgres_query as query};
 
 use crate::kit::{Place, Running, output, text};
@@ -45,6 +45,26 @@ fn redis_that_evicts_locks_is_mended() {
     assert!(!is_well && said.contains("WRONG  eviction"), "{said}");
     mend(&place, &said);
     assert!(examine(&place, &url).1);
+}
+
+#[test]
+fn rehearsal_is_reported() {
+    let place = Place::alone();
+    let said_if = |body| {
+        let imitation = Imitation::of_calls_in_scripts(place.server.address(), body);
+        examine(&place, &imitation.url()).0.split_whitespace().collect::<Vec<_>>().join(" ")
+    };
+    for (body, told) in [
+        ("return real(...)", "takes a lock, and notifications arrive"),
+        ("if ... == 'PUBLISH' then return 0 end return real(...)", "notifications do not arrive"),
+        ("if ... == 'PEXPIRE' then return 0 end return real(...)", "WRONG rehearsal"),
+    ] {
+        let said = said_if(body);
+        assert!(said.contains(told), "{said}");
+    }
+    place.server.run::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+    let (said, _) = examine(&place, &place.server.url());
+    assert!(said.contains("note   rehearsal"), "{said}");
 }
 
 #[test]

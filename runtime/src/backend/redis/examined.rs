@@ -2,34 +2,55 @@
 
 use std::future::pending;
 use std::pin::pin;
+use std::sync::Arc;
 
 use redis::aio::MultiplexedConnection;
 
 use super::config::RedisConfig;
 use super::connection::dial::{Dialed, ask};
 use super::connection::failure::explain;
+use super::connection::open::open;
 use super::found::FoundServer;
-use super::server::Server;
+use super::server::{Server, Trust};
+use crate::backend::reporter::Reporter;
 use crate::util::timeout::each_trip_within;
 
 /// A server, with the login and the certificates that a client would use for it.
 #[derive(Debug)]
 pub struct ExaminedServer {
-    server: Server,
+    server: Arc<Server>,
     found: FoundServer,
 }
 
 impl ExaminedServer {
     /// Asks the sentinels where the server is, if there are any.
     pub(crate) async fn find(config: RedisConfig) -> Result<Self, String> {
-        let server = Server::new(config);
+        Self::of(Server::new(config)).await
+    }
+
+    pub(super) async fn of(server: Server) -> Result<Self, String> {
         let found = server.find().await.map_err(|error| error.to_string())?;
-        Ok(Self { server, found })
+        Ok(Self { server: Arc::new(server), found })
     }
 
     /// Host and port, without secrets.
     pub fn address(&self) -> &str {
         &self.found.address
+    }
+
+    /// Connects as a client does, and says what its rehearsal found. `None` if that could not take
+    /// a lock.
+    pub async fn rehearse(&self) -> Result<Option<String>, String> {
+        let (server, owner) = (&self.server, Arc::new(Reporter::default()));
+        let opened = open(server, owner, &["distlock:doctor"]).await;
+        let hears = opened.map_err(|error| error.to_string())?.is_subscribed;
+        let by_command = server.trusts(Trust::Command);
+        Ok((by_command || server.trusts(Trust::Script)).then(|| {
+            let taker = if by_command { "one command" } else { "a script" };
+            let scripts = if server.may_be_sharded() { ", each script has one lock" } else { "" };
+            let messages = if hears { "arrive" } else { "do not arrive" };
+            format!("passed: {taker} takes a lock{scripts}, and notifications {messages}")
+        }))
     }
 
     /// Opens a RESP2 connection that lasts as long as the runtime. Checks no rights.

@@ -5,6 +5,7 @@ use super::topology::{Address, Layout, Topology};
 use crate::backend::redis::command::error;
 use crate::backend::redis::connection::dial::ask;
 use crate::backend::redis::examined::ExaminedServer;
+use crate::backend::redis::server::Server;
 
 impl ClusterConfig {
     /// The primaries, as the first node of the URL that answers names them.
@@ -24,9 +25,10 @@ impl ClusterConfig {
         let reply = ask(&mut redis, redis::cmd("CLUSTER").arg("SLOTS")).await;
         let reply = reply.map_err(|error| error::explain(&error, &seed.to_string()).to_string())?;
         let layout = Layout::read(&reply, seed).ok_or("the cluster has no slots")?;
-        let mut primaries = Vec::new();
-        for address in Topology::new(layout).primaries() {
-            primaries.push(ExaminedServer::find(self.at(address)).await?);
+        let (topology, mut primaries) = (Topology::new(layout), Vec::new());
+        for address in topology.primaries() {
+            let node = Server::of_cluster(self.at(address), topology.slot_of(address));
+            primaries.push(ExaminedServer::of(node).await?);
         }
         Ok(primaries)
     }
