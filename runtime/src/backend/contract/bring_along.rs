@@ -5,9 +5,9 @@ use super::*;
 use crate::backend::{Renewal, Renewed};
 
 on_every_store! {
-    a_holder_brings_others_past_a_waiting_writer: Groups,
+    a_holder_brings_others_past_a_waiting_writer: Groups Queue,
     one_who_holds_nothing_brings_nobody: Groups,
-    others_come_after_the_queue_and_within_the_limit: Groups,
+    others_come_after_the_queue_and_within_the_limit: Groups Queue,
 }
 
 async fn bring(contender: &Contender, holder: &Lock, others: &[Lock]) -> (Renewed, usize) {

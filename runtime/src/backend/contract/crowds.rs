@@ -11,13 +11,13 @@ on_every_store! {
     a_limit_ends_with_its_last_holder_in_a_large_group: Groups,
     a_limit_holds_while_one_of_a_large_group_has_it: Groups,
     a_lone_holder_keeps_its_lease_when_a_second_one_comes: Groups Admin,
-    a_newcomer_lets_in_those_who_wait_ahead_of_it: Groups,
-    a_reader_joins_one_who_has_not_confirmed_its_grant: Groups,
-    a_waiter_learns_when_an_unconfirmed_place_ends: Groups,
-    a_writer_learns_when_the_last_place_ends: Groups,
+    a_newcomer_lets_in_those_who_wait_ahead_of_it: Groups Queue,
+    a_reader_joins_one_who_has_not_confirmed_its_grant: Groups Queue,
+    a_waiter_learns_when_an_unconfirmed_place_ends: Groups Queue,
+    a_writer_learns_when_the_last_place_ends: Groups Queue,
     many_expired_places_keep_nobody_out: Groups Leases,
     requests_of_one_moment_keep_to_the_limits: Groups,
-    those_behind_one_who_gives_up_join_a_lone_holder: Groups,
+    those_behind_one_who_gives_up_join_a_lone_holder: Groups Queue,
 }
 
 /// How many of `locks` are granted, if all are asked for at the same moment.
@@ -137,7 +137,11 @@ async fn requests_of_one_moment_keep_to_the_limits(store: &dyn TestStore) {
         let has_left = matches!(answer, Released::Freed | Released::Granted { .. });
         assert_eq!(has_left, was_in, "{lock:?}: {answer:?}");
     }
-    assert_eq!(answers.iter().filter(|answer| **answer == granted_to(&next_writer)).count(), 1);
+    let grants = answers.iter().filter(|answer| **answer == granted_to(&next_writer)).count();
+    assert_eq!(grants, usize::from(channel.delivers_events()));
+    if grants == 0 {
+        assert_eq!(contender.contend(&next_writer).await, Contended::Granted);
+    }
     for lock in [&writer, &next_writer] {
         assert_eq!(channel.release(lock, CLAIM).await.unwrap(), Released::Freed);
     }

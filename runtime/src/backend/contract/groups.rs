@@ -4,18 +4,18 @@ use super::*;
 use crate::backend::{Renewal, Renewed};
 
 on_every_store! {
-    a_holder_that_is_let_in_confirms_it: Groups,
+    a_holder_that_is_let_in_confirms_it: Groups Queue,
     a_place_becomes_free_when_its_time_is_over: Groups Leases,
     a_place_is_renewed_as_a_lock_is: Groups,
-    a_release_by_the_last_one_serves_the_queue: Groups,
+    a_release_by_the_last_one_serves_the_queue: Groups Queue,
     an_inspection_names_the_one_who_stays_longest: Groups,
     limits_that_differ_are_all_kept: Groups,
     nobody_comes_in_beside_one_who_is_alone: Groups,
     nothing_of_a_group_stays_behind: Groups,
-    one_who_waits_to_be_alone_is_not_overtaken: Groups,
+    one_who_waits_to_be_alone_is_not_overtaken: Groups Queue,
     the_same_owner_is_in_once: Groups,
-    those_behind_one_who_gives_up_come_in: Groups,
-    who_gets_the_whole_lock_lets_the_others_in: Groups,
+    those_behind_one_who_gives_up_come_in: Groups Queue,
+    who_gets_the_whole_lock_lets_the_others_in: Groups Queue,
 }
 
 /// A lock whose owner allows at most `limit` holders, or any number if `limit` is zero.

@@ -12,6 +12,8 @@ use super::{Acquired, Backend, Channel, Contended, Lock, Released, StoreErrorKin
 
 #[cfg(feature = "cluster")]
 pub(crate) mod cluster;
+#[cfg(feature = "redis")]
+mod compatible;
 mod contender;
 #[cfg(feature = "etcd")]
 pub(crate) mod etcd;

@@ -5,11 +5,11 @@ use crate::backend::{Freed, Issued};
 
 on_every_store! {
     a_counter_is_raised_by_the_owner_only_and_never_lowered: Node,
-    a_node_frees_a_lock_and_tells_nobody: Node,
+    a_node_frees_a_lock_and_tells_nobody: Node Queue,
     a_round_has_its_contenders_place: Node,
     another_store_says_that_it_cannot_be_a_node: !Node,
-    the_first_two_in_line_are_told_of_a_free_lock: Node,
-    a_contender_out_of_reach_is_not_told_of_a_free_lock: Node,
+    the_first_two_in_line_are_told_of_a_free_lock: Node Queue,
+    a_contender_out_of_reach_is_not_told_of_a_free_lock: Node Queue,
 }
 
 async fn another_store_says_that_it_cannot_be_a_node(store: &dyn TestStore) {

@@ -40,16 +40,17 @@ macro_rules! stores {
 
 // The abilities that a test may need:
 //
-//   Admin           locks can be listed and inspected, and their owners replaced
+//   Admin           locks can be inspected, and their owners replaced
 //   Claims          a release skips unreachable contenders, and a grant expires soon unless it is confirmed
 //   ForeignValues   other programs can write under the keys of locks
 //   Groups          several owners can hold a lock together
 //   Leases          a lock becomes free when its lease is over, whatever its owner does
+//   Listing         with Admin: the locks under a prefix can be found
 //   Messages        clients receive events about locks that they do not hold
 //   Node            the store can be a node of a quorum
 //   Queue           a release grants the lock to the next contender, in the order in which they came
 stores! { $
-    abilities: Admin Claims ForeignValues Groups Leases Messages Node Queue;
+    abilities: Admin Claims ForeignValues Groups Leases Listing Messages Node Queue;
 
     memory = crate::backend::memory::MemoryStore::new(), [];
     #[cfg(all(feature = "file", target_os = "linux"))]
@@ -72,6 +73,10 @@ stores! { $
     #[cfg(feature = "redis")]
     redisson = crate::backend::redis::RedissonServer::start(),
         [Claims Groups Messages Node Queue];
+    #[cfg(feature = "redis")]
+    kvrocks = testkit::CompatibleServer::kvrocks(), [Claims Messages Queue];
+    #[cfg(feature = "redis")]
+    twemproxy = testkit::CompatibleServer::twemproxy(), [Claims Listing Messages Queue];
     #[cfg(feature = "cluster")]
     cluster = crate::backend::contract::cluster::Visit::begin(), [];
     #[cfg(feature = "cluster")]

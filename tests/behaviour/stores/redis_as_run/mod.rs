@@ -11,6 +11,7 @@ mod greeting;
 mod other_messages;
 mod other_routes;
 mod proxies;
+mod real_products;
 mod rehearsal;
 mod urls;
 
