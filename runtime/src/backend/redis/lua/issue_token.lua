@@ -12,13 +12,12 @@ local PER_MILLI = 2048
 local lock, fence = KEYS[1], KEYS[2]
 local owner, lease_ms = ARGV[1], ARGV[2]
 
-local taken = lease_ms ~= '0' and redis.call('SET', lock, owner, 'NX', 'PX', lease_ms)
-if not taken then
-  local holder = redis.pcall('GET', lock)
-  if holder ~= owner then
-    -- The holder, nil, or an error (the key holds another type), which is returned unchanged.
-    return holder
-  end
+-- GET comes first: on Kvrocks, SET with NX overwrites a value of another type.
+local holder = redis.pcall('GET', lock)
+local taken = type(holder) ~= 'table' and lease_ms ~= '0' and redis.call('SET', lock, owner, 'NX', 'PX', lease_ms)
+if not taken and holder ~= owner then
+  -- The holder, nil, or an error (the key holds another type), which is returned unchanged.
+  return holder
 end
 
 local id = redis.pcall('XADD', fence, 'NOMKSTREAM', 'MAXLEN', 0, '*', '', '')

@@ -3,6 +3,7 @@
 use testkit::Imitation;
 
 use super::*;
+use crate::backend::redis::server::Trust;
 use crate::backend::{Lock, Replaced};
 
 /// As on Kvrocks, whose clock runs on during a script: the key ends just before its TTL is set.
@@ -97,4 +98,22 @@ async fn a_wrong_type_in_other_words_concerns_only_its_own_key() {
             assert_eq!(kind_of(channel.inspect(&overwritten.key).await), StoreErrorKind::Foreign);
         }
     }
+}
+
+/// As on Kvrocks.
+#[tokio::test]
+async fn a_value_of_another_type_stays_where_set_with_nx_would_overwrite_it() {
+    let server = RedisServer::start();
+    let body = "local name, key = ... \
+                if name == 'SET' and key == 'k' then real('DEL', key) end return real(...)";
+    let imitation = Imitation::of_calls_in_scripts(server.address(), body);
+    let backend = backend_at(&imitation.url());
+    let channel = backend.open().await.unwrap();
+    backend.server.note_trust(Trust::Script);
+    server.run::<()>(&["RPUSH", "k", "x"]);
+
+    assert_eq!(kind_of(channel.acquire(&reader(1), LEASE).await), StoreErrorKind::Foreign);
+    let issued = channel.issue_token(&lock("k", "ours"), Some(LEASE)).await;
+    assert_eq!(kind_of(issued), StoreErrorKind::Foreign);
+    assert_eq!(server.run::<String>(&["TYPE", "k"]), "list");
 }

@@ -10,7 +10,9 @@ local GRANTED, MINE = 1, 2
 -- Free locks come first: just defining the functions that follow takes longer than they do.
 local answers = {}
 for i = 1, count do
-  local reply = redis.pcall('SET', names[before + i], ARGV[3 + i], 'NX', 'PX', ARGV[3 + count + i])
+  -- Not SET with NX alone: on Kvrocks that overwrites a value of another type.
+  local lock = names[before + i]
+  local reply = redis.pcall('EXISTS', lock) == 0 and redis.pcall('SET', lock, ARGV[3 + i], 'PX', ARGV[3 + count + i])
   if not reply or reply.err then
     break
   end
