@@ -11,6 +11,7 @@
 //! | `several_holders` | shared and limited locks |
 //! | `jobs` | locks whose keys stay |
 //! | `max_hold` | a limit that is shorter than the inherited lease |
+//! | `conflicts` | settings of different places that do not fit together |
 //! | `race`, `race_rounds` | the module `testing`, on the attribute and every other entrance |
 //! | `async_trait`, `axum` | under `#[async_trait]`, on handlers |
 //! | `sync` | the same on functions that are not async |
@@ -19,6 +20,7 @@
 
 mod async_trait;
 mod axum;
+mod conflicts;
 mod every_option;
 mod jobs;
 mod max_hold;

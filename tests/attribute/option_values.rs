@@ -201,7 +201,7 @@ async fn release_is_awaited_or_goes_on_in_the_background() {
     assert_eq!(store.get("option:release:await"), None);
     assert_eq!(store.get("option:release:background"), None);
     let (strict, _) = strict_shop();
-    assert_eq!(kind(in_background(&strict).await), LockErrorKind::Config);
+    assert_eq!(in_background(&strict).await.unwrap(), 2);
 }
 
 #[tokio::test(start_paused = true)]

@@ -298,6 +298,12 @@ impl LockRequest {
         Run::new(self.start(), body)
     }
 
+    /// Ends the wait at a deadline. Unlike a `wait` that the user sets, it conflicts with nothing.
+    #[cfg(feature = "tower")]
+    pub(crate) fn cut_wait(&mut self, left: Duration) {
+        self.settings.set_wait(left);
+    }
+
     /// Lifts the `max_hold` of the client or the key.
     pub(crate) fn without_max_hold(self) -> Self {
         Self { settings: self.settings.without_max_hold(), ..self }
@@ -358,10 +364,8 @@ fn declared<'a>(
 ) -> Settings {
     let mut settings = client.0.defaults;
     for options in options {
-        settings.set(options);
+        settings.inherit(options);
     }
-    settings.capacity = Capacity::ONE;
-    settings.sets_lease = false;
     settings
 }
 

@@ -100,7 +100,7 @@ impl Plan {
             && lock.settings().is_ok_and(|settings| left < settings.wait())
         {
             responder.limit = Limit::RequestDeadline;
-            lock = lock.wait(left);
+            lock.cut_wait(left);
         }
         (lock.start().on_unavailable(responder.settings.on_unavailable), responder)
     }

@@ -97,7 +97,7 @@ impl LockOptions {
 
     /// Sets the absolute cap on one hold: renewal never reaches past it, and at the cap the body is
     /// treated as if its lock were [lost](Self::on_lost). At least 100 milliseconds. A longer
-    /// lease that the call inherits is cut to it. (Redisson calls this `leaseTime`.)
+    /// lease that is set in another place is cut to it. (Redisson calls this `leaseTime`.)
     ///
     /// Defaults to no cap.
     pub const fn max_hold(mut self, max_hold: Duration) -> Self {
@@ -114,8 +114,8 @@ impl LockOptions {
     }
 
     /// Sets whether a call waits until its lock is released. [`Release::Background`] saves one
-    /// round trip, but cannot be combined with [`strict`](Self::strict), which needs the store's
-    /// reply.
+    /// round trip, but [`strict`](Self::strict) needs the store's reply: it wins if another place
+    /// sets it, and to set both in one place is an error.
     ///
     /// Defaults to [`Release::Await`].
     pub const fn release(mut self, release: Release) -> Self {
@@ -189,7 +189,8 @@ impl LockOptions {
     }
 
     /// Sets how long a call with a [`wait`](Self::wait) of zero retries while the store is
-    /// unavailable. Not allowed with any other `wait`: those calls retry for as long as they wait.
+    /// unavailable. Other calls retry for as long as they wait, so it is an error to set another
+    /// `wait` in the same place.
     ///
     /// Defaults to zero: it tries once.
     pub const fn retry_errors(mut self, retry_errors: Duration) -> Self {

@@ -6,4 +6,5 @@ pub(crate) use self::settings::{Capacity, Settings};
 
 mod kind;
 mod lock_options;
+mod pairs;
 mod settings;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::kind::LockKind;
 use super::lock_options::{LockOptions, OnLost, Release};
+use super::pairs::{Pair, Pairs};
 use crate::error::LockError;
 use crate::util::clock::nanos;
 
@@ -14,8 +15,7 @@ impl LockOptions {
         let mut settings = Settings::DEFAULT;
         settings.set(self);
         settings.check()?;
-        settings.sets_lease = false;
-        Ok(Settings { sets_wait: false, sets_fencing: false, is_checked: true, ..settings })
+        Ok(Settings { sets_wait: false, pairs: Pairs::NONE, is_checked: true, ..settings })
     }
 
     /// The holder limit that these options set.
@@ -96,11 +96,9 @@ pub(crate) struct Settings {
     pub(crate) is_election: bool,
     /// Whether the call may let go of the hold before its body begins.
     pub(crate) is_tentative: bool,
-    /// Whether the call has set `lease` itself. One that it inherits is cut to `max_hold`.
-    pub(crate) sets_lease: bool,
-    /// Whether `wait` (below: `fencing`) was set for this lock, rather than as a client default.
+    pairs: Pairs,
+    /// Whether `wait` was set for this lock, rather than as a client default.
     sets_wait: bool,
-    sets_fencing: bool,
     /// Whether nothing was set since the last [`check`](Self::check): most calls use their client's
     /// defaults.
     is_checked: bool,
@@ -122,9 +120,8 @@ impl Settings {
         fencing: false,
         is_election: false,
         is_tentative: false,
-        sets_lease: false,
+        pairs: Pairs::NONE,
         sets_wait: false,
-        sets_fencing: false,
         is_checked: true,
     };
 
@@ -194,14 +191,21 @@ impl Settings {
         self.max_waiters = options.max_waiters.unwrap_or(self.max_waiters);
         self.capacity.set(options);
         self.is_checked = false;
-        self.sets_lease |= options.lease.is_some();
+        self.pairs.set(options);
         self.sets_wait |= options.wait.is_some();
-        self.sets_fencing |= options.fencing.is_some();
         self.on_lost = options.on_lost.unwrap_or(self.on_lost);
         self.release = options.release.unwrap_or(self.release);
         self.reentrant = options.reentrant.unwrap_or(self.reentrant);
         self.strict = options.strict.unwrap_or(self.strict);
         self.fencing = options.fencing.unwrap_or(self.fencing);
+    }
+
+    /// Applies the `options` that are declared with a key, except for its capacity: each key has its
+    /// own.
+    pub(crate) fn inherit(&mut self, options: &LockOptions) {
+        self.set(options);
+        self.capacity = Capacity::ONE;
+        self.pairs.end_place();
     }
 
     /// Like [`set`](Self::set), and returns the name that is set in `options`.
@@ -220,7 +224,11 @@ impl Settings {
         if !self.is_checked {
             self.check()?;
         }
+        // Where two places conflict, the setting that promises more wins.
         self.lease = self.lease.min(self.max_hold);
+        if self.strict {
+            self.release = Release::Await;
+        }
         self.set_capacity(self.capacity);
         Ok(())
     }
@@ -228,14 +236,14 @@ impl Settings {
     /// Sets how many may hold the lock at once.
     pub(crate) fn set_capacity(&mut self, capacity: Capacity) {
         self.capacity = capacity;
-        // Locks with several holders have no fencing tokens, even if the client enables them by
-        // default.
+        // Locks with several holders have no fencing tokens, even if another place asks for them.
         self.fencing &= capacity.limit().is_none();
     }
 
     /// Rejects invalid values and combinations.
     fn check(&self) -> Result<(), LockError> {
         let Self { wait, lease, max_hold, .. } = *self;
+        let is_own = |pair| self.pairs.is_from_one_place(pair);
         let (option, shortest) =
             if max_hold < lease { ("max_hold", max_hold) } else { ("lease", lease) };
         if shortest < MIN_LEASE {
@@ -246,7 +254,7 @@ impl Settings {
                 Duration::from_nanos(MIN_LEASE),
             )));
         }
-        if max_hold < lease && self.sets_lease {
+        if max_hold < lease && is_own(Pair::LeaseAndMaxHold) {
             return Err(LockError::config(format!(
                 "max_hold is {:?}, but needs at least the lease ({:?}): raise max_hold or shorten \
                  the lease",
@@ -254,20 +262,20 @@ impl Settings {
                 self.lease(),
             )));
         }
-        if self.strict && self.release == Release::Background {
+        if self.strict && self.release == Release::Background && is_own(Pair::StrictAndRelease) {
             return Err(LockError::config(
                 "strict needs the store's reply to the release, which a background release does \
                  not wait for: remove one of the two settings",
             ));
         }
         self.capacity.check()?;
-        if self.capacity.limit().is_some() && self.fencing && self.sets_fencing {
+        if self.capacity.limit().is_some() && self.fencing && is_own(Pair::FencingAndHolders) {
             return Err(LockError::config(
                 "a lock with several holders has no fencing tokens, since the holders would fence \
                  each other off: remove fencing",
             ));
         }
-        if self.retry_errors > 0 && wait > 0 {
+        if self.retry_errors > 0 && wait > 0 && is_own(Pair::RetryErrorsAndWait) {
             return Err(LockError::config(format!(
                 "retry_errors is for calls that do not wait, but wait is {:?}: remove one of \
                  them, or set wait to zero",
