@@ -6,7 +6,7 @@ use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
-/// Each warning with its fields, as text.
+/// Each warning with its level and its fields, as text.
 static WARNINGS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// Notes the warnings of the library.
@@ -26,7 +26,7 @@ impl Subscriber for Notes {
     fn record_follows_from(&self, _: &Id, _: &Id) {}
 
     fn event(&self, event: &Event<'_>) {
-        let mut text = Text(String::new());
+        let mut text = Text(format!("{} ", event.metadata().level()));
         event.record(&mut text);
         warnings().push(text.0);
     }

@@ -227,3 +227,29 @@ async fn loss_that_detach_notices_before_the_watchdog_is_told() {
 
     assert_eq!(about(&key).len(), 1, "{:?}", about(&key));
 }
+
+#[test]
+fn schema_in_a_postgres_url_is_told_to_separate_no_locks() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    let builder = |query| LockClient::builder().url(format!("postgres://db/shop?{query}"));
+    for query in [
+        "options=-c%20search_path%3Dacme",
+        "options=--search-path%3Dacme",
+        "options[search_path]=acme",
+        "search_path=acme",
+        "currentSchema=acme",
+        "schema=acme",
+    ] {
+        warnings().clear();
+        builder(query).namespace("acme").build().unwrap();
+        assert_eq!(about("namespace"), [""; 0], "{query}");
+        builder(query).build().unwrap();
+        assert_eq!(about("namespace").len(), 1, "{query}");
+    }
+
+    warnings().clear();
+    builder("options=-c%20jit%3Doff&application_name=schema").build().unwrap();
+    assert_eq!(about(""), [""; 0]);
+}

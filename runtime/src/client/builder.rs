@@ -486,6 +486,9 @@ impl LockClientBuilder {
         if !ignored.is_empty() {
             telemetry::ignored_parameters(&address, &ignored.join(", "));
         }
+        if self.namespace.is_none() && store.selects_a_schema() {
+            telemetry::schema_without_namespace(&address);
+        }
         // Neither trimmed nor refused: both would move the locks of instances that run with it.
         if let Some(namespace) = &self.namespace
             && (namespace.trim() != namespace || namespace.contains(is_invisible))

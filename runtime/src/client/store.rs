@@ -43,6 +43,19 @@ impl Store {
         }
     }
 
+    /// Whether it is a PostgreSQL URL that selects a schema, in the spelling of any driver.
+    pub(super) fn selects_a_schema(&self) -> bool {
+        let Self::Url(url) = self else { return false };
+        let Some(mut url) = StoreUrl::parse(url) else { return false };
+        let options = url.take("options").ok().flatten().unwrap_or_default();
+        let mut names = url.untaken().map(|(name, _)| name).chain([&*options]);
+        url.scheme().starts_with("postgres")
+            && names.any(|name| {
+                let name = name.to_ascii_lowercase().replace('-', "_");
+                name.contains("search_path") || ["schema", "currentschema"].contains(&&*name)
+            })
+    }
+
     /// The scheme of its URL, in lower case. Empty if it has none.
     pub(super) fn scheme(&self) -> String {
         let Self::Url(url) = self else { return String::new() };

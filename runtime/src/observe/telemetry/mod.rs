@@ -267,6 +267,16 @@ pub(crate) fn ignored_parameters(address: &str, names: &str) {
     );
 }
 
+/// A PostgreSQL URL selects a schema, as those of tenants do, and nothing keeps their keys apart.
+pub(crate) fn schema_without_namespace(address: &str) {
+    event!(
+        WARN,
+        "the URL's search_path or schema does not separate locks, which all clients of the database \
+         share: give each tenant or application its own namespace, and stop its instances first",
+        "distlock.address" = address
+    );
+}
+
 /// A namespace looks like another one, as after a file with CRLF line ends.
 pub(crate) fn odd_namespace(namespace: &str) {
     event!(
