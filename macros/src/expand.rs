@@ -223,7 +223,8 @@ fn refused_inside(plan: &Plan) -> Option<TokenStream> {
     match &plan.fallback {
         Fallback::Error => None,
         Fallback::Value(value) => Some(quote_spanned! {Span::mixed_site()=>
-            if let #private::Some(_) = __refusal.take() {
+            if let #private::Some(__error) = __refusal.take() {
+                #private::fallback(__error);
                 return #value;
             }
         }),
@@ -266,7 +267,10 @@ fn failed(plan: &Plan, output: &TokenStream, takes_refusal: bool) -> TokenStream
             };
             let refused = (!takes_refusal).then(|| {
                 quote_spanned! {Span::mixed_site()=>
-                    #private::Err(#private::Failure::Refused(_)) => { #value }
+                    #private::Err(#private::Failure::Refused(__error)) => {
+                        #private::fallback(__error);
+                        #value
+                    }
                 }
             });
             quote_spanned! {Span::mixed_site()=>

@@ -30,13 +30,16 @@ pub struct LockError(Box<Inner>);
 struct Inner {
     kind: LockErrorKind,
     message: Cow<'static, str>,
+    /// The name of the lock, for the log. Only errors that no retry cures have it.
+    lock: Option<Box<str>>,
     key: Option<Arc<str>>,
     owner: Option<Arc<str>>,
     waited: Option<Duration>,
     retry_after: Option<Duration>,
     /// How long the lock's queue takes if each hold is as long as usual.
     queue_time: Option<Duration>,
-    /// The store refused permanently, as for a wrong password or a missing permission.
+    /// The failure is permanent, though its kind need not be: a wrong password, a missing
+    /// permission, an invalid key that has no input in it.
     refused: bool,
     /// Somebody is known to hold the lock, or to queue for it. Not every `Timeout` means that.
     is_busy: bool,
@@ -103,6 +106,7 @@ impl LockError {
         Self(Box::new(Inner {
             kind,
             message: message.into(),
+            lock: None,
             key: None,
             owner: None,
             waited: None,
@@ -120,6 +124,27 @@ impl LockError {
     /// Creates a `Config` error.
     pub(crate) fn config(message: impl Into<Cow<'static, str>>) -> Self {
         Self::new(LockErrorKind::Config, message)
+    }
+
+    /// Names the lock that a call did not get, if no retry will get it.
+    #[must_use]
+    pub(crate) fn of_lock(mut self, name: &str) -> Self {
+        self.0.lock = (!self.is_retryable()).then(|| name.into());
+        self
+    }
+
+    pub(crate) fn lock(&self) -> Option<&str> {
+        self.0.lock.as_deref()
+    }
+
+    /// Whether the program or its set-up must be fixed, and not the input of one call.
+    pub(crate) fn is_mistake(&self) -> bool {
+        use LockErrorKind as Kind;
+        match self.0.kind {
+            Kind::Backend | Kind::InvalidKey => self.0.refused,
+            Kind::Config | Kind::ForeignValue | Kind::NotInstalled | Kind::Reentrant => true,
+            _ => false,
+        }
     }
 
     #[must_use]

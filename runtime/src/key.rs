@@ -146,6 +146,8 @@ impl LockKey {
         max_bytes: usize,
     ) -> Result<(Cow<'static, str>, Option<Box<Extras>>), UnusableKey> {
         if let Err(error) = self.check_in(namespace, max_bytes) {
+            // No input has gone into a static text.
+            let error = if matches!(self.text, Cow::Borrowed(_)) { error.refused() } else { error };
             return Err(UnusableKey { key: self, error });
         }
         let text = match namespace {
@@ -212,7 +214,7 @@ impl Fault {
             Self::EmptyText => "the lock key is empty".into(),
             Self::EmptyValue { placeholder } => format!(
                 "<{placeholder}> of the key template {template:?} is empty: unrelated calls would \
-                 share one lock"
+                 share one lock, so check the value before the call"
             ),
             Self::PlaceholderInLiteral => format!(
                 "{template:?} contains `<` or `>`, which LockKey::literal takes literally: write \

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use crate::call::acquire::OnUnavailable;
 use crate::client::{LockClient, LockRequest};
 use crate::observe::name::Name;
+use crate::observe::telemetry;
 
 pub use core::clone::Clone;
 pub use core::fmt::{Debug, Formatter, Result as FmtResult};
@@ -106,7 +107,13 @@ pub fn key<K: IntoLockKey>(key: K) -> LockKey {
 
 /// Calls the `fallback_with` function. The bound lets a closure infer its argument's type.
 pub fn fallback_with<T>(fallback: impl FnOnce(LockError) -> T, error: LockError) -> T {
+    telemetry::error_replaced(&error);
     fallback(error)
+}
+
+/// Drops the error that a `fallback` replaces.
+pub fn fallback(error: LockError) {
+    fallback_with(drop, error);
 }
 
 /// The types that `client = ...` accepts.

@@ -7,6 +7,7 @@ mod alerts;
 mod bursts;
 mod dropped_bodies;
 mod duties;
+mod fallbacks;
 mod gauges;
 mod log;
 mod metrics;

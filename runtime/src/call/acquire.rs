@@ -134,7 +134,7 @@ impl Acquire {
             begun::note();
             return Ok(Entries::none());
         }
-        let error = name_held_keys(error);
+        let error = name_held_keys(error).of_lock(attempt.name());
         attempt.refused(&error);
         // The body runs without the lock, but only to call its fallback.
         self.slots.refuse(error).map(|()| Entries::none())

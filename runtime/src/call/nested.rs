@@ -17,7 +17,8 @@ pub(super) fn try_enter(
     let refused = |text| LockError::new(LockErrorKind::Reentrant, text).with_key(around.key());
     if !settings.reentrant {
         return Err(refused(
-            "an outer call already holds the lock, and this call is not reentrant",
+            "an outer call already holds the lock, and this call is not reentrant: call it outside \
+             of that one, or make it reentrant",
         ));
     }
     if settings.capacity.kind().at_most() < around.kind().at_most() {

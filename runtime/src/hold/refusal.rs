@@ -171,7 +171,7 @@ pub(crate) fn store(error: StoreError) -> LockError {
         StoreErrorKind::Foreign => LockError::new(
             LockErrorKind::ForeignValue,
             "the key holds a value that is not a lock in this client's format, and is left untouched: it may be data, \
-             or the lock of another library",
+             or the lock of another library, so use another key",
         ),
         StoreErrorKind::Refused => {
             LockError::new(LockErrorKind::Backend, "lock request refused").refused()

@@ -16,6 +16,7 @@ use crate::call::acquire::Acquire;
 use crate::call::future::Running;
 use crate::client::LockClient;
 use crate::error::LockError;
+use crate::observe::telemetry;
 use crate::options::LockOptions;
 use crate::util::polling::polled_after_end;
 
@@ -42,7 +43,7 @@ use crate::util::polling::polled_after_end;
 /// let layer = LockCallsLayer::new(
 ///     &locks,
 ///     |user_id: &u64| lock_key!("mail:<user_id>"),
-///     |_error: LockError| Ok("somebody else is at it"),
+///     |error: LockError| Ok(if error.is_busy() { "somebody else is at it" } else { "failed" }),
 /// );
 ///
 /// let mut service = layer.layer(Mailer);
@@ -178,6 +179,7 @@ where
                 }
                 Err(error) => {
                     this.state.set(State::Done);
+                    telemetry::error_replaced(&error);
                     return Poll::Ready((this.fallback)(error));
                 }
             }

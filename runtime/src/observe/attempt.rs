@@ -42,8 +42,7 @@ impl Attempt {
     pub(crate) fn new(name: &Name, key: &str, clock: Clock, settings: &Settings) -> Self {
         let begun_at = if metrics::ENABLED { clock.now() } else { Timestamp::ZERO };
         let (span, expects_a_holder) = (AcquireSpan::new(name, key), settings.expects_a_holder());
-        let name = (metrics::ENABLED || span.is_enabled()).then(|| name.clone());
-        Self { name, begun_at, expects_a_holder, is_set_aside: false, span }
+        Self { name: Some(name.clone()), begun_at, expects_a_holder, is_set_aside: false, span }
     }
 
     /// An attempt that is refused before it begins; without a name it is not counted.
@@ -58,8 +57,17 @@ impl Attempt {
     }
 
     #[inline]
-    pub(crate) fn acquired(self, lease: &Arc<Lease>) -> HoldTimer {
-        if self.name.is_some() { self.record_grant(lease) } else { HoldTimer::none() }
+    pub(crate) fn acquired(mut self, lease: &Arc<Lease>) -> HoldTimer {
+        if metrics::ENABLED || self.span.is_enabled() {
+            return self.record_grant(lease);
+        }
+        self.name = None;
+        HoldTimer::none()
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        static UNNAMED: Name = Name::UNNAMED;
+        self.name.as_ref().unwrap_or(&UNNAMED)
     }
 
     fn record_grant(mut self, lease: &Arc<Lease>) -> HoldTimer {

@@ -157,6 +157,8 @@ impl Description {
     pub(crate) fn report(&self, error: &LockError) {
         if self.grpc_code == INTERNAL && !error.has_own_status() {
             telemetry::route_misconfigured(error);
+        } else if error.is_mistake() {
+            telemetry::error_replaced(error);
         } else {
             telemetry::request_rejected(error);
         }

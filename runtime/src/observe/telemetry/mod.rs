@@ -11,7 +11,7 @@ use super::name::Name;
 #[cfg(feature = "tracing")]
 use super::spans;
 use crate::backend::{Cause, Lock, StoreError, StoreErrorKind, StoreWarning};
-use crate::error::LockError;
+use crate::error::{LockError, LockErrorKind};
 use crate::protocol::hold::End;
 
 /// Without the `tracing` feature, logs nothing but still uses the arguments.
@@ -206,6 +206,41 @@ pub(crate) fn runs_unlocked(error: &LockError) {
         event!(
             WARN,
             "running without the lock: the store is unavailable",
+            "distlock.error" = error
+        );
+    }
+}
+
+/// A fallback or a response takes the place of `error`, so the program may never see it. Logs those
+/// that no retry cures, except for losses, which have a warning of their own.
+pub(crate) fn error_replaced(error: &LockError) {
+    // Two limits, so that a flood of bad input cannot hide a mistake.
+    static MISTAKES: Burst = Burst::new();
+    static OTHERS: Burst = Burst::new();
+    let lock = error.lock().unwrap_or("unnamed");
+    // A `ShutDown` without a name has stopped a body that had its lock.
+    let is_refusal = error.lock().is_some();
+    if error.is_mistake() {
+        if MISTAKES.allows(|more| {
+            event!(ERROR, "more calls could not take their lock", "distlock.calls" = more);
+        }) {
+            event!(
+                ERROR,
+                "a call cannot take its lock until this error is fixed, so its work was skipped",
+                "distlock.lock" = lock,
+                "distlock.error" = error
+            );
+        }
+    } else if is_refusal
+        && matches!(error.kind(), LockErrorKind::InvalidKey | LockErrorKind::ShutDown)
+        && OTHERS.allows(|more| {
+            event!(WARN, "more calls could not ask for their lock", "distlock.calls" = more);
+        })
+    {
+        event!(
+            WARN,
+            "a call could not ask for its lock, so its work was skipped",
+            "distlock.lock" = lock,
             "distlock.error" = error
         );
     }
