@@ -104,7 +104,7 @@ mod tests {
         guard = held, on_lost = "signal", on_unavailable = "run_unlocked", reentrant = false,
         release = "await",
         strict = true, max_waiters = 3, name = "stock", when = sku_id > 0, crate = distlock,
-        max_holders = 3, min_hold = "30s", shared = false
+        max_holders = 3, min_hold = "30s", shared = false, if_busy = Ok(0)
     "#;
 
     const ITEMS: &[&str] = &[

@@ -23,6 +23,8 @@ pub(crate) struct Plan {
     pub(crate) client: Option<Expr>,
     pub(crate) when: Option<Expr>,
     pub(crate) on_unavailable: OnUnavailable,
+    /// The return value for a busy lock. It comes before `fallback`.
+    pub(crate) if_busy: Option<Expr>,
     pub(crate) fallback: Fallback,
     pub(crate) guard: Option<Ident>,
 }
@@ -60,6 +62,7 @@ pub(crate) const KNOWN: Known = Known {
         "lease",
         "max_hold",
         "client",
+        "if_busy",
         "fallback",
         "fallback_with",
         "fencing",
@@ -88,6 +91,8 @@ pub(crate) const KNOWN: Known = Known {
         ("expiry", "lease"),
         ("lease_time", "lease"),
         ("condition", "when"),
+        ("on_busy", "if_busy"),
+        ("when_busy", "if_busy"),
         ("default", "fallback"),
         ("or_else", "fallback_with"),
         ("held", "guard"),
@@ -106,6 +111,7 @@ pub(crate) fn plan(args: &Args, params: &Params, kind: Kind, errors: &mut Errors
         settings.on_lost = signal_only(args, settings.on_lost, errors);
     }
     let fallback = fallback(args, params, errors);
+    let if_busy = args.get("if_busy").map(|arg| if_busy(arg, &fallback, errors));
     let guard = args.get("guard").and_then(|arg| guard(arg, params, errors));
     let on_unavailable = args.get("on_unavailable").and_then(|arg| {
         let choices =
@@ -120,6 +126,7 @@ pub(crate) fn plan(args: &Args, params: &Params, kind: Kind, errors: &mut Errors
         client: args.get("client").map(|arg| arg.value.clone()),
         when: args.get("when").map(|arg| arg.value.clone()),
         on_unavailable: on_unavailable.unwrap_or(OnUnavailable::Error),
+        if_busy,
         fallback,
         guard,
     })
@@ -232,6 +239,18 @@ fn several_keys(
     let keys: Vec<_> = elems.iter().map(|key| one_key(key, scope, private, errors)).collect();
     let keys: Vec<_> = keys.into_iter().collect::<Option<_>>()?;
     Some(quote!(#private::keys([#(#keys),*])))
+}
+
+fn if_busy(arg: &Arg, fallback: &Fallback, errors: &mut Errors) -> Expr {
+    // Without a fallback the function returns a `Result`, which no closure is.
+    if let (Expr::Closure(_), Fallback::Error) = (&arg.value, fallback) {
+        errors.at(
+            &arg.value,
+            "`if_busy` is the value to return, as in `if_busy = Ok(false)`; to make it from the \
+             error, write `fallback_with = |error| …` and ask `error.is_busy()`",
+        );
+    }
+    arg.value.clone()
 }
 
 fn fallback(args: &Args, params: &Params, errors: &mut Errors) -> Fallback {

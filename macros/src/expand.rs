@@ -18,12 +18,14 @@ use quote::{ToTokens, quote, quote_spanned};
 use syn::parse::discouraged::Speculative;
 use syn::parse::{ParseStream, Parser};
 use syn::visit_mut::{self, VisitMut};
-use syn::{Expr, ReturnType, Signature, Stmt, Type};
+use syn::{ReturnType, Signature, Stmt, Type};
 
 use crate::check::{Fallback, Keys, OnUnavailable, Plan};
+use crate::failure::{failed, refused_inside};
 use crate::function::Kind;
 use crate::params::{Params, Words};
 use crate::placeholder::generated_at;
+use crate::spans::{call, located, spans_of};
 
 /// The code to be locked.
 pub(crate) struct Site<'a> {
@@ -169,7 +171,7 @@ fn body(plan: &Plan, site: &Site<'_>, output: &TokenStream, takes_refusal: bool)
     let method = Ident::new(method, Span::mixed_site());
     let held = Ident::new("__held", Span::mixed_site());
     let guard = plan.guard.as_ref().map(|guard| quote!(let #guard = #held.#method();));
-    let refused = if takes_refusal { refused_inside(plan) } else { None };
+    let refused = takes_refusal.then(|| refused_inside(plan, output));
     // Keep leading items before all statements, as clippy requires.
     let (items, body) = split_items(&site.body);
     let mut block =
@@ -216,104 +218,6 @@ fn returns_future(plan: &Plan, site: &Site<'_>, output: &TokenStream) -> Option<
     })
 }
 
-/// Generates an early return for a fallback that uses parameters captured by the body. If the lock
-/// is refused, the body evaluates the fallback instead of the user's statements.
-fn refused_inside(plan: &Plan) -> Option<TokenStream> {
-    let private = &plan.private;
-    match &plan.fallback {
-        Fallback::Error => None,
-        Fallback::Value(value) => Some(quote_spanned! {Span::mixed_site()=>
-            if let #private::Some(__error) = __refusal.take() {
-                #private::fallback(__error);
-                return #value;
-            }
-        }),
-        Fallback::With(with) => {
-            let value = fallback_with(private, with);
-            Some(quote_spanned! {Span::mixed_site()=>
-                if let #private::Some(__error) = __refusal.take() {
-                    return #value;
-                }
-            })
-        }
-    }
-}
-
-/// Generates the match arms for a call that failed to get or to keep its lock.
-fn failed(plan: &Plan, output: &TokenStream, takes_refusal: bool) -> TokenStream {
-    let private = &plan.private;
-    match &plan.fallback {
-        Fallback::Error => quote_spanned! {Span::mixed_site()=>
-            #private::Err(__failure) => {
-                <#output as #private::FromLockError>::from_lock_error(__failure.into_error())
-            }
-        },
-        Fallback::With(with) => {
-            let value = fallback_with(private, with);
-            quote_spanned! {Span::mixed_site()=>
-                #private::Err(__failure) => {
-                    let __error = __failure.into_error();
-                    #value
-                }
-            }
-        }
-        Fallback::Value(value) => {
-            let lost = if plan.never_reports_loss() {
-                quote_spanned!(Span::mixed_site()=> __failure.never())
-            } else {
-                quote_spanned! {Span::mixed_site()=>
-                    <#output as #private::FromLostLock>::from_lost_lock(__failure.into_error())
-                }
-            };
-            let refused = (!takes_refusal).then(|| {
-                quote_spanned! {Span::mixed_site()=>
-                    #private::Err(#private::Failure::Refused(__error)) => {
-                        #private::fallback(__error);
-                        #value
-                    }
-                }
-            });
-            quote_spanned! {Span::mixed_site()=>
-                #refused
-                #private::Err(__failure) => #lost,
-            }
-        }
-    }
-}
-
-/// Generates `fallback_with(with, __error)`, spanned so that errors point at `with`.
-fn fallback_with(private: &TokenStream, with: &Expr) -> TokenStream {
-    let error = Ident::new("__error", Span::mixed_site());
-    let arguments = call(quote!(#with, #error), with);
-    let (first, _) = spans_of(with);
-    let private = located(private, first);
-    quote_spanned!(first=> #private::fallback_with #arguments)
-}
-
-/// Generates `(arguments)` with the span of the last token of `expr`.
-fn call(arguments: TokenStream, expr: &Expr) -> Group {
-    let mut group = Group::new(Delimiter::Parenthesis, arguments);
-    group.set_span(spans_of(expr).1);
-    group
-}
-
-/// The first and last span of `expr`, for generated code whose errors should point at it.
-fn spans_of(expr: &Expr) -> (Span, Span) {
-    let mut tokens = expr.to_token_stream().into_iter().map(|token| token.span());
-    let first = tokens.next().unwrap_or_else(Span::call_site);
-    let last = tokens.last().unwrap_or(first);
-    (generated_at(first), generated_at(last))
-}
-
-/// Moves the tokens' spans to `at` without changing their hygiene.
-fn located(tokens: &TokenStream, at: Span) -> TokenStream {
-    let located = tokens.clone().into_iter().map(|mut token| {
-        token.set_span(at.resolved_at(token.span()));
-        token
-    });
-    located.collect()
-}
-
 /// The return type with each `impl Trait` replaced by `_`, for use inside the body.
 fn inferable(output: Option<&Type>, at: &Ident) -> TokenStream {
     struct Infer;
@@ -337,14 +241,20 @@ fn inferable(output: Option<&Type>, at: &Ident) -> TokenStream {
 }
 
 impl Plan {
-    /// Whether the fallback uses a parameter that moves into the body.
+    /// Whether `if_busy` or the fallback uses a parameter that moves into the body.
     fn fallback_needs(&self, params: &Params) -> bool {
-        let (Fallback::Value(fallback) | Fallback::With(fallback)) = &self.fallback else {
-            return false;
-        };
-        let words = Words::of(fallback.to_token_stream());
+        let words = Words::of(self.fallbacks());
         let mut names = params.names.iter().chain(&params.receiver);
         names.any(|name| !params.shared.contains(name) && words.contains(&name.to_string()))
+    }
+
+    /// The expressions that are evaluated in place of the body.
+    fn fallbacks(&self) -> TokenStream {
+        let if_busy = &self.if_busy;
+        match &self.fallback {
+            Fallback::Error => quote!(#if_busy),
+            Fallback::Value(fallback) | Fallback::With(fallback) => quote!(#if_busy #fallback),
+        }
     }
 
     /// The expressions that are evaluated before the wait.
@@ -371,9 +281,7 @@ impl Plan {
     fn words(&self, body: &TokenStream) -> Words {
         let mut words = Words::of(body.clone());
         words.add(self.early_expressions());
-        if let Fallback::Value(fallback) | Fallback::With(fallback) = &self.fallback {
-            words.add(fallback.to_token_stream());
-        }
+        words.add(self.fallbacks());
         words
     }
 }

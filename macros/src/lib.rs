@@ -7,6 +7,7 @@ mod check;
 mod crate_path;
 mod diagnostics;
 mod expand;
+mod failure;
 mod function;
 mod key;
 mod lock_key;
@@ -15,6 +16,7 @@ mod params;
 mod pattern;
 mod placeholder;
 mod settings;
+mod spans;
 mod values;
 
 use proc_macro::TokenStream;

@@ -151,7 +151,7 @@ impl<C: AsClient + ?Sized> AsClient for Arc<C> {
     message = "`{Self}` cannot carry a `LockError`, which the function returns when it does not get the lock",
     label = "needs a `Result<_, E>` with `E: From<LockError>`",
     note = "return a `Result` whose error is `LockError` or implements `From<LockError>`,",
-    note = "or say what to return instead: `fallback_with = |error| …`",
+    note = "or say what to return instead: `fallback_with = |error| …` (`if_busy` covers only a busy lock)",
     note = "an axum 0.8 handler can return `axum::response::Result<impl IntoResponse>` \
             (feature `axum`), and a tonic 0.14 method `Result<_, Status>` (feature `tonic`)"
 )]

@@ -5,6 +5,7 @@
 //! | `options` | each option once |
 //! | `every_option` | many options together, in any order |
 //! | `option_values` | options with a choice, in each of their values; what wins over what |
+//! | `if_busy` | the value for a busy lock |
 //! | `parameters` | patterns, placeholders into them, and when arguments are dropped |
 //! | `shapes` | receivers, generics, borrows, every way out of a function |
 //! | `stacking` | recursion, several attributes, macros, `Send` |
@@ -22,6 +23,7 @@ mod async_trait;
 mod axum;
 mod conflicts;
 mod every_option;
+mod if_busy;
 mod jobs;
 mod max_hold;
 mod option_values;

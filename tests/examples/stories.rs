@@ -29,6 +29,14 @@ fn oversell_sells_what_it_has_with_threads() {
 }
 
 #[test]
+fn skip_if_busy_skips_nothing_else() {
+    let said = told(&mut example("skip_if_busy"));
+
+    let outcomes: Vec<_> = said.lines().filter_map(|line| line.split(": ").nth(1)).collect();
+    assert_eq!(outcomes, ["sent, skipped", "InvalidKey", "Backend"], "{said}");
+}
+
+#[test]
 fn fenced_store_loses_a_sale_without_tokens_and_none_with_them() {
     let server = RedisServer::start();
     let said = told(example("fenced_store").env("REDIS_URL", server.url()));

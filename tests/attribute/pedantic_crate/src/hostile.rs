@@ -124,6 +124,7 @@ pub async fn names(
     strict = false,
     reentrant = true,
     on_lost = "signal",
+    if_busy = b,
     fallback = a,
 )]
 pub async fn fallback(a: U64, b: U64) -> U64 {

@@ -136,6 +136,16 @@ pub async fn ignored() {
     std::future::ready(()).await;
 }
 
+/// Skips its work while the lock is busy.
+///
+/// # Errors
+///
+/// Every other error of the lock.
+#[distributed_lock(key = "strict:skips", crate = locks, if_busy = Ok(()))]
+pub async fn skips() -> Result<(), LockError> {
+    std::future::ready(Ok(())).await
+}
+
 /// A shop.
 #[derive(Debug, Default)]
 pub struct Shop<T> {

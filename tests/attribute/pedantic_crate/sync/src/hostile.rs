@@ -81,6 +81,7 @@ pub fn names(
     fencing = true,
     reentrant = true,
     on_lost = "signal",
+    if_busy = b,
     fallback = a,
 )]
 #[must_use]

@@ -1,0 +1,75 @@
+//! Generates what a call returns if it does not get or keep its lock.
+
+use proc_macro2::{Ident, Span, TokenStream};
+use quote::{quote, quote_spanned};
+
+use crate::check::{Fallback, Plan};
+use crate::spans::{call, located, spans_of};
+
+/// Generates an early return for a fallback that uses parameters captured by the body. If the lock
+/// is refused, the body evaluates the fallback instead of the user's statements.
+pub(crate) fn refused_inside(plan: &Plan, output: &TokenStream) -> TokenStream {
+    let (private, otherwise) = (&plan.private, otherwise(plan, output));
+    let busy = plan
+        .if_busy
+        .as_ref()
+        .map(|value| quote_spanned!(Span::mixed_site()=> if __error.is_busy() { return #value; }));
+    quote_spanned! {Span::mixed_site()=>
+        if let #private::Some(__error) = __refusal.take() {
+            #busy
+            return #otherwise;
+        }
+    }
+}
+
+/// Generates the match arms for a call that failed to get or to keep its lock.
+pub(crate) fn failed(plan: &Plan, output: &TokenStream, takes_refusal: bool) -> TokenStream {
+    let (private, otherwise) = (&plan.private, otherwise(plan, output));
+    let refused =
+        quote_spanned!(Span::mixed_site()=> #private::Err(#private::Failure::Refused(__error)));
+    let busy = plan.if_busy.as_ref().filter(|_| !takes_refusal).map(
+        |value| quote_spanned!(Span::mixed_site()=> #refused if __error.is_busy() => { #value }),
+    );
+    if !matches!(plan.fallback, Fallback::Value(_)) {
+        return quote_spanned! {Span::mixed_site()=>
+            #busy
+            #private::Err(__failure) => {
+                let __error = __failure.into_error();
+                #otherwise
+            }
+        };
+    }
+    let refused =
+        (!takes_refusal).then(|| quote_spanned!(Span::mixed_site()=> #refused => #otherwise));
+    let lost = if plan.never_reports_loss() {
+        quote_spanned!(Span::mixed_site()=> __failure.never())
+    } else {
+        quote_spanned! {Span::mixed_site()=>
+            <#output as #private::FromLostLock>::from_lost_lock(__failure.into_error())
+        }
+    };
+    quote_spanned! {Span::mixed_site()=>
+        #busy
+        #refused
+        #private::Err(__failure) => #lost,
+    }
+}
+
+/// Generates the value for an `__error` that `if_busy` does not take.
+fn otherwise(plan: &Plan, output: &TokenStream) -> TokenStream {
+    let (private, error) = (&plan.private, Ident::new("__error", Span::mixed_site()));
+    match &plan.fallback {
+        Fallback::Error => quote_spanned! {Span::mixed_site()=>
+            <#output as #private::FromLockError>::from_lock_error(#error)
+        },
+        Fallback::Value(value) => quote_spanned! {Span::mixed_site()=>
+            { #private::fallback(#error); #value }
+        },
+        // Spanned so that errors point at `with`.
+        Fallback::With(with) => {
+            let (arguments, (first, _)) = (call(quote!(#with, #error), with), spans_of(with));
+            let private = located(private, first);
+            quote_spanned!(first=> #private::fallback_with #arguments)
+        }
+    }
+}
