@@ -84,7 +84,9 @@ impl Gathering {
                     if refused.error.is_outage() {
                         refused = self.look_beyond(refused, awaited, &mut keys).await;
                     }
-                    return Err(refused.after(next, keys.len()));
+                    return Err(refused
+                        .after(next, keys.len())
+                        .behind(keys[awaited].holder.take()));
                 }
             }
             next += if rounds > 0 { self.try_together(&mut keys[next..]).await } else { 1 };

@@ -1,5 +1,7 @@
 //! A call that did not get its lock.
 
+use std::sync::Arc;
+
 use crate::error::{LockError, LockErrorKind};
 use crate::hold::caller::Caller;
 use crate::observe::attempt::Attempt;
@@ -19,6 +21,15 @@ impl Refused {
         }
         client.recent.refused(&error, caller.settings());
         Self { error, attempt }
+    }
+
+    /// A `wait` that ended unanswered was for a busy key if the try before it had found a `holder`.
+    pub(super) fn behind(mut self, holder: Option<Arc<str>>) -> Self {
+        if holder.is_some() && self.error.kind() == LockErrorKind::Timeout && !self.error.is_busy()
+        {
+            self.error = self.error.with_owner(holder).busy();
+        }
+        self
     }
 
     /// Adds to a `Timeout` that the call had `got` so many of `all` its keys.

@@ -2,6 +2,7 @@
 
 mod advice;
 mod bounds;
+mod busy;
 mod distant;
 mod lost_wake_ups;
 mod order;
