@@ -1,4 +1,4 @@
-//! Connecting a new client.
+//! What a service does at its start, while its store may be starting too: connecting and migrating.
 
 use std::time::Duration;
 
@@ -24,6 +24,23 @@ pub(super) async fn connect(state: &ClientState, wait: Duration) -> Result<(), L
     connect_caller(state, wait).await?;
     // If the time is up, the driver goes on connecting in the background.
     timeout(wait.saturating_sub(start.elapsed()), connect_driver(state)).await.unwrap_or(Ok(()))
+}
+
+/// Migrates, and retries until `wait` has elapsed. `wait` cuts no attempt short: one may rightly take
+/// longer, behind another instance that migrates, and each has the store's own timeouts.
+pub(super) async fn migrate(state: &ClientState, wait: Duration) -> Result<(), LockError> {
+    let (start, mut failures) = (Instant::now(), 0);
+    loop {
+        let migrated = state.backend.migrate().await;
+        state.log_warnings();
+        let left = wait.saturating_sub(start.elapsed());
+        match migrated {
+            Err(error) if error.kind == StoreErrorKind::Unavailable && !left.is_zero() => {}
+            outcome => return outcome.map_err(refusal::store),
+        }
+        sleep(pause(failures, FIRST_PAUSE, LONGEST_PAUSE, Chance::roll()).min(left)).await;
+        failures += 1;
+    }
 }
 
 /// Retries until `wait` has elapsed. Permanent errors, such as a wrong password, are not retried.

@@ -133,6 +133,8 @@ impl LockClient {
     /// Creates distlock's tables in a database; does nothing on other stores. It is idempotent, so
     /// a service may call it at every start. Call it again after upgrading distlock.
     ///
+    /// While the database is unavailable, it retries for the client's `wait`.
+    ///
     /// # Cancel safety
     ///
     /// A dropped call may leave the migration incomplete: call it again.
@@ -153,9 +155,7 @@ impl LockClient {
     pub async fn migrate(&self) -> Result<(), LockError> {
         let state = &self.0.state;
         state.may_write().map_err(StoreError::refused).map_err(refusal::store)?;
-        let migrated = state.backend.migrate().await;
-        state.log_warnings();
-        migrated.map_err(refusal::store)
+        connect::migrate(state, self.0.defaults.wait()).await
     }
 
     /// Starts listening for [forced unlocks](Self::force_unlock), so that this client notices them

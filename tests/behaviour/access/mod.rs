@@ -1,6 +1,7 @@
 //! Reaching a store: names, connections, TLS, accounts, and what stays secret.
 
 mod connecting;
+mod migrating;
 mod names;
 mod providers;
 mod renewal_connection;

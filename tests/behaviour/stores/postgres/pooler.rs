@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, UnixStream};
 
 use super::{client, new_database};
-use crate::common::{LONG, LockText};
+use crate::common::{LONG, LockText, ms};
 
 /// Starts a mock of a pooler. It refuses each client whose first message contains `word`, with this
 /// SQLSTATE and text, and passes the others on to `server`.
@@ -83,7 +83,7 @@ async fn a_refusal_at_sign_in_is_retried_only_if_it_may_pass() {
         (("42704", "unrecognized configuration parameter \"x\""), false),
     ] {
         let pooler = start_refusing(&server, "user", refusal).await;
-        let locks = patient(format!("postgres://app@{pooler}/shop")).build().unwrap();
+        let locks = patient(format!("postgres://app@{pooler}/shop")).wait(ms(0)).build().unwrap();
         let error = locks.migrate().await.unwrap_err();
         assert_eq!(error.is_retryable(), may_pass, "{error}");
         let said = error.to_string();
