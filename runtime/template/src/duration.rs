@@ -1,4 +1,4 @@
-//! Parses durations such as `500ms`, `2s`, `1m30s`, `1.5s` and `2h`. The unit is required.
+//! Parses durations such as `500ms`, `2s`, `1m30s`, `1.5s`, `2h` and `7d`. The unit is required.
 
 use std::error::Error;
 use std::fmt;
@@ -26,6 +26,12 @@ pub fn duration(text: &str) -> Result<Duration, DurationError> {
     }
     if text.starts_with('-') {
         return Err(DurationError(format!("`{text}` is negative; {EXAMPLES}")));
+    }
+    if ENDLESS.iter().any(|word| text.eq_ignore_ascii_case(word)) {
+        return Err(DurationError(format!(
+            "`{text}` is not a duration; for the longest wait, write `365d`. A lease is renewed for \
+             as long as the work runs, and a hold has no limit unless you set one"
+        )));
     }
     let mut total = Duration::ZERO;
     let mut rest = text;
@@ -173,6 +179,7 @@ struct Unit {
 
 /// Largest first.
 const UNITS: &[Unit] = &[
+    Unit { name: "d", nanos: 24 * 3600 * NANOS_PER_SECOND, spellings: &["day", "days"] },
     Unit { name: "h", nanos: 3600 * NANOS_PER_SECOND, spellings: &["hr", "hrs", "hour", "hours"] },
     Unit {
         name: "m",
@@ -186,6 +193,9 @@ const UNITS: &[Unit] = &[
         spellings: &["msec", "msecs", "milli", "millis", "millisecond", "milliseconds"],
     },
 ];
+
+/// What people write for "no limit".
+const ENDLESS: &[&str] = &["forever", "inf", "infinite", "infinity", "max", "never", "unlimited"];
 
 const NANOS_PER_SECOND: u128 = 1_000_000_000;
 

@@ -30,4 +30,9 @@ async fn fine() -> Result<(), LockError> {
     Ok(())
 }
 
+#[distributed_lock(key = "a", wait = "forever", max_hold = "7d")]
+async fn endless() -> Result<(), LockError> {
+    Ok(())
+}
+
 fn main() {}

@@ -21,6 +21,9 @@ fn units_are_read() {
         ("2h", 7_200_000),
         ("1h1m1s1ms", 3_661_001),
         ("1m0.25s", 60_250),
+        ("7d", 604_800_000),
+        ("1d12h", 129_600_000),
+        ("365d", 31_536_000_000),
         ("90m", 5_400_000),
         ("007s", 7_000),
         ("8760h", 31_536_000_000),
@@ -46,6 +49,13 @@ fn refusals_say_what_to_write() {
         ("10 s", "`10 s` has a space in it; did you mean `10s`?"),
         ("10sec", "`10sec` has the unit `sec`; did you mean `10s`?"),
         ("5 minutes", "`5 minutes` has a space in it; did you mean `5m`?"),
+        ("7days", "`7days` has the unit `days`; did you mean `7d`?"),
+        ("1d12", "`1d12` has no unit; did you mean `1d12h`?"),
+        (
+            "forever",
+            "`forever` is not a duration; for the longest wait, write `365d`. A lease is renewed \
+             for as long as the work runs, and a hold has no limit unless you set one",
+        ),
         ("10S", "`10S` has the unit `S`; did you mean `10s`?"),
         ("1h5min", "`1h5min` has the unit `min`; did you mean `1h5m`?"),
         (
