@@ -1,5 +1,5 @@
 //! Placeholders of templates in Rust code. A placeholder is a variable or `self`, then fields,
-//! tuple indices, method calls and indexing; or a constant `Self::NAME`.
+//! tuple indices, method calls and indexing; or a constant with its path.
 
 use distlock_template::{Placeholder, TemplateError};
 use proc_macro2::{Group, Ident, Span, TokenStream, TokenTree};
@@ -88,8 +88,10 @@ fn check_path(path: &ExprPath, written: &str, scope: &Scope<'_>) -> Result<(), R
             String::from("there is no `self` here: the function has no receiver"),
             parameters(names),
         )),
-        (Scope::Function { names, .. }, Some(name)) if name != "self" && !names.contains(name) => {
-            Err(unknown_name(name, names))
+        (Scope::Function { names, receiver }, Some(name))
+            if name != "self" && !names.contains(name) =>
+        {
+            Err(unknown_name(name, names, *receiver))
         }
         // This includes constants, as in `<Self::REGION>`.
         _ if plain => Ok(()),
@@ -97,14 +99,16 @@ fn check_path(path: &ExprPath, written: &str, scope: &Scope<'_>) -> Result<(), R
     }
 }
 
-fn unknown_name(name: &Ident, names: &[Ident]) -> Refusal {
+fn unknown_name(name: &Ident, names: &[Ident], receiver: Option<&Ident>) -> Refusal {
     let written = name.to_string();
     let known: Vec<String> = names.iter().map(ToString::to_string).collect();
     let meant = did_you_mean(&written, known.iter().map(String::as_str));
     let constant = if written.chars().any(char::is_lowercase) {
         String::new()
+    } else if receiver.is_some() {
+        format!("; a constant needs its path, as in `<Self::{written}>` or `<self::{written}>`")
     } else {
-        format!("; a constant is written `<Self::{written}>`")
+        format!("; a constant needs its path, as in `<self::{written}>`")
     };
     let message = format!("no parameter is named `{written}`{meant}");
     (message, format!("{}{constant}", parameters(names)))
@@ -158,26 +162,30 @@ impl Scope<'_> {
     fn resolve(&self, tokens: TokenStream, literal: Span) -> TokenStream {
         // An identifier after `.` or `::` is a member, but after `..` it is a variable.
         let mut before = String::new();
-        tokens
-            .into_iter()
-            .map(|mut token| {
-                let is_name = before != "." && before != "::";
-                match &token {
-                    TokenTree::Punct(mark) if before.len() < 2 => before.push(mark.as_char()),
-                    _ => before.clear(),
+        let mut tokens = tokens.into_iter().peekable();
+        std::iter::from_fn(|| {
+            let mut token = tokens.next()?;
+            let is_name = before != "." && before != "::";
+            let begins_path =
+                matches!(tokens.peek(), Some(TokenTree::Punct(mark)) if mark.as_char() == ':');
+            match &token {
+                TokenTree::Punct(mark) if before.len() < 2 => before.push(mark.as_char()),
+                _ => before.clear(),
+            }
+            match &mut token {
+                // This `self` is the module, not the receiver.
+                TokenTree::Ident(name) if begins_path && name == "self" => name.set_span(literal),
+                TokenTree::Ident(name) if is_name => *name = self.resolve_name(name, literal),
+                TokenTree::Group(group) => {
+                    let inner = self.resolve(group.stream(), literal);
+                    *group = Group::new(group.delimiter(), inner);
+                    group.set_span(generated_at(literal));
                 }
-                match &mut token {
-                    TokenTree::Ident(name) if is_name => *name = self.resolve_name(name, literal),
-                    TokenTree::Group(group) => {
-                        let inner = self.resolve(group.stream(), literal);
-                        *group = Group::new(group.delimiter(), inner);
-                        group.set_span(generated_at(literal));
-                    }
-                    other => other.set_span(generated_at(literal)),
-                }
-                token
-            })
-            .collect()
+                other => other.set_span(generated_at(literal)),
+            }
+            Some(token)
+        })
+        .collect()
     }
 
     fn resolve_name(&self, name: &Ident, literal: Span) -> Ident {

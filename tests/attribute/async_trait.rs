@@ -287,3 +287,28 @@ async fn instrument_works_above_and_below() {
     })
     .await;
 }
+
+const PREFIX: &str = "shop";
+
+#[tokio::test]
+async fn constant_of_the_module_is_named_by_self_with_or_without_a_receiver() {
+    #[distributed_lock(key = "<self::PREFIX>:<id>", guard = held)]
+    async fn free(id: u8) -> Result<String, LockError> {
+        Ok(held.key().to_owned())
+    }
+    #[async_trait]
+    trait Keyed {
+        async fn key(&self) -> Result<String, LockError>;
+    }
+    #[async_trait]
+    impl Keyed for u8 {
+        #[distributed_lock(key = "<self::PREFIX>:<self>", guard = held)]
+        async fn key(&self) -> Result<String, LockError> {
+            Ok(held.key().to_owned())
+        }
+    }
+
+    let keys = async { [free(7).await.unwrap(), 7_u8.key().await.unwrap()] };
+
+    assert_eq!(LockClient::in_memory().scope_default(keys).await, ["shop:7"; 2]);
+}

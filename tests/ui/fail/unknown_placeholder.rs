@@ -22,6 +22,11 @@ impl Shop {
     async fn no_receiver(names: String) -> Result<String, LockError> {
         Ok(names)
     }
+
+    #[distributed_lock(key = "shop:<REGION>")]
+    async fn constant(&self) -> Result<(), LockError> {
+        Ok(())
+    }
 }
 
 fn main() {}
