@@ -10,7 +10,7 @@
 //! | `shapes` | receivers, generics, borrows, every way out of a function |
 //! | `stacking` | recursion, several attributes, macros, `Send` |
 //! | `several_holders` | shared and limited locks |
-//! | `jobs` | locks whose keys stay |
+//! | `jobs`, `repeat_submit` | locks whose keys stay |
 //! | `max_hold` | a limit that is shorter than the inherited lease |
 //! | `conflicts` | settings of different places that do not fit together |
 //! | `race`, `race_rounds` | the module `testing`, on the attribute and every other entrance |
@@ -32,6 +32,7 @@ mod parameters;
 mod pedantic;
 mod race;
 mod race_rounds;
+mod repeat_submit;
 mod several_holders;
 mod shapes;
 mod size;

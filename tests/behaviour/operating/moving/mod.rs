@@ -1,14 +1,15 @@
-//! A running service moves to another store, as `coming-from.md` describes. `printed.rs` is its code.
+//! A running service moves to another store, as `coming-from.md` describes. `printed*.rs` is its code.
 
 use std::future::pending;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use distlock::{LeaderState, LockErrorKind, MemoryStore, Tick, TickOutcome};
+use distlock::{LeaderState, LockErrorKind, MemoryStore};
 use testkit::{RedisServer, Store, eventually, on_every_store, patient, unique_key};
 
 use crate::common::{LONG, literal};
 
 include!("printed.rs");
+include!("printed_job.rs");
 
 on_every_store! {
     each_deploy_excludes_the_one_before,
@@ -16,10 +17,9 @@ on_every_store! {
 
 #[test]
 fn page_prints_the_code_that_runs() {
-    assert!(
-        include_str!("../../../../runtime/docs/coming-from.md")
-            .contains(include_str!("printed.rs"))
-    );
+    let page = include_str!("../../../../runtime/docs/coming-from.md");
+    assert!(page.contains(include_str!("printed.rs")));
+    assert!(page.contains(include_str!("printed_job.rs")));
 }
 
 /// The move is from memory, or from Redis where time is real, to `store`.
@@ -76,13 +76,27 @@ async fn tick_under_both_runs_on_neither_alone() {
     let instant = SystemTime::now();
     let job = |client: &LockClient, instant| client.job(&key).at(instant).max_lateness(LONG);
 
-    let inner = async |tick: Tick| job(&new, tick.instant()).run_once(async |_| ()).await;
+    let inner = async |tick| tick_in(new.job(&key), tick, LONG, async |_| ()).await;
     assert_eq!(job(&old, instant).run_once(inner).await.unwrap(), TickOutcome::Done);
 
     for client in [&old, &new] {
         let outcome = job(client, instant).run_once(async |_| ()).await.unwrap();
         assert_eq!(outcome, TickOutcome::Elsewhere);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn tick_that_fails_or_is_skipped_in_the_new_store_fails_in_the_old() {
+    let (store, key) = (MemoryStore::new(), literal("job"));
+    let new = LockClient::builder().memory_store(store.clone()).build().unwrap();
+    let run = async |outcome: Result<(), &str>| {
+        let old = LockClient::in_memory().job(&key).at(SystemTime::now()).max_lateness(LONG);
+        old.run_once(|tick| tick_in(new.job(&key), tick, LONG, async |_| outcome)).await.unwrap()
+    };
+
+    assert_eq!(run(Err("no mail server")).await, TickOutcome::Failed);
+    store.go_down();
+    assert_eq!(run(Ok(())).await, TickOutcome::Failed);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,0 +1,25 @@
+//! The form of `@RepeatSubmit` in `coming-from.md`. `printed.rs` is its code.
+
+use std::time::Duration;
+
+include!("printed.rs");
+
+#[test]
+fn page_prints_the_code_that_runs() {
+    let page = include_str!("../../../runtime/docs/coming-from.md");
+    assert!(page.contains(include_str!("printed.rs")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_stays_after_a_success_and_is_free_after_a_failure() {
+    super::with_default(async |_| {
+        submit(7, "ten").await.unwrap_err();
+        assert_eq!(submit(7, "10").await.unwrap(), "saved");
+        assert_eq!(submit(7, "10").await.unwrap(), "duplicate");
+        assert_eq!(submit(8, "10").await.unwrap(), "saved");
+
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        assert_eq!(submit(7, "10").await.unwrap(), "saved");
+    })
+    .await;
+}
