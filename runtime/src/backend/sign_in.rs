@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::credentials::{AskCredentials, Credentials};
 use super::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::mutex::Mutex;
+use crate::util::own_thread;
 use crate::util::slow_step::SlowStep;
 
 /// The sign-ins of one client. Clones share what they learn.
@@ -107,7 +108,11 @@ impl SignIn {
 
     async fn credentials(&self, limit: Duration) -> Result<Option<Credentials>, String> {
         let Some(ask) = self.ask.clone() else { return Ok(None) };
-        let asking = AssertUnwindSafe(async move { ask().await.map_err(|it| it.to_string()) });
+        let asking = AssertUnwindSafe(async move {
+            // For good: the closure may leave tasks behind, such as an HTTP client's connections.
+            own_thread::mute();
+            ask().await.map_err(|it| it.to_string())
+        });
         let asking =
             asking.catch_unwind().map(|it| it.unwrap_or_else(|_| Err("it panicked".into())));
         self.asking.run(limit, asking).await.map(Some)

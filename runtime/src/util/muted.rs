@@ -1,14 +1,19 @@
 //! Keeps the events of dependencies, such as `h2`, from the program's subscriber.
 
+use std::cell::OnceCell;
+
 use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::{self, DefaultGuard};
 use tracing::{Event, Metadata, Subscriber};
 
-/// Discards this thread's events until the guard is dropped.
-pub(super) fn mute_this_thread() -> Option<DefaultGuard> {
+/// Discards this thread's events until it ends.
+pub(super) fn mute_this_thread() {
+    thread_local!(static MUTED: OnceCell<DefaultGuard> = const { OnceCell::new() });
     // A program without a subscriber may have `tracing` forward to `log`. Any subscriber ends that.
-    (LevelFilter::current() != LevelFilter::OFF).then(|| subscriber::set_default(Muted))
+    if LevelFilter::current() != LevelFilter::OFF {
+        MUTED.with(|muted| _ = muted.get_or_init(|| subscriber::set_default(Muted)));
+    }
 }
 
 /// `NoSubscriber` would raise the maximum level of the whole process, and `Dispatch::none` would

@@ -20,14 +20,23 @@ pub(crate) fn start(
     let (sender, receiver) = mpsc::channel::<Runtime>();
     let spawned = thread::Builder::new().name(name.to_owned()).spawn(move || {
         IS_CURRENT.set(true);
-        #[cfg(feature = "tracing")]
-        let _muted = super::muted::mute_this_thread();
         work(&receiver.recv().expect("the runtime is always sent"));
     });
     if let Err(SendError(runtime)) = sender.send(runtime) {
         runtime.shutdown_background();
     }
     spawned.map(|_| handle)
+}
+
+/// If this is such a thread, discards its events from now on. Call it before code that may log.
+///
+/// It is not done for all of them, because of its price: while any thread has a subscriber of its
+/// own, `tracing` hides the current span from the callbacks of every subscriber in the process.
+pub(crate) fn mute() {
+    #[cfg(feature = "tracing")]
+    if is_current() {
+        super::muted::mute_this_thread();
+    }
 }
 
 /// Whether the calling code runs on such a thread.

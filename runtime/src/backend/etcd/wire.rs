@@ -21,6 +21,7 @@ use tonic_prost::ProstCodec;
 use tower_service::Service;
 
 use super::config::EtcdConfig;
+use crate::util::own_thread;
 
 #[derive(Clone, Debug)]
 pub(super) struct Wire {
@@ -37,6 +38,8 @@ impl Wire {
         config: &EtcdConfig,
         lost: impl FnOnce() + Send + 'static,
     ) -> hyper::Result<Self> {
+        // `h2` logs each frame.
+        own_thread::mute();
         let (requests, connection) = Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .keep_alive_interval(config.ping_every)

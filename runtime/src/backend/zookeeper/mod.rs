@@ -78,6 +78,8 @@ impl Backend for ZookeeperBackend {
     fn open_listening(&self, events: Weak<dyn Events>) -> BoxFuture<StoreResult<Arc<dyn Channel>>> {
         let sessions = Arc::clone(&self.0);
         Box::pin(async move {
+            // The driver calls `zookeeper-client`, which logs.
+            crate::util::own_thread::mute();
             sessions.reporter.set(events);
             let session = Arc::clone(&sessions).open().await?;
             Ok(Arc::new(ZookeeperChannel { session, sessions, listens: true }) as Arc<dyn Channel>)

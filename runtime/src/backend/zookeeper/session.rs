@@ -110,6 +110,8 @@ impl Sessions {
         let (sessions, config, reporter) =
             (Arc::downgrade(self), Arc::clone(&self.config), self.reporter.clone());
         let live = move |runtime: &Runtime| {
+            // `zookeeper-client` logs.
+            own_thread::mute();
             runtime.block_on(async {
                 let opened = Session::open(config, reporter.clone()).await;
                 let states = opened.as_ref().ok().map(|session| session.client.state_watcher());
