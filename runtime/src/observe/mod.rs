@@ -9,6 +9,8 @@ pub(crate) mod duty;
 #[cfg(not(feature = "metrics"))]
 #[path = "no_duty.rs"]
 pub(crate) mod duty;
+#[cfg(any(feature = "metrics", feature = "tracing"))]
+mod guarded;
 #[cfg(feature = "metrics")]
 pub(crate) mod metrics;
 #[cfg(not(feature = "metrics"))]

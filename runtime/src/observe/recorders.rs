@@ -1,11 +1,9 @@
 //! Forwards metrics to each supported version of the `metrics` crate, because every version has its
 //! own global recorder. No other file uses that crate.
-//!
-//! Panics are caught, because a recorder is user code and is mostly called from `Drop`.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
+use super::guarded::guarded;
 use super::name::Name;
 
 /// Label names and their values.
@@ -68,8 +66,4 @@ pub(super) fn describe_gauge(metric: &'static str, text: &'static str) {
 /// Sets the help text of a gauge in seconds.
 pub(super) fn describe_time_gauge(metric: &'static str, text: &'static str) {
     in_each_version!(version::describe_gauge!(metric, version::Unit::Seconds, text));
-}
-
-fn guarded(record: impl FnOnce()) {
-    let _ = catch_unwind(AssertUnwindSafe(record));
 }

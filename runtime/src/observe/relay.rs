@@ -3,11 +3,11 @@
 //! Those threads are in no span, so an event loses none on its way.
 
 use std::collections::VecDeque;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::{process, thread};
 
 use tokio::sync::Notify;
 
+use super::guarded::guarded;
 use crate::util::mutex::Mutex;
 use crate::util::own_thread;
 
@@ -47,8 +47,7 @@ pub(crate) async fn flush() {
 
 fn empty_queue() {
     while let Some(report) = next_report() {
-        // The panic hook has reported a panic.
-        let _ = catch_unwind(AssertUnwindSafe(report));
+        guarded(report);
     }
 }
 

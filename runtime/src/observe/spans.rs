@@ -4,12 +4,14 @@
 //! the owner string even if the hold never ends. Neither span is entered, so they do not change
 //! what a body logs.
 
+use std::mem;
 use std::time::Duration;
 
 use tracing::field::Empty;
 use tracing::level_filters::LevelFilter;
 use tracing::{Level, Span, info_span, warn_span};
 
+use super::guarded::guarded;
 use super::name::Name;
 use super::relay;
 use crate::backend::Lock;
@@ -22,14 +24,18 @@ pub(super) struct AcquireSpan(Option<Box<Wait>>);
 
 #[derive(Debug)]
 struct Wait {
-    span: Span,
+    span: GuardedSpan,
     /// The caller's span. Saved because later polls may be in another one.
-    caller: Span,
+    caller: GuardedSpan,
 }
 
 /// The time that a call has its lock. `None` if the span is disabled.
 #[derive(Debug)]
-pub(super) struct HoldSpan(Option<Box<Span>>);
+pub(super) struct HoldSpan(Option<Box<GuardedSpan>>);
+
+/// A span for which every call of the subscriber is [`guarded`].
+#[derive(Debug)]
+pub(super) struct GuardedSpan(pub(super) Span);
 
 impl AcquireSpan {
     /// Starts the span as a child of the current span.
@@ -41,17 +47,20 @@ impl AcquireSpan {
 
     #[inline(never)]
     fn start(name: &Name, key: &str) -> Self {
-        let span = info_span!(
-            target: TARGET,
-            "distlock.acquire",
-            "distlock.lock" = &**name,
-            "distlock.key" = key,
-            "distlock.outcome" = Empty,
-            "distlock.owner" = Empty,
-            "error.type" = Empty,
-            "otel.status_code" = Empty,
-        );
-        Self((!span.is_disabled()).then(|| Box::new(Wait { span, caller: Span::current() })))
+        let span = GuardedSpan::new(|| {
+            info_span!(
+                target: TARGET,
+                "distlock.acquire",
+                "distlock.lock" = &**name,
+                "distlock.key" = key,
+                "distlock.outcome" = Empty,
+                "distlock.owner" = Empty,
+                "error.type" = Empty,
+                "otel.status_code" = Empty,
+            )
+        });
+        let caller = || GuardedSpan::new(Span::current);
+        Self((!span.0.is_disabled()).then(|| Box::new(Wait { span, caller: caller() })))
     }
 
     pub(super) fn none() -> Self {
@@ -71,26 +80,28 @@ impl AcquireSpan {
     }
 
     pub(super) fn fail(&self, kind: &'static str) {
-        self.0.iter().for_each(|wait| fail(&wait.span, kind));
+        self.0.iter().for_each(|wait| wait.span.fail(kind));
     }
 
     /// Records the owner and starts the span for the hold of `lease`.
     pub(super) fn acquired(&self, name: &Name, lease: &Lease) -> HoldSpan {
         let Some(wait) = &self.0 else { return HoldSpan(None) };
         let Lock { key, owner, .. } = lease.lock();
-        wait.span.record("distlock.owner", &**owner);
-        let span = info_span!(
-            target: TARGET,
-            parent: &wait.caller,
-            "distlock.hold",
-            "distlock.lock" = &**name,
-            "distlock.key" = &**key,
-            "distlock.owner" = &**owner,
-            "distlock.end" = Empty,
-            "error.type" = Empty,
-            "otel.status_code" = Empty,
-        );
-        span.follows_from(&wait.span);
+        wait.span.record("distlock.owner", owner);
+        let span = GuardedSpan::new(|| {
+            info_span!(
+                target: TARGET,
+                parent: &wait.caller.0,
+                "distlock.hold",
+                "distlock.lock" = &**name,
+                "distlock.key" = &**key,
+                "distlock.owner" = &**owner,
+                "distlock.end" = Empty,
+                "error.type" = Empty,
+                "otel.status_code" = Empty,
+            )
+        });
+        guarded(|| span.0.follows_from(&wait.span.0));
         HoldSpan(Some(Box::new(span)))
     }
 }
@@ -102,7 +113,7 @@ impl HoldSpan {
     }
 
     pub(super) fn fail(&self, kind: &'static str) {
-        self.0.iter().for_each(|span| fail(span, kind));
+        self.0.iter().for_each(|span| span.fail(kind));
     }
 
     /// Records how the hold ended, and closes the span.
@@ -113,24 +124,43 @@ impl HoldSpan {
     }
 }
 
-/// Marks a span as failed, in the fields that OpenTelemetry's conventions and its `tracing` layer
-/// have for that.
-fn fail(span: &Span, kind: &'static str) {
-    span.record("error.type", kind).record("otel.status_code", "error");
+impl GuardedSpan {
+    pub(super) fn new(span: impl FnOnce() -> Span) -> Self {
+        Self(guarded(span).unwrap_or_else(Span::none))
+    }
+
+    fn record(&self, field: &str, value: &str) {
+        guarded(|| self.0.record(field, value));
+    }
+
+    /// Marks the span as failed, in the fields that OpenTelemetry's conventions and its `tracing`
+    /// layer have for that.
+    fn fail(&self, kind: &'static str) {
+        self.record("error.type", kind);
+        self.record("otel.status_code", "error");
+    }
+}
+
+impl Drop for GuardedSpan {
+    fn drop(&mut self) {
+        guarded(|| drop(mem::replace(&mut self.0, Span::none())));
+    }
 }
 
 /// Emits a span that ends immediately, to report a hold that may never end.
 pub(super) fn overlong(lock: Lock, held: Duration, usual: Duration) {
     relay::run(move || {
-        drop(warn_span!(
-            target: TARGET,
-            parent: None,
-            "distlock.overlong",
-            "distlock.key" = &*lock.key,
-            "distlock.owner" = &*lock.owner,
-            "distlock.seconds" = held.as_secs_f64(),
-            "distlock.usual_seconds" = usual.as_secs_f64(),
-        ));
+        drop(GuardedSpan::new(|| {
+            warn_span!(
+                target: TARGET,
+                parent: None,
+                "distlock.overlong",
+                "distlock.key" = &*lock.key,
+                "distlock.owner" = &*lock.owner,
+                "distlock.seconds" = held.as_secs_f64(),
+                "distlock.usual_seconds" = usual.as_secs_f64(),
+            )
+        }));
     });
 }
 

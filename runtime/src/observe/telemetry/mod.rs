@@ -36,7 +36,9 @@ macro_rules! event {
         }
     };
     (@here $level:ident, $message:literal $(, $field:literal = $value:expr)*) => {
-        tracing::event!(tracing::Level::$level, $($field = %crate::util::shown::OneLine(&$value),)* $message)
+        crate::observe::guarded::guarded(|| {
+            tracing::event!(tracing::Level::$level, $($field = %crate::util::shown::OneLine(&$value),)* $message)
+        })
     };
 }
 
