@@ -16,4 +16,5 @@ mod stalled;
 mod stats;
 mod timeouts;
 mod traces;
+mod undisturbed;
 mod warnings;

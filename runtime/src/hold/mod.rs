@@ -35,6 +35,8 @@ pub(crate) struct Hold {
     pending: PendingRelease,
     /// Whether a release that nobody waits for is always sent by the driver.
     is_left_to_driver: bool,
+    /// How the hold has ended, if the drop is to log that.
+    unreported: Option<Ended>,
 }
 
 /// A lock that the store has granted.
@@ -112,15 +114,8 @@ impl Hold {
         let lease = Arc::new(Lease::new(lock, client.clock, now, &hold, token));
         let id = table.hold_begins(hold, Arc::clone(&lease), call, now);
         let (client, pending) = (Arc::clone(client), PendingRelease::Release);
-        Self {
-            client,
-            lease,
-            id,
-            granted,
-            end_state: EndState::NotBegun,
-            pending,
-            is_left_to_driver: false,
-        }
+        let (end_state, unreported, is_left_to_driver) = (EndState::NotBegun, None, false);
+        Self { client, lease, id, granted, end_state, pending, is_left_to_driver, unreported }
     }
 
     pub(crate) fn client(&self) -> &Arc<ClientState> {
@@ -267,7 +262,7 @@ impl Hold {
         });
         self.note_end(end_state, confirmed.map(|confirmed| confirmed.granted));
         if matches!(end_state, EndState::Done | EndState::Begun(None)) {
-            telemetry::released(self.lease.lock());
+            self.unreported = Some(Ended::Released);
         }
         end_state
     }
@@ -277,15 +272,14 @@ impl Hold {
         self.end_state = end_state;
         let Some(granted) = granted else { return };
         self.granted = granted;
-        if let EndState::Begun(Some(Ended::Lost(end))) = end_state {
+        if let EndState::Begun(lost @ Some(Ended::Lost(_))) = end_state {
             // The watchdog had not noticed the loss, and will not log it.
-            self.client.report_loss(self.lease.lock(), end);
+            self.unreported = lost;
         }
     }
-}
 
-impl Drop for Hold {
-    fn drop(&mut self) {
+    /// Ends the hold, and leaves what remains of its release to the background.
+    fn clean_up(&mut self) {
         let end_state = self.end();
         if end_state == EndState::Done {
             return;
@@ -306,6 +300,18 @@ impl Drop for Hold {
             table.waiters.hold_ended(self.lease.lock());
             table.hold_is_gone();
         });
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.clean_up();
+        // Last, because the subscriber may block.
+        match self.unreported {
+            Some(Ended::Released) => telemetry::released(self.lease.lock()),
+            Some(Ended::Lost(end)) => self.client.report_loss(self.lease.lock(), end),
+            None => {}
+        }
     }
 }
 

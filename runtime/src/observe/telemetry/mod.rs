@@ -52,7 +52,7 @@ pub(crate) fn acquired(lock: &Lock) {
     event!(DEBUG, "lock acquired", "distlock.key" = lock.key, "distlock.owner" = lock.owner);
 }
 
-/// A hold has ended in time. If its release then fails, a warning follows.
+/// A hold has ended in time. If its release fails, there is a warning too.
 #[inline]
 pub(crate) fn released(lock: &Lock) {
     event!(DEBUG, "lock released", "distlock.key" = lock.key, "distlock.owner" = lock.owner);
