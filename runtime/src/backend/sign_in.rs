@@ -170,7 +170,7 @@ impl Drop for Turn {
         if self.is_retry
             && let Some(refusal) = self.sign_in.refusals.lock().get_mut(&self.server)
         {
-            refusal.until = Instant::now();
+            refusal.until = crate::util::clock::tokio_now();
         }
     }
 }

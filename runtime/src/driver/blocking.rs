@@ -7,13 +7,13 @@
 use std::pin::pin;
 use std::sync::{Arc, mpsc};
 use std::task::{Context, Poll, Wake, Waker};
-use std::thread;
 
 use tokio::runtime::Handle;
 use tokio::task::unconstrained;
 
 use crate::error::{LockError, LockErrorKind};
 use crate::state::{ClientState, Phase};
+use crate::util::task;
 
 /// Blocks until `future` is ready.
 ///
@@ -32,14 +32,11 @@ pub(crate) fn block_on<T: Send>(
     let runtime = client.own_driver(&mut client.table()).cloned();
     let runtime = runtime.map_err(|error| failed(error.to_string()))?;
     let run = || poll_to_end(&runtime, future);
-    // In the destructor of a thread-local, this thread may be unable to enter a runtime.
-    if Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed()) {
-        return thread::scope(|scope| match thread::Builder::new().spawn_scoped(scope, run) {
-            Ok(thread) => thread.join().map_err(|panic| std::panic::resume_unwind(panic)),
-            Err(error) => Err(failed(format!("cannot start a thread for the call: {error}"))),
-        });
+    if task::can_enter_runtime() {
+        return Ok(run());
     }
-    Ok(run())
+    task::on_new_thread(run)
+        .map_err(|error| failed(format!("cannot start a thread for the call: {error}")))
 }
 
 /// Unlike `Handle::block_on`, this also works on a thread of another runtime.

@@ -35,6 +35,13 @@ use crate::util::task;
 /// Sends a release without waiting for the reply. Outside a runtime, uses the channel of the runtime
 /// that connected last. If no channel is open, the driver sends the release.
 pub(crate) fn in_background(client: &Arc<ClientState>, mut release: Release) {
+    if !task::can_enter_runtime() {
+        // Not left to the driver if it can be helped: this may be the end of the main thread.
+        if task::on_new_thread(|| in_background(client, release.clone())).is_err() {
+            client.update(|table| table.releases.add(release));
+        }
+        return;
+    }
     let here = Handle::try_current().ok().or_else(|| client.home.connected_runtime());
     let Some(here) = here else { return leave_to_driver(client, release) };
     // The request has timers on the runtime of its channel.

@@ -30,10 +30,17 @@ impl Clock {
         match self {
             Self::Boot => Timestamp(boot_nanos()),
             Self::Tokio { origin } => {
-                Timestamp(nanos(tokio::time::Instant::now().saturating_duration_since(origin)))
+                Timestamp(nanos(tokio_now().saturating_duration_since(origin)))
             }
         }
     }
+}
+
+/// Reads tokio's clock, also from a `Drop`. Once a test has paused time anywhere in the process,
+/// tokio panics if the thread is ending. A check for that would slow every reading.
+#[inline]
+pub(crate) fn tokio_now() -> tokio::time::Instant {
+    std::panic::catch_unwind(tokio::time::Instant::now).unwrap_or_else(|_| Instant::now().into())
 }
 
 /// A reading of a [`Clock`], in nanoseconds since its origin.

@@ -1,6 +1,7 @@
 //! Starts the library's tasks, so that a simulator can decide when each one runs.
 
 use std::task::Waker;
+use std::{io, panic, thread};
 
 use tokio::runtime::Handle;
 
@@ -10,6 +11,19 @@ use tokio::runtime::Handle;
 /// the wakers of its requests may do.
 pub(crate) fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     Handle::current().spawn(adopted(task));
+}
+
+/// Whether this thread can enter a runtime. In the destructor of a thread-local it may be too late.
+pub(crate) fn can_enter_runtime() -> bool {
+    !Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed())
+}
+
+/// Runs `work` on a new thread and waits for it, for a thread that cannot enter a runtime.
+pub(crate) fn on_new_thread<T: Send>(work: impl FnOnce() -> T + Send) -> io::Result<T> {
+    thread::scope(|scope| {
+        let thread = thread::Builder::new().spawn_scoped(scope, work)?;
+        Ok(thread.join().unwrap_or_else(|payload| panic::resume_unwind(payload)))
+    })
 }
 
 /// `task`, to be spawned in another way.

@@ -9,3 +9,4 @@ mod runtimes;
 #[cfg(unix)]
 mod service_ends;
 mod shutdown;
+mod thread_end;

@@ -136,7 +136,7 @@ impl Connection {
     pub(super) fn close(&self) {
         let session = self.end_session();
         // Dropping a `Conn` disconnects gracefully, which needs its runtime.
-        let _context = self.home.enter();
+        let _context = crate::util::task::can_enter_runtime().then(|| self.home.enter());
         drop(session);
     }
 
