@@ -279,6 +279,10 @@ impl Caller {
             // Without leases, the end of the other hold cannot be predicted.
             report.expected_end = None;
         }
+        report.assumed_lease = match client.capabilities.holds_end {
+            HoldsEnd::WithProcess => Settings::DEFAULT.lease(),
+            HoldsEnd::WithLease | HoldsEnd::WithSession(_) => self.settings.lease(),
+        };
         refusal.error(client, key, self.settings.capacity.kind(), self.begun_at - spent, &report)
     }
 

@@ -238,6 +238,7 @@ fn held_by_another(
     let stays = never_ends || owner.as_deref().is_some_and(outlasts_its_hold);
     let turns = (report.waiting as u32).div_ceil(wanted.at_most()).max(1);
     let queue_time = report.usual_hold.filter(|_| !stays).map(|usual| usual.saturating_mul(turns));
+    let queue_time = queue_time.map(|time| time.min(retry_after.unwrap_or(report.assumed_lease)));
     let is_ours = owner.as_deref().is_some_and(|owner| client.instance.made(owner));
     let ahead = match report.ahead {
         0 => String::new(),

@@ -40,6 +40,8 @@ pub(crate) struct ContentionReport {
     pub(crate) ahead: u32,
     /// How long a lock of this name is usually held.
     pub(crate) usual_hold: Option<Duration>,
+    /// The most that is taken to be left of the holder's lease, if `expected_end` is unknown.
+    pub(crate) assumed_lease: Duration,
 }
 
 impl KeyState {
