@@ -12,6 +12,7 @@ mod gauges;
 mod log;
 mod metrics;
 mod no_driver;
+mod overload;
 mod stalled;
 mod stats;
 mod timeouts;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::error::{LockError, LockErrorKind};
 use crate::hold::caller::Caller;
 use crate::observe::attempt::Attempt;
+use crate::observe::telemetry;
 
 /// A refusal that metrics have not counted yet, since the call may still run unlocked.
 pub(super) struct Refused {
@@ -20,6 +21,7 @@ impl Refused {
             client.outages.call_failed(&error);
         }
         client.recent.refused(&error, caller.settings());
+        note_overload(caller, &error);
         Self { error, attempt }
     }
 
@@ -45,5 +47,21 @@ impl Refused {
 impl From<LockError> for Refused {
     fn from(error: LockError) -> Self {
         Self { error, attempt: Attempt::not_begun(None) }
+    }
+}
+
+/// Counts a caller that was ready to wait for a busy lock, and logs a summary if one is due.
+fn note_overload(caller: &Caller, error: &LockError) {
+    let (client, settings, name) = (caller.client(), caller.settings(), caller.call().name);
+    let is_queue_full = error.kind() == LockErrorKind::QueueFull;
+    let would_wait = !settings.expects_a_holder() && settings.max_waiters > 0;
+    let Some(key) = error.key().filter(|_| error.is_busy() && would_wait) else { return };
+    let mut table = client.table();
+    let id = table.watchdog.by_name.id(name);
+    let due = table.watchdog.by_name.get_mut(id).refusals.add(is_queue_full, client.now());
+    if let Some(refusals) = due {
+        let waiting = table.waiters.waiting(key);
+        drop(table);
+        telemetry::overloaded(name, key, refusals, waiting);
     }
 }

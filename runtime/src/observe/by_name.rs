@@ -9,6 +9,7 @@ use std::time::Duration;
 use foldhash::HashMap;
 
 use super::name::Name;
+use super::overload::Refusals;
 use super::timeouts::Timeouts;
 use crate::util::clock::{Timestamp, nanos};
 
@@ -65,6 +66,7 @@ pub(crate) struct Counts {
     /// 64 bits would last 100 000 concurrent holds for two days.
     pub(crate) waited: u128,
     pub(crate) held: u128,
+    pub(crate) refusals: Refusals,
     usual: UsualHold,
 }
 
@@ -239,6 +241,7 @@ impl Counts {
             failed_renewals: 0,
             waited: 0,
             held: 0,
+            refusals: Refusals::default(),
             usual: UsualHold::default(),
         }
     }

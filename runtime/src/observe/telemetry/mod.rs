@@ -1,13 +1,14 @@
 //! The library's log messages.
 //!
 //! Nothing here is called under a mutex: a subscriber is user code. Field names begin with
-//! `distlock.`, so that they do not hide the user's own. Contention is never logged as a warning.
+//! `distlock.`, so that they do not hide the user's own. Contention is only logged as a summary.
 
 use std::time::Duration;
 
 use super::burst::Burst;
 use super::metrics;
 use super::name::Name;
+use super::overload::Refusals;
 #[cfg(feature = "tracing")]
 use super::spans;
 use crate::backend::{Cause, Lock, StoreError, StoreErrorKind, StoreWarning};
@@ -120,6 +121,22 @@ pub(crate) fn overlong(lock: &Lock, held: Duration, usual: Duration) {
         #[cfg(feature = "tracing")]
         spans::overlong(lock.clone(), held, usual);
     }
+}
+
+/// A lock keeps refusing callers. The last one wanted `key`, for which so many are `waiting`.
+pub(crate) fn overloaded(name: &Name, key: &str, refusals: Refusals, waiting: usize) {
+    event!(
+        WARN,
+        "a lock keeps refusing callers: it has more calls than it can serve, or its holder is \
+         stuck. With max_waiters, the excess is refused immediately instead of piling up. This is \
+         logged once a minute at most",
+        "distlock.lock" = name,
+        "distlock.key" = key,
+        "distlock.timed_out" = refusals.timed_out,
+        "distlock.queue_full" = refusals.queue_full,
+        "distlock.waiting" = waiting,
+        "distlock.seconds" = refusals.duration().as_secs()
+    );
 }
 
 /// Calls of a client fail because its store is unreachable, or refuses them.

@@ -1,0 +1,44 @@
+//! Counts the callers that a lock refuses, for a summary in the log.
+
+use std::mem;
+use std::time::Duration;
+
+use crate::util::clock::Timestamp;
+
+/// The refusals of one lock name that are not logged yet. A minute without one discards them.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Refusals {
+    pub(super) timed_out: u64,
+    pub(super) queue_full: u64,
+    first_at: Timestamp,
+    last_at: Timestamp,
+    quiet_until: Timestamp,
+}
+
+impl Refusals {
+    /// Counts a refusal. If a summary is due, takes the refusals out and returns them.
+    pub(crate) fn add(&mut self, is_queue_full: bool, now: Timestamp) -> Option<Self> {
+        if self.count() == 0 || now.since(self.last_at) >= PERIOD {
+            *self = Self { first_at: now, quiet_until: self.quiet_until, ..Self::default() };
+        }
+        self.last_at = now;
+        self.queue_full += u64::from(is_queue_full);
+        self.timed_out += u64::from(!is_queue_full);
+        (self.count() >= FEWEST && now >= self.quiet_until)
+            .then(|| mem::replace(self, Self { quiet_until: now + PERIOD, ..Self::default() }))
+    }
+
+    /// The time from the first to the last.
+    pub(super) fn duration(&self) -> Duration {
+        self.last_at.since(self.first_at)
+    }
+
+    fn count(&self) -> u64 {
+        self.timed_out + self.queue_full
+    }
+}
+
+const PERIOD: Duration = Duration::from_secs(60);
+
+/// Fewer refusals are ordinary contention.
+const FEWEST: u64 = 10;
