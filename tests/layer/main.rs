@@ -19,6 +19,7 @@ mod lock_in_handler;
 mod locks_beneath_finish;
 mod no_matched_path;
 mod order_of_layers;
+mod overload;
 mod own_answers;
 mod rejected_requests;
 mod released_too_early_or_late;

@@ -114,6 +114,27 @@ fn acquire(client: &Arc<ClientState>, key: &NamedKey, settings: &Settings) -> Be
     }))
 }
 
+/// Refuses and counts a call that would find the queue of `key` full. It takes no place there.
+#[cfg(feature = "tower")]
+pub(crate) fn refusal_of_full_queue(
+    client: &Arc<ClientState>,
+    key: &NamedKey,
+    settings: Settings,
+) -> Option<LockError> {
+    if settings.max_waiters == usize::MAX || scope::find(client, &key.text).is_some() {
+        return None;
+    }
+    let (text, name) = (Arc::from(&*key.text), key.name.clone());
+    let mut caller = Caller::new(Arc::clone(client), text, name, client.adapt(settings).ok()?);
+    caller.finds_queue_full().then(|| {
+        let attempt = Attempt::new(&key.name, &key.text, client.clock, &settings);
+        let error = caller.error(crate::hold::refusal::Refusal::QueueFull, Duration::ZERO);
+        let Refused { error, attempt } = Refused::of(&caller, error, attempt);
+        attempt.refused(&error);
+        error
+    })
+}
+
 /// Enters the hold of the frame `around` this call.
 fn reenter(
     around: &FrameRef,

@@ -326,6 +326,13 @@ impl LockRequest {
         self.state.adapt(settings).map(drop)
     }
 
+    /// The error of a call for one key, if its queue is full now. It is counted as that call.
+    #[cfg(feature = "tower")]
+    pub(crate) fn refusal_of_full_queue(&self) -> Option<LockError> {
+        let Keys::One(key) = &self.keys else { return None };
+        crate::call::request::refusal_of_full_queue(&self.state, key, self.settings().ok()?)
+    }
+
     /// Turns the request into its future, which fails at once for invalid keys or settings.
     #[inline]
     pub(crate) fn start(mut self) -> Acquire {

@@ -99,9 +99,7 @@ impl Caller {
     /// a grant that came late. If the caller is dropped at any of them, it leaves the local queue
     /// at once, and what it was granted is released in the background.
     pub(crate) async fn acquire(&mut self) -> Result<Arc<Hold>, Refusal> {
-        self.begun_at = self.client.now();
-        self.until =
-            (!self.settings.wait().is_zero()).then(|| self.begun_at + self.settings.wait());
+        self.begin();
         // The code below may never yield. A caller that retries in a loop would then starve a
         // holder on the same thread.
         consume_budget().await;
@@ -139,6 +137,21 @@ impl Caller {
     pub(crate) async fn try_once(&mut self) -> Result<Arc<Hold>, Refusal> {
         self.begun_at = self.client.now();
         self.attempt(self.begun_at).await
+    }
+
+    /// Instead of [`acquire`](Self::acquire): whether that would find callers queued, and no room.
+    #[cfg(feature = "tower")]
+    pub(crate) fn finds_queue_full(&mut self) -> bool {
+        self.begin();
+        let table = self.client.table();
+        !table.is_shut_down()
+            && table.waiters.turns_away(&self.key, self.wait_settings(self.begun_at))
+    }
+
+    fn begin(&mut self) {
+        self.begun_at = self.client.now();
+        self.until =
+            (!self.settings.wait().is_zero()).then(|| self.begun_at + self.settings.wait());
     }
 
     /// Makes one attempt, starting at `now`.

@@ -114,6 +114,12 @@ where
         let LayerSettings { max_body_size, body_timeout, .. } = *self.settings;
         #[expect(clippy::async_yields_async, reason = "it is the next state of the same future")]
         LockFuture::receiving(Box::pin(async move {
+            let plan = match plan.unless_queue_is_full() {
+                Decision::Lock(plan) => plan,
+                rejection => {
+                    return LockFuture::new(rejection, service, Request::from_parts(parts, body));
+                }
+            };
             let (time, limit) = match plan.time_left() {
                 Some(left) if left < body_timeout => (left, Limit::RequestDeadline),
                 _ => (body_timeout, Limit::BodyTimeout),

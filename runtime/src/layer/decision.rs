@@ -91,6 +91,16 @@ impl Plan {
         self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))
     }
 
+    /// Rejects the request if its lock's queue is full now. Call it in the request's own poll, where
+    /// the locks around it are known.
+    pub(crate) fn unless_queue_is_full(self) -> Decision {
+        let is_in_time = self.time_left() != Some(Duration::ZERO);
+        match is_in_time.then(|| self.lock.refusal_of_full_queue()).flatten() {
+            Some(error) => Decision::Reject(self.responder.respond(error, Handler::NotBegun)),
+            None => Decision::Lock(self),
+        }
+    }
+
     /// Starts to wait for the lock, for no longer than the request has left.
     pub(crate) fn start(self) -> (Acquire, Responder) {
         let left = self.time_left();

@@ -165,6 +165,15 @@ impl<E: Environment> Waiters<E> {
         !settings.kind.is_exclusive() && self.waiting(key) >= settings.max_waiters
     }
 
+    /// Whether callers wait for `key`, and [`enter`](Self::enter) would return `Full` now.
+    #[cfg(feature = "tower")]
+    pub(crate) fn turns_away(&self, key: &str, settings: WaitSettings) -> bool {
+        let is_full = |state: &KeyState| {
+            state.waiting() >= settings.max_waiters.max(1) && !state.may_skip_queue(settings.kind)
+        };
+        settings.until.is_some() && self.keys.get(key).is_some_and(is_full)
+    }
+
     /// How many callers wait for `key`.
     pub(crate) fn waiting(&self, key: &str) -> usize {
         self.keys.get(key).map_or(0, KeyState::waiting)
