@@ -169,6 +169,16 @@ async fn body_past_a_limit_is_rejected_without_a_lock() {
     assert_eq!(acquired(&locks), 0);
 }
 
+#[test]
+fn buffered_layer_checks_its_settings_and_its_path() {
+    let layer = LockLayer::new(&LockClient::in_memory(), "stock:<sku_id>");
+    let (valid, invalid) = (layer.clone().buffered(), layer.lease(Duration::ZERO).buffered());
+
+    valid.check().and(valid.check_path("/skus/{sku_id}")).unwrap();
+    assert!(invalid.check().unwrap_err().to_string().contains("lease"));
+    assert!(valid.check_path("/skus/{id}").unwrap_err().to_string().contains("sku_id"));
+}
+
 #[tokio::test(start_paused = true)]
 async fn default_limits_are_4_mib_and_30_seconds() {
     let app = echo(lock(&LockClient::in_memory()).buffered()).layer(DefaultBodyLimit::disable());

@@ -22,9 +22,25 @@ use super::request::head::RequestHead;
 use super::request::route;
 use super::response::description::Limit;
 use super::settings::LayerSettings;
+use crate::error::LockError;
 
 /// A lock layer that receives the request body first. See
 /// [`LockLayer::buffered`](super::LockLayer::buffered).
+///
+/// Set `wait` and the lock's other options before `.buffered()`, which comes last.
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use distlock::LockClient;
+/// use distlock::layer::LockLayer;
+///
+/// let lock = LockLayer::new(&LockClient::in_memory(), "report:<header:x-tenant>");
+/// let lock = lock.wait(Duration::from_secs(1)).buffered().max_body_size(1024);
+/// lock.check()?;
+/// lock.check_path("/reports")?;
+/// # Ok::<(), distlock::LockError>(())
+/// ```
 #[derive(Clone, Debug)]
 #[must_use = "a layer does nothing until it is mounted"]
 pub struct BufferedLockLayer {
@@ -59,6 +75,25 @@ impl BufferedLockLayer {
     ) -> Self {
         Arc::make_mut(&mut self.settings).buffer_filter = Some(Arc::new(condition));
         self
+    }
+
+    /// Validates the settings, as [`LockLayer::check`](super::LockLayer::check) does.
+    ///
+    /// # Errors
+    ///
+    /// `Config`: a setting is invalid; the message names it.
+    pub fn check(&self) -> Result<(), LockError> {
+        self.settings.check()
+    }
+
+    /// Checks that the key can be built on the route `path`, as
+    /// [`LockLayer::check_path`](super::LockLayer::check_path) does.
+    ///
+    /// # Errors
+    ///
+    /// `Config`: the path lacks a parameter of the key; the message lists the available ones.
+    pub fn check_path(&self, path: &str) -> Result<(), LockError> {
+        self.settings.check_path(path)
     }
 }
 

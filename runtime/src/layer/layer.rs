@@ -279,8 +279,9 @@ impl LockLayer {
     }
 
     /// Receives the whole request body before asking for the lock, so that a slow or stalled upload
-    /// holds no lock. Call it after the other setters. See [request bodies](super#request-bodies)
-    /// for the limits and an example.
+    /// holds no lock. See [request bodies](super#request-bodies) for the limits and an example.
+    ///
+    /// **Call it last**, as in `.wait(..).buffered()`: the result has only the setters for the body.
     pub fn buffered(self) -> BufferedLockLayer {
         BufferedLockLayer { settings: self.settings }
     }
@@ -329,10 +330,7 @@ impl LockLayer {
     /// # }
     /// ```
     pub fn check_path(&self, path: &str) -> Result<(), LockError> {
-        match &self.settings.key {
-            KeySource::Function(_) => Ok(()),
-            KeySource::Template(key) => key.check_path(path),
-        }
+        self.settings.check_path(path)
     }
 
     fn from_source(client: &LockClient, key: KeySource) -> Self {

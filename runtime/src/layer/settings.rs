@@ -87,6 +87,13 @@ impl LayerSettings {
         self.client.lock(key).options(self.options.clone()).settings().map(|_| ())
     }
 
+    pub(crate) fn check_path(&self, path: &str) -> Result<(), LockError> {
+        match &self.key {
+            KeySource::Function(_) => Ok(()),
+            KeySource::Template(key) => key.check_path(path),
+        }
+    }
+
     /// Warns, once for each layer, that a request without a route was handled without its lock.
     ///
     /// Only the response distinguishes a "not found" fallback from a fallback that does real work.
