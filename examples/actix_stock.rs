@@ -51,8 +51,11 @@ struct Shop {
 }
 
 impl Shop {
-    /// Read, decide, pay, write.
-    #[distributed_lock(key = "stock:lock:<sku_id>", wait = "3s", lease = "10s", client = self.locks)]
+    /// Read, decide, pay, write. Buyers beyond `max_waiters` get 429 immediately.
+    #[distributed_lock(
+        key = "stock:lock:<sku_id>", wait = "3s", lease = "10s", max_waiters = 50,
+        client = self.locks,
+    )]
     async fn sell(&self, sku_id: u64) -> Result<Option<u64>, ShopError> {
         let read = "SELECT items FROM stock WHERE sku_id = ?";
         let items: Option<u64> =

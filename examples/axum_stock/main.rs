@@ -58,7 +58,9 @@ mod stop;
 fn app(locks: &LockClient, shop: Shop) -> Router {
     let lock = LockLayer::new(locks, "stock:lock:<sku_id as u64>")
         .wait(Duration::from_secs(2))
-        .lease(Duration::from_secs(9));
+        .lease(Duration::from_secs(9))
+        // About half a second of sales. Further buyers get 429 immediately, and do not pile up.
+        .max_waiters(50);
     let page = LocksPage::behind_authorisation(locks).allow_unlock();
     let for_operators =
         Router::new().nest_service("/admin/locks", page).layer(from_fn(only_operators));

@@ -84,8 +84,12 @@ impl Stock for Shop {
 }
 
 impl Shop {
-    /// Read, decide, pay, write. A `LockError` converts to a `Status` automatically.
-    #[distributed_lock(key = "stock:lock:<sku_id>", client = self.locks, wait = "1s", lease = "9s")]
+    /// Read, decide, pay, write. A `LockError` converts to a `Status` automatically. Buyers beyond
+    /// `max_waiters` get `RESOURCE_EXHAUSTED` immediately.
+    #[distributed_lock(
+        key = "stock:lock:<sku_id>", wait = "1s", lease = "9s", max_waiters = 50,
+        client = self.locks,
+    )]
     async fn take(&self, sku_id: u64, quantity: u32) -> Result<DeductReply, Status> {
         let items = self.items(sku_id).map_err(|error| internal(&error))?;
         tokio::time::sleep(self.work).await;
