@@ -42,8 +42,7 @@ fn layer_finds_the_current_span(store: &str) {
     };
     set_global_default(registry().with(OnEvent(note))).unwrap();
     let server = StoreServer::start(store).unwrap();
-    let locks = patient(server.url_by(&server.addresses())).wait(LONG).build().unwrap();
-    tokio::runtime::Runtime::new().unwrap().block_on(locks.migrate()).unwrap();
+    let locks = migrated(&server);
     let order = info_span!("order");
 
     // The client's own thread connects for a blocking call.
@@ -51,6 +50,53 @@ fn layer_finds_the_current_span(store: &str) {
     locks.blocking().lock(lock_key!("sale")).run(log).unwrap();
 
     assert_eq!(*FOUND.lock().unwrap(), [Some(order.id().unwrap())]);
+}
+
+/// `tracing_subscriber::fmt::init` installs such a bridge from the crate `log`.
+#[test]
+fn postgres_queries_that_are_logged_on_the_driver_do_not_reach_the_subscriber() {
+    struct Bridge;
+
+    impl log::Log for Bridge {
+        fn enabled(&self, metadata: &log::Metadata<'_>) -> bool {
+            metadata.target().starts_with("tokio_postgres")
+        }
+
+        fn log(&self, record: &log::Record<'_>) {
+            if self.enabled(record.metadata()) && is_on_driver() {
+                LOGGED.fetch_add(1, Ordering::Relaxed);
+                tracing::debug!("{}", record.args());
+            }
+        }
+
+        fn flush(&self) {}
+    }
+
+    fn is_on_driver() -> bool {
+        std::thread::current().name() == Some("distlock-driver")
+    }
+
+    static LOGGED: AtomicUsize = AtomicUsize::new(0);
+    static HEARD: AtomicUsize = AtomicUsize::new(0);
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    log::set_logger(&Bridge).unwrap();
+    log::set_max_level(log::LevelFilter::Debug);
+    let hear = |_: &Event<'_>| _ = HEARD.fetch_add(is_on_driver().into(), Ordering::Relaxed);
+    set_global_default(registry().with(OnEvent(hear))).unwrap();
+    let server = StoreServer::start("postgres").unwrap();
+
+    migrated(&server).blocking().lock(lock_key!("sale")).run(drop).unwrap();
+
+    assert_ne!(LOGGED.load(Ordering::Relaxed), 0);
+    assert_eq!(HEARD.load(Ordering::Relaxed), 0);
+}
+
+fn migrated(server: &StoreServer) -> LockClient {
+    let locks = patient(server.url_by(&server.addresses())).wait(LONG).build().unwrap();
+    tokio::runtime::Runtime::new().unwrap().block_on(locks.migrate()).unwrap();
+    locks
 }
 
 #[tokio::test(start_paused = true)]

@@ -20,7 +20,7 @@ use super::conflicts::{LatestCalls, Ticket};
 use super::error::{
     blocked, explain, is_conflict, is_denied, is_read_only, is_unprepared, is_unreplicated,
 };
-use super::greeting::Reader;
+use super::greeting::{Reader, mute_if_queries_are_logged};
 use super::settings::{self, ReadOnlyDefault, timeout_millis};
 use super::shared::Shared;
 use super::{dial, messages};
@@ -210,6 +210,7 @@ impl Connection {
         call: &Call,
         patience: Patience,
     ) -> Result<Vec<SimpleQueryRow>, Error> {
+        mute_if_queries_are_logged();
         let usual = self.config().lock_wait();
         let lock_wait = if patience == Patience::AtOnce { usual / 20 } else { usual };
         loop {

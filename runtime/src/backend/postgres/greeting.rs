@@ -17,6 +17,7 @@ use super::settings::{self, FORGET_SESSIONS_READ_ONLY, ReadOnlyDefault, timeout_
 #[cfg(feature = "rustls")]
 use super::tls::{Connector, Encrypted};
 use crate::backend::{StoreError, StoreResult};
+use crate::util::own_thread;
 
 /// An open connection to a server that is not a standby. It has no reader task yet.
 pub(super) struct Link {
@@ -54,6 +55,13 @@ impl Link {
     }
 }
 
+/// `tokio-postgres` can log each query, and most programs pass `log` on to their subscriber.
+pub(super) fn mute_if_queries_are_logged() {
+    if log::log_enabled!(target: "tokio_postgres::simple_query", log::Level::Debug) {
+        own_thread::mute();
+    }
+}
+
 /// Opens a session that listens on `channel` if given and possible. `None` if the server is a
 /// standby.
 pub(super) async fn greet(
@@ -70,6 +78,8 @@ pub(super) async fn greet(
     }
     let (client, mut reader) = opened.map_err(|error| explain_sign_in(&error, &server.name))?;
     let explained = |error| explain(&error, &server.name);
+    // Not sooner: the first poll may be on the thread of a blocking caller.
+    mute_if_queries_are_logged();
 
     let role = format!(
         "{FORGET_SESSIONS_READ_ONLY}SELECT pg_catalog.pg_is_in_recovery(), \
