@@ -16,6 +16,7 @@ mod contended;
 mod flash_sale;
 mod handover;
 mod limited;
+mod overload;
 mod readers;
 mod sections;
 mod uncontended;
@@ -85,7 +86,7 @@ fn with_contestant<F: Future<Output = ()>>(job: &Job, body: impl FnOnce(Contesta
 const LEASE: Duration = Duration::from_secs(10);
 const LONGEST_JOB: Duration = Duration::from_secs(90);
 
-static ALL: [Scenario; 15] = [
+static ALL: [Scenario; 16] = [
     Scenario { name: "uncontended", measure: uncontended::measure, work: uncontended::work },
     Scenario {
         name: "uncontended-one-thread",
@@ -100,6 +101,7 @@ static ALL: [Scenario; 15] = [
     Scenario { name: "contended-share", measure: contended::measure_share, work: contended::work },
     Scenario { name: "contended-rate", measure: contended::measure_rate, work: contended::work },
     Scenario { name: "flash-sale", measure: flash_sale::measure, work: flash_sale::work },
+    Scenario { name: "overload", measure: overload::measure, work: overload::work },
     Scenario { name: "local-handoff", measure: contended::measure_turns, work: contended::work },
     Scenario { name: "hand-over", measure: handover::measure, work: handover::work },
     Scenario { name: "watchdog", measure: watchdog::measure, work: watchdog::work },
