@@ -174,7 +174,8 @@ fn buffered_layer_checks_its_settings_and_its_path() {
     let layer = LockLayer::new(&LockClient::in_memory(), "stock:<sku_id>");
     let (valid, invalid) = (layer.clone().buffered(), layer.lease(Duration::ZERO).buffered());
 
-    valid.check().and(valid.check_path("/skus/{sku_id}")).unwrap();
+    valid.check().unwrap();
+    valid.check_path("/skus/{sku_id}").unwrap();
     assert!(invalid.check().unwrap_err().to_string().contains("lease"));
     assert!(valid.check_path("/skus/{id}").unwrap_err().to_string().contains("sku_id"));
 }
