@@ -40,7 +40,7 @@ struct Inner {
     queue_time: Option<Duration>,
     /// The failure is permanent, though its kind need not be: a wrong password, a missing
     /// permission, an invalid key that has no input in it.
-    refused: bool,
+    is_permanent: bool,
     /// Somebody is known to hold the lock, or to queue for it. Not every `Timeout` means that.
     is_busy: bool,
     /// The server of the key is unavailable. Not every `Backend` means that.
@@ -112,7 +112,7 @@ impl LockError {
             waited: None,
             retry_after: None,
             queue_time: None,
-            refused: false,
+            is_permanent: false,
             is_busy: false,
             is_outage: false,
             has_lines: false,
@@ -141,7 +141,7 @@ impl LockError {
     pub(crate) fn is_mistake(&self) -> bool {
         use LockErrorKind as Kind;
         match self.0.kind {
-            Kind::Backend | Kind::InvalidKey => self.0.refused,
+            Kind::Backend | Kind::InvalidKey => self.0.is_permanent,
             Kind::Config | Kind::ForeignValue | Kind::NotInstalled | Kind::Reentrant => true,
             _ => false,
         }
@@ -216,8 +216,8 @@ impl LockError {
 
     /// Marks the error as permanent: a retry would fail too.
     #[must_use]
-    pub(crate) fn refused(mut self) -> Self {
-        self.0.refused = true;
+    pub(crate) fn permanent(mut self) -> Self {
+        self.0.is_permanent = true;
         self
     }
 
@@ -320,7 +320,7 @@ impl LockError {
     /// permanent, such as a wrong password or a missing permission.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
-        !self.0.refused
+        !self.0.is_permanent
             && matches!(
                 self.0.kind,
                 LockErrorKind::Timeout

@@ -147,7 +147,8 @@ impl LockKey {
     ) -> Result<(Cow<'static, str>, Option<Box<Extras>>), UnusableKey> {
         if let Err(error) = self.check_in(namespace, max_bytes) {
             // No input has gone into a static text.
-            let error = if matches!(self.text, Cow::Borrowed(_)) { error.refused() } else { error };
+            let error =
+                if matches!(self.text, Cow::Borrowed(_)) { error.permanent() } else { error };
             return Err(UnusableKey { key: self, error });
         }
         let text = match namespace {

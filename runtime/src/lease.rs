@@ -14,7 +14,7 @@ use tokio::sync::futures::OwnedNotified;
 
 use crate::backend::{Lock, StoreError};
 use crate::error::{LockError, LockErrorKind};
-use crate::protocol::hold::{End, HoldState};
+use crate::protocol::hold::{HoldState, Loss};
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::mutex::Mutex;
 
@@ -95,12 +95,12 @@ impl Lease {
     }
 
     /// Ends the hold, unless it has ended.
-    pub(crate) fn end(&self, end: End) {
+    pub(crate) fn end(&self, end: Loss) {
         self.finish(match end {
-            End::Expired => EXPIRED,
-            End::Limit => LIMIT,
-            End::ShutDown => SHUT_DOWN,
-            End::Taken => TAKEN,
+            Loss::Expired => EXPIRED,
+            Loss::Limit => LIMIT,
+            Loss::ShutDown => SHUT_DOWN,
+            Loss::Taken => TAKEN,
         });
     }
 
@@ -111,12 +111,12 @@ impl Lease {
 
     /// How the hold ended, if it has. Looks at the clock, so that this is right even if the process
     /// was frozen until now.
-    pub(crate) fn over(&self) -> Option<Ended> {
+    pub(crate) fn over(&self) -> Option<HoldEnd> {
         self.over_at(self.now())
     }
 
     /// As [`over`](Self::over), for a caller that has just looked at the clock of the lease.
-    pub(crate) fn over_at(&self, now: Timestamp) -> Option<Ended> {
+    pub(crate) fn over_at(&self, now: Timestamp) -> Option<HoldEnd> {
         let is_held = self.state.load(Ordering::Acquire) == HELD;
         if is_held && now < self.limit() && now < self.deadline() {
             return None;
@@ -125,18 +125,18 @@ impl Lease {
             self.run_out(now);
         }
         Some(match self.state.load(Ordering::Acquire) {
-            LIMIT => Ended::Lost(End::Limit),
-            SHUT_DOWN => Ended::Lost(End::ShutDown),
-            TAKEN => Ended::Lost(End::Taken),
-            RELEASED => Ended::Released,
-            _ => Ended::Lost(End::Expired),
+            LIMIT => HoldEnd::Lost(Loss::Limit),
+            SHUT_DOWN => HoldEnd::Lost(Loss::ShutDown),
+            TAKEN => HoldEnd::Lost(Loss::Taken),
+            RELEASED => HoldEnd::Released,
+            _ => HoldEnd::Lost(Loss::Expired),
         })
     }
 
     /// Ends a hold whose time is up at `now`.
     #[cold]
     fn run_out(&self, now: Timestamp) {
-        self.end(if now >= self.limit() { End::Limit } else { End::Expired });
+        self.end(if now >= self.limit() { Loss::Limit } else { Loss::Expired });
     }
 
     /// How long the hold is valid without another renewal.
@@ -258,33 +258,33 @@ impl fmt::Debug for Lease {
 
 /// How a hold ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ended {
-    Lost(End),
+pub(crate) enum HoldEnd {
+    Lost(Loss),
     Released,
 }
 
-impl Ended {
+impl HoldEnd {
     /// The error for a body that was stopped by this end of `lease`, or with `completed` ran past it.
     #[cold]
     pub(crate) fn error(self, lease: &Lease, completed: bool) -> LockError {
         let (kind, message) = match self {
-            Self::Lost(End::Expired) => (
+            Self::Lost(Loss::Expired) => (
                 LockErrorKind::Lost { completed },
                 "lock lost: no renewal was confirmed by its deadline",
             ),
-            Self::Lost(End::Limit) => {
+            Self::Lost(Loss::Limit) => {
                 (LockErrorKind::HoldLimit, "lock given up: it was held for all of max_hold")
             }
-            Self::Lost(End::ShutDown) => {
+            Self::Lost(Loss::ShutDown) => {
                 (LockErrorKind::ShutDown, "lock given up: the client was shut down")
             }
-            Self::Lost(End::Taken) => {
+            Self::Lost(Loss::Taken) => {
                 (LockErrorKind::Lost { completed }, "lock lost: the store no longer has this owner")
             }
             Self::Released => (LockErrorKind::Lost { completed }, "lock released already"),
         };
         let error = LockError::new(kind, message).with_key(lease.key());
-        match lease.renewal_failure().filter(|_| self == Self::Lost(End::Expired)) {
+        match lease.renewal_failure().filter(|_| self == Self::Lost(Loss::Expired)) {
             Some(failure) => error.with_source(failure),
             None => error,
         }

@@ -41,7 +41,7 @@ mod util;
 #[cfg(feature = "__simulator")]
 #[doc(hidden)]
 pub mod __simulator {
-    pub use crate::client::inside::Inside;
+    pub use crate::client::snapshot::ClientSnapshot;
     pub use crate::util::simulated::{Action, Line, World, set_world};
 }
 

@@ -35,7 +35,7 @@ pub use crate::call::future::{Failure, Locked, Running, RunningNotSend, Stage};
 pub use crate::call::slots::{HeldSlot, RefusalSlot};
 pub use crate::client::default_client;
 #[cfg(feature = "redis")]
-pub use crate::client::examined::redis_servers;
+pub use crate::client::doctor::redis_servers;
 pub use crate::error::LockError;
 pub use crate::key::{IntoLockKey, KeyBuilder, KeyPart, LockKey, Template};
 pub use crate::options::{LockOptions, OnLost, Release};

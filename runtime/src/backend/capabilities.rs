@@ -23,7 +23,7 @@ pub(crate) struct Capabilities {
     pub(crate) groups_by_renewal: bool,
     /// Concurrent releases are combined into one request.
     pub(crate) batches_releases: bool,
-    pub(crate) holds_end: HoldsEnd,
+    pub(crate) expiry: Expiry,
     /// The store rounds shorter leases up to this one.
     pub(crate) shortest_lease: Duration,
 }
@@ -34,7 +34,7 @@ pub(crate) type Support = Result<(), &'static str>;
 /// How a hold ends if it is never released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(clippy::enum_variant_names, reason = "a hold ends with something")]
-pub(crate) enum HoldsEnd {
+pub(crate) enum Expiry {
     /// The hold ends when its lease expires without a renewal.
     WithLease,
     /// The hold ends with this process, regardless of the lease. The driver renews nothing, but
@@ -63,7 +63,7 @@ impl Capabilities {
         watches_holds: false,
         groups_by_renewal: false,
         batches_releases: false,
-        holds_end: HoldsEnd::WithLease,
+        expiry: Expiry::WithLease,
         shortest_lease: Duration::ZERO,
     };
 

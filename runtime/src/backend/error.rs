@@ -24,7 +24,7 @@ pub(crate) enum StoreErrorKind {
     /// by a store that no other program writes to.
     Foreign,
     /// Retrying does not help: a wrong password, a missing permission, an unsupported request.
-    Refused,
+    Permanent,
     /// Possibly temporary: the store is unreachable, not replying, loading or read-only. The
     /// request may have taken effect.
     Unavailable,
@@ -48,8 +48,8 @@ impl StoreError {
         Self { kind, cause, message: message.into(), is_unsent: false, is_about_login: false }
     }
 
-    pub(crate) fn refused(message: impl Into<Arc<str>>) -> Self {
-        Self::new(StoreErrorKind::Refused, message)
+    pub(crate) fn permanent(message: impl Into<Arc<str>>) -> Self {
+        Self::new(StoreErrorKind::Permanent, message)
     }
 
     pub(crate) fn unavailable(message: impl Into<Arc<str>>) -> Self {
@@ -81,7 +81,7 @@ impl StoreError {
     #[cfg(any(feature = "etcd", feature = "postgres", feature = "zookeeper"))]
     pub(super) fn of_all(failures: &[Self]) -> Self {
         let may_pass = failures.iter().any(|failure| failure.kind == StoreErrorKind::Unavailable);
-        let kind = if may_pass { StoreErrorKind::Unavailable } else { StoreErrorKind::Refused };
+        let kind = if may_pass { StoreErrorKind::Unavailable } else { StoreErrorKind::Permanent };
         let texts: Vec<_> = failures.iter().map(|failure| &*failure.message).collect();
         // A server that refuses this client is not down.
         let are_down = failures.iter().all(|failure| failure.cause != Cause::Request);
@@ -96,7 +96,7 @@ impl StoreError {
 
     /// The error of [`contend`](super::Channel::contend) on a channel that does not listen.
     pub(crate) fn not_listening() -> Self {
-        Self::refused("a contender needs a listening channel: open one with open_listening")
+        Self::permanent("a contender needs a listening channel: open one with open_listening")
     }
 }
 

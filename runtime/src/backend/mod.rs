@@ -39,7 +39,7 @@
 //! A store lists what it supports in its [`Capabilities`]. Its replies show what it lacks too:
 //! without a queue, [`contend`](Channel::contend) returns [`Held`](Contended::Held); without
 //! events, [`delivers_events`](Channel::delivers_events) is false; and a request that it does not
-//! support fails with [`Refused`](StoreErrorKind::Refused).
+//! support fails with [`Permanent`](StoreErrorKind::Permanent).
 //!
 //! Optional capabilities are separate traits, reached through [`Channel`]: [`NodeChannel`] for the
 //! nodes of a quorum, [`PrimaryChannel`] for servers with replicas, [`AdminChannel`] for listing
@@ -106,7 +106,7 @@ pub(crate) mod url;
 #[cfg(feature = "zookeeper")]
 pub(crate) mod zookeeper;
 
-pub(crate) use self::capabilities::{Capabilities, HoldsEnd};
+pub(crate) use self::capabilities::{Capabilities, Expiry};
 pub(crate) use self::error::{Cause, StoreError, StoreErrorKind, StoreResult};
 pub(crate) use self::requests::{
     Acquired, BoxFuture, Contended, Freed, Holder, Issued, ListPage, Lock, Occupancy, Released,

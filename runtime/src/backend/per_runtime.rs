@@ -83,7 +83,7 @@ impl<C: Channel + 'static> fmt::Debug for PerRuntime<C> {
 
 pub(crate) fn current_runtime() -> StoreResult<runtime::Id> {
     let text = "the lock store needs a tokio runtime: call this from async code that runs on tokio";
-    let runtime = Handle::try_current().map_err(|_| StoreError::refused(text));
+    let runtime = Handle::try_current().map_err(|_| StoreError::permanent(text));
     Ok(runtime?.id())
 }
 

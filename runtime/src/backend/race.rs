@@ -62,7 +62,7 @@ pub(super) async fn first_node<T>(
 }
 
 fn most_telling(failures: Vec<StoreError>) -> StoreError {
-    let telling = |it: &StoreError| (it.is_about_login, it.kind == StoreErrorKind::Refused);
+    let telling = |it: &StoreError| (it.is_about_login, it.kind == StoreErrorKind::Permanent);
     let failure = failures.into_iter().max_by_key(telling);
     failure.unwrap_or_else(|| StoreError::unavailable("a host name resolves to no address"))
 }
@@ -88,7 +88,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn silence_costs_a_short_delay_and_a_failure_none() {
         let start = Instant::now();
-        let (down, refusing) = (StoreError::unavailable("no"), StoreError::refused("no"));
+        let (down, refusing) = (StoreError::unavailable("no"), StoreError::permanent("no"));
         let attempts = vec![ends(Err(down)), ends(Err(refusing)), Box::pin(pending()), ends(Ok(3))];
         assert_eq!(first_address(attempts, LIMIT).await.unwrap(), 3);
         assert_eq!(start.elapsed(), LONGEST_HEAD_START);
@@ -96,18 +96,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_refused_login_ends_the_search() {
-        let attempts = vec![ends(Err(StoreError::refused("no").about_login())), ends(Ok(2))];
+        let attempts = vec![ends(Err(StoreError::permanent("no").about_login())), ends(Ok(2))];
         assert!(first_address(attempts, LIMIT).await.unwrap_err().is_about_login);
     }
 
     #[tokio::test]
     async fn refusal_is_final_only_if_all_nodes_refuse_or_it_is_of_the_login() {
-        let (down, expired) = (StoreError::unavailable("down"), StoreError::refused("expired"));
+        let (down, expired) = (StoreError::unavailable("down"), StoreError::permanent("expired"));
         for (errors, kind) in [
             ([&down, &expired], StoreErrorKind::Unavailable),
             ([&expired, &down], StoreErrorKind::Unavailable),
-            ([&expired, &expired], StoreErrorKind::Refused),
-            ([&down, &expired.clone().about_login()], StoreErrorKind::Refused),
+            ([&expired, &expired], StoreErrorKind::Permanent),
+            ([&down, &expired.clone().about_login()], StoreErrorKind::Permanent),
         ] {
             let attempts = errors.map(|error| ends(Err(error.clone())));
 

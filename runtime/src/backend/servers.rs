@@ -129,7 +129,7 @@ impl Servers {
         self.tls_refusal(server, error).unwrap_or_else(|| {
             let (kind, advice) = match error.kind() {
                 // The host's name is not valid.
-                io::ErrorKind::InvalidInput => (StoreErrorKind::Refused, ""),
+                io::ErrorKind::InvalidInput => (StoreErrorKind::Permanent, ""),
                 // The client's certificate cannot be read, as while its files are being replaced.
                 io::ErrorKind::Other => (StoreErrorKind::Unavailable, ""),
                 _ => (

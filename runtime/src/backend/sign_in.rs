@@ -26,7 +26,7 @@ pub(crate) struct SignIn {
     ask: Option<AskCredentials>,
     asking: SlowStep<Credentials>,
     /// By server, until that server accepts the client.
-    refusals: Arc<Mutex<HashMap<String, Refusal>>>,
+    refusals: Arc<Mutex<HashMap<String, Denials>>>,
     /// The first and the latest of a run of [denials](Self::should_reconnect).
     denials: Arc<Mutex<Option<(Instant, Instant)>>>,
 }
@@ -42,7 +42,7 @@ pub(super) struct Turn {
 }
 
 /// A run of refusals by one server.
-struct Refusal {
+struct Denials {
     error: StoreError,
     /// The closure's password that was tried last.
     password: Option<String>,
@@ -138,7 +138,7 @@ impl Turn {
         };
         self.sign_in.asking.forget();
         let (mut refusals, now) = (self.sign_in.refusals.lock(), Instant::now());
-        let refusal = refusals.entry(self.server.clone()).or_insert_with(|| Refusal {
+        let refusal = refusals.entry(self.server.clone()).or_insert_with(|| Denials {
             error: error.clone(),
             password: self.credentials.take().map(|it| it.password),
             new_passwords: 3,
@@ -175,7 +175,7 @@ impl Drop for Turn {
     }
 }
 
-impl Refusal {
+impl Denials {
     fn is_pausing(&self) -> bool {
         Instant::now() < self.until
     }
@@ -211,7 +211,7 @@ mod tests {
         loop {
             let outcome = sign_in.begin("a", LIMIT).await.and_then(|turn| {
                 times.push(start.elapsed().as_secs());
-                turn.end::<()>(Err(StoreError::refused("no").about_login()))
+                turn.end::<()>(Err(StoreError::permanent("no").about_login()))
             });
             if start.elapsed().as_secs() >= 300 {
                 return (times, outcome.unwrap_err());
@@ -253,7 +253,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn outage_neither_lengthens_the_pause_nor_passes_for_a_refusal() {
         let sign_in = SignIn::default();
-        let refuse = |turn: Turn| turn.end::<()>(Err(StoreError::refused("no").about_login()));
+        let refuse = |turn: Turn| turn.end::<()>(Err(StoreError::permanent("no").about_login()));
         refuse(sign_in.begin("a", LIMIT).await.unwrap()).unwrap_err();
         sleep(SHORTEST_PAUSE).await;
         for _ in 0..20 {
@@ -279,7 +279,7 @@ mod tests {
             })
         })));
         let turn = sign_in.begin("a", LIMIT).await.unwrap();
-        turn.end::<()>(Err(StoreError::refused("no").about_login())).unwrap_err();
+        turn.end::<()>(Err(StoreError::permanent("no").about_login())).unwrap_err();
         sleep(ASK_EVERY).await;
 
         let turn = sign_in.begin("a", LIMIT).await.unwrap();
@@ -294,6 +294,6 @@ mod tests {
 
         let (times, error) = refused_at(&changing_every(LIMIT / 10)).await;
         assert!(times.len() < 30, "{times:?}");
-        assert_eq!(error.kind, StoreErrorKind::Refused);
+        assert_eq!(error.kind, StoreErrorKind::Permanent);
     }
 }

@@ -159,7 +159,7 @@ pub(crate) fn provider() -> StoreResult<Arc<CryptoProvider>> {
     ];
     let installed = CryptoProvider::get_default().cloned();
     installed.or_else(|| built_in.first().map(|make| Arc::new(make()))).ok_or_else(|| {
-        StoreError::refused(
+        StoreError::permanent(
             "TLS has no cryptography provider: enable the feature \"tls-ring\" or \
              \"tls-aws-lc-rs\" of distlock, or call CryptoProvider::install_default first",
         )
@@ -186,7 +186,7 @@ fn config(
     let is_in_certificate = |key: &[u8]| chain[0].windows(key.len()).any(|part| part == key);
     if key.public_key().is_some_and(|key| !is_in_certificate(&key)) {
         let text = "the certificate and the key in tls_client_cert do not match";
-        return Err(StoreError::refused(text));
+        return Err(StoreError::permanent(text));
     }
     let certified = SingleCertAndKey::from(CertifiedKey::new(chain, key));
     Ok(config.with_client_cert_resolver(Arc::new(certified)))
@@ -216,7 +216,7 @@ fn machine_roots() -> StoreResult<RootCertStore> {
              package such as ca-certificates), or set your CA with tls_root_cert, in the URL or on \
              the builder"
         );
-        return Err(StoreError::refused(text));
+        return Err(StoreError::permanent(text));
     }
     Ok(roots)
 }
@@ -227,13 +227,13 @@ fn certificates(pem: &[u8], setting: &str) -> StoreResult<Vec<CertificateDer<'st
         parsed.map_err(|error| unusable(&format!("{setting} is not valid PEM"), &error))?;
     if parsed.is_empty() {
         let text = format!("{setting} has no certificate: -----BEGIN CERTIFICATE----- is expected");
-        return Err(StoreError::refused(text));
+        return Err(StoreError::permanent(text));
     }
     Ok(parsed)
 }
 
 fn unusable(what: &str, error: &dyn fmt::Display) -> StoreError {
-    StoreError::refused(format!("{what}: {error}"))
+    StoreError::permanent(format!("{what}: {error}"))
 }
 
 /// Whether `error` is about a certificate of X.509 version 1. rustls has no variant for that.
@@ -303,5 +303,5 @@ pub(crate) fn explain(error: &io::Error, server: &str) -> Option<StoreError> {
         ),
         _ => format!("the TLS connection to {server} failed: {error}"),
     };
-    Some(StoreError::refused(text))
+    Some(StoreError::permanent(text))
 }

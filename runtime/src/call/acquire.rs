@@ -6,16 +6,16 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use super::deadlock_hint::name_held_keys;
 use super::entries::Entries;
-use super::holding::name_held_keys;
-use super::refused::Refused;
+use super::failed::FailedCall;
 use super::request::{Begun, NamedKey, Request, Waiting, yield_and_refuse};
 use super::slots::{HeldSlot, RefusalSlot, Slots};
 use crate::error::LockError;
 use crate::observe::name::Name;
 use crate::observe::telemetry;
 use crate::options::Settings;
-use crate::scope::begun;
+use crate::scope::body_start;
 use crate::state::ClientState;
 use crate::util::polling::polled_after_end;
 
@@ -98,7 +98,7 @@ impl Acquire {
     /// Ends a request that may have waited: its body begins only if the locks are still valid. One
     /// may have been lost during the wait for another, or while the process was frozen.
     #[inline]
-    fn finish(&self, outcome: Result<Entries, Refused>) -> Result<Entries, LockError> {
+    fn finish(&self, outcome: Result<Entries, FailedCall>) -> Result<Entries, LockError> {
         let entries = match outcome {
             Ok(entries) => entries,
             Err(refused) => return self.refuse(refused),
@@ -116,14 +116,14 @@ impl Acquire {
     #[inline]
     fn finish_at_once(&self, entries: Entries) -> Entries {
         if !entries.is_empty() {
-            begun::note();
+            body_start::note();
         }
         self.slots.tell(&entries);
         entries
     }
 
     #[cold]
-    fn refuse(&self, Refused { error, attempt }: Refused) -> Result<Entries, LockError> {
+    fn refuse(&self, FailedCall { error, attempt }: FailedCall) -> Result<Entries, LockError> {
         // The error of an outage names an owner only if that may still hold the lock.
         if self.on_unavailable == OnUnavailable::RunUnlocked
             && error.is_outage()
@@ -131,7 +131,7 @@ impl Acquire {
         {
             telemetry::runs_unlocked(&error);
             attempt.runs_unlocked();
-            begun::note();
+            body_start::note();
             return Ok(Entries::none());
         }
         let error = name_held_keys(error).of_lock(attempt.name());

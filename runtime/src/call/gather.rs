@@ -13,8 +13,8 @@ use tokio::task::coop::consume_budget;
 use tokio::time::timeout;
 
 use super::entries::{CONCURRENT_KEYS, Entered, Entries};
+use super::failed::FailedCall;
 use super::nested;
-use super::refused::Refused;
 use crate::error::LockError;
 use crate::hold::Hold;
 use crate::hold::caller::Caller;
@@ -64,7 +64,7 @@ enum Taken {
 
 impl Gathering {
     /// Takes all `keys`, which are in byte order.
-    pub(super) async fn take_all(self, mut keys: Vec<Wanted>) -> Result<Entries, Refused> {
+    pub(super) async fn take_all(self, mut keys: Vec<Wanted>) -> Result<Entries, FailedCall> {
         // A refusal may come immediately, and a retry loop must not starve other tasks.
         consume_budget().await;
         // Two single tries that took their keys together could each get half, and both fail.
@@ -80,13 +80,11 @@ impl Gathering {
             }
             match self.wait_for(&keys[awaited]).await {
                 Ok(taken) => (keys[awaited].taken, keys[awaited].holder) = (Some(taken), None),
-                Err(mut refused) => {
-                    if refused.error.is_outage() {
-                        refused = self.look_beyond(refused, awaited, &mut keys).await;
+                Err(mut failed) => {
+                    if failed.error.is_outage() {
+                        failed = self.look_beyond(failed, awaited, &mut keys).await;
                     }
-                    return Err(refused
-                        .after(next, keys.len())
-                        .behind(keys[awaited].holder.take()));
+                    return Err(failed.after(next, keys.len()).behind(keys[awaited].holder.take()));
                 }
             }
             next += if rounds > 0 { self.try_together(&mut keys[next..]).await } else { 1 };
@@ -108,17 +106,17 @@ impl Gathering {
     }
 
     /// Waits for one key, for what is left of `wait`.
-    async fn wait_for(&self, wanted: &Wanted) -> Result<Taken, Refused> {
+    async fn wait_for(&self, wanted: &Wanted) -> Result<Taken, FailedCall> {
         if let Some(around) = &wanted.around {
             let entered = nested::enter(around, &self.client, &self.settings(wanted)).await;
             return entered
                 .map(Taken::Nested)
-                .map_err(|error| Refused { error, attempt: self.attempt(wanted) });
+                .map_err(|error| FailedCall { error, attempt: self.attempt(wanted) });
         }
         let mut attempt = self.attempt(wanted);
         let mut caller = match self.caller(wanted) {
             Ok(caller) => caller,
-            Err(error) => return Err(Refused { error, attempt }),
+            Err(error) => return Err(FailedCall { error, attempt }),
         };
         let spent = self.client.now().since(self.begun_at);
         match caller.acquire().await {
@@ -126,7 +124,7 @@ impl Gathering {
                 attempt.set_aside();
                 Ok(Taken::new(hold, attempt, &caller, wanted))
             }
-            Err(refusal) => Err(Refused::of(&caller, caller.error(refusal, spent), attempt)),
+            Err(refusal) => Err(FailedCall::of(&caller, caller.error(refusal, spent), attempt)),
         }
     }
 
@@ -164,9 +162,14 @@ impl Gathering {
         Some(Taken::new(tried.ok()?, attempt, &caller, wanted))
     }
 
-    /// Adds to the outage that has `refused` one key what is known of the others: no body runs
+    /// Adds to the outage that has `failed` one key what is known of the others: no body runs
     /// unlocked beside a holder. A call that may do so first tries its keys on the other servers.
-    async fn look_beyond(&self, mut refused: Refused, down: usize, keys: &mut [Wanted]) -> Refused {
+    async fn look_beyond(
+        &self,
+        mut failed: FailedCall,
+        down: usize,
+        keys: &mut [Wanted],
+    ) -> FailedCall {
         let (client, mut settings) = (&self.client, self.settings);
         settings.set_wait(Duration::ZERO);
         let single = Self { client: Arc::clone(client), settings, ..*self };
@@ -183,14 +186,14 @@ impl Gathering {
                 Some(miss.error).filter(|error| !error.is_outage())
             }));
             if let Some(error) = tries.await.into_iter().flatten().next() {
-                return Refused { error, ..refused };
+                return FailedCall { error, ..failed };
             }
         }
-        if refused.error.owner().is_none() {
+        if failed.error.owner().is_none() {
             let holder = keys.iter().find_map(|key| self.known_holder(key));
-            refused.error = refused.error.with_owner(holder);
+            failed.error = failed.error.with_owner(holder);
         }
-        refused
+        failed
     }
 
     /// Who else holds a key, as far as this call and its process know.

@@ -10,8 +10,8 @@ use pin_project_lite::pin_project;
 
 use super::entries::Entries;
 use crate::error::LockError;
-use crate::scope::begun;
 use crate::scope::body::Checked;
+use crate::scope::body_start;
 use crate::scope::held::HeldLock;
 
 /// A held lock; dropping it releases in the background.
@@ -41,7 +41,7 @@ pub struct LockGuard {
 impl LockGuard {
     pub(crate) fn new(entries: Entries) -> Self {
         // A lock that is attached to has not come through `Acquire`.
-        begun::note();
+        body_start::note();
         Self { held: entries.held(), entries }
     }
 

@@ -1,12 +1,12 @@
 //! One locked call, from its first poll to its release.
 
 pub(crate) mod acquire;
+mod deadlock_hint;
 pub(crate) mod entries;
+mod failed;
 pub(crate) mod future;
 mod gather;
 pub(crate) mod guard;
-mod holding;
 mod nested;
-mod refused;
 pub(crate) mod request;
 pub(crate) mod slots;

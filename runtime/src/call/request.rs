@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::task::coop::consume_budget;
 
 use super::entries::{Entered, Entries};
+use super::failed::FailedCall;
 use super::gather::{Gathering, Wanted};
 use super::nested;
-use super::refused::Refused;
 use crate::backend::BoxFuture;
 use crate::error::LockError;
 use crate::hold::caller::Caller;
@@ -52,13 +52,13 @@ pub(super) enum Request {
 /// The result of a request's first poll.
 pub(super) enum Begun {
     /// Neither the store nor a sibling had to be waited for.
-    Decided(Result<Entries, Refused>),
+    Decided(Result<Entries, FailedCall>),
     /// Not polled yet: its timers belong to the runtime that polls it first.
     Waiting(Waiting),
 }
 
 // Boxed, so that a locked function's own future stays small.
-pub(super) type Waiting = BoxFuture<Result<Entries, Refused>>;
+pub(super) type Waiting = BoxFuture<Result<Entries, FailedCall>>;
 
 impl Request {
     /// Begins the request, once, in the scope of the running code.
@@ -73,7 +73,7 @@ impl Request {
             },
             Self::Refused(refused) => {
                 let (error, name) = refused.take().expect("a request begins once");
-                Begun::Decided(Err(Refused { error, attempt: Attempt::not_begun(name) }))
+                Begun::Decided(Err(FailedCall { error, attempt: Attempt::not_begun(name) }))
             }
             Self::Unlocked => Begun::Decided(Ok(Entries::none())),
         }
@@ -93,7 +93,7 @@ fn acquire(client: &Arc<ClientState>, key: &NamedKey, settings: &Settings) -> Be
     let attempt = Attempt::new(&key.name, &key.text, client.clock, settings);
     let settings = match client.adapt(*settings) {
         Ok(settings) => settings,
-        Err(error) => return Begun::Decided(Err(Refused { error, attempt })),
+        Err(error) => return Begun::Decided(Err(FailedCall { error, attempt })),
     };
     let (text, name) = (Arc::from(&*key.text), key.name.clone());
     let mut caller = Caller::new(Arc::clone(client), text, name, settings);
@@ -108,7 +108,7 @@ fn acquire(client: &Arc<ClientState>, key: &NamedKey, settings: &Settings) -> Be
                 Ok(Entries::one(Entered::first(hold, caller.settings(), timer), caller.settings()))
             }
             Err(refusal) => {
-                Err(Refused::of(&caller, caller.error(refusal, Duration::ZERO), attempt))
+                Err(FailedCall::of(&caller, caller.error(refusal, Duration::ZERO), attempt))
             }
         }
     }))
@@ -129,7 +129,7 @@ pub(crate) fn refusal_of_full_queue(
     caller.finds_queue_full().then(|| {
         let attempt = Attempt::new(&key.name, &key.text, client.clock, &settings);
         let error = caller.error(crate::hold::refusal::Refusal::QueueFull, Duration::ZERO);
-        let Refused { error, attempt } = Refused::of(&caller, error, attempt);
+        let FailedCall { error, attempt } = FailedCall::of(&caller, error, attempt);
         attempt.refused(&error);
         error
     })
@@ -148,7 +148,7 @@ fn reenter(
         Err(error) => {
             // Only a refusal is counted: a nested call that enters does not ask the store.
             let attempt = Attempt::new(&key.name, &key.text, client.clock, settings);
-            return Begun::Decided(Err(Refused { error, attempt }));
+            return Begun::Decided(Err(FailedCall { error, attempt }));
         }
     };
     let entries = Entries::one(entered, settings);
@@ -173,7 +173,7 @@ fn gather(
 }
 
 /// Uses up task budget before an immediate refusal, so that a retry loop cannot starve other tasks.
-pub(super) fn yield_and_refuse(refused: Refused) -> Waiting {
+pub(super) fn yield_and_refuse(refused: FailedCall) -> Waiting {
     Box::pin(async move {
         consume_budget().await;
         Err(refused)

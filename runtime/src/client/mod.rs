@@ -23,14 +23,12 @@ mod builder;
 mod connect;
 mod default;
 mod detach;
-pub(crate) mod drain;
 #[cfg(feature = "redis")]
-pub(crate) mod examined;
+pub(crate) mod doctor;
+pub(crate) mod drain;
 mod force_unlock;
 mod health;
-#[cfg(feature = "__simulator")]
-pub(crate) mod inside;
-pub(crate) mod look;
+pub(crate) mod inspect;
 mod occupancy;
 pub(crate) mod pace;
 mod quorum;
@@ -40,6 +38,8 @@ mod settings;
 #[cfg(feature = "serde")]
 mod settings_reader;
 mod shutdown;
+#[cfg(feature = "__simulator")]
+pub(crate) mod snapshot;
 mod stats;
 mod store;
 mod takeover;
@@ -48,7 +48,7 @@ pub use builder::LockClientBuilder;
 pub use default::default_client;
 pub use detach::DetachedLock;
 pub use force_unlock::{ForcedUnlock, UnlockTarget};
-pub use look::LockPages;
+pub use inspect::LockPages;
 pub use occupancy::{LocalLocks, LocalWait, LockHolder, LockOwner, LockStatus};
 pub use quorum::QuorumNode;
 pub use request::LockRequest;
@@ -154,7 +154,7 @@ impl LockClient {
     /// ```
     pub async fn migrate(&self) -> Result<(), LockError> {
         let state = &self.0.state;
-        state.may_write().map_err(StoreError::refused).map_err(refusal::store)?;
+        state.may_write().map_err(StoreError::permanent).map_err(refusal::store)?;
         connect::migrate(state, self.0.defaults.wait()).await
     }
 

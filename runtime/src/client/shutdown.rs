@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout};
 
 use super::LockClient;
 use crate::error::{LockError, LockErrorKind};
-use crate::protocol::hold::End;
+use crate::protocol::hold::Loss;
 use crate::state::{ClientState, LockTable, Phase};
 
 impl LockClient {
@@ -53,7 +53,7 @@ impl LockClient {
         }
         // The bodies notice that their holds have ended, and release.
         for lock in state.update(|table| table.watchdog.shut_down()) {
-            state.report_loss(&lock, End::ShutDown);
+            state.report_loss(&lock, Loss::ShutDown);
         }
         timeout(RELEASE_WITHIN, quiet()).await.map_err(|_| not_released(&state.table()))
     }

@@ -148,7 +148,7 @@ pub(super) async fn admin(client: &ClientState) -> StoreResult<Arc<dyn AdminChan
         .channel()
         .await?
         .into_admin()
-        .ok_or_else(|| StoreError::refused("this store cannot change the owner of a lock"))
+        .ok_or_else(|| StoreError::permanent("this store cannot change the owner of a lock"))
 }
 
 /// The pause before the next request, after this many that got no answer.

@@ -25,7 +25,7 @@ pub(crate) fn block_on<T: Send>(
     future: impl Future<Output = T> + Send,
 ) -> Result<T, LockError> {
     // Check this first: after a fork, a thread that no longer exists may hold the table's mutex.
-    client.home.check().map_err(|text| LockError::new(LockErrorKind::Config, text))?;
+    client.process.check().map_err(|text| LockError::new(LockErrorKind::Config, text))?;
     client.table().blocked += 1;
     let _blocked = Blocked { client };
     let failed = |text: String| LockError::new(LockErrorKind::Backend, text);

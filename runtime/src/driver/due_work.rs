@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::backend::HoldsEnd;
+use crate::backend::Expiry;
 use crate::backend::roll_call::RollCall;
 use crate::protocol::releases::{DueRelease, Release};
 use crate::protocol::waiters::Command;
-use crate::state::watchdog::{EndedHold, HoldId, OverlongHold};
+use crate::state::watchdog::{HoldId, LostHold, OverlongHold};
 use crate::state::{DriverConnection, LockTable};
 use crate::util::clock::Timestamp;
 
@@ -15,7 +15,7 @@ use crate::util::clock::Timestamp;
 #[derive(Debug, Default)]
 pub(super) struct DueWork {
     /// Holds that were lost, to be logged.
-    pub(super) ended: Vec<EndedHold>,
+    pub(super) ended: Vec<LostHold>,
     /// Holds that last for far too long, to be logged.
     pub(super) overlong: Vec<OverlongHold>,
     /// Holds to renew, with their keys.
@@ -29,12 +29,12 @@ pub(super) struct DueWork {
 
 impl DueWork {
     /// Takes the work that is due at `now` out of the table.
-    pub(super) fn take(table: &mut LockTable, holds_end: HoldsEnd, now: Timestamp) -> Self {
+    pub(super) fn take(table: &mut LockTable, expiry: Expiry, now: Timestamp) -> Self {
         let mut work = Self { roll_calls: table.roll_calls.take(), ..Self::default() };
         table.watchdog.step(now, &mut work.renewals, &mut work.ended, &mut work.overlong);
-        for EndedHold { lock, granted, .. } in &work.ended {
+        for LostHold { lock, granted, .. } in &work.ended {
             table.waiters.hold_ended(lock);
-            if holds_end != HoldsEnd::WithLease {
+            if expiry != Expiry::WithLease {
                 // The lock will not expire in this store, and the holder may keep its guard for
                 // ever.
                 let release = Release::of_grant(lock.clone(), *granted, now);

@@ -8,8 +8,8 @@
 #[cfg(feature = "blocking")]
 mod blocking;
 mod channel;
+mod dispatcher;
 mod due_work;
-mod jobs;
 mod renewals;
 pub(crate) mod roll_call;
 mod run;

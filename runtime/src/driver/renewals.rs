@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use super::channel::DriverChannel;
 use crate::backend::{Channel, Renewal, Renewed, StoreError};
 use crate::observe::telemetry;
-use crate::protocol::hold::End;
+use crate::protocol::hold::Loss;
 use crate::state::ClientState;
 use crate::state::watchdog::{Batch, HoldId, RenewalFailure};
 use crate::util::clock::Timestamp;
@@ -204,7 +204,7 @@ fn renewed(client: &Arc<ClientState>, batch: &Batch, outcome: &Outcome, sent_at:
         }
     });
     for lock in ended {
-        client.report_loss(lock, End::Taken);
+        client.report_loss(lock, Loss::Taken);
     }
 }
 

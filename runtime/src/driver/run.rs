@@ -7,8 +7,8 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
+use super::dispatcher::Dispatcher;
 use super::due_work::DueWork;
-use super::jobs::Jobs;
 use crate::observe::telemetry;
 use crate::state::{ClientState, DriverConnection, DriverLocation, LockTable, Phase};
 use crate::util::clock::Timestamp;
@@ -53,8 +53,8 @@ struct Driver {
 impl Driver {
     async fn run(&mut self) {
         let client = Arc::clone(&self.client);
-        let jobs = Jobs::new(Arc::clone(&client));
-        // Bounded: one job for each release that is not answered, and some for all renewals and
+        let dispatcher = Dispatcher::new(Arc::clone(&client));
+        // Bounded: one task for each release that is not answered, and some for all renewals and
         // contenders.
         let mut under_way = JoinSet::new();
         loop {
@@ -70,12 +70,12 @@ impl Driver {
             if !self.is_registered {
                 return;
             }
-            for job in jobs.for_work(work) {
+            for work in dispatcher.tasks_for(work) {
                 match self.location {
-                    DriverLocation::OwnThread => drop(under_way.spawn(task::adopted(job))),
+                    DriverLocation::OwnThread => drop(under_way.spawn(task::adopted(work))),
                     // The store answers at the first poll, so nothing stays half done if the
                     // runtime is not polled any more.
-                    DriverLocation::Runtime(_) => job.await,
+                    DriverLocation::Runtime(_) => work.await,
                 }
             }
             let mut finished = tokio::select! {
@@ -84,7 +84,7 @@ impl Driver {
                 () = sleep_until(&client, wake_at) => None,
                 Some(finished) = under_way.join_next() => Some(finished),
             };
-            // A job that panicked has not recorded its reply. Returning retries everything.
+            // A task that panicked has not recorded its reply. Returning retries everything.
             while let Some(result) = finished.take().or_else(|| under_way.try_join_next()) {
                 if result.is_err() {
                     return;
@@ -94,18 +94,18 @@ impl Driver {
     }
 
     /// Returns the work that is due, and when to wake up next. Unregisters this driver if it has
-    /// no work, no `running_jobs`, and no reason to stay.
-    fn plan(&mut self, running_jobs: usize) -> (DueWork, Timestamp) {
+    /// no work, no `running_tasks`, and no reason to stay.
+    fn plan(&mut self, running_tasks: usize) -> (DueWork, Timestamp) {
         let client = &self.client;
         let mut table = client.table();
         let now = client.now();
-        let work = DueWork::take(&mut table, client.capabilities.holds_end, now);
+        let work = DueWork::take(&mut table, client.capabilities.expiry, now);
         let next = table.next_due();
         let may_end = match self.location {
             DriverLocation::OwnThread => table.phase != Phase::Open && table.blocked == 0,
             DriverLocation::Runtime(_) => true,
         };
-        if may_end && running_jobs == 0 && !work.has_requests() && next == Timestamp::NEVER {
+        if may_end && running_tasks == 0 && !work.has_requests() && next == Timestamp::NEVER {
             self.unregister(&mut table);
             self.is_registered = false;
         }
@@ -132,7 +132,7 @@ impl Driver {
             DriverLocation::OwnThread => {
                 table.own_driver = None;
                 // Done under the table's mutex, so that it cannot affect the next driver.
-                self.client.home.driver_ended();
+                self.client.process.driver_ended();
             }
         }
     }

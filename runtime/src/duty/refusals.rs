@@ -31,7 +31,7 @@ impl Refusals {
             heard.since = None;
             return error.is_retryable();
         }
-        let was_accepted = heard.was_served || locks.state().home.connected_runtime().is_some();
+        let was_accepted = heard.was_served || locks.state().process.connected_runtime().is_some();
         was_accepted && heard.since.get_or_insert_with(Instant::now).elapsed() < PATIENCE
     }
 

@@ -18,7 +18,7 @@ use super::direct_try::DirectTry;
 use super::pending_grant::PendingGrant;
 use super::refusal::{Refusal, check_running, within};
 use super::{Grant, Hold};
-use crate::backend::{Channel, HoldsEnd, Lock, StoreErrorKind};
+use crate::backend::{Channel, Expiry, Lock, StoreErrorKind};
 use crate::error::LockError;
 use crate::observe::by_name::Call;
 use crate::observe::name::Name;
@@ -288,13 +288,13 @@ impl Caller {
             }
             report
         });
-        if client.capabilities.holds_end != HoldsEnd::WithLease {
+        if client.capabilities.expiry != Expiry::WithLease {
             // Without leases, the end of the other hold cannot be predicted.
             report.expected_end = None;
         }
-        report.assumed_lease = match client.capabilities.holds_end {
-            HoldsEnd::WithProcess => Settings::DEFAULT.lease(),
-            HoldsEnd::WithLease | HoldsEnd::WithSession(_) => self.settings.lease(),
+        report.assumed_lease = match client.capabilities.expiry {
+            Expiry::WithProcess => Settings::DEFAULT.lease(),
+            Expiry::WithLease | Expiry::WithSession(_) => self.settings.lease(),
         };
         refusal.error(client, key, self.settings.capacity.kind(), self.begun_at - spent, &report)
     }

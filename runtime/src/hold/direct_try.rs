@@ -147,7 +147,7 @@ impl<'a> DirectTry<'a> {
                 StoreErrorKind::Unavailable => !self.may_wait(),
                 // A store that refused has done nothing. But with `fencing` the lock may have been
                 // taken before the token was refused.
-                StoreErrorKind::Foreign | StoreErrorKind::Refused => self.settings.fencing,
+                StoreErrorKind::Foreign | StoreErrorKind::Permanent => self.settings.fencing,
             };
             if must_release && !error.is_unsent {
                 return outcome;

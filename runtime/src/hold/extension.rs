@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::backend::{HoldsEnd, Renewal, Renewed, StoreResult};
+use crate::backend::{Expiry, Renewal, Renewed, StoreResult};
 use crate::lease::Lease;
 use crate::state::ClientState;
 use crate::state::watchdog::HoldId;
@@ -17,9 +17,9 @@ pub(crate) async fn extend(
 ) -> StoreResult<Renewed> {
     let channel = client.channel().await?;
     let sent_at = client.now();
-    let wanted = match client.capabilities.holds_end {
-        HoldsEnd::WithSession(lease) => lease,
-        HoldsEnd::WithLease | HoldsEnd::WithProcess => wanted,
+    let wanted = match client.capabilities.expiry {
+        Expiry::WithSession(lease) => lease,
+        Expiry::WithLease | Expiry::WithProcess => wanted,
     };
     // Capped only now, since connecting may have been slow.
     let wanted = wanted.min(lease.limit().since(sent_at));

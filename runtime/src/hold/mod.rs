@@ -6,13 +6,13 @@
 
 use std::sync::Arc;
 
-use crate::backend::{DriverHome, HoldsEnd, Lock, Released, StoreResult};
+use crate::backend::{DriverHome, Expiry, Lock, Released, StoreResult};
 use crate::error::LockError;
-use crate::lease::{Ended, Lease};
+use crate::lease::{HoldEnd, Lease};
 use crate::observe::by_name::Call;
 use crate::observe::telemetry;
 use crate::options::Settings;
-use crate::protocol::hold::{End, Granted, HoldState};
+use crate::protocol::hold::{Granted, HoldState, Loss};
 use crate::protocol::releases::Release;
 use crate::state::watchdog::HoldId;
 use crate::state::{ClientState, LockTable, release};
@@ -31,12 +31,12 @@ pub(crate) struct Hold {
     lease: Arc<Lease>,
     id: HoldId,
     granted: Granted,
-    end_state: EndState,
+    stage: HoldStage,
     pending: PendingRelease,
     /// Whether a release that nobody waits for is always sent by the driver.
     is_left_to_driver: bool,
     /// How the hold has ended, if the drop is to log that.
-    unreported: Option<Ended>,
+    unreported: Option<HoldEnd>,
 }
 
 /// A lock that the store has granted.
@@ -58,11 +58,11 @@ impl Grant {
 
 /// The progress of ending a hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum EndState {
+enum HoldStage {
     NotBegun,
     /// The hold is no longer valid or renewed, and the lock must be released. If the hold had
     /// already ended, contains how.
-    Begun(Option<Ended>),
+    Begun(Option<HoldEnd>),
     /// Nothing is left to do: the lock was passed on to the next hold, which has the same owner, or
     /// the driver has its release.
     Done,
@@ -108,14 +108,14 @@ impl Hold {
         if !lock.kind.is_exclusive() && client.capabilities.groups_by_renewal {
             hold = hold.renewing_soon(now);
         }
-        if client.capabilities.holds_end == HoldsEnd::WithProcess {
+        if client.capabilities.expiry == Expiry::WithProcess {
             hold = hold.without_drift_margin();
         }
         let lease = Arc::new(Lease::new(lock, client.clock, now, &hold, token));
         let id = table.hold_begins(hold, Arc::clone(&lease), call, now);
         let (client, pending) = (Arc::clone(client), PendingRelease::Release);
-        let (end_state, unreported, is_left_to_driver) = (EndState::NotBegun, None, false);
-        Self { client, lease, id, granted, end_state, pending, is_left_to_driver, unreported }
+        let (stage, unreported, is_left_to_driver) = (HoldStage::NotBegun, None, false);
+        Self { client, lease, id, granted, stage, pending, is_left_to_driver, unreported }
     }
 
     pub(crate) fn client(&self) -> &Arc<ClientState> {
@@ -141,11 +141,13 @@ impl Hold {
     /// must still be released.
     pub(crate) fn leave(&mut self) -> Option<Result<(), LockError>> {
         match self.end() {
-            EndState::Done => Some(Ok(())),
+            HoldStage::Done => Some(Ok(())),
             // After a shutdown the lock is still ours in the store, so release it as usual.
-            EndState::NotBegun | EndState::Begun(None | Some(Ended::Lost(End::ShutDown))) => None,
+            HoldStage::NotBegun | HoldStage::Begun(None | Some(HoldEnd::Lost(Loss::ShutDown))) => {
+                None
+            }
             // The loss is already logged. The drop releases anything left in the store.
-            EndState::Begun(Some(ended)) => Some(Err(ended.error(&self.lease, true))),
+            HoldStage::Begun(Some(ended)) => Some(Err(ended.error(&self.lease, true))),
         }
     }
 
@@ -164,12 +166,12 @@ impl Hold {
         let reply = self.send_release().await;
         let is_settled = reply.is_ok() && is_certain;
         self.pending = if is_settled { PendingRelease::None } else { PendingRelease::RepeatLogged };
-        let ended = if let EndState::Begun(ended) = self.end_state { ended } else { None };
+        let ended = if let HoldStage::Begun(ended) = self.stage { ended } else { None };
         // A loss that is known already is not reported again.
         let valid_until = if ended.is_some() { Timestamp::ZERO } else { self.lease.deadline() };
         let is_gone =
             release::note_reply(&self.client, self.lease.lock(), Some(valid_until), &reply);
-        let ended = if is_gone { Some(Ended::Lost(End::Taken)) } else { ended };
+        let ended = if is_gone { Some(HoldEnd::Lost(Loss::Taken)) } else { ended };
         ended.map_or(Ok(()), |ended| Err(ended.error(&self.lease, true)))
     }
 
@@ -181,15 +183,15 @@ impl Hold {
     /// Releases the lock without waiting for the reply. The driver sends the release shortly,
     /// unless other processes may be waiting or the driver is not connected: then it is sent now.
     pub(crate) fn release_in_background(mut self) {
-        let end_state = self.end_with(ReleaseBy::DriverIfPossible);
-        if matches!(end_state, EndState::NotBegun | EndState::Begun(None)) {
+        let stage = self.end_with(ReleaseBy::DriverIfPossible);
+        if matches!(stage, HoldStage::NotBegun | HoldStage::Begun(None)) {
             self.pending = PendingRelease::None;
             self.send_in_background(release_of(&self.client, &self.lease, self.granted));
         }
     }
 
     /// Invalidates the hold and stops its renewals. If it had already ended, returns how.
-    pub(crate) fn end_without_passing_on(&mut self) -> Option<Ended> {
+    pub(crate) fn end_without_passing_on(&mut self) -> Option<HoldEnd> {
         let (lease, id) = (&self.lease, self.id);
         let (ended, confirmed) = self.client.update(|table| {
             let now = lease.now();
@@ -197,7 +199,7 @@ impl Hold {
             lease.release();
             (ended, table.watchdog.remove(id, now))
         });
-        self.note_end(EndState::Begun(ended), confirmed.map(|confirmed| confirmed.granted));
+        self.note_end(HoldStage::Begun(ended), confirmed.map(|confirmed| confirmed.granted));
         ended
     }
 
@@ -222,7 +224,7 @@ impl Hold {
     }
 
     /// Invalidates the hold, stops its renewals, and passes the lock to a local waiter if possible.
-    fn end(&mut self) -> EndState {
+    fn end(&mut self) -> HoldStage {
         self.end_with(ReleaseBy::Caller)
     }
 
@@ -230,9 +232,9 @@ impl Hold {
     ///
     /// Everything happens in one update of the table, so that two holds of one grant are never valid
     /// at the same time.
-    fn end_with(&mut self, release_by: ReleaseBy) -> EndState {
-        if self.end_state != EndState::NotBegun {
-            return self.end_state;
+    fn end_with(&mut self, release_by: ReleaseBy) -> HoldStage {
+        if self.stage != HoldStage::NotBegun {
+            return self.stage;
         }
         let (client, lease, id) = (&self.client, &self.lease, self.id);
         let postpone = |table: &mut LockTable, granted| {
@@ -240,7 +242,7 @@ impl Hold {
                 && client.driver_home == DriverHome::OwnThread
                 && table.postpone_release(release_of(client, lease, granted), client.now())
         };
-        let (end_state, confirmed) = self.client.update(|table| {
+        let (stage, confirmed) = self.client.update(|table| {
             let now = lease.now();
             let ended = lease.over_at(now);
             lease.release();
@@ -256,23 +258,23 @@ impl Hold {
                     || postpone(table, valid.granted))
             {
                 table.hold_is_gone();
-                return (EndState::Done, confirmed);
+                return (HoldStage::Done, confirmed);
             }
-            (EndState::Begun(ended), confirmed)
+            (HoldStage::Begun(ended), confirmed)
         });
-        self.note_end(end_state, confirmed.map(|confirmed| confirmed.granted));
-        if matches!(end_state, EndState::Done | EndState::Begun(None)) {
-            self.unreported = Some(Ended::Released);
+        self.note_end(stage, confirmed.map(|confirmed| confirmed.granted));
+        if matches!(stage, HoldStage::Done | HoldStage::Begun(None)) {
+            self.unreported = Some(HoldEnd::Released);
         }
-        end_state
+        stage
     }
 
     /// Records the end of the hold. `granted` is `None` if the watchdog had ended it before.
-    fn note_end(&mut self, end_state: EndState, granted: Option<Granted>) {
-        self.end_state = end_state;
+    fn note_end(&mut self, stage: HoldStage, granted: Option<Granted>) {
+        self.stage = stage;
         let Some(granted) = granted else { return };
         self.granted = granted;
-        if let EndState::Begun(lost @ Some(Ended::Lost(_))) = end_state {
+        if let HoldStage::Begun(lost @ Some(HoldEnd::Lost(_))) = stage {
             // The watchdog had not noticed the loss, and will not log it.
             self.unreported = lost;
         }
@@ -280,13 +282,13 @@ impl Hold {
 
     /// Ends the hold, and leaves what remains of its release to the background.
     fn clean_up(&mut self) {
-        let end_state = self.end();
-        if end_state == EndState::Done {
+        let stage = self.end();
+        if stage == HoldStage::Done {
             return;
         }
         if self.pending != PendingRelease::None {
             let valid_until = match self.pending {
-                PendingRelease::Release if end_state == EndState::Begun(None) => {
+                PendingRelease::Release if stage == HoldStage::Begun(None) => {
                     Some(self.lease.deadline())
                 }
                 PendingRelease::Repeat => Some(Timestamp::ZERO),
@@ -308,8 +310,8 @@ impl Drop for Hold {
         self.clean_up();
         // Last, because the subscriber may block.
         match self.unreported {
-            Some(Ended::Released) => telemetry::released(self.lease.lock()),
-            Some(Ended::Lost(end)) => self.client.report_loss(self.lease.lock(), end),
+            Some(HoldEnd::Released) => telemetry::released(self.lease.lock()),
+            Some(HoldEnd::Lost(end)) => self.client.report_loss(self.lease.lock(), end),
             None => {}
         }
     }

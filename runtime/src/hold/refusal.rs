@@ -173,8 +173,8 @@ pub(crate) fn store(error: StoreError) -> LockError {
             "the key holds a value that is not a lock in this client's format, and is left untouched: it may be data, \
              or the lock of another library, so use another key",
         ),
-        StoreErrorKind::Refused => {
-            LockError::new(LockErrorKind::Backend, "lock request refused").refused()
+        StoreErrorKind::Permanent => {
+            LockError::new(LockErrorKind::Backend, "lock request refused").permanent()
         }
         StoreErrorKind::Unavailable if error.is_transient() => {
             LockError::new(LockErrorKind::Backend, "lock request failed")

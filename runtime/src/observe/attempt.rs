@@ -6,9 +6,9 @@ use super::metrics;
 use super::name::Name;
 use super::spans::{AcquireSpan, HoldSpan};
 use crate::error::{LockError, LockErrorKind};
-use crate::lease::{Ended, Lease};
+use crate::lease::{HoldEnd, Lease};
 use crate::options::Settings;
-use crate::protocol::hold::End;
+use crate::protocol::hold::Loss;
 use crate::util::clock::{Clock, Timestamp};
 
 /// Measures an acquire. If dropped without an outcome, it counts as cancelled.
@@ -149,18 +149,18 @@ impl Held {
         let until = lease.now().min(lease.deadline()).min(lease.limit());
         metrics::held(&name, until.since(at));
         let end = match lease.over() {
-            Some(Ended::Lost(end)) => {
+            Some(HoldEnd::Lost(end)) => {
                 let (cause, error) = match end {
-                    End::Expired => ("expired", "lost"),
-                    End::Limit => ("max_hold", "hold_limit"),
-                    End::ShutDown => ("shut_down", "shut_down"),
-                    End::Taken => ("taken", "lost"),
+                    Loss::Expired => ("expired", "lost"),
+                    Loss::Limit => ("max_hold", "hold_limit"),
+                    Loss::ShutDown => ("shut_down", "shut_down"),
+                    Loss::Taken => ("taken", "lost"),
                 };
                 span.fail(error);
                 metrics::lost(&name, cause);
                 cause
             }
-            Some(Ended::Released) => "released",
+            Some(HoldEnd::Released) => "released",
             // A task that the call has spawned still holds the lock.
             None => "left",
         };

@@ -71,7 +71,7 @@ pub(crate) struct Counts {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum HoldEnd {
+pub(crate) enum CountedAs {
     Released,
     /// A leader has released its lock. Terms have no usual length.
     SteppedDown,
@@ -255,13 +255,13 @@ impl Counts {
 
     /// Records the end of a hold that began at `begun_at`.
     #[inline]
-    pub(crate) fn hold_ends(&mut self, end: HoldEnd, begun_at: Timestamp, now: Timestamp) {
+    pub(crate) fn hold_ends(&mut self, end: CountedAs, begun_at: Timestamp, now: Timestamp) {
         let held = now.as_nanos().saturating_sub(begun_at.as_nanos());
         match end {
-            HoldEnd::Released => self.usual.add(held),
-            HoldEnd::SteppedDown => {}
-            HoldEnd::Lost => self.lost += 1,
-            HoldEnd::LetGo => return,
+            CountedAs::Released => self.usual.add(held),
+            CountedAs::SteppedDown => {}
+            CountedAs::Lost => self.lost += 1,
+            CountedAs::LetGo => return,
         }
         self.held += u128::from(held);
     }
@@ -326,7 +326,7 @@ mod tests {
     fn after(holds: impl IntoIterator<Item = Duration>) -> Counts {
         let mut counts = Counts::new(Name::UNNAMED);
         holds.into_iter().for_each(|held| {
-            counts.hold_ends(HoldEnd::Released, Timestamp::ZERO, Timestamp::ZERO + held);
+            counts.hold_ends(CountedAs::Released, Timestamp::ZERO, Timestamp::ZERO + held);
         });
         counts
     }
@@ -345,7 +345,7 @@ mod tests {
         let (short, hour) = (Duration::from_millis(100), Duration::from_secs(3600));
         let mut counts = after([short; 100]);
 
-        counts.hold_ends(HoldEnd::Released, Timestamp::ZERO, Timestamp::ZERO + hour);
+        counts.hold_ends(CountedAs::Released, Timestamp::ZERO, Timestamp::ZERO + hour);
 
         assert!(counts.usual_hold().unwrap() < 2 * short, "{counts:?}");
     }

@@ -3,7 +3,7 @@
 use crate::backend::Lock;
 use crate::error::LockError;
 use crate::options::Settings;
-use crate::protocol::hold::End;
+use crate::protocol::hold::Loss;
 use crate::util::clock::Clock;
 
 #[derive(Debug)]
@@ -14,7 +14,7 @@ impl Recent {
         Self
     }
 
-    pub(crate) fn lost(&self, _: &Lock, _: End) {}
+    pub(crate) fn lost(&self, _: &Lock, _: Loss) {}
 
     pub(crate) fn refused(&self, _: &LockError, _: &Settings) {}
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::backend::Lock;
 use crate::error::{LockError, LockErrorKind};
 use crate::options::Settings;
-use crate::protocol::hold::End;
+use crate::protocol::hold::Loss;
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::mutex::Mutex;
 
@@ -37,7 +37,7 @@ pub(crate) struct Failure {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    Lost(End),
+    Lost(Loss),
     TimedOut { waited: Duration, holder: Option<Arc<str>> },
 }
 
@@ -47,8 +47,8 @@ impl Recent {
     }
 
     /// Records a lost lock, unless a shutdown caused the loss.
-    pub(crate) fn lost(&self, lock: &Lock, end: End) {
-        if end == End::ShutDown {
+    pub(crate) fn lost(&self, lock: &Lock, end: Loss) {
+        if end == Loss::ShutDown {
             return;
         }
         let failure = self.failure(Arc::clone(&lock.key), Cause::Lost(end));
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     fn lose(recent: &Recent, key: &str) {
-        recent.lost(&Lock::new(key.into(), "o".into()), End::Taken);
+        recent.lost(&Lock::new(key.into(), "o".into()), Loss::Taken);
     }
 
     #[test]

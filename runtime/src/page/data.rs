@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::client::LockClient;
 use crate::observe::recent::{Cause, Failure};
-use crate::protocol::hold::End;
+use crate::protocol::hold::Loss;
 use crate::survey::{HolderReport, LockReport, LockState, Monitor, Order, WaiterReport};
 use crate::util::instance::instance_of;
 
@@ -116,10 +116,10 @@ fn failures(client: &LockClient, text: &str) -> Value {
 
 fn describe(cause: &Cause) -> (&'static str, String) {
     match cause {
-        Cause::Lost(End::Expired) => ("lost", "no renewal was confirmed in time".into()),
-        Cause::Lost(End::Limit) => ("lost", "it was held for max_hold".into()),
-        Cause::Lost(End::ShutDown) => ("lost", "the client was shut down".into()),
-        Cause::Lost(End::Taken) => ("lost", "the store no longer has this owner".into()),
+        Cause::Lost(Loss::Expired) => ("lost", "no renewal was confirmed in time".into()),
+        Cause::Lost(Loss::Limit) => ("lost", "it was held for max_hold".into()),
+        Cause::Lost(Loss::ShutDown) => ("lost", "the client was shut down".into()),
+        Cause::Lost(Loss::Taken) => ("lost", "the store no longer has this owner".into()),
         Cause::TimedOut { waited, holder } => {
             let holder = holder.as_deref().map(|owner| instance_of(owner).unwrap_or(owner));
             let holder = holder.map(|holder| format!(", held by {holder}")).unwrap_or_default();

@@ -18,10 +18,10 @@ use crate::survey::Monitor;
 /// success, or a message for the viewer.
 ///
 /// If the call is dropped, the holder may or may not have lost the lock.
-pub(super) async fn unlock<B: Body>(monitor: &Monitor, body: B) -> Result<String, Refused> {
+pub(super) async fn unlock<B: Body>(monitor: &Monitor, body: B) -> Result<String, Rejection> {
     let body = read(body).await?;
     let (Some(key), Some(owner)) = (field(&body, "key"), field(&body, "owner")) else {
-        return Err(refused(StatusCode::BAD_REQUEST, "the request must name a key and an owner"));
+        return Err(rejection(StatusCode::BAD_REQUEST, "the request must name a key and an owner"));
     };
     let target = UnlockTarget::owner_of(&key, &owner);
     let unlocked = monitor.client().force_unlock(target).await.map_err(|error| {
@@ -29,7 +29,7 @@ pub(super) async fn unlock<B: Body>(monitor: &Monitor, body: B) -> Result<String
             LockErrorKind::Backend => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::CONFLICT,
         };
-        Refused { status, reason: error.to_string() }
+        Rejection { status, reason: error.to_string() }
     })?;
     monitor.forget_owner(&key, &owner);
     let may_run_ms = milliseconds(unlocked.may_run_for());
@@ -38,30 +38,30 @@ pub(super) async fn unlock<B: Body>(monitor: &Monitor, body: B) -> Result<String
 
 /// Why an unlock request failed.
 #[derive(Debug)]
-pub(super) struct Refused {
+pub(super) struct Rejection {
     pub(super) status: StatusCode,
     pub(super) reason: String,
 }
 
-fn refused(status: StatusCode, reason: &str) -> Refused {
-    Refused { status, reason: reason.to_owned() }
+fn rejection(status: StatusCode, reason: &str) -> Rejection {
+    Rejection { status, reason: reason.to_owned() }
 }
 
 /// Reads a UTF-8 body of at most `LONGEST_BODY` bytes.
-async fn read<B: Body>(body: B) -> Result<String, Refused> {
+async fn read<B: Body>(body: B) -> Result<String, Rejection> {
     let mut body = pin!(body);
     let mut read = Vec::new();
     while let Some(frame) = poll_fn(|cx| body.as_mut().poll_frame(cx)).await {
-        let frame =
-            frame.map_err(|_| refused(StatusCode::BAD_REQUEST, "cannot read the request body"))?;
+        let frame = frame
+            .map_err(|_| rejection(StatusCode::BAD_REQUEST, "cannot read the request body"))?;
         let Ok(data) = frame.into_data() else { continue };
         if read.len() + data.remaining() > LONGEST_BODY {
-            return Err(refused(StatusCode::PAYLOAD_TOO_LARGE, "the request is too long"));
+            return Err(rejection(StatusCode::PAYLOAD_TOO_LARGE, "the request is too long"));
         }
         read.put(data);
     }
     String::from_utf8(read)
-        .map_err(|_| refused(StatusCode::BAD_REQUEST, "the request body is not UTF-8"))
+        .map_err(|_| rejection(StatusCode::BAD_REQUEST, "the request body is not UTF-8"))
 }
 
 /// Enough for a key and an owner of 4096 bytes each, which percent-encoding can triple.

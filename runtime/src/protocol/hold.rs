@@ -92,7 +92,7 @@ pub(crate) struct HoldState {
 
 /// Why a hold is over before its release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum Loss {
     /// Not confirmed by the local deadline.
     Expired,
     /// `max_hold` ran out.
@@ -106,7 +106,7 @@ pub(crate) enum End {
 /// The next action for a hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    End(End),
+    Lose(Loss),
     /// Send [`HoldState::next_renewal`], then call [`HoldState::renewed`] or
     /// [`HoldState::failed`].
     Renew,
@@ -243,9 +243,9 @@ impl HoldState {
     /// The action to take at `now`.
     pub(crate) fn step(&mut self, now: Timestamp) -> Step {
         if now >= self.limit {
-            Step::End(End::Limit)
+            Step::Lose(Loss::Limit)
         } else if now >= self.deadline() {
-            Step::End(End::Expired)
+            Step::Lose(Loss::Expired)
         } else if self.renewing || now < self.renew_at {
             Step::Wait(self.next_step())
         } else {
@@ -405,11 +405,11 @@ mod tests {
                     now = now + millis(1);
                     hold.failed(now);
                 }
-                Step::End(end) => break end,
+                Step::Lose(end) => break end,
             }
         };
 
-        assert_eq!(end, End::Expired);
+        assert_eq!(end, Loss::Expired);
         assert_eq!(now, at(10_000 - 100 - 2));
         assert!((4..=16).contains(&tries), "{tries} tries");
     }
@@ -422,7 +422,7 @@ mod tests {
             match hold.step(now) {
                 Step::Wait(next) => now = next,
                 Step::Renew => hold.failed(now),
-                Step::End(end) => panic!("{end:?} at {now:?}"),
+                Step::Lose(end) => panic!("{end:?} at {now:?}"),
             }
         }
 
@@ -503,11 +503,11 @@ mod tests {
                     assert!(now + lease <= limit, "renewed to {lease:?} past the limit");
                     hold.renewed(now, lease);
                 }
-                Step::End(end) => break end,
+                Step::Lose(end) => break end,
             }
         };
 
-        assert_eq!(end, End::Limit);
+        assert_eq!(end, Loss::Limit);
         assert!(now <= limit && limit.since(now) < millis(200), "ended at {now:?}");
     }
 }

@@ -11,9 +11,9 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use super::frame::{Frame, Frames};
-use super::{AfterDrop, Inside, LastPoll, Scope, begun};
+use super::{AfterDrop, Inside, LastPoll, Scope, body_start};
 use crate::error::LockError;
-use crate::lease::Ended;
+use crate::lease::HoldEnd;
 use crate::scope;
 use crate::util::polling::polled_after_end;
 
@@ -97,7 +97,7 @@ impl Drop for BodyScope {
 #[inline]
 pub(crate) fn begin<'a>(mut frames: impl Iterator<Item = &'a Frame>) -> Result<(), LockError> {
     frames.try_for_each(Frame::check)?;
-    begun::note();
+    body_start::note();
     Ok(())
 }
 
@@ -105,7 +105,7 @@ pub(crate) fn begin<'a>(mut frames: impl Iterator<Item = &'a Frame>) -> Result<(
 #[cold]
 pub(crate) fn report_drop(frames: &[Frame]) {
     // Then it was not the caller's doing, and the loss has its own report.
-    let stops = |frame: &Frame| frame.cancels() && matches!(frame.over(), Some(Ended::Lost(_)));
+    let stops = |frame: &Frame| frame.cancels() && matches!(frame.over(), Some(HoldEnd::Lost(_)));
     if !Scope::current().frames().any(stops) {
         frames.iter().for_each(Frame::report_drop);
     }

@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use tokio::runtime::Handle;
 
 use super::Scope;
-use super::begun::Lookout;
+use super::body_start::Lookout;
 use super::spawned::Instrumented;
 use crate::backend::BoxFuture;
 use crate::observe::caller_span::CallerSpan;

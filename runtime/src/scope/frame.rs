@@ -11,10 +11,10 @@ use tokio::sync::Semaphore;
 
 use crate::error::LockError;
 use crate::hold::Hold;
-use crate::lease::{Ended, Lease};
+use crate::lease::{HoldEnd, Lease};
 use crate::observe::telemetry;
 use crate::options::{LockKind, OnLost, Settings};
-use crate::protocol::hold::End;
+use crate::protocol::hold::Loss;
 use crate::state::ClientState;
 use crate::state::watchdog::HoldId;
 use crate::util::clock::Timestamp;
@@ -108,14 +108,14 @@ impl Frame {
         self.over().map_or(Ok(()), |over| Err(self.error(over)))
     }
 
-    pub(crate) fn error(&self, over: Ended) -> LockError {
+    pub(crate) fn error(&self, over: HoldEnd) -> LockError {
         over.error(self.lease(), false)
     }
 
     /// How the lock ended for the code in this frame, if it has.
-    pub(crate) fn over(&self) -> Option<Ended> {
+    pub(crate) fn over(&self) -> Option<HoldEnd> {
         let is_past_limit = || self.limit != Timestamp::NEVER && self.lease().now() >= self.limit;
-        self.lease().over().or_else(|| is_past_limit().then_some(Ended::Lost(End::Limit)))
+        self.lease().over().or_else(|| is_past_limit().then_some(HoldEnd::Lost(Loss::Limit)))
     }
 
     /// How long the lock stays valid for this frame without another renewal.
@@ -164,7 +164,10 @@ impl Frame {
 
     /// The hold, unless it has been released.
     pub(crate) fn hold(&self) -> Result<Arc<Hold>, LockError> {
-        self.view().hold.upgrade().ok_or_else(|| self.error(self.over().unwrap_or(Ended::Released)))
+        self.view()
+            .hold
+            .upgrade()
+            .ok_or_else(|| self.error(self.over().unwrap_or(HoldEnd::Released)))
     }
 
     /// The permit of a nested call that has not ended.

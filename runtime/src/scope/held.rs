@@ -13,9 +13,9 @@ use crate::error::{LockError, LockErrorKind};
 use crate::fencing::FencingToken;
 use crate::hold::{extension, refusal};
 use crate::key::{IntoLockKey, LockKey};
-use crate::lease::Ended;
+use crate::lease::HoldEnd;
 use crate::options::LockOptions;
-use crate::protocol::hold::End;
+use crate::protocol::hold::Loss;
 use crate::state::ClientState;
 
 /// A view of a held lock: tells whether it is still valid, and for how long.
@@ -290,7 +290,7 @@ impl HeldLock {
     }
 
     fn client(&self) -> Result<Arc<ClientState>, LockError> {
-        self.first().client().ok_or_else(|| self.first().error(Ended::Released))
+        self.first().client().ok_or_else(|| self.first().error(HoldEnd::Released))
     }
 
     /// The frame of `key`, which lacks the namespace.
@@ -328,7 +328,7 @@ impl Frame {
         if let Some(token) = self.lease().token() {
             return Ok(token);
         }
-        let client = self.client().ok_or_else(|| self.error(Ended::Released))?;
+        let client = self.client().ok_or_else(|| self.error(HoldEnd::Released))?;
         let issued = client.issue_token(self.lease().lock()).await;
         // A token that arrives after the end of the hold must not be used: the lock may have been passed on
         // under the same owner, and the next holder's token may be lower.
@@ -341,7 +341,7 @@ impl Frame {
 
     async fn extend(&self, lease: Duration) -> Result<(), LockError> {
         self.check()?;
-        let client = self.client().ok_or_else(|| self.error(Ended::Released))?;
+        let client = self.client().ok_or_else(|| self.error(HoldEnd::Released))?;
         let outcome = extension::extend(&client, self.id(), self.lease(), lease).await;
         // The lock may have ended while the answer was on its way: then nothing makes it valid again.
         self.check()?;
@@ -353,16 +353,16 @@ impl Frame {
     /// Ends the hold after the store replied that it is not the owner.
     fn taken(&self, client: &ClientState) -> LockError {
         let lease = self.lease();
-        lease.end(End::Taken);
+        lease.end(Loss::Taken);
         let confirmed = client.update(|table| {
             table.waiters.hold_ended(lease.lock());
             table.watchdog.remove(self.id(), lease.now())
         });
         if confirmed.is_some() {
             // Otherwise the watchdog has reported the loss already.
-            client.report_loss(lease.lock(), End::Taken);
+            client.report_loss(lease.lock(), Loss::Taken);
         }
-        self.error(Ended::Lost(End::Taken))
+        self.error(HoldEnd::Lost(Loss::Taken))
     }
 }
 

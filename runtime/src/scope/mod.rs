@@ -12,8 +12,8 @@ use std::sync::Arc;
 use self::frame::{Frame, FrameRef, Frames};
 use crate::state::ClientState;
 
-pub(crate) mod begun;
 pub(crate) mod body;
+pub(crate) mod body_start;
 pub(crate) mod finish;
 pub(crate) mod frame;
 pub(crate) mod held;

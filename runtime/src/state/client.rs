@@ -8,12 +8,12 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
 use super::channels::Channels;
-use super::home::Home;
 use super::outage::Outages;
+use super::process::OwningProcess;
 use super::table::{DriverConnection, DriverLocation, LockTable, Phase};
 use crate::backend::roll_call::{RollCall, Roster};
 use crate::backend::{
-    Backend, Capabilities, Channel, DriverHome, Events, HoldsEnd, Issued, Lock, StoreError,
+    Backend, Capabilities, Channel, DriverHome, Events, Expiry, Issued, Lock, StoreError,
     StoreResult,
 };
 use crate::error::LockError;
@@ -22,7 +22,7 @@ use crate::observe::recent::Recent;
 use crate::observe::telemetry;
 use crate::options::Settings;
 use crate::protocol::contender::Pace;
-use crate::protocol::hold::End;
+use crate::protocol::hold::Loss;
 use crate::protocol::offer::HandOff;
 use crate::protocol::waiters::{Process, Waiters};
 use crate::util::backoff::Chance;
@@ -43,7 +43,7 @@ pub(crate) struct ClientState {
     table: Mutex<LockTable>,
     pub(crate) outages: Arc<Outages>,
     pub(crate) recent: Recent,
-    pub(crate) home: Home,
+    pub(crate) process: OwningProcess,
     pub(crate) channels: Arc<Channels>,
     /// Notified when the driver has work sooner than it expects.
     pub(crate) wake_driver: Notify,
@@ -101,7 +101,7 @@ impl ClientState {
             table: Mutex::new(LockTable::new(waiters, capabilities.watches_holds)),
             outages,
             recent: Recent::new(clock),
-            home: Home::default(),
+            process: OwningProcess::default(),
             channels,
             wake_driver: Notify::new(),
             connection_tried: Notify::new(),
@@ -152,14 +152,14 @@ impl ClientState {
         if let Some(channel) = self.backend.channel() {
             return Ok(channel);
         }
-        self.home.check().map_err(StoreError::refused)?;
+        self.process.check().map_err(StoreError::permanent)?;
         if self.renews_on_own_thread() {
             // Before opening, which goes on if this call is dropped.
             self.channels.add_current();
         }
         let opened = self.backend.open().await;
         if opened.is_ok() {
-            self.home.note_connected();
+            self.process.note_connected();
         }
         self.log_warnings();
         opened
@@ -180,7 +180,7 @@ impl ClientState {
 
     /// Logs that a hold ended before its release, and keeps that for the page for operators. Runs
     /// the user's subscriber, so the table must not be locked.
-    pub(crate) fn report_loss(&self, lock: &Lock, end: End) {
+    pub(crate) fn report_loss(&self, lock: &Lock, end: Loss) {
         self.recent.lost(lock, end);
         telemetry::ended(lock, end);
     }
@@ -215,8 +215,7 @@ impl ClientState {
 
     /// Whether holds need renewals, and these a channel besides those of the callers.
     pub(crate) fn renews_on_own_thread(&self) -> bool {
-        self.driver_home == DriverHome::OwnThread
-            && self.capabilities.holds_end != HoldsEnd::WithProcess
+        self.driver_home == DriverHome::OwnThread && self.capabilities.expiry != Expiry::WithProcess
     }
 
     /// Fails, with the reason, if this client must not change anything in the store.
@@ -246,10 +245,10 @@ impl ClientState {
         if !settings.min_hold().is_zero() {
             self.capabilities.min_hold.map_err(LockError::config)?;
         }
-        Ok(match self.capabilities.holds_end {
-            HoldsEnd::WithLease => settings,
-            HoldsEnd::WithProcess => settings.without_lease(),
-            HoldsEnd::WithSession(lease) => settings.with_lease(lease),
+        Ok(match self.capabilities.expiry {
+            Expiry::WithLease => settings,
+            Expiry::WithProcess => settings.without_lease(),
+            Expiry::WithSession(lease) => settings.with_lease(lease),
         })
     }
 
@@ -260,7 +259,7 @@ impl ClientState {
             Some(runtime) => Ok(runtime),
             missing => {
                 let runtime = self.start_driver(DriverLocation::OwnThread)?;
-                self.home.driver_starts();
+                self.process.driver_starts();
                 Ok(missing.insert(runtime))
             }
         }

@@ -6,8 +6,8 @@
 
 mod channels;
 mod client;
-mod home;
 mod outage;
+mod process;
 pub(crate) mod release;
 mod roll_call;
 mod table;

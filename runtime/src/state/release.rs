@@ -25,7 +25,7 @@ use crate::backend::{
     StoreResult,
 };
 use crate::observe::telemetry;
-use crate::protocol::hold::End;
+use crate::protocol::hold::Loss;
 use crate::protocol::releases::{Release, ReleaseId, SettledBy};
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::mutex::Mutex;
@@ -42,7 +42,7 @@ pub(crate) fn in_background(client: &Arc<ClientState>, mut release: Release) {
         }
         return;
     }
-    let here = Handle::try_current().ok().or_else(|| client.home.connected_runtime());
+    let here = Handle::try_current().ok().or_else(|| client.process.connected_runtime());
     let Some(here) = here else { return leave_to_driver(client, release) };
     // The request has timers on the runtime of its channel.
     let _context = here.enter();
@@ -136,7 +136,7 @@ pub(crate) fn note_reply(
         (Ok(Released::Foreign | Released::Gone | Released::Taken), Some(deadline))
             if client.now() < deadline =>
         {
-            client.recent.lost(lock, End::Taken);
+            client.recent.lost(lock, Loss::Taken);
             client.table().watchdog.by_name.failed_releases += 1;
             telemetry::release_found_gone(lock);
             return true;

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend::{Lock, Renewal, Renewed, StoreError};
-use crate::lease::{Ended, Lease};
-use crate::observe::by_name::{Call, Counts, HoldEnd, LocksByName, NameId, Snapshot};
-use crate::protocol::hold::{End, Granted, HoldState, Step};
+use crate::lease::{HoldEnd, Lease};
+use crate::observe::by_name::{Call, CountedAs, Counts, LocksByName, NameId, Snapshot};
+use crate::protocol::hold::{Granted, HoldState, Loss, Step};
 use crate::protocol::schedule::Schedule;
 use crate::util::clock::Timestamp;
 use crate::util::random::{self, Map};
@@ -51,9 +51,9 @@ pub(crate) struct OverlongHold {
 
 /// A hold that was lost before its release.
 #[derive(Debug)]
-pub(crate) struct EndedHold {
+pub(crate) struct LostHold {
     pub(crate) lock: Lock,
-    pub(crate) end: End,
+    pub(crate) end: Loss,
     pub(crate) granted: Granted,
 }
 
@@ -130,10 +130,10 @@ impl Watchdog {
         let mut watched = self.holds.remove(&id)?;
         self.due.set(&mut watched.due, id, Timestamp::NEVER);
         let end = match watched.lease.over_at(now) {
-            Some(Ended::Lost(_)) => HoldEnd::Lost,
-            _ if !watched.is_counted => HoldEnd::LetGo,
-            _ if watched.is_term => HoldEnd::SteppedDown,
-            _ => HoldEnd::Released,
+            Some(HoldEnd::Lost(_)) => CountedAs::Lost,
+            _ if !watched.is_counted => CountedAs::LetGo,
+            _ if watched.is_term => CountedAs::SteppedDown,
+            _ => CountedAs::Released,
         };
         self.by_name.get_mut(watched.name).hold_ends(end, watched.lease.begun_at(), now);
         Some(Confirmed { granted: watched.hold.granted(), is_sure: watched.hold.is_sure() })
@@ -145,7 +145,7 @@ impl Watchdog {
         &mut self,
         now: Timestamp,
         renewals: &mut Vec<(HoldId, Arc<str>)>,
-        ended: &mut Vec<EndedHold>,
+        ended: &mut Vec<LostHold>,
         overlong: &mut Vec<OverlongHold>,
     ) {
         while let Some(id) = self.due.pop(now) {
@@ -159,11 +159,11 @@ impl Watchdog {
                 }
             }
             match watched.hold.step(now) {
-                Step::End(end) => {
+                Step::Lose(end) => {
                     watched.lease.end(end);
                     let (lock, granted) = (watched.lease.lock().clone(), watched.hold.granted());
-                    ended.push(EndedHold { lock, end, granted });
-                    counts.hold_ends(HoldEnd::Lost, watched.lease.begun_at(), now);
+                    ended.push(LostHold { lock, end, granted });
+                    counts.hold_ends(CountedAs::Lost, watched.lease.begun_at(), now);
                     self.holds.remove(&id);
                 }
                 Step::Wait(_) => watched.schedule(id, &mut self.due),
@@ -211,7 +211,7 @@ impl Watchdog {
                 watched.lease.extend_to(watched.hold.deadline());
             }
             Ok(Renewed::Foreign | Renewed::Gone | Renewed::Taken) => {
-                watched.lease.end(End::Taken);
+                watched.lease.end(Loss::Taken);
                 self.remove(id, now);
                 return true;
             }
@@ -310,9 +310,9 @@ impl Watchdog {
         self.due = Schedule::new();
         let mut ended = Vec::new();
         for (_, watched) in self.holds.drain() {
-            watched.lease.end(End::ShutDown);
+            watched.lease.end(Loss::ShutDown);
             let (begun_at, now) = (watched.lease.begun_at(), watched.lease.now());
-            self.by_name.get_mut(watched.name).hold_ends(HoldEnd::Lost, begun_at, now);
+            self.by_name.get_mut(watched.name).hold_ends(CountedAs::Lost, begun_at, now);
             ended.push(watched.lease.lock().clone());
         }
         ended

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::known_holder::KnownHolder;
 use crate::backend::roll_call::report::{ReportedHold, ReportedTimeouts, ReportedWait, Reports};
-use crate::client::look::MAX_LISTED;
+use crate::client::inspect::MAX_LISTED;
 use crate::client::pace::HOLDERS_IN_PAGE;
 use crate::client::{LockHolder, LockOwner, LockStatus};
 use crate::util::clock::Timestamp;

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 
 use crate::backend::roll_call::report::{ReportedHold, ReportedTimeouts, ReportedWait, Reports};
 use crate::backend::roll_call::{ANSWERS_LAST, RollCall, Scope};
-use crate::backend::{AdminChannel, HoldsEnd};
+use crate::backend::{AdminChannel, Expiry};
 use crate::client::{LockClient, LockStatus};
 use crate::driver::roll_call::{reported_holds, reported_timeouts, reported_waits};
 use crate::error::LockError;
@@ -79,7 +79,7 @@ impl Source {
     pub(super) fn own_holds(&self) -> Vec<(ReportedHold, Duration)> {
         let state = self.client.state();
         let mut holds = reported_holds(state, &self.scope, usize::MAX);
-        if state.capabilities.holds_end == HoldsEnd::WithProcess {
+        if state.capabilities.expiry == Expiry::WithProcess {
             holds.iter_mut().for_each(|(_, remaining)| *remaining = Duration::MAX);
         }
         holds

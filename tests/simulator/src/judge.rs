@@ -9,7 +9,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
-use distlock::__simulator::Inside;
+use distlock::__simulator::ClientSnapshot;
 
 use crate::bodies::Turn;
 use crate::duties::{JOB, LEADER};
@@ -179,7 +179,7 @@ impl Judge {
     }
 
     /// Takes note of the client of `process`, after one of its steps.
-    pub(crate) fn see_client(&mut self, sim: &Simulation, process: usize, inside: Inside) {
+    pub(crate) fn see_client(&mut self, sim: &Simulation, process: usize, inside: ClientSnapshot) {
         let now = sim.now();
         let (before, others) = self.holds.drain(..).partition(|hold| hold.process == process);
         let before: Vec<Hold> = before;

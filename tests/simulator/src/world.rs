@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-use distlock::__simulator::{Action, Inside, Line, World, set_world};
+use distlock::__simulator::{Action, ClientSnapshot, Line, World, set_world};
 use distlock::LockClient;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -150,7 +150,7 @@ impl Simulation {
 
     /// Shows the judge the present state of the client of `thread`, whose task is running.
     pub(crate) fn look_into(&self, Thread { process, .. }: Thread) {
-        let inside = self.clients.borrow().get(process).map(Inside::of).unwrap_or_default();
+        let inside = self.clients.borrow().get(process).map(ClientSnapshot::of).unwrap_or_default();
         self.judge.borrow_mut().see_client(self, process, inside);
     }
 

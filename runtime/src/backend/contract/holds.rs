@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use tokio::time::sleep;
 
 use super::*;
-use crate::backend::{HoldsEnd, Renewal, Renewed};
+use crate::backend::{Expiry, Renewal, Renewed};
 
 on_every_store! {
     a_batch_of_renewals_has_an_answer_for_each,
@@ -116,7 +116,7 @@ async fn an_inspection_tells_owner_and_time(store: &dyn TestStore) {
     let holder = channel.inspect(&key).await.unwrap().unwrap();
     assert_eq!(&*holder.owner, "ours");
     // A lock that lasts as long as its process has no expiry.
-    let ends = store.backend().capabilities().holds_end != HoldsEnd::WithProcess;
+    let ends = store.backend().capabilities().expiry != Expiry::WithProcess;
     assert_eq!(holder.remaining <= LEASE, ends, "{holder:?}");
 }
 

@@ -112,7 +112,7 @@ async fn an_owner_with_a_place_leaves_it_with_the_lock(store: &dyn TestStore) {
 async fn contending_needs_a_listening_channel(store: &dyn TestStore) {
     let channel = store.channel().await;
     let outcome = channel.contend(&lock("k", "ours"), LEASE, KEEP).await;
-    assert_eq!(kind_of(outcome), StoreErrorKind::Refused);
+    assert_eq!(kind_of(outcome), StoreErrorKind::Permanent);
     assert_eq!(store.get("k"), None);
 }
 

@@ -59,7 +59,7 @@ impl Session {
     ) -> StoreResult<Self> {
         let address = server.host.to_string();
         let origin = Uri::try_from(format!("http://{address}")).map_err(|error| {
-            StoreError::refused(format!("{address:?} is not a valid etcd address: {error}"))
+            StoreError::permanent(format!("{address:?} is not a valid etcd address: {error}"))
         })?;
         let stream = config.servers.connect(&server).await?;
         let closed = Closed(Arc::new(watch::Sender::new(false)));

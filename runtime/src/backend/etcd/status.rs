@@ -5,7 +5,7 @@ use std::error::Error;
 use tonic::{Code, Status};
 
 use crate::backend::StoreError;
-use crate::backend::StoreErrorKind::{Refused, Unavailable};
+use crate::backend::StoreErrorKind::{Permanent, Unavailable};
 use crate::backend::url::includes_secret;
 
 /// Whether signing in again would help. etcd forgets tokens after a few minutes and on restart, and
@@ -60,7 +60,7 @@ pub(super) fn explain(status: &Status, address: &str, prefix: &str) -> StoreErro
             return StoreError::declined(format!("etcd at {address} is out of space: {remedy}"));
         }
         Code::PermissionDenied => (
-            Refused,
+            Permanent,
             format!(
                 "does not let this user read and write the locks: run etcdctl role \
                  grant-permission <role> readwrite --prefix=true {}",
@@ -68,24 +68,24 @@ pub(super) fn explain(status: &Status, address: &str, prefix: &str) -> StoreErro
             ),
         ),
         Code::InvalidArgument if says("user name is empty") => {
-            (Refused, "needs a login: write etcd://user:password@host/".to_owned())
+            (Permanent, "needs a login: write etcd://user:password@host/".to_owned())
         }
         Code::InvalidArgument if says("authentication failed") => {
             let text = format!("etcd at {address} rejected the user name or password");
-            return StoreError::refused(text).about_login();
+            return StoreError::permanent(text).about_login();
         }
         Code::Unimplemented => {
-            (Refused, format!("does not support a request ({message}): use etcd 3.4 or later"))
+            (Permanent, format!("does not support a request ({message}): use etcd 3.4 or later"))
         }
         // These pass with an election, an upgrade or the next sign-in.
         _ if says("not leader") || says("not capable") || is_login_lapsed(status) => {
             (Unavailable, format!("cannot serve a request now: {message}"))
         }
         Code::InvalidArgument | Code::FailedPrecondition => {
-            (Refused, format!("refused a request: {message}"))
+            (Permanent, format!("refused a request: {message}"))
         }
         Code::ResourceExhausted if says("larger than max") => {
-            (Refused, format!("refused a request: {message}"))
+            (Permanent, format!("refused a request: {message}"))
         }
         _ => (Unavailable, format!("cannot serve a request now: {message}")),
     };
@@ -106,9 +106,9 @@ mod tests {
             (Code::InvalidArgument, "revision of auth store is old", Unavailable),
             (Code::ResourceExhausted, "too many requests", Unavailable),
             (Code::DataLoss, "corrupt cluster", Unavailable),
-            (Code::InvalidArgument, "request is too large", Refused),
-            (Code::InvalidArgument, "user name is empty", Refused),
-            (Code::ResourceExhausted, "received message larger than max (3 vs. 2)", Refused),
+            (Code::InvalidArgument, "request is too large", Permanent),
+            (Code::InvalidArgument, "user name is empty", Permanent),
+            (Code::ResourceExhausted, "received message larger than max (3 vs. 2)", Permanent),
         ] {
             let error = explain(&Status::new(code, format!("etcdserver: {message}")), "h:1", "p/");
             assert_eq!(error.kind, kind, "{error}");

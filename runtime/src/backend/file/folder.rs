@@ -66,7 +66,7 @@ impl Folder {
                 "{path:?} is on {name}, where file locks are not reliably exclusive: use a \
                  folder on a local disk or on tmpfs"
             );
-            return Err(StoreError::refused(text));
+            return Err(StoreError::permanent(text));
         }
         Ok(Self {
             path: path.to_owned(),
@@ -336,7 +336,7 @@ fn explain(doing: &str, path: &Path, error: &io::Error) -> StoreError {
     };
     let text = format!("cannot {doing} {path:?}: {error}{help}");
     // The request had no effect, and an immediate retry would fail too.
-    StoreError::refused(text)
+    StoreError::permanent(text)
 }
 
 /// A waiter counts as frozen after this long without a poll. It polls at least twice a second.

@@ -17,8 +17,8 @@ use self::folder::Folder;
 pub(crate) use self::url::folder_of;
 use self::watch::Watch;
 use super::{
-    Acquired, Backend, BoxFuture, Capabilities, Channel, Contended, Events, Holder, HoldsEnd,
-    Issued, Lock, Released, Renewal, Renewed, StoreError, StoreResult,
+    Acquired, Backend, BoxFuture, Capabilities, Channel, Contended, Events, Expiry, Holder, Issued,
+    Lock, Released, Renewal, Renewed, StoreError, StoreResult,
 };
 
 mod counter;
@@ -71,7 +71,7 @@ impl Backend for FileBackend {
             admin: Err(BOUND_TO_PROCESS),
             has_queue: true,
             watches_holds: true,
-            holds_end: HoldsEnd::WithProcess,
+            expiry: Expiry::WithProcess,
             ..Capabilities::NONE
         }
     }

@@ -159,7 +159,7 @@ impl Channel for MysqlChannel {
             match (row.number(0).ok_or_else(malformed)?, row.text(1)) {
                 (0, None) if takes => Ok(None),
                 (0, None) => Ok(Some(Issued::Gone)),
-                (0, Some(holder)) if holder == owner => Err(StoreError::refused(
+                (0, Some(holder)) if holder == owner => Err(StoreError::permanent(
                     "the table distlock_tokens is missing its row: call the client's migrate()",
                 )),
                 (0, Some(holder)) => Ok(Some(Issued::HeldBy(holder))),

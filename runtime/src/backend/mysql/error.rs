@@ -22,7 +22,7 @@ pub(super) fn explain(error: &Error, config: &MysqlConfig) -> StoreError {
         // The driver parses the client's certificate. The server's fails in the handshake, above.
         #[cfg(feature = "rustls")]
         Error::Io(IoError::Tls(error)) if crate::backend::tls::is_version_1(error) => {
-            StoreError::refused(
+            StoreError::permanent(
                 "the client certificate is of X.509 version 1, which the MySQL driver cannot send: \
                  issue it again with openssl x509 -req -extfile <file>, where the file has the \
                  line extendedKeyUsage=clientAuth",
@@ -33,16 +33,16 @@ pub(super) fn explain(error: &Error, config: &MysqlConfig) -> StoreError {
         Error::Io(IoError::Tls(error)) => StoreError::transient(format!(
             "the TLS connection to the database at {name} failed: {error}"
         )),
-        Error::Driver(DriverError::NoClientSslFlagFromServer) => StoreError::refused(format!(
+        Error::Driver(DriverError::NoClientSslFlagFromServer) => StoreError::permanent(format!(
             "the database at {name} does not support TLS, but the URL requires it: give the server \
              a certificate"
         )),
-        Error::Driver(DriverError::CleartextPluginDisabled) => StoreError::refused(format!(
+        Error::Driver(DriverError::CleartextPluginDisabled) => StoreError::permanent(format!(
             "the database at {name} asks for this user's password in cleartext, which distlock \
              sends only over TLS: {ADD_TLS}"
         )),
         Error::Driver(DriverError::UnknownAuthPlugin { name: plugin }) => {
-            StoreError::refused(format!(
+            StoreError::permanent(format!(
                 "the database at {name} requires this user to authenticate with {plugin}, which \
                  distlock does not support: give the user a password (IDENTIFIED BY)"
             ))
@@ -56,16 +56,16 @@ fn explain_reply(error: &ServerError, config: &MysqlConfig) -> StoreError {
     let (ServerError { code, message, .. }, name) = (error, &config.name);
     match code {
         // No such table, or no such column in it.
-        1146 | 1054 => StoreError::refused(format!(
+        1146 | 1054 => StoreError::permanent(format!(
             "the database {name} has no distlock tables, or incompatible ones: call the client's \
              migrate() once, or run its statements ({message})"
         )),
-        _ if is_denied(error) => StoreError::refused(format!(
+        _ if is_denied(error) => StoreError::permanent(format!(
             "the database at {name} denies this user a privilege: GRANT SELECT, INSERT, UPDATE, \
              DELETE on distlock_locks and distlock_tokens, and CREATE for migrate() ({message})"
         )),
         // The servers give this reply for a wrong password, and also if they miss TLS.
-        1045 => StoreError::refused(format!(
+        1045 => StoreError::permanent(format!(
             "the database at {name} refuses this client: {message}: check user and password, and \
              whether the server or the user requires TLS (ssl-mode=REQUIRED) or a client \
              certificate"
@@ -73,24 +73,24 @@ fn explain_reply(error: &ServerError, config: &MysqlConfig) -> StoreError {
         .about_login(),
         // An account that takes no password, or is locked or expired.
         1698 | 1820 | 1862 | 3118 | 3955 | 4150 | 4151 => {
-            StoreError::refused(format!("the database at {name} refuses this client: {message}"))
+            StoreError::permanent(format!("the database at {name} refuses this client: {message}"))
                 .about_login()
         }
         // Wrong host or database; the account's plugin is not usable.
         1049 | 1130 | 1251 | 1524 => {
-            StoreError::refused(format!("the database at {name} refuses this client: {message}"))
+            StoreError::permanent(format!("the database at {name} refuses this client: {message}"))
         }
         // The server's setting require_secure_transport.
-        3159 => StoreError::refused(format!(
+        3159 => StoreError::permanent(format!(
             "the database at {name} requires TLS: {ADD_TLS} ({message})"
         )),
         // A syntax error.
-        1064 => StoreError::refused(format!(
+        1064 => StoreError::permanent(format!(
             "the database at {name} cannot parse distlock's SQL: it must be MariaDB or MySQL, and \
              a proxy must pass on several statements in one message ({message})"
         )),
         // Data too long for a column.
-        1406 => StoreError::refused(format!(
+        1406 => StoreError::permanent(format!(
             "the key or the instance name is too long for the table distlock_locks: use at most \
              512 bytes for a key and 980 for an instance name ({message})"
         )),

@@ -181,7 +181,7 @@ impl Found {
             Self::Link(link) if link.stall.is_some() => 1,
             Self::Link(_) => 0,
             Self::Standby(_) => 3,
-            Self::Failure(failure) if failure.kind == StoreErrorKind::Refused => 4,
+            Self::Failure(failure) if failure.kind == StoreErrorKind::Permanent => 4,
             Self::Failure(_) => 5,
         }
     }

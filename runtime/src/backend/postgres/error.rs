@@ -41,7 +41,7 @@ pub(super) fn explain_sign_in(error: &Error, name: &str) -> StoreError {
     } else {
         return explain(error, name);
     };
-    let refusal = StoreError::refused(format!("postgres at {name} {text} ({message})"));
+    let refusal = StoreError::permanent(format!("postgres at {name} {text} ({message})"));
     let is_about_login = error.code() == Some(&SqlState::INVALID_PASSWORD)
         || says(&["authentication failed", "no such user", "user not found"]);
     if is_about_login { refusal.about_login() } else { refusal }
@@ -61,26 +61,26 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
     if [SqlState::INVALID_SCHEMA_NAME, SqlState::UNDEFINED_FUNCTION, SqlState::UNDEFINED_TABLE]
         .contains(code)
     {
-        return StoreError::refused(format!(
+        return StoreError::permanent(format!(
             "the database {name} has no distlock tables, or outdated ones: call the client's \
              migrate() once ({message})"
         ));
     }
     if is_denied(error) {
-        return StoreError::refused(format!(
+        return StoreError::permanent(format!(
             "postgres at {name} denies this user a privilege: locks need GRANT USAGE ON SCHEMA \
              distlock, and migrate() needs GRANT CREATE ON DATABASE or to own that schema \
              ({message})"
         ));
     }
     if *code == SqlState::PROGRAM_LIMIT_EXCEEDED && message.contains("index") {
-        return StoreError::refused(format!(
+        return StoreError::permanent(format!(
             "the key is too long for postgres at {name}: use 2500 bytes at most ({message})"
         ));
     }
     // A pooler signs in to the server when it first needs a session.
     if code.code().starts_with("28") || *code == SqlState::UNDEFINED_DATABASE {
-        return StoreError::refused(format!("postgres at {name} refuses this client: {message}"));
+        return StoreError::permanent(format!("postgres at {name} refuses this client: {message}"));
     }
     if is_read_only(error) {
         let text = format!(

@@ -26,12 +26,12 @@ impl Failures {
         self.errors.iter().filter(|error| error.kind == kind).count()
     }
 
-    /// The error for a round without a majority. It is `Refused`, which means that retrying does
+    /// The error for a round without a majority. It is `Permanent`, which means that retrying does
     /// not help, if so many nodes refused that the rest cannot form a majority.
     pub(super) fn no_majority(&self) -> StoreError {
-        let refused = self.count_of(StoreErrorKind::Refused);
+        let refused = self.count_of(StoreErrorKind::Permanent);
         let kind = if refused + majority(self.nodes) > self.nodes {
-            StoreErrorKind::Refused
+            StoreErrorKind::Permanent
         } else {
             StoreErrorKind::Unavailable
         };

@@ -217,7 +217,7 @@ impl Drop for DeleteTask {
 pub(super) fn as_node(channel: Arc<dyn Channel>) -> StoreResult<Arc<dyn NodeChannel>> {
     channel.into_node().ok_or_else(|| {
         let text = "this kind of store cannot be a node of a quorum";
-        StoreError::refused(text)
+        StoreError::permanent(text)
     })
 }
 

@@ -84,7 +84,7 @@ impl Votes {
         let majority = majority(self.nodes);
         let failed = |kind| self.count(&Vote::Failed(kind));
         let foreign = failed(StoreErrorKind::Foreign);
-        let refused = failed(StoreErrorKind::Refused);
+        let refused = failed(StoreErrorKind::Permanent);
         if foreign + majority > self.nodes {
             return Verdict::Failed(StoreErrorKind::Foreign);
         }
@@ -94,7 +94,7 @@ impl Votes {
             Some((owner, count)) if answering >= majority => {
                 Verdict::HeldBy { owner, has_majority: count >= majority }
             }
-            _ if refused + majority > self.nodes => Verdict::Failed(StoreErrorKind::Refused),
+            _ if refused + majority > self.nodes => Verdict::Failed(StoreErrorKind::Permanent),
             _ => Verdict::Failed(StoreErrorKind::Unavailable),
         }
     }
@@ -174,7 +174,7 @@ mod tests {
         let mut kinds = vec![Vote::Granted, Vote::Mine];
         kinds.extend(["b", "c"].map(|owner| Vote::HeldBy(owner.into())));
         kinds.extend(
-            [StoreErrorKind::Foreign, StoreErrorKind::Refused, StoreErrorKind::Unavailable]
+            [StoreErrorKind::Foreign, StoreErrorKind::Permanent, StoreErrorKind::Unavailable]
                 .map(Vote::Failed),
         );
         kinds
@@ -281,10 +281,10 @@ mod tests {
             (vec![down(), down()], failed(StoreErrorKind::Unavailable)),
             (vec![Vote::Granted, down(), down()], failed(StoreErrorKind::Unavailable)),
             (
-                vec![Vote::Failed(StoreErrorKind::Refused), down(), Vote::Granted],
+                vec![Vote::Failed(StoreErrorKind::Permanent), down(), Vote::Granted],
                 failed(StoreErrorKind::Unavailable),
             ),
-            (vec![Vote::Failed(StoreErrorKind::Refused); 2], failed(StoreErrorKind::Refused)),
+            (vec![Vote::Failed(StoreErrorKind::Permanent); 2], failed(StoreErrorKind::Permanent)),
             (vec![Vote::Failed(StoreErrorKind::Foreign); 2], failed(StoreErrorKind::Foreign)),
             (
                 vec![Vote::Failed(StoreErrorKind::Foreign), down(), Vote::Granted],

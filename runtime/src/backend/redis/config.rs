@@ -136,7 +136,7 @@ impl RedisConfig {
         }
         let text = "certificates are set, but the URL does not enable TLS: write rediss://, \
                     rediss-sentinel:// or rediss-cluster://";
-        Err(StoreError::refused(text))
+        Err(StoreError::permanent(text))
     }
 }
 
@@ -186,7 +186,7 @@ fn under_sentinels(url: &mut StoreUrl) -> Result<RedisConfig, String> {
 pub(crate) fn config_from_url(url: &str) -> StoreResult<RedisConfig> {
     let url = StoreUrl::parse(url).ok_or_else(|| format!("not a URL: write {FORM}"));
     let config = url.and_then(|mut url| RedisConfig::read(&mut url));
-    config.map_err(StoreError::refused)
+    config.map_err(StoreError::permanent)
 }
 
 const FORM: &str = "redis://[user:password@]host[:port][/database] or \
@@ -265,7 +265,7 @@ mod tests {
             "redis:host",
         ] {
             let error = config_from_url(url).unwrap_err();
-            assert_eq!(error.kind, StoreErrorKind::Refused);
+            assert_eq!(error.kind, StoreErrorKind::Permanent);
             assert!(!error.message.contains("secret"), "{}", error.message);
             assert!(!error.message.contains("ret@"), "{}", error.message);
             assert!(error.message.contains("write redis://"), "{}", error.message);

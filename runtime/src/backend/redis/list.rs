@@ -49,7 +49,7 @@ async fn held(connection: &Arc<Connection>, keys: &[Arc<str>]) -> StoreResult<He
     if !is_sharded {
         match connection.send(&Request::held(keys, Declared::None, format)).await {
             // Some providers refuse scripts that do not declare their keys.
-            Err(failure) if failure.error.kind == StoreErrorKind::Refused => {}
+            Err(failure) if failure.error.kind == StoreErrorKind::Permanent => {}
             reply => return admin_reply::held(&reply?, keys, connection.state()),
         }
     }
@@ -66,7 +66,7 @@ async fn held(connection: &Arc<Connection>, keys: &[Arc<str>]) -> StoreResult<He
     let scripts = keys_by_script.into_values().map(|keys| async move {
         match connection.send(&Request::held(&keys, Declared::All, format)).await {
             // The slot has moved: the locks are in the list of another node.
-            Err(failure) if is_clustered && failure.error.kind == StoreErrorKind::Refused => {
+            Err(failure) if is_clustered && failure.error.kind == StoreErrorKind::Permanent => {
                 Ok(Vec::new())
             }
             reply => admin_reply::held(&reply?, &keys, connection.state()),

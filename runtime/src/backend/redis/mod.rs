@@ -28,8 +28,8 @@ mod cluster;
 mod command;
 mod config;
 mod connection;
+mod doctor;
 mod endpoint;
-mod examined;
 mod format;
 mod found;
 mod leave_free;
@@ -58,7 +58,7 @@ pub(crate) use self::cluster::config::cluster_from_url;
 pub(crate) use self::config::RedisConfig;
 #[cfg(test)]
 pub(crate) use self::config::config_from_url;
-pub use self::examined::ExaminedServer;
+pub use self::doctor::ExaminedServer;
 pub use self::format::LockFormat;
 pub(crate) use self::leave_free::LeaveFreeBackend;
 pub(crate) use self::redisson::RedissonBackend;

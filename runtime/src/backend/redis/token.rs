@@ -41,7 +41,7 @@ pub(super) async fn by_script(
     let fence = fence_of(connection, lock);
     match issue(fence).await {
         // The server just refused keys of several slots.
-        Err(error) if error.kind == StoreErrorKind::Refused => {
+        Err(error) if error.kind == StoreErrorKind::Permanent => {
             let in_slot = fence_of(connection, lock);
             if in_slot == fence { Err(error) } else { issue(in_slot).await }
         }

@@ -27,7 +27,7 @@ pub(super) async fn connect(config: &Arc<ZookeeperConfig>) -> StoreResult<Client
     let given = client.session_timeout();
     close(client, config).await;
     let (asked, setting) = (config.session, if given < config.session { "max" } else { "min" });
-    Err(StoreError::refused(format!(
+    Err(StoreError::permanent(format!(
         "{config:?} does not allow a session timeout of {asked:?}: write ?session={}ms in the URL, \
          or change {setting}SessionTimeout of the servers",
         given.as_millis()
@@ -87,7 +87,7 @@ async fn close(client: Client, config: &ZookeeperConfig) {
 
 fn explain(error: &Error, config: &ZookeeperConfig) -> StoreError {
     match error {
-        Error::AuthFailed => StoreError::refused(format!(
+        Error::AuthFailed => StoreError::permanent(format!(
             "{config:?} refused the login: write user:password@ before the hosts, and enable \
              digest authentication on the servers (distlock does not support SASL)"
         )),

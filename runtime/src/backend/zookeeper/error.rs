@@ -29,7 +29,7 @@ pub(super) fn of_request(error: &Error, config: &ZookeeperConfig) -> StoreError 
         }
         _ => return StoreError::unavailable(format!("a request to {config:?} failed: {error}")),
     };
-    StoreError::refused(format!("{config:?} refused a request: {reason}"))
+    StoreError::permanent(format!("{config:?} refused a request: {reason}"))
 }
 
 /// Whether the connection failed, during this request or a concurrent one. The ZooKeeper client

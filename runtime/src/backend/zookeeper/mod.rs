@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use self::channel::ZookeeperChannel;
 pub(crate) use self::config::ZookeeperConfig;
 use self::session::Sessions;
-use super::{Backend, BoxFuture, Capabilities, Channel, Events, HoldsEnd, StoreResult};
+use super::{Backend, BoxFuture, Capabilities, Channel, Events, Expiry, StoreResult};
 
 mod admin;
 mod channel;
@@ -57,7 +57,7 @@ impl Backend for ZookeeperBackend {
             ),
             admin: Ok(()),
             has_queue: true,
-            holds_end: HoldsEnd::WithSession(self.0.config.hold()),
+            expiry: Expiry::WithSession(self.0.config.hold()),
             ..Capabilities::NONE
         }
     }

@@ -72,13 +72,13 @@ impl Nodes {
         let bytes = self.bytes_of(lock);
         // One request has the key, the path of its node, and the path of the owner's.
         if lock.key.len() + 2 * bytes > LARGEST_RECORD {
-            return Err(StoreError::refused(format!(
+            return Err(StoreError::permanent(format!(
                 "the request exceeds ZooKeeper's limit of {LARGEST_RECORD} bytes: use a shorter \
                  key, or a shorter instance name"
             )));
         }
         if self.bytes + bytes > LARGEST_RECORD && !self.by_lock.contains_key(lock) {
-            return Err(StoreError::refused(format!(
+            return Err(StoreError::permanent(format!(
                 "this client holds or waits for {} locks, the most that one ZooKeeper session can \
                  safely have: release some, spread them over several clients, or shorten the path \
                  in the URL or the instance name",

@@ -174,7 +174,7 @@ fn check_fork() -> StoreResult<()> {
     static USED_BY: AtomicU32 = AtomicU32::new(0);
     let me = process::id();
     match USED_BY.compare_exchange(0, me, Ordering::Relaxed, Ordering::Relaxed) {
-        Err(other) if other != me => Err(StoreError::refused(
+        Err(other) if other != me => Err(StoreError::permanent(
             "ZooKeeper was used before this process forked, and a child does not inherit its \
              threads: fork first, or start a separate program",
         )),

@@ -198,7 +198,7 @@ async fn locks_of_one_user_are_refused_to_others() {
     for other in [config("theirs"), path.config()] {
         let other = ZookeeperBackend::new(other).open().await.unwrap();
         let error = other.acquire(&lock(KEY, "theirs"), LEASE).await.unwrap_err();
-        assert_eq!(error.kind, StoreErrorKind::Refused);
+        assert_eq!(error.kind, StoreErrorKind::Permanent);
         assert!(error.message.contains("the same user"), "{error}");
     }
 }
@@ -210,7 +210,7 @@ async fn a_session_that_the_servers_do_not_have_is_refused_with_the_remedy() {
     for (seconds, remedy) in [(301, "?session=300000ms"), (301, "maxSessionTimeout")] {
         let config = ZookeeperConfig { session: Duration::from_secs(seconds), ..path.config() };
         let error = ZookeeperBackend::new(config).open().await.unwrap_err();
-        assert_eq!(error.kind, StoreErrorKind::Refused);
+        assert_eq!(error.kind, StoreErrorKind::Permanent);
         assert!(error.message.contains(remedy), "{error}");
     }
 }

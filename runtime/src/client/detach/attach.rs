@@ -232,5 +232,5 @@ fn too_late(owner: Option<Arc<str>>) -> LockError {
         "the detached lock is {found}: it is too late to attach (it has expired, or another \
          caller has attached), its string was truncated, or it is from another server or database"
     );
-    LockError::new(LockErrorKind::Lost { completed: false }, text).with_owner(owner).refused()
+    LockError::new(LockErrorKind::Lost { completed: false }, text).with_owner(owner).permanent()
 }

@@ -7,9 +7,9 @@ use super::takeover::{NotReplaced, Takeover};
 use crate::call::guard::LockGuard;
 use crate::error::LockError;
 use crate::hold::Hold;
-use crate::lease::Ended;
+use crate::lease::HoldEnd;
 use crate::options::{LockKind, LockOptions};
-use crate::protocol::hold::End;
+use crate::protocol::hold::Loss;
 use crate::util::owner_id::{Mark, marked};
 
 pub(super) mod abandoned;
@@ -164,8 +164,8 @@ async fn transfer(
         }
         Err(NotReplaced::NotHeld(owner)) => {
             // The key may have expired with `max_hold` while the request was on its way.
-            let end = if lease.now() < lease.limit() { End::Taken } else { End::Limit };
-            Err(Ended::Lost(end).error(&lease, false).with_owner(owner))
+            let end = if lease.now() < lease.limit() { Loss::Taken } else { Loss::Limit };
+            Err(HoldEnd::Lost(end).error(&lease, false).with_owner(owner))
         }
         Err(NotReplaced::Failed(error)) => Err(error),
     }

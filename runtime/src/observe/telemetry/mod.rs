@@ -13,7 +13,7 @@ use super::overload::Refusals;
 use super::spans;
 use crate::backend::{Cause, Lock, StoreError, StoreErrorKind, StoreWarning};
 use crate::error::{LockError, LockErrorKind};
-use crate::protocol::hold::End;
+use crate::protocol::hold::Loss;
 
 /// Without the `tracing` feature, logs nothing but still uses the arguments.
 #[cfg(not(feature = "tracing"))]
@@ -60,9 +60,9 @@ pub(crate) fn released(lock: &Lock) {
 }
 
 /// A hold ended before its release.
-pub(crate) fn ended(lock: &Lock, end: End) {
+pub(crate) fn ended(lock: &Lock, end: Loss) {
     static LOST: Burst = Burst::new();
-    if end == End::ShutDown {
+    if end == Loss::ShutDown {
         event!(
             INFO,
             "lock given up at shutdown",
@@ -72,9 +72,9 @@ pub(crate) fn ended(lock: &Lock, end: End) {
         return;
     }
     let text = match end {
-        End::Expired => "no renewal was confirmed by its deadline",
-        End::Limit => "held for max_hold",
-        End::ShutDown | End::Taken => "the store no longer has this owner",
+        Loss::Expired => "no renewal was confirmed by its deadline",
+        Loss::Limit => "held for max_hold",
+        Loss::ShutDown | Loss::Taken => "the store no longer has this owner",
     };
     if LOST.allows(|more| event!(WARN, "more locks were lost", "distlock.locks" = more)) {
         event!(
@@ -181,7 +181,7 @@ pub(crate) fn release_unanswered(lock: &Lock, error: &StoreError) {
     }) {
         return;
     }
-    if error.cause == Cause::Server || error.kind == StoreErrorKind::Refused {
+    if error.cause == Cause::Server || error.kind == StoreErrorKind::Permanent {
         event!(
             WARN,
             "the store refused a release, so the lock may stay until its lease ends",

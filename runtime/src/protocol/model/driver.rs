@@ -44,7 +44,7 @@ impl Process {
         let watched = self.holdings().filter(|holding| holding.watched);
         let due = watched.map(|holding| match holding.hold.clone().step(self.now()) {
             Step::Wait(until) => until,
-            Step::End(_) | Step::Renew => Timestamp::ZERO,
+            Step::Lose(_) | Step::Renew => Timestamp::ZERO,
         });
         due.min()
             .unwrap_or(Timestamp::NEVER)
@@ -98,7 +98,7 @@ impl Process {
             }
             let lock = holding.lock.clone();
             match holding.hold.step(now) {
-                Step::End(_) => {
+                Step::Lose(_) => {
                     holding.lose();
                     self.waiters.hold_ended(&lock);
                 }

@@ -30,7 +30,7 @@ async fn a_database_without_tables_says_what_to_do() {
     let database = Database::empty();
     let channel = database.backend().open().await.unwrap();
     let error = channel.acquire(&lock("k", "ours"), LEASE).await.unwrap_err();
-    assert_eq!(error.kind, StoreErrorKind::Refused);
+    assert_eq!(error.kind, StoreErrorKind::Permanent);
     assert!(error.message.contains("migrate()"), "{error}");
 }
 
@@ -127,6 +127,6 @@ async fn a_wrong_password_is_refused_and_not_shown() {
     let config = MysqlConfig::from_text(&url).unwrap().with_timeouts(timeout, timeout);
     let backend = MysqlBackend::new(config);
     let error = backend.open().await.unwrap_err();
-    assert_eq!(error.kind, StoreErrorKind::Refused, "{error}");
+    assert_eq!(error.kind, StoreErrorKind::Permanent, "{error}");
     assert!(!format!("{error} {error:?} {backend:?}").contains("guessed"));
 }

@@ -22,7 +22,7 @@ async fn a_user_needs_the_documented_right_alone() {
     let ours = lock("k", "host:1/0123456789abcdef0123456789abcdef");
     let channel = as_user("app", &database).open().await.unwrap();
     let refused = channel.acquire(&ours, LEASE).await.unwrap_err();
-    assert_eq!(refused.kind, StoreErrorKind::Refused);
+    assert_eq!(refused.kind, StoreErrorKind::Permanent);
     assert!(refused.message.contains("GRANT USAGE ON SCHEMA distlock"), "{refused}");
 
     query(&database.url, documented("GRANT USAGE"));
@@ -64,7 +64,7 @@ async fn who_takes_locks_reaches_nothing_else() {
         assert!(is_denied, "{statement}: {error}");
     }
     query(&database.url, "DROP SCHEMA distlock CASCADE");
-    assert_eq!(kind_of(as_user("curious", &database).migrate().await), StoreErrorKind::Refused);
+    assert_eq!(kind_of(as_user("curious", &database).migrate().await), StoreErrorKind::Permanent);
 }
 
 /// An application that calls `migrate` at its start, on tables that an administrator has made.

@@ -107,7 +107,7 @@ async fn a_database_without_tables_is_refused_and_the_remedy_named() {
     let database = Database::empty(PostgresServer::shared(), "");
     let channel = database.backend().open().await.unwrap();
     let error = channel.acquire(&lock("k", "ours"), LEASE).await.unwrap_err();
-    assert_eq!(error.kind, StoreErrorKind::Refused);
+    assert_eq!(error.kind, StoreErrorKind::Permanent);
     assert!(error.message.contains("migrate()"), "{error}");
 }
 

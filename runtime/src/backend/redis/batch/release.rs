@@ -61,7 +61,7 @@ impl Batched for Release {
                 }
                 return replies.into_iter().map(Ok).collect();
             }
-            Err(error) if error.kind == StoreErrorKind::Refused => error,
+            Err(error) if error.kind == StoreErrorKind::Permanent => error,
             Err(error) => return fail_all(&error, locks.len()),
         };
         let results = join_all(locks.iter().map(|lock| one(&connection, lock, claim))).await;

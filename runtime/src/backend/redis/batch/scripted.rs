@@ -34,7 +34,7 @@ pub(crate) async fn send<T>(
             Ok(reply) => reply::of_batch(reply, holds.len(), connection.state()),
             // A refusal may be about one of the keys, and comes before the script runs.
             Err(failure)
-                if failure.error.kind == StoreErrorKind::Refused
+                if failure.error.kind == StoreErrorKind::Permanent
                     || connection.is_misrouted(&failure) =>
             {
                 Ok(vec![None; holds.len()])

@@ -228,7 +228,7 @@ async fn ask_node(connections: &Arc<NodeConnections>, address: Address) -> Store
             let text = format!(
                 "redis at {address} is not a cluster node: write redis:// for a single server"
             );
-            return StoreError::refused(text);
+            return StoreError::permanent(text);
         }
         error::explain(&error, &address.to_string())
     })?;

@@ -30,7 +30,7 @@ mod channel;
 pub(crate) mod config;
 mod connection_set;
 mod discovery;
-mod examined;
+mod doctor;
 mod groups;
 mod node_connections;
 mod nodes;

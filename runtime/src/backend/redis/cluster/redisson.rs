@@ -153,5 +153,5 @@ fn check_slot(key: &str) -> StoreResult<()> {
     }
     let text = "in a cluster, Redisson cannot lock a key whose braces do not form a hash tag: \
                 remove them, or write them as in {tag}";
-    Err(StoreError::refused(text))
+    Err(StoreError::permanent(text))
 }

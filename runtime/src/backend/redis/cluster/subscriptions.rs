@@ -73,7 +73,7 @@ impl Subscription {
 }
 
 /// Why there is no subscription.
-enum Refusal {
+enum NoSubscription {
     /// The slot is served by the node at this address.
     Elsewhere(Address),
     /// The server does not know such channels, or the user has no right to them.
@@ -136,12 +136,12 @@ impl Subscriptions {
                     cluster.note_subscribed();
                     return Ok(Some(Subscription { channel, connection }));
                 }
-                Err(Refusal::Elsewhere(other)) => {
+                Err(NoSubscription::Elsewhere(other)) => {
                     self.discovery.refresh(Some(other.clone()));
                     address = other;
                 }
-                Err(Refusal::Forbidden) => cluster.give_up(messages),
-                Err(Refusal::Store(error)) => {
+                Err(NoSubscription::Forbidden) => cluster.give_up(messages),
+                Err(NoSubscription::Store(error)) => {
                     self.discovery.refresh(None);
                     return Err(error);
                 }
@@ -156,9 +156,9 @@ impl Subscriptions {
         address: &Address,
         messages: Messages,
         channel: &Arc<str>,
-    ) -> Result<Arc<Connection>, Refusal> {
+    ) -> Result<Arc<Connection>, NoSubscription> {
         let connection = self.connections.get(address, Purpose::Subscriptions).await;
-        let node = self.node(address, connection.map_err(Refusal::Store)?);
+        let node = self.node(address, connection.map_err(NoSubscription::Store)?);
         let subscription = node.subscription(channel);
         // One contender sends the command, the others wait for it.
         subscription.get_or_try_init(|| node.subscribe(address, messages, channel)).await?;
@@ -234,11 +234,11 @@ impl Node {
         address: &Address,
         messages: Messages,
         channel: &Arc<str>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), NoSubscription> {
         let state = self.connection.state();
-        state.check().map_err(Refusal::Store)?;
+        state.check().map_err(NoSubscription::Store)?;
         if !self.connection.takes_subscriptions() {
-            return Err(Refusal::Forbidden);
+            return Err(NoSubscription::Forbidden);
         }
         let (word, confirmation) = match messages {
             Messages::Sharded => ("SSUBSCRIBE", PushKind::SSubscribe),
@@ -252,7 +252,7 @@ impl Node {
             state.close("the server did not confirm a subscription in time");
             let text =
                 format!("redis at {address} did not confirm a subscription within {limit:?}");
-            return Err(Refusal::Store(StoreError::unavailable(text)));
+            return Err(NoSubscription::Store(StoreError::unavailable(text)));
         };
         let is_ours =
             |name: &Value| matches!(name, Value::BulkString(it) if it == channel.as_bytes());
@@ -261,23 +261,23 @@ impl Node {
                 if kind == confirmation && data.first().is_some_and(is_ours) =>
             {
                 // The connection may have closed meanwhile, which ends its subscriptions.
-                return state.check().map_err(Refusal::Store);
+                return state.check().map_err(NoSubscription::Store);
             }
-            Ok(_) => return Err(Refusal::Store(self.close_out_of_sync(address))),
+            Ok(_) => return Err(NoSubscription::Store(self.close_out_of_sync(address))),
             Err(error) => error,
         };
         if let Some(Redirect::Ask(other) | Redirect::Moved(other)) = error::redirect(&error) {
             return Err(match Address::of_redirection(&other, address) {
-                Some(other) => Refusal::Elsewhere(other),
-                None => Refusal::Store(self.connection.failed(&error)),
+                Some(other) => NoSubscription::Elsewhere(other),
+                None => NoSubscription::Store(self.connection.failed(&error)),
             });
         }
         let explained = self.connection.failed(&error);
         // An unknown command, or a missing right.
-        if explained.kind == StoreErrorKind::Refused {
-            return Err(Refusal::Forbidden);
+        if explained.kind == StoreErrorKind::Permanent {
+            return Err(NoSubscription::Forbidden);
         }
-        Err(Refusal::Store(explained))
+        Err(NoSubscription::Store(explained))
     }
 
     /// Closes the connection after the `redis` crate mistook another message for the confirmation,

@@ -275,14 +275,14 @@ async fn a_single_server_is_told_from_a_cluster_both_ways() {
     let server = RedisServer::start();
     let config = cluster_from_url(&format!("redis-cluster://{}", server.address())).unwrap();
     let error = ClusterBackend::new(config).open().await.unwrap_err();
-    assert_eq!(error.kind, StoreErrorKind::Refused);
+    assert_eq!(error.kind, StoreErrorKind::Permanent);
     assert!(error.message.contains("redis://"), "{error}");
     let cluster = Visit::begin();
     let url = cluster.nodes()[0].url();
     let single = RedisBackend::new(config_from_url(&url).unwrap());
     let error = single.open().await.unwrap().acquire(&lock_at(1, "ours"), LEASE).await;
     let error = error.unwrap_err();
-    assert_eq!(error.kind, StoreErrorKind::Refused);
+    assert_eq!(error.kind, StoreErrorKind::Permanent);
     assert!(error.message.contains("redis-cluster://"), "{error}");
 }
 
@@ -292,7 +292,7 @@ async fn a_wrong_password_is_refused_at_once() {
     let url = cluster.url().replace("://", "://nobody:secret@");
     let backend = ClusterBackend::new(cluster_from_url(&url).unwrap());
     let error = backend.open().await.unwrap_err();
-    assert_eq!(error.kind, StoreErrorKind::Refused);
+    assert_eq!(error.kind, StoreErrorKind::Permanent);
     assert!(!error.message.contains("secret"), "{error}");
 }
 
@@ -337,6 +337,6 @@ fn outside_a_runtime_there_is_an_error_and_no_panic() {
             Poll::Ready(outcome) => outcome,
             Poll::Pending => panic!("it waits for a runtime that is not there"),
         };
-        assert_eq!(kind_of(outcome), StoreErrorKind::Refused);
+        assert_eq!(kind_of(outcome), StoreErrorKind::Permanent);
     }
 }

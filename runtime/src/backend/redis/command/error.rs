@@ -7,7 +7,7 @@ use crate::backend::{StoreError, StoreErrorKind};
 
 /// Converts an error from the server at `address`. The message includes a remedy if one is known.
 pub(crate) fn explain(error: &RedisError, address: &str) -> StoreError {
-    use StoreErrorKind::{Foreign, Refused, Unavailable};
+    use StoreErrorKind::{Foreign, Permanent, Unavailable};
 
     #[cfg(feature = "rustls")]
     if let Some(explained) = crate::backend::redis::connection::tls::explain(error, address) {
@@ -23,24 +23,24 @@ pub(crate) fn explain(error: &RedisError, address: &str) -> StoreError {
         ),
         ("FENCE", _) => return no_token(address),
         _ if is_wrong_password(error) => (
-            Refused,
+            Permanent,
             format!(
                 "wrong password for redis at {address}: check the user and password in the URL"
             ),
         ),
         ("NOAUTH", _) => (
-            Refused,
+            Permanent,
             format!(
                 "redis at {address} asks for a password: write it into the URL, as in \
                  redis://user:password@host"
             ),
         ),
-        ("NOPERM", _) => (Refused, denied(&detail(error), address)),
+        ("NOPERM", _) => (Permanent, denied(&detail(error), address)),
         ("DENIED" | "NOPROTO", _) => {
-            (Refused, format!("redis at {address} refuses this client: {}", detail(error)))
+            (Permanent, format!("redis at {address} refuses this client: {}", detail(error)))
         }
         ("MOVED" | "ASK" | "CROSSSLOT", _) => (
-            Refused,
+            Permanent,
             format!(
                 "redis at {address} is a node of a cluster, and a redis:// URL names a single \
                  server: write redis-cluster:// and some of the nodes, as in \
@@ -50,10 +50,10 @@ pub(crate) fn explain(error: &RedisError, address: &str) -> StoreError {
         ),
         (_, ErrorKind::InvalidClientConfig) => {
             let text = error.to_string().replace(" - InvalidClientConfig", "");
-            (Refused, format!("cannot use redis at {address}: {}", lower(&text)))
+            (Permanent, format!("cannot use redis at {address}: {}", lower(&text)))
         }
         _ if is_unknown_command(error) => {
-            (Refused, format!("redis at {address} cannot serve locks: {}", detail(error)))
+            (Permanent, format!("redis at {address} cannot serve locks: {}", detail(error)))
         }
         (code, _) if is_from_replica(error) => {
             let text =
@@ -97,7 +97,7 @@ pub(crate) fn no_token(address: &str) -> StoreError {
         "redis at {address} cannot issue a fencing token: the counter's key, {FENCE}, holds a \
          value of another type; remove it"
     );
-    StoreError::refused(message)
+    StoreError::permanent(message)
 }
 
 /// The error that `reply` is, if it is one.
@@ -272,17 +272,17 @@ mod tests {
 
     #[test]
     fn answers_of_the_server_fall_into_three_kinds() {
-        use StoreErrorKind::{Foreign, Refused, Unavailable};
+        use StoreErrorKind::{Foreign, Permanent, Unavailable};
 
         for (answer, kind) in [
             ("WRONGTYPE Operation against a key holding the wrong kind of value", Foreign),
-            ("WRONGPASS invalid username-password pair or user is disabled.", Refused),
-            ("NOAUTH Authentication required.", Refused),
-            ("NOPERM this user has no permissions to run the 'set' command", Refused),
-            ("NOPROTO unsupported protocol version", Refused),
-            ("DENIED Redis is running in protected mode", Refused),
-            ("MOVED 866 10.0.0.2:6379", Refused),
-            ("ERR unknown command 'EVALSHA'", Refused),
+            ("WRONGPASS invalid username-password pair or user is disabled.", Permanent),
+            ("NOAUTH Authentication required.", Permanent),
+            ("NOPERM this user has no permissions to run the 'set' command", Permanent),
+            ("NOPROTO unsupported protocol version", Permanent),
+            ("DENIED Redis is running in protected mode", Permanent),
+            ("MOVED 866 10.0.0.2:6379", Permanent),
+            ("ERR unknown command 'EVALSHA'", Permanent),
             ("ERR max number of clients reached", Unavailable),
             ("LOADING Redis is loading the dataset in memory", Unavailable),
             ("READONLY You can't write against a read only replica.", Unavailable),
@@ -348,7 +348,7 @@ mod tests {
             ("NOPERM No permissions to access a channel", "grant the channels"),
         ] {
             let error = explain(&server_error(answer), "h:1");
-            assert_eq!(error.kind, StoreErrorKind::Refused, "{answer}");
+            assert_eq!(error.kind, StoreErrorKind::Permanent, "{answer}");
             assert!(error.message.contains(remedy), "{}", error.message);
         }
     }

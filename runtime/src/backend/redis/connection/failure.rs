@@ -29,5 +29,5 @@ pub(crate) fn explain(error: &RedisError, server: &Server, found: &FoundServer) 
     } else {
         return explained.about_login();
     };
-    StoreError::refused(text).about_login()
+    StoreError::permanent(text).about_login()
 }

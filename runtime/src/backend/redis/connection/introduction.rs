@@ -65,7 +65,7 @@ pub(super) async fn introduce(
             "redis at {address} is a sentinel: write redis-sentinel://{address}/service (needs the \
              feature \"sentinel\")"
         );
-        return Err(StoreError::refused(text));
+        return Err(StoreError::permanent(text));
     }
     if greeting.is_garnet && !server.config.is_read_only {
         if !server.config.has_atomic_scripts {
@@ -198,7 +198,7 @@ fn replicas_question() -> Cmd {
 }
 
 fn not_atomic(address: &str) -> StoreError {
-    StoreError::refused(format!(
+    StoreError::permanent(format!(
         "redis at {address} is Garnet, which can grant a lock twice unless its scripts are atomic: \
          start it with --lua and --lua-transaction-mode, then add atomic_scripts=true to the URL"
     ))
@@ -214,7 +214,7 @@ fn no_database(refusal: &RedisError, found: &FoundServer) -> StoreError {
         found.info.redis_settings().db(),
         error::detail(refusal)
     );
-    StoreError::refused(text)
+    StoreError::permanent(text)
 }
 
 fn hung_up(error: &RedisError, found: &FoundServer, dialect: Dialect) -> StoreError {

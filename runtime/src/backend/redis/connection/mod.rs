@@ -375,7 +375,7 @@ impl Connection {
              list locks or wait for replicas, connect to a server behind it",
             self.address()
         );
-        StoreError::refused(message)
+        StoreError::permanent(message)
     }
 
     fn overtaken(&self) -> StoreError {

@@ -63,7 +63,7 @@ pub(super) fn judge(server: &Server, replies: &[Value], address: &str) -> Verdic
             Ok(trust) => (trust, Verdict::Admitted),
             Err(fault) => {
                 let text = format!("redis at {address} cannot keep a lock: in a trial it {fault}");
-                (Trust::Untried, Verdict::Refused(StoreError::refused(text)))
+                (Trust::Untried, Verdict::Refused(StoreError::permanent(text)))
             }
         },
     };

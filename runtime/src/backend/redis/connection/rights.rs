@@ -44,7 +44,7 @@ impl Rights {
                 "the user lacks permissions that every lock needs on redis at {address}: \
                  grant{missing}"
             );
-            return Err(StoreError::refused(text));
+            return Err(StoreError::permanent(text));
         }
         // Check the right to run scripts at all.
         let mut refusals = [in_full, by_hash].into_iter().filter_map(error::in_reply);
@@ -66,7 +66,7 @@ impl Rights {
         }
         let text =
             format!("redis at {address} does not let this user inspect locks: grant{missing}");
-        Err(StoreError::refused(text))
+        Err(StoreError::permanent(text))
     }
 
     pub(crate) fn denies(&self, command: &str) -> bool {
@@ -109,7 +109,7 @@ mod tests {
         assert!(rights.denies("publish") && !rights.denies("spublish"));
         let error = Rights::read(&reply(&["DEL", "PUBLISH", "GET"]), &Value::Nil, "h:1");
         let error = error.unwrap_err();
-        assert_eq!(error.kind, StoreErrorKind::Refused);
+        assert_eq!(error.kind, StoreErrorKind::Permanent);
         assert!(error.message.ends_with("grant +del +get"), "{error}");
     }
 

@@ -46,7 +46,7 @@ pub(crate) fn occupancy(reply: Value, from: &ConnectionState) -> StoreResult<Occ
 pub(crate) fn replaced(reply: Value, from: &ConnectionState) -> StoreResult<Replaced> {
     match reply {
         Value::Int(4) => Err(foreign(from.address())),
-        Value::Int(5) => Err(StoreError::refused(
+        Value::Int(5) => Err(StoreError::permanent(
             "the key holds a read-write lock of Redisson, which may have several holders: free it \
              by forceUnlock() in Java",
         )),

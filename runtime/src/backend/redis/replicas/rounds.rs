@@ -278,13 +278,13 @@ fn too_few(requirement: Requirement, acknowledged: u32) -> StoreError {
 
 fn no_replicas() -> StoreError {
     let text = "this kind of store has no replicas to wait for";
-    StoreError::refused(text)
+    StoreError::permanent(text)
 }
 
 /// Adds to a refusal of the first `WAIT` that `min_replicas` needs this command.
 fn forbidden(error: StoreError) -> StoreError {
     match error.kind {
-        StoreErrorKind::Refused => StoreError::refused(format!(
+        StoreErrorKind::Permanent => StoreError::permanent(format!(
             "min_replicas needs the command WAIT, which is refused: {error}"
         )),
         StoreErrorKind::Foreign | StoreErrorKind::Unavailable => error,

@@ -101,6 +101,6 @@ fn explain(error: &RedisError, sentinel: &ConnectionInfo) -> StoreError {
         }
         _ => return error::explain(error, &format!("{address} (a sentinel)")),
     };
-    let refusal = StoreError::refused(format!("the sentinel at {address} {remedy}"));
+    let refusal = StoreError::permanent(format!("the sentinel at {address} {remedy}"));
     if error::is_wrong_password(error) { refusal.about_login() } else { refusal }
 }

@@ -58,10 +58,10 @@ impl Tally {
                 _ => None,
             })
             .collect();
-        let refused = failures.iter().all(|error| error.kind == StoreErrorKind::Refused);
+        let refused = failures.iter().all(|error| error.kind == StoreErrorKind::Permanent);
         // If only some refused, those that were out of reach may answer later.
         let kind = if refused && !failures.is_empty() {
-            StoreErrorKind::Refused
+            StoreErrorKind::Permanent
         } else {
             StoreErrorKind::Unavailable
         };
@@ -92,7 +92,7 @@ impl Tally {
             "the sentinels do not know a service {service:?}; they monitor: {known} (asked for \
              {sentinels})"
         );
-        Some(StoreError::refused(text))
+        Some(StoreError::permanent(text))
     }
 }
 
@@ -137,16 +137,16 @@ mod tests {
         tally.add(Report::Failed(failure(StoreErrorKind::Unavailable)));
         tally.add(Report::Unknown(vec!["orders".into(), "carts".into()]));
         let error = tally.master(&sentinels()).unwrap_err();
-        assert_eq!(error.kind, StoreErrorKind::Refused);
+        assert_eq!(error.kind, StoreErrorKind::Permanent);
         assert!(error.message.contains("\"s\"; they monitor: orders, carts"), "{error}");
     }
 
     #[test]
     fn refused_by_all_is_refused_and_by_some_may_pass() {
-        use StoreErrorKind::{Refused, Unavailable};
+        use StoreErrorKind::{Permanent, Unavailable};
 
         for (kinds, expected) in
-            [([Refused, Refused], Refused), ([Refused, Unavailable], Unavailable)]
+            [([Permanent, Permanent], Permanent), ([Permanent, Unavailable], Unavailable)]
         {
             let mut tally = Tally::new(2, 0);
             kinds.into_iter().for_each(|kind| tally.add(Report::Failed(failure(kind))));

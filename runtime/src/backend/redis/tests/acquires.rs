@@ -69,7 +69,7 @@ async fn a_key_without_rights_spoils_no_other_acquire() {
 
     let kinds = answers.into_iter().map(|answer| answer.map_err(|error| error.kind));
     let granted = || Ok(Acquired::Granted);
-    let expected = [granted(), granted(), Err(StoreErrorKind::Refused), granted()];
+    let expected = [granted(), granted(), Err(StoreErrorKind::Permanent), granted()];
     assert_eq!(kinds.collect::<Vec<_>>(), expected);
 }
 
@@ -167,7 +167,7 @@ async fn a_key_without_rights_spoils_no_other_token() {
 
     for (key, issued) in keys.into_iter().zip(issued) {
         if key == "theirs" {
-            assert_eq!(kind_of(issued), StoreErrorKind::Refused);
+            assert_eq!(kind_of(issued), StoreErrorKind::Permanent);
         } else {
             assert!(matches!(issued, Ok(Issued::Token(_))), "{key}: {issued:?}");
         }

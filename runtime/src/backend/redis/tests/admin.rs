@@ -21,7 +21,7 @@ async fn a_list_needs_one_more_right_than_locks_do() {
     hold(&*admin, &lock("stock:7", &owner(7))).await;
     let everywhere = || admin.list(&"".into(), "".into());
     let error = everywhere().await.unwrap_err();
-    assert_eq!(error.kind, StoreErrorKind::Refused);
+    assert_eq!(error.kind, StoreErrorKind::Permanent);
     assert!(error.message.contains("grant +scan"), "{error}");
 
     server.run::<()>(&["ACL", "SETUSER", "app", "+scan"]);

@@ -124,7 +124,7 @@ async fn another_type_where_the_counter_should_be_is_named() {
     let issued = channel.issue_token(&ours, Some(LEASE)).await;
     for issued in [issued, channel.issue_token(&ours, None).await, channel.raise(&ours, 1).await] {
         let error = issued.unwrap_err();
-        assert_eq!(error.kind, StoreErrorKind::Refused);
+        assert_eq!(error.kind, StoreErrorKind::Permanent);
         assert!(error.message.contains(FENCE), "{error}");
     }
 }
@@ -136,7 +136,7 @@ async fn without_the_right_to_issue_a_token_nothing_is_taken() {
     let rules = ["+@all", "-xadd", "~*", "&*"];
     let channel = server.backend_as("app", &rules).open().await.unwrap();
     let error = channel.issue_token(&lock("k", "ours"), Some(LEASE)).await.unwrap_err();
-    assert_eq!(error.kind, StoreErrorKind::Refused);
+    assert_eq!(error.kind, StoreErrorKind::Permanent);
     assert!(error.message.contains("xadd"), "{error}");
     assert!(!server.run::<bool>(&["EXISTS", "k"]));
 }

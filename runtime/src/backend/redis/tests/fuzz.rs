@@ -149,7 +149,7 @@ proptest! {
         url in prop_oneof!["redis://[a-z0-9:@/?=&%.\\[\\]-]{0,16}", "\\PC{0,16}", any::<String>()],
     ) {
         if let Err(error) = config_from_url(&url) {
-            prop_assert_eq!(error.kind, StoreErrorKind::Refused);
+            prop_assert_eq!(error.kind, StoreErrorKind::Permanent);
             prop_assert!(error.message.contains("write redis://"), "{}", error.message);
         }
     }

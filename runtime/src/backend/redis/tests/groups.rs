@@ -181,7 +181,8 @@ async fn a_key_that_fails_in_a_batch_harms_no_other() {
     let channel = backend.open().await.unwrap();
     server.run::<()>(&["SET", "k:broken", &format!("shared+0/{:032x}", 1), "PX", "300000"]);
     server.run::<()>(&["SET", "distlock:{k:broken}:holders", "not a sorted set"]);
-    for (key, kind) in [("k:broken", StoreErrorKind::Foreign), ("denied", StoreErrorKind::Refused)]
+    for (key, kind) in
+        [("k:broken", StoreErrorKind::Foreign), ("denied", StoreErrorKind::Permanent)]
     {
         let locks = ["k1", "k2", key, "k2", "k3"].map(|key| member(key, 0));
         let entered = join_all(locks.iter().map(|lock| channel.acquire(lock, LEASE))).await;

@@ -150,7 +150,7 @@ async fn a_key_without_rights_spoils_no_other_release() {
     let kinds: Vec<_> =
         answers.into_iter().map(|answer| answer.map_err(|error| error.kind)).collect();
     let freed = || Ok(Released::Freed);
-    assert_eq!(kinds, [freed(), freed(), Err(StoreErrorKind::Refused), freed()]);
+    assert_eq!(kinds, [freed(), freed(), Err(StoreErrorKind::Permanent), freed()]);
 }
 
 /// Releases all locks concurrently. All but the first share a command.

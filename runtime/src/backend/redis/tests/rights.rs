@@ -9,7 +9,7 @@ async fn a_wrong_password_is_refused_at_once_and_not_repeated_in_the_message() {
     server.backend_as("app", &["+@all", "~*", "&*"]);
     let url = format!("redis://app:not-that@{}", server.address());
     let error = backend_at(&url).open().await.unwrap_err();
-    assert_eq!(error.kind, StoreErrorKind::Refused);
+    assert_eq!(error.kind, StoreErrorKind::Permanent);
     let expected = format!(
         "wrong password for redis at {}: check the user and password in the URL (authentication backs off for up to 30s)",
         server.address()
@@ -23,7 +23,7 @@ async fn a_missing_password_is_refused_at_once() {
     server.run::<()>(&["ACL", "SETUSER", "admin", "on", "nopass", "+@all", "~*", "&*"]);
     server.run::<()>(&["ACL", "SETUSER", "default", "off"]);
     let error = server.backend().open().await.unwrap_err();
-    assert_eq!(error.kind, StoreErrorKind::Refused);
+    assert_eq!(error.kind, StoreErrorKind::Permanent);
     assert!(error.message.contains("password"), "{error}");
 }
 
@@ -44,7 +44,7 @@ async fn a_password_changed_at_run_time_is_refused_at_the_next_connection() {
     server.run::<()>(&["ACL", "SETUSER", "app", "resetpass", ">other"]);
     server.run::<()>(&["CLIENT", "KILL", "USER", "app"]);
     eventually("the channel closes", || !channel.is_open()).await;
-    assert_eq!(kind_of(backend.open().await), StoreErrorKind::Refused);
+    assert_eq!(kind_of(backend.open().await), StoreErrorKind::Permanent);
 }
 
 #[tokio::test]
@@ -54,14 +54,17 @@ async fn a_renewal_that_may_not_read_is_refused_and_reports_no_loss() {
     let ours = lock("k", "ours");
     hold(&*channel, &ours).await;
     server.run::<()>(&["ACL", "SETUSER", "app", "-get"]);
-    assert_eq!(kind_of(channel.renew(&[Renewal::new(ours, LEASE)]).await), StoreErrorKind::Refused);
+    assert_eq!(
+        kind_of(channel.renew(&[Renewal::new(ours, LEASE)]).await),
+        StoreErrorKind::Permanent
+    );
 }
 
 #[tokio::test]
 async fn a_database_that_is_not_there_is_refused() {
     let server = RedisServer::start();
     let config = config_from_url(&format!("{}/99", server.url())).unwrap();
-    assert_eq!(kind_of(RedisBackend::new(config).open().await), StoreErrorKind::Refused);
+    assert_eq!(kind_of(RedisBackend::new(config).open().await), StoreErrorKind::Permanent);
 }
 
 /// The ACL rules that the manual gives for `user`.
@@ -206,7 +209,7 @@ async fn a_forbidden_key_is_refused() {
     let backend = server.backend_as("app", &["+@all", "~mine:*", "~distlock:*", "&*"]);
     let channel = backend.open().await.unwrap();
     let theirs = lock("theirs", "ours");
-    assert_eq!(kind_of(channel.acquire(&theirs, LEASE).await), StoreErrorKind::Refused);
-    assert_eq!(kind_of(channel.release(&theirs, CLAIM).await), StoreErrorKind::Refused);
+    assert_eq!(kind_of(channel.acquire(&theirs, LEASE).await), StoreErrorKind::Permanent);
+    assert_eq!(kind_of(channel.release(&theirs, CLAIM).await), StoreErrorKind::Permanent);
     assert!(channel.is_open());
 }

@@ -87,7 +87,7 @@ fn outside_a_runtime_there_is_an_error_and_no_panic() {
             Poll::Pending => panic!("it waits for a runtime that is not there"),
         };
         let error = outcome.unwrap_err();
-        assert_eq!(error.kind, StoreErrorKind::Refused);
+        assert_eq!(error.kind, StoreErrorKind::Permanent);
         assert!(error.message.contains("tokio"), "{error}");
     }
 }

@@ -8,12 +8,12 @@ use crate::observe::attempt::Attempt;
 use crate::observe::telemetry;
 
 /// A refusal that metrics have not counted yet, since the call may still run unlocked.
-pub(super) struct Refused {
+pub(super) struct FailedCall {
     pub(super) error: LockError,
     pub(super) attempt: Attempt,
 }
 
-impl Refused {
+impl FailedCall {
     /// The refusal of a `caller`, which the log and the page for operators learn of.
     pub(super) fn of(caller: &Caller, error: LockError, attempt: Attempt) -> Self {
         let client = caller.client();
@@ -44,7 +44,7 @@ impl Refused {
 }
 
 /// An error that is not counted: there is no name, or each key was counted already.
-impl From<LockError> for Refused {
+impl From<LockError> for FailedCall {
     fn from(error: LockError) -> Self {
         Self { error, attempt: Attempt::not_begun(None) }
     }

@@ -7,7 +7,7 @@ use super::LockClient;
 
 /// A client's state at one moment.
 #[derive(Debug, Default)]
-pub struct Inside {
+pub struct ClientSnapshot {
     /// The key, the owner and the remaining time of each valid hold.
     pub holds: Vec<(Arc<str>, Arc<str>, Duration)>,
     /// The keys for which callers wait.
@@ -16,7 +16,7 @@ pub struct Inside {
     pub is_quiet: bool,
 }
 
-impl Inside {
+impl ClientSnapshot {
     /// Looks into `client`, and changes nothing.
     #[must_use]
     pub fn of(client: &LockClient) -> Self {

@@ -4,7 +4,7 @@ use super::config::ClusterConfig;
 use super::topology::{Address, Layout, Topology};
 use crate::backend::redis::command::error;
 use crate::backend::redis::connection::dial::ask;
-use crate::backend::redis::examined::ExaminedServer;
+use crate::backend::redis::doctor::ExaminedServer;
 use crate::backend::redis::server::Server;
 
 impl ClusterConfig {

@@ -1,4 +1,4 @@
-//! The jobs that send the driver's requests: contends, confirmations, renewals and releases.
+//! The tasks that send the driver's requests: contends, confirmations, renewals and releases.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -26,9 +26,9 @@ use crate::util::clock::Timestamp;
 use crate::util::instance::is_owner;
 use crate::util::timeout::until_silent;
 
-/// What the jobs of one driver share.
+/// What the tasks of one driver share.
 #[derive(Debug)]
-pub(super) struct Jobs {
+pub(super) struct Dispatcher {
     client: Arc<ClientState>,
     channel: Arc<DriverChannel>,
     contends: Window<(Lock, Duration)>,
@@ -36,7 +36,7 @@ pub(super) struct Jobs {
     renewals: Window<HoldId>,
 }
 
-impl Jobs {
+impl Dispatcher {
     pub(super) fn new(client: Arc<ClientState>) -> Arc<Self> {
         let releases = match client.capabilities.batches_releases {
             true => Window::new(|_| REQUESTS_AT_ONCE * LARGEST_BATCH),
@@ -47,14 +47,14 @@ impl Jobs {
             releases,
             channel: Arc::default(),
             contends: Window::new(|_| REQUESTS_AT_ONCE),
-            // Jobs grow with the backlog, so that no renewal waits for more than a few replies.
+            // Tasks grow with the backlog, so that no renewal waits for more than a few replies.
             renewals: Window::new(|waiting| 1 + waiting / (2 * LARGEST_BATCH)),
         })
     }
 
     /// Builds the futures that do `work`.
-    pub(super) fn for_work(self: &Arc<Self>, work: DueWork) -> Vec<BoxFuture<()>> {
-        let mut jobs: Vec<BoxFuture<()>> = Vec::new();
+    pub(super) fn tasks_for(self: &Arc<Self>, work: DueWork) -> Vec<BoxFuture<()>> {
+        let mut tasks: Vec<BoxFuture<()>> = Vec::new();
         let this = || Arc::clone(self);
         // Until a channel is open the shards are unknown, so all keys count as shard 0.
         let channel = self.channel.get_open();
@@ -62,7 +62,7 @@ impl Jobs {
         for (hold, key) in work.renewals {
             let shard = shard_of(&key);
             if self.renewals.add(shard, hold) {
-                jobs.push(Box::pin(this().renew(shard)));
+                tasks.push(Box::pin(this().renew(shard)));
             }
         }
         for command in work.commands {
@@ -70,11 +70,11 @@ impl Jobs {
                 Command::Contend { lock, lease } => {
                     let shard = shard_of(&lock.key);
                     if self.contends.add(shard, (lock, lease)) {
-                        jobs.push(Box::pin(this().contend(shard)));
+                        tasks.push(Box::pin(this().contend(shard)));
                     }
                 }
                 Command::Confirm { lock, lease, companions } => {
-                    jobs.push(Box::pin(this().confirm(Renewal::new(lock, lease), companions)));
+                    tasks.push(Box::pin(this().confirm(Renewal::new(lock, lease), companions)));
                 }
                 Command::GiveUp { .. } => unreachable!("`DueWork` has made a release of it"),
             }
@@ -85,21 +85,21 @@ impl Jobs {
             if let Some(roll_call) = admin.as_deref().and_then(AdminChannel::roll_call) {
                 let answering = roll_call.answer(&call.id, &lines);
                 // If this fails, the viewer asks again.
-                jobs.push(Box::pin(async { drop(answering.await) }));
+                tasks.push(Box::pin(async { drop(answering.await) }));
             }
         }
         if work.connect {
-            jobs.push(Box::pin(this().connect()));
+            tasks.push(Box::pin(this().connect()));
         }
         for mut due in work.releases {
             let shard = shard_of(&due.lock.key);
             if let Some(channel) = due.channel.take() {
-                jobs.push(Box::pin(this().release_on_callers_channel(due, channel)));
+                tasks.push(Box::pin(this().release_on_callers_channel(due, channel)));
             } else if self.releases.add(shard, due) {
-                jobs.push(Box::pin(this().release_all(shard)));
+                tasks.push(Box::pin(this().release_all(shard)));
             }
         }
-        jobs
+        tasks
     }
 
     async fn connect(self: Arc<Self>) {

@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use crate::util::mutex::Mutex;
 
 #[derive(Debug, Default)]
-pub(crate) struct Home {
+pub(crate) struct OwningProcess {
     /// The runtime that connected last, and its process id.
     connected: Mutex<Option<(Handle, u32)>>,
     /// The process that has the driver's thread; 0 if there is no such thread.
@@ -18,7 +18,7 @@ pub(crate) struct Home {
     driver: AtomicU32,
 }
 
-impl Home {
+impl OwningProcess {
     /// Records that the calling runtime has connected.
     pub(crate) fn note_connected(&self) {
         if let Ok(here) = Handle::try_current() {
