@@ -5,8 +5,8 @@
 //! first end is final: a hold that was lost or released never becomes valid again.
 
 use std::fmt;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering, fence};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -47,13 +47,19 @@ pub(crate) struct Lease {
     /// The latest end that an `extend` or a nested `min_hold` has asked for, answered or not.
     /// Like `stays_until`.
     asked_until: AtomicU64,
+    /// What few holds need, behind one mutex to keep the others small.
+    rare: Mutex<Rare>,
+}
+
+#[derive(Default)]
+struct Rare {
     /// Wakes the tasks that wait for the end. The first of them creates it.
     ///
-    /// A waiter creates this and then reads `state`; `finish` writes `state` and then reads this.
-    /// Each has a fence between its two steps, so at least one sees the other.
-    ended: OnceLock<Arc<Notify>>,
-    /// Why renewals have failed since the last that succeeded. Behind a pointer to keep holds small.
-    renewal_failure: Mutex<Option<Arc<StoreError>>>,
+    /// A waiter takes this and then reads `state`; `finish` writes `state` and then takes this. The
+    /// mutex orders the two, so at least one sees the other.
+    ended: Option<Arc<Notify>>,
+    /// Why renewals have failed since the last that succeeded.
+    renewal_failure: Option<Arc<StoreError>>,
 }
 
 impl Lease {
@@ -75,8 +81,7 @@ impl Lease {
             limit: AtomicU64::new(hold.limit().as_nanos()),
             stays_until: AtomicU64::new(hold.min_hold_end().as_nanos()),
             asked_until: AtomicU64::new(0),
-            ended: OnceLock::new(),
-            renewal_failure: Mutex::new(None),
+            rare: Mutex::default(),
         }
     }
 
@@ -87,11 +92,11 @@ impl Lease {
 
     /// Why the last renewal failed, if it did.
     pub(crate) fn renewal_failure(&self) -> Option<Arc<StoreError>> {
-        self.renewal_failure.lock().clone()
+        self.rare.lock().renewal_failure.clone()
     }
 
     pub(crate) fn set_renewal_failure(&self, error: Option<StoreError>) {
-        *self.renewal_failure.lock() = error.map(Arc::new);
+        self.rare.lock().renewal_failure = error.map(Arc::new);
     }
 
     /// Ends the hold, unless it has ended.
@@ -167,9 +172,7 @@ impl Lease {
     /// Completes when the hold ends. Check [`over`](Self::over) after calling this: the future
     /// misses an earlier end.
     pub(crate) fn ended(&self) -> OwnedNotified {
-        let ended = Arc::clone(self.ended.get_or_init(Arc::default));
-        fence(Ordering::SeqCst);
-        ended.notified_owned()
+        Arc::clone(self.rare.lock().ended.get_or_insert_default()).notified_owned()
     }
 
     /// The time by the clock of the deadline.
@@ -196,17 +199,14 @@ impl Lease {
     }
 
     /// Until when the key stays in the store, also after the release.
-    pub(crate) fn stays_until(&self) -> Timestamp {
-        Timestamp::from_nanos(self.stays_until.load(Ordering::Relaxed))
+    pub(crate) fn stays_until(&self) -> Option<Timestamp> {
+        let nanos = self.stays_until.load(Ordering::Relaxed);
+        (nanos != 0).then(|| Timestamp::from_nanos(nanos))
     }
 
     /// For how long the key would stay in the store if the lock were released now.
     pub(crate) fn stays_for(&self) -> Duration {
-        match self.stays_until() {
-            // A lock without `min_hold` needs no clock reading.
-            Timestamp::ZERO => Duration::ZERO,
-            until => until.since(self.now()),
-        }
+        self.stays_until().map_or(Duration::ZERO, |until| until.since(self.now()))
     }
 
     /// Makes the key stay in the store until `end` at least.
@@ -239,8 +239,8 @@ impl Lease {
     fn finish(&self, state: u8) -> bool {
         let first =
             self.state.compare_exchange(HELD, state, Ordering::AcqRel, Ordering::Acquire).is_ok();
-        fence(Ordering::SeqCst);
-        if first && let Some(ended) = self.ended.get() {
+        let ended = if first { self.rare.lock().ended.clone() } else { None };
+        if let Some(ended) = ended {
             ended.notify_waiters();
         }
         first

@@ -57,8 +57,8 @@ fn note_overload(caller: &Caller, error: &LockError) {
     let would_wait = !settings.expects_a_holder() && settings.max_waiters > 0;
     let Some(key) = error.key().filter(|_| error.is_busy() && would_wait) else { return };
     let mut table = client.table();
-    let id = table.watchdog.by_name.id(name);
-    let due = table.watchdog.by_name.get_mut(id).refusals.add(is_queue_full, client.now());
+    let id = table.stats.id(name);
+    let due = table.stats.get_mut(id).refusals.add(is_queue_full, client.now());
     if let Some(refusals) = due {
         let waiting = table.waiters.waiting(key);
         drop(table);

@@ -209,7 +209,7 @@ impl Gathering {
             Taken::Nested(entered) => entered,
             Taken::New { hold, attempt, asked_at } => {
                 let max_hold = self.settings.max_hold();
-                self.client.update(|table| table.watchdog.keep(hold.id(), asked_at, max_hold));
+                self.client.update(|table| table.keep_hold(hold.id(), asked_at, max_hold));
                 let timer = attempt.acquired(hold.lease());
                 Entered::first(hold, &self.settings(&wanted), timer)
             }

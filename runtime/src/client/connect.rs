@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::backend::StoreErrorKind;
 use crate::error::{LockError, LockErrorKind};
 use crate::hold::refusal;
-use crate::state::{ClientState, DriverConnection};
+use crate::state::ClientState;
 use crate::util::backoff::{Chance, pause};
 
 /// Opens the connection of the calling runtime, and then that for renewals, within `wait`. If `wait`
@@ -73,9 +73,7 @@ async fn connect_driver(state: &ClientState) -> Result<(), LockError> {
     }
     state.own_driver(&mut state.table()).map_err(refusal::store)?;
     state.update(|table| table.want_connection(state.now()));
-    let tried = state.wait_until(&state.connection_tried, |table| {
-        !matches!(table.connection, DriverConnection::Wanted | DriverConnection::Opening)
-    });
+    let tried = state.wait_until(&state.connection_tried, |table| !table.is_connecting());
     tried.await;
     Ok(())
 }

@@ -12,7 +12,7 @@ use crate::error::LockError;
 use crate::hold::refusal;
 use crate::key::{IntoLockKey, LockKey};
 use crate::options::Settings;
-use crate::state::{ClientState, Phase};
+use crate::state::{ClientState, LockTable};
 use crate::util::owner_id::OwnerId;
 
 mod assertion;
@@ -234,11 +234,7 @@ impl fmt::Debug for LockClient {
 impl Drop for Handle {
     fn drop(&mut self) {
         // Nobody will ask for a lock again.
-        self.state.update(|table| {
-            if table.phase == Phase::Open {
-                table.phase = Phase::Closing { shut_down: false };
-            }
-        });
+        self.state.update(LockTable::close);
         self.state.wake_driver.notify_waiters();
     }
 }

@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout};
 use super::LockClient;
 use crate::error::{LockError, LockErrorKind};
 use crate::protocol::hold::Loss;
-use crate::state::{ClientState, LockTable, Phase};
+use crate::state::{ClientState, LockTable};
 
 impl LockClient {
     /// Shuts the client down gracefully. No more locks are granted, waiters get `ShutDown`, and
@@ -52,7 +52,7 @@ impl LockClient {
             return Ok(());
         }
         // The bodies notice that their holds have ended, and release.
-        for lock in state.update(|table| table.watchdog.shut_down()) {
+        for lock in state.update(LockTable::end_all_holds) {
             state.report_loss(&lock, Loss::ShutDown);
         }
         timeout(RELEASE_WITHIN, quiet()).await.map_err(|_| not_released(&state.table()))
@@ -74,10 +74,7 @@ struct Closer<'a>(&'a ClientState);
 
 impl Drop for Closer<'_> {
     fn drop(&mut self) {
-        self.0.update(|table| {
-            table.phase = Phase::Closing { shut_down: true };
-            table.waiters.shut_down();
-        });
+        self.0.update(LockTable::shut_down);
         self.0.wake_driver.notify_waiters();
     }
 }
@@ -85,9 +82,7 @@ impl Drop for Closer<'_> {
 /// The error that names the locks which are still held, and those which may be left in the store.
 fn not_released(table: &LockTable) -> LockError {
     let held: BTreeSet<_> = table.waiters.held_keys().collect();
-    let unsettled = table.waiters.unsettled_keys().chain(table.releases.unsettled_keys());
-    let left: BTreeSet<_> =
-        unsettled.chain(&table.attaching).filter(|key| !held.contains(key)).collect();
+    let left: BTreeSet<_> = table.unsettled_keys().filter(|key| !held.contains(key)).collect();
     let mut texts = Vec::new();
     if !held.is_empty() {
         texts.push(format!(

@@ -21,7 +21,7 @@ impl ClientSnapshot {
     #[must_use]
     pub fn of(client: &LockClient) -> Self {
         let (now, table) = (client.0.state.now(), client.0.state.table());
-        let valid = table.watchdog.named_leases().filter_map(|(.., lease)| {
+        let valid = table.watchdog.tagged_leases().filter_map(|(.., lease)| {
             let (lock, left) =
                 (lease.lock().clone(), lease.deadline().min(lease.limit()).since(now));
             (!left.is_zero() && lease.over_at(now).is_none())

@@ -78,10 +78,7 @@ impl LockClient {
         let used = self.0.state.by_name().into_iter().filter(Snapshot::is_used);
         let mut locks: Vec<_> = used.map(LockStats::new).collect();
         locks.sort_unstable_by(|one, other| one.name.cmp(&other.name));
-        ClientStats {
-            locks,
-            failed_releases: self.0.state.table().watchdog.by_name.failed_releases,
-        }
+        ClientStats { locks, failed_releases: self.0.state.table().stats.failed_releases }
     }
 }
 

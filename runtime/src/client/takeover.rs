@@ -11,7 +11,7 @@ use crate::backend::{
 use crate::error::LockError;
 use crate::hold::refusal;
 use crate::protocol::hold::Granted;
-use crate::protocol::releases::{Release, SettledBy};
+use crate::protocol::releases::{Logs, Release, SettledBy};
 use crate::state::{ClientState, release};
 use crate::util::backoff::{Chance, pause};
 use crate::util::clock::Timestamp;
@@ -137,7 +137,7 @@ impl Takeover {
         let is_certain = self.granted.is_certain(self.client.now());
         let reply = channel.release(&self.lock, self.client.tuning.claim).await;
         self.is_settled = reply.is_ok() && is_certain;
-        release::note_reply(&self.client, &self.lock, None, &reply);
+        release::note_reply(&self.client, &self.lock, Logs::Nothing, &reply);
         reply
     }
 }

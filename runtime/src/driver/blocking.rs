@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 use tokio::task::unconstrained;
 
 use crate::error::{LockError, LockErrorKind};
-use crate::state::{ClientState, Phase};
+use crate::state::ClientState;
 use crate::util::task;
 
 /// Blocks until `future` is ready.
@@ -26,7 +26,7 @@ pub(crate) fn block_on<T: Send>(
 ) -> Result<T, LockError> {
     // Check this first: after a fork, a thread that no longer exists may hold the table's mutex.
     client.process.check().map_err(|text| LockError::new(LockErrorKind::Config, text))?;
-    client.table().blocked += 1;
+    client.table().caller_blocks();
     let _blocked = Blocked { client };
     let failed = |text: String| LockError::new(LockErrorKind::Backend, text);
     let runtime = client.own_driver(&mut client.table()).cloned();
@@ -72,8 +72,8 @@ struct Blocked<'a> {
 impl Drop for Blocked<'_> {
     fn drop(&mut self) {
         let mut table = self.client.table();
-        table.blocked -= 1;
-        let may_end = table.blocked == 0 && table.phase != Phase::Open;
+        table.caller_returns();
+        let may_end = table.is_left_by_all();
         drop(table);
         if may_end {
             self.client.wake_driver.notify_waiters();

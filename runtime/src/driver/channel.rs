@@ -53,8 +53,7 @@ impl DriverChannel {
         let admin = Arc::clone(&channel).into_admin();
         let answers = admin.is_some_and(|it| it.roll_call().is_some_and(|it| it.hears_calls()));
         client.update(|table| {
-            table.waiters.set_announced(announced);
-            table.answers_roll_calls = answers;
+            table.note_channel(announced, answers);
             client.instance.set_answers_roll_calls(answers);
         });
         Ok(channel)

@@ -17,7 +17,7 @@ use crate::backend::{
 };
 use crate::protocol::contender::Pace;
 use crate::protocol::hold::Granted;
-use crate::protocol::releases::DueRelease;
+use crate::protocol::releases::{DueRelease, Logs};
 use crate::protocol::waiters::Command;
 use crate::state::watchdog::HoldId;
 use crate::state::{ClientState, release};
@@ -59,7 +59,7 @@ impl Dispatcher {
         // Until a channel is open the shards are unknown, so all keys count as shard 0.
         let channel = self.channel.get_open();
         let shard_of = |key: &str| channel.as_ref().map_or(0, |channel| channel.shard(key));
-        for (hold, key) in work.renewals {
+        for (hold, key) in work.holds.renewals {
             let shard = shard_of(&key);
             if self.renewals.add(shard, hold) {
                 tasks.push(Box::pin(this().renew(shard)));
@@ -216,7 +216,7 @@ impl Dispatcher {
             (client.tuning.response_timeout, || channel.silent_for(&due.lock.key));
         if let Some(reply @ Ok(_)) = until_silent(limit, silent_for, request.as_mut()).await {
             client.update(|table| table.releases.settle(due.id, client.now()));
-            release::note_reply(client, &due.lock, None, &reply);
+            release::note_reply(client, &due.lock, Logs::Nothing, &reply);
         }
     }
 
@@ -230,12 +230,12 @@ impl Dispatcher {
 
     fn note_release(&self, due: &DueRelease, reply: &StoreResult<Released>) {
         let now = self.client.now();
-        let valid_until = self.client.update(|table| {
-            let valid_until = table.releases.take_valid_until(due.id);
+        let logs = self.client.update(|table| {
+            let logs = table.releases.take_logs(due.id);
             table.releases.answered(due.id, reply, now, Chance::roll());
-            valid_until
+            logs
         });
-        release::note_reply(&self.client, &due.lock, valid_until, reply);
+        release::note_reply(&self.client, &due.lock, logs, reply);
         self.client.release_answered.notify_waiters();
     }
 

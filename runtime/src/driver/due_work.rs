@@ -1,25 +1,18 @@
 //! Finds out what the driver has to do now.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend::Expiry;
 use crate::backend::roll_call::RollCall;
 use crate::protocol::releases::{DueRelease, Release};
 use crate::protocol::waiters::Command;
-use crate::state::watchdog::{HoldId, LostHold, OverlongHold};
-use crate::state::{DriverConnection, LockTable};
+use crate::state::{DueHolds, LockTable};
 use crate::util::clock::Timestamp;
 
 /// The work for one iteration of the driver's loop.
 #[derive(Debug, Default)]
 pub(super) struct DueWork {
-    /// Holds that were lost, to be logged.
-    pub(super) ended: Vec<LostHold>,
-    /// Holds that last for far too long, to be logged.
-    pub(super) overlong: Vec<OverlongHold>,
-    /// Holds to renew, with their keys.
-    pub(super) renewals: Vec<(HoldId, Arc<str>)>,
+    pub(super) holds: DueHolds,
     pub(super) commands: Vec<Command>,
     pub(super) releases: Vec<DueRelease>,
     pub(super) roll_calls: Vec<RollCall>,
@@ -30,10 +23,9 @@ pub(super) struct DueWork {
 impl DueWork {
     /// Takes the work that is due at `now` out of the table.
     pub(super) fn take(table: &mut LockTable, expiry: Expiry, now: Timestamp) -> Self {
-        let mut work = Self { roll_calls: table.roll_calls.take(), ..Self::default() };
-        table.watchdog.step(now, &mut work.renewals, &mut work.ended, &mut work.overlong);
-        for LostHold { lock, granted, .. } in &work.ended {
-            table.waiters.hold_ended(lock);
+        let (roll_calls, holds) = (table.roll_calls.take(), table.due_holds(now));
+        let mut work = Self { roll_calls, holds, ..Self::default() };
+        for (lock, _, granted) in &work.holds.lost {
             if expiry != Expiry::WithLease {
                 // The lock will not expire in this store, and the holder may keep its guard for
                 // ever.
@@ -55,11 +47,7 @@ impl DueWork {
                 request => work.commands.push(request),
             }
         }
-        table.keep_listening(now);
-        work.connect = table.connection == DriverConnection::Wanted;
-        if work.connect {
-            table.connection = DriverConnection::Opening;
-        }
+        work.connect = table.begin_to_connect(now);
         table.releases.step(now, &mut work.releases);
         work
     }
@@ -67,7 +55,9 @@ impl DueWork {
     /// Whether the work includes requests whose replies the driver must wait for.
     pub(super) fn has_requests(&self) -> bool {
         self.connect
-            || !(self.renewals.is_empty() && self.commands.is_empty() && self.releases.is_empty())
+            || !(self.holds.renewals.is_empty()
+                && self.commands.is_empty()
+                && self.releases.is_empty())
     }
 }
 

@@ -18,7 +18,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::timeout;
 
 use super::channel::DriverChannel;
-use crate::backend::{Channel, Renewal, Renewed, StoreError};
+use crate::backend::{Channel, Renewed, StoreError};
 use crate::observe::telemetry;
 use crate::protocol::hold::Loss;
 use crate::state::ClientState;
@@ -196,10 +196,9 @@ fn renewed(client: &Arc<ClientState>, batch: &Batch, outcome: &Outcome, sent_at:
     let mut ended = Vec::new();
     client.update(|table| {
         for (index, id) in batch.ids.iter().enumerate() {
-            let Renewal { lock, lease, .. } = &batch.renewals[index];
-            if table.watchdog.renewed(*id, reply_to(index), sent_at, *lease, now) {
-                table.waiters.hold_ended(lock);
-                ended.push(lock);
+            let renewal = &batch.renewals[index];
+            if table.renewed(*id, renewal, reply_to(index), sent_at, now) {
+                ended.push(&renewal.lock);
             }
         }
     });

@@ -48,10 +48,10 @@ pub(crate) fn reported_holds(
     most: usize,
 ) -> Vec<(ReportedHold, Duration)> {
     let table = client.table();
-    let leases = table.watchdog.named_leases().filter(|(.., lease)| scope.has(lease.key()));
+    let leases = table.watchdog.tagged_leases().filter(|(.., lease)| scope.has(lease.key()));
     let mut leases: Vec<_> =
-        leases.map(|(name, is_term, lease)| (name, is_term, Arc::clone(lease))).collect();
-    let names = table.watchdog.by_name.all().to_vec();
+        leases.map(|(tag, lease)| (tag.name, tag.is_term, Arc::clone(lease))).collect();
+    let names = table.stats.all().to_vec();
     drop(table);
     let now = client.now();
     leases.retain(|(.., lease)| lease.over_at(now).is_none());
@@ -105,7 +105,7 @@ pub(crate) fn reported_timeouts(
     most: usize,
 ) -> Vec<ReportedTimeouts> {
     let table = client.table();
-    let current = table.watchdog.by_name.timeouts.current(client.now());
+    let current = table.stats.timeouts.current(client.now());
     let current = current.filter(|(key, series)| scope.has(key) && !series.length().is_zero());
     let reported = current.map(|(key, series)| ReportedTimeouts {
         key: Arc::clone(key),

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use super::dispatcher::Dispatcher;
 use super::due_work::DueWork;
 use crate::observe::telemetry;
-use crate::state::{ClientState, DriverConnection, DriverLocation, LockTable, Phase};
+use crate::state::{ClientState, DriverLocation, LockTable};
 use crate::util::clock::Timestamp;
 use crate::util::{own_thread, task};
 
@@ -36,7 +36,7 @@ pub(crate) fn start(client: Arc<ClientState>, location: DriverLocation) -> io::R
                 return;
             }
             // A waker has panicked. Holds still need renewing, and a new thread might not start.
-            driver.retry_all(&mut driver.client.table());
+            driver.client.table().retry_all(driver.client.now());
             driver.client.connection_tried.notify_waiters();
         }
     })
@@ -61,11 +61,11 @@ impl Driver {
             // Created before the table is read, so that no later change is missed.
             let woken = client.wake_driver.notified();
             let (work, wake_at) = self.plan(under_way.len());
-            for hold in &work.ended {
-                client.report_loss(&hold.lock, hold.end);
+            for (lock, loss, _) in &work.holds.lost {
+                client.report_loss(lock, *loss);
             }
-            for hold in &work.overlong {
-                telemetry::overlong(hold.lease.lock(), hold.lease.age(), hold.usual);
+            for (lease, usual) in &work.holds.overlong {
+                telemetry::overlong(lease.lock(), lease.age(), *usual);
             }
             if !self.is_registered {
                 return;
@@ -102,7 +102,7 @@ impl Driver {
         let work = DueWork::take(&mut table, client.capabilities.expiry, now);
         let next = table.next_due();
         let may_end = match self.location {
-            DriverLocation::OwnThread => table.phase != Phase::Open && table.blocked == 0,
+            DriverLocation::OwnThread => table.is_left_by_all(),
             DriverLocation::Runtime(_) => true,
         };
         if may_end && running_tasks == 0 && !work.has_requests() && next == Timestamp::NEVER {
@@ -111,10 +111,10 @@ impl Driver {
         }
         // Keep an earlier planned wake-up: one needless iteration is cheaper than being woken by
         // each new hold that is due before `next`. (A driver on a user's runtime exits instead.)
-        let planned = Some(table.sleeps_until).filter(|planned| !may_end && *planned > now);
+        let planned = table.drivers.planned(now).filter(|_| !may_end);
         let wake_at = planned.map_or(next, |planned| planned.min(next));
-        table.sleeps_until = wake_at;
-        if table.phase != Phase::Open {
+        table.drivers.sleep_until(wake_at);
+        if table.is_closing() {
             // The last contender may have been given up.
             client.closing.notify_waiters();
         }
@@ -127,24 +127,11 @@ impl Driver {
     }
 
     fn unregister(&self, table: &mut LockTable) {
-        match self.location {
-            DriverLocation::Runtime(here) => table.drivers.retain(|runtime| *runtime != here),
-            DriverLocation::OwnThread => {
-                table.own_driver = None;
-                // Done under the table's mutex, so that it cannot affect the next driver.
-                self.client.process.driver_ended();
-            }
+        table.drivers.remove(self.location);
+        if self.location == DriverLocation::OwnThread {
+            // Done under the table's mutex, so that it cannot affect the next driver.
+            self.client.process.driver_ended();
         }
-    }
-
-    /// Makes all requests in flight due again, because their replies are lost.
-    fn retry_all(&self, table: &mut LockTable) {
-        let now = self.client.now();
-        table.sleeps_until = Timestamp::NEVER;
-        table.connection = DriverConnection::Unknown { retry_from: now };
-        table.waiters.restart();
-        table.watchdog.restart(now);
-        table.releases.restart();
     }
 }
 
@@ -155,7 +142,7 @@ impl Drop for Driver {
         }
         let mut table = self.client.table();
         self.unregister(&mut table);
-        self.retry_all(&mut table);
+        table.retry_all(self.client.now());
         // All waiters are woken, and their next poll starts a new driver.
         let wakers = table.waiters.take_wakers().unwrap_or_default();
         drop(table);

@@ -233,7 +233,7 @@ impl Caller {
             check_running(&self.client, table)?;
             let admission = table.waiters.enter(&self.key, settings, waker);
             if matches!(admission, Admission::Wait(..)) {
-                table.watchdog.by_name.begins_to_wait(self.call());
+                table.stats.begins_to_wait(self.call());
             }
             Ok::<_, Refusal>((admission, table.releases.take_postponed(&self.key)))
         })?;
@@ -276,7 +276,7 @@ impl Caller {
         let ticket = if let QueuePlace::Waiting(ticket) = self.place { Some(ticket) } else { None };
         let mut report = client.update(|table| {
             let mut report = table.waiters.report(key, self.begun_at, ticket);
-            let by_name = &mut table.watchdog.by_name;
+            let by_name = &mut table.stats;
             by_name.failed(&self.name);
             let name = by_name.id(&self.name);
             report.usual_hold = by_name.get_mut(name).usual_hold();
@@ -328,7 +328,7 @@ impl Caller {
             if table.waiters.is_full(&self.key, settings) {
                 return Err(Refusal::QueueFull);
             }
-            table.watchdog.by_name.begins_to_wait(self.call());
+            table.stats.begins_to_wait(self.call());
             Ok(table.waiters.queue_up(&lock, ticket, settings, failed))
         });
         if adopted.is_ok() {
@@ -351,7 +351,7 @@ impl Caller {
             }
             QueuePlace::Joined(ticket) | QueuePlace::Waiting(ticket) => {
                 self.client.update(|table| {
-                    table.watchdog.by_name.waits_no_more(self.call());
+                    table.stats.waits_no_more(self.call());
                     table.waiters.leave(&self.key, ticket);
                 });
             }
@@ -376,7 +376,7 @@ impl Caller {
         let offered = client.update(|table| {
             let now = client.now();
             let taken = ready!(table.waiters.poll(&self.key, ticket, now, waker));
-            table.watchdog.by_name.waits_no_more(self.call());
+            table.stats.waits_no_more(self.call());
             // No need to check for shutdown, which refuses every waiter.
             let (lock, granted) = taken?;
             let grant = Grant { lock, granted, token: None };

@@ -13,7 +13,7 @@ use crate::observe::by_name::Call;
 use crate::observe::telemetry;
 use crate::options::Settings;
 use crate::protocol::hold::{Granted, HoldState, Loss};
-use crate::protocol::releases::Release;
+use crate::protocol::releases::{Logs, Release};
 use crate::state::watchdog::HoldId;
 use crate::state::{ClientState, LockTable, release};
 use crate::util::clock::Timestamp;
@@ -161,16 +161,19 @@ impl Hold {
         // Checked before sending: a release cannot undo an unanswered request that takes effect
         // after it. Usually there is no such request, and the first test avoids reading the clock.
         let is_certain =
-            self.granted.is_certain(Timestamp::ZERO) || self.granted.is_certain(self.client.now());
+            self.granted.was_never_in_doubt() || self.granted.is_certain(self.client.now());
         self.pending = PendingRelease::Repeat;
         let reply = self.send_release().await;
         let is_settled = reply.is_ok() && is_certain;
         self.pending = if is_settled { PendingRelease::None } else { PendingRelease::RepeatLogged };
         let ended = if let HoldStage::Begun(ended) = self.stage { ended } else { None };
         // A loss that is known already is not reported again.
-        let valid_until = if ended.is_some() { Timestamp::ZERO } else { self.lease.deadline() };
-        let is_gone =
-            release::note_reply(&self.client, self.lease.lock(), Some(valid_until), &reply);
+        let logs = if ended.is_some() {
+            Logs::Failure
+        } else {
+            Logs::FailureOrLoss(self.lease.deadline())
+        };
+        let is_gone = release::note_reply(&self.client, self.lease.lock(), logs, &reply);
         let ended = if is_gone { Some(HoldEnd::Lost(Loss::Taken)) } else { ended };
         ended.map_or(Ok(()), |ended| Err(ended.error(&self.lease, true)))
     }
@@ -197,7 +200,7 @@ impl Hold {
             let now = lease.now();
             let ended = lease.over_at(now);
             lease.release();
-            (ended, table.watchdog.remove(id, now))
+            (ended, table.hold_ends(id, now))
         });
         self.note_end(HoldStage::Begun(ended), confirmed.map(|confirmed| confirmed.granted));
         ended
@@ -246,7 +249,7 @@ impl Hold {
             let now = lease.now();
             let ended = lease.over_at(now);
             lease.release();
-            let confirmed = table.watchdog.remove(id, now);
+            let confirmed = table.hold_ends(id, now);
             // The lock cannot be passed on before `min_hold` ends.
             let is_free = lease.stays_for().is_zero();
             // Nor may an unanswered renewal outlast what its next holder knows.
@@ -287,16 +290,16 @@ impl Hold {
             return;
         }
         if self.pending != PendingRelease::None {
-            let valid_until = match self.pending {
+            let logs = match self.pending {
                 PendingRelease::Release if stage == HoldStage::Begun(None) => {
-                    Some(self.lease.deadline())
+                    Logs::FailureOrLoss(self.lease.deadline())
                 }
-                PendingRelease::Repeat => Some(Timestamp::ZERO),
+                PendingRelease::Repeat => Logs::Failure,
                 // The loss, or the missing reply, is already logged.
-                _ => None,
+                _ => Logs::Nothing,
             };
             let release = release_of(&self.client, &self.lease, self.granted);
-            self.send_in_background(Release { valid_until, ..release });
+            self.send_in_background(Release { logs, ..release });
         }
         self.client.update(|table| {
             table.waiters.hold_ended(self.lease.lock());
@@ -323,5 +326,5 @@ fn release_of(client: &ClientState, lease: &Lease, granted: Granted) -> Release 
     // Renewals may have moved the end, also those that got no answer.
     let until = release.until.max(lease.deadline()).max(lease.asked_until());
     let stays_until = lease.stays_until();
-    Release { until, stays_until, valid_until: Some(lease.deadline()), ..release }
+    Release { until, stays_until, logs: Logs::FailureOrLoss(lease.deadline()), ..release }
 }

@@ -11,6 +11,7 @@ use foldhash::HashMap;
 use super::name::Name;
 use super::overload::Refusals;
 use super::timeouts::Timeouts;
+use crate::lease::{HoldEnd, Lease};
 use crate::util::clock::{Timestamp, nanos};
 
 /// The locks of a client, by name.
@@ -70,14 +71,14 @@ pub(crate) struct Counts {
     usual: UsualHold,
 }
 
+/// How a hold is counted.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum CountedAs {
-    Released,
-    /// A leader has released its lock. Terms have no usual length.
-    SteppedDown,
-    /// A tentative hold, which was never counted.
-    LetGo,
-    Lost,
+pub(crate) struct HoldTag {
+    pub(crate) name: NameId,
+    /// Whether it is a leader's term. Terms have no usual length.
+    pub(crate) is_term: bool,
+    /// Whether it is not counted yet, since its call may let go of it.
+    is_tentative: bool,
 }
 
 /// The counters and current state of one lock name.
@@ -175,6 +176,45 @@ impl LocksByName {
         self.get_mut(id).waiting -= 1;
     }
 
+    /// Records the hold that `call` has begun. Returns its tag, and when it counts as overlong.
+    #[inline]
+    pub(crate) fn hold_begins(&mut self, call: Call<'_>, lease: &Lease) -> (HoldTag, Timestamp) {
+        self.timeouts.acquired(lease.lock(), lease.begun_at());
+        let Call { name, begun_at, is_election: is_term, is_tentative } = call;
+        let mut tag = HoldTag { name: self.id(name), is_term, is_tentative };
+        if !is_tentative {
+            self.count_hold(&mut tag, begun_at, lease);
+        }
+        // Without tracing, nothing would report an overlong hold.
+        let is_watched = cfg!(feature = "tracing") && !is_term;
+        let after = if is_watched { self.get_mut(tag.name).overlong_after() } else { None };
+        (tag, after.map_or(Timestamp::NEVER, |after| lease.begun_at() + after))
+    }
+
+    /// Counts a hold that was asked for at `asked_at`, and that its call keeps.
+    #[inline]
+    pub(crate) fn count_hold(&mut self, tag: &mut HoldTag, asked_at: Timestamp, lease: &Lease) {
+        tag.is_tentative = false;
+        let counts = self.get_mut(tag.name);
+        counts.acquired += 1;
+        counts.waited +=
+            u128::from(lease.begun_at().as_nanos().saturating_sub(asked_at.as_nanos()));
+    }
+
+    /// Records that a hold was lost, or is released `now`.
+    #[inline]
+    pub(crate) fn hold_ends(&mut self, tag: HoldTag, lease: &Lease, now: Timestamp) {
+        let counts = self.get_mut(tag.name);
+        let held = now.as_nanos().saturating_sub(lease.begun_at().as_nanos());
+        match lease.over_at(now) {
+            Some(HoldEnd::Lost(_)) => counts.lost += 1,
+            _ if tag.is_tentative => return,
+            _ if tag.is_term => {}
+            _ => counts.usual.add(held),
+        }
+        counts.held += u128::from(held);
+    }
+
     /// A caller gets an error instead of its lock.
     pub(crate) fn failed(&mut self, name: &Name) {
         let id = self.id(name);
@@ -246,26 +286,6 @@ impl Counts {
         }
     }
 
-    /// Records a hold that was asked for at `asked_at`, and begins at `now`.
-    #[inline]
-    pub(crate) fn hold_begins(&mut self, asked_at: Timestamp, now: Timestamp) {
-        self.acquired += 1;
-        self.waited += u128::from(now.as_nanos().saturating_sub(asked_at.as_nanos()));
-    }
-
-    /// Records the end of a hold that began at `begun_at`.
-    #[inline]
-    pub(crate) fn hold_ends(&mut self, end: CountedAs, begun_at: Timestamp, now: Timestamp) {
-        let held = now.as_nanos().saturating_sub(begun_at.as_nanos());
-        match end {
-            CountedAs::Released => self.usual.add(held),
-            CountedAs::SteppedDown => {}
-            CountedAs::Lost => self.lost += 1,
-            CountedAs::LetGo => return,
-        }
-        self.held += u128::from(held);
-    }
-
     /// The typical hold time. `None` until there are enough samples.
     pub(crate) fn usual_hold(&self) -> Option<Duration> {
         (self.usual.holds == MIN_SAMPLES).then(|| Duration::from_nanos(self.usual.mean))
@@ -325,9 +345,7 @@ mod tests {
 
     fn after(holds: impl IntoIterator<Item = Duration>) -> Counts {
         let mut counts = Counts::new(Name::UNNAMED);
-        holds.into_iter().for_each(|held| {
-            counts.hold_ends(CountedAs::Released, Timestamp::ZERO, Timestamp::ZERO + held);
-        });
+        holds.into_iter().for_each(|held| counts.usual.add(nanos(held)));
         counts
     }
 
@@ -345,7 +363,7 @@ mod tests {
         let (short, hour) = (Duration::from_millis(100), Duration::from_secs(3600));
         let mut counts = after([short; 100]);
 
-        counts.hold_ends(CountedAs::Released, Timestamp::ZERO, Timestamp::ZERO + hour);
+        counts.usual.add(nanos(hour));
 
         assert!(counts.usual_hold().unwrap() < 2 * short, "{counts:?}");
     }

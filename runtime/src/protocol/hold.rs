@@ -53,6 +53,11 @@ impl Granted {
         self.uncertain_until <= at
     }
 
+    /// Whether all earlier requests for the owner were answered.
+    pub(crate) fn was_never_in_doubt(&self) -> bool {
+        self.is_certain(Timestamp::ZERO)
+    }
+
     /// The local deadline.
     pub(crate) fn deadline(&self) -> Timestamp {
         local_deadline(self.sent_at, self.lease)

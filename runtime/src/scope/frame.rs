@@ -153,7 +153,7 @@ impl Frame {
         }
         let Some(client) = self.client() else { return };
         let counted = client.update(|table| {
-            let counts = table.watchdog.counts_of(self.id())?;
+            let counts = table.counts_of(self.id())?;
             counts.dropped_bodies += 1;
             Some((counts.name.clone(), counts.dropped_bodies))
         });

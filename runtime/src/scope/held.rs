@@ -356,7 +356,7 @@ impl Frame {
         lease.end(Loss::Taken);
         let confirmed = client.update(|table| {
             table.waiters.hold_ended(lease.lock());
-            table.watchdog.remove(self.id(), lease.now())
+            table.hold_ends(self.id(), lease.now())
         });
         if confirmed.is_some() {
             // Otherwise the watchdog has reported the loss already.

@@ -8,9 +8,10 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
 use super::channels::Channels;
+use super::drivers::DriverLocation;
 use super::outage::Outages;
 use super::process::OwningProcess;
-use super::table::{DriverConnection, DriverLocation, LockTable, Phase};
+use super::table::LockTable;
 use crate::backend::roll_call::{RollCall, Roster};
 use crate::backend::{
     Backend, Capabilities, Channel, DriverHome, Events, Expiry, Issued, Lock, StoreError,
@@ -25,7 +26,6 @@ use crate::protocol::contender::Pace;
 use crate::protocol::hold::Loss;
 use crate::protocol::offer::HandOff;
 use crate::protocol::waiters::{Process, Waiters};
-use crate::util::backoff::Chance;
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::instance::Instance;
 use crate::util::mutex::Mutex;
@@ -192,7 +192,7 @@ impl ClientState {
 
     /// The statistics per lock name, in a stable order.
     pub(crate) fn by_name(&self) -> Vec<Snapshot> {
-        self.table().watchdog.snapshots(self.now())
+        self.table().snapshots(self.now())
     }
 
     /// Waits until `shutdown` is called.
@@ -255,14 +255,9 @@ impl ClientState {
     /// Returns the runtime of the driver's own thread, which is started if need be. That happens
     /// under the table's mutex, so that nobody relies on a thread that then fails to start.
     pub(crate) fn own_driver<'a>(&self, table: &'a mut LockTable) -> StoreResult<&'a Handle> {
-        match &mut table.own_driver {
-            Some(runtime) => Ok(runtime),
-            missing => {
-                let runtime = self.start_driver(DriverLocation::OwnThread)?;
-                self.process.driver_starts();
-                Ok(missing.insert(runtime))
-            }
-        }
+        table.drivers.own(|| {
+            self.start_driver(DriverLocation::OwnThread).inspect(|_| self.process.driver_starts())
+        })
     }
 
     fn start_driver(&self, location: DriverLocation) -> StoreResult<Handle> {
@@ -285,8 +280,7 @@ impl ClientState {
             DriverHome::OwnThread => drop(self.own_driver(&mut table)),
             DriverHome::Caller => {
                 let here = Handle::try_current().ok().map(|here| here.id());
-                missing = here.filter(|here| !table.drivers.contains(here));
-                table.drivers.extend(missing);
+                missing = here.filter(|here| table.drivers.add(*here));
             }
         }
         self.unlock_and_wake(table, due);
@@ -299,12 +293,11 @@ impl ClientState {
     /// Wakes those whom a change concerns: waiters, a shutdown, and the driver if work is `due`
     /// sooner than it expects.
     fn unlock_and_wake(&self, mut table: MutexGuard<'_, LockTable>, due: Timestamp) {
-        if due < table.sleeps_until {
-            table.sleeps_until = due;
+        if table.drivers.expect(due) {
             self.wake_driver.notify_waiters();
         }
         let wakers = table.waiters.take_wakers();
-        let is_closing = table.phase != Phase::Open;
+        let is_closing = table.is_closing();
         drop(table);
         if let Some(wakers) = wakers {
             wakers.wake();
@@ -348,12 +341,7 @@ impl Events for ClientState {
 
     fn interrupted(&self) {
         let now = self.now();
-        self.on_event(|table| {
-            table.connection = DriverConnection::Unknown { retry_from: now };
-            table.waiters.interrupted();
-            table.watchdog.interrupted(now);
-            table.releases.interrupted(now, Chance::roll());
-        });
+        self.on_event(|table| table.interrupted(now));
     }
 }
 

@@ -6,6 +6,8 @@
 
 mod channels;
 mod client;
+mod drivers;
+mod holds;
 mod outage;
 mod process;
 pub(crate) mod release;
@@ -14,4 +16,6 @@ mod table;
 pub(crate) mod watchdog;
 
 pub(crate) use self::client::{ClientState, Tuning};
-pub(crate) use self::table::{DriverConnection, DriverLocation, Duties, LockTable, Phase};
+pub(crate) use self::drivers::DriverLocation;
+pub(crate) use self::holds::DueHolds;
+pub(crate) use self::table::{Duties, LockTable};

@@ -26,7 +26,7 @@ use crate::backend::{
 };
 use crate::observe::telemetry;
 use crate::protocol::hold::Loss;
-use crate::protocol::releases::{Release, ReleaseId, SettledBy};
+use crate::protocol::releases::{Logs, Release, ReleaseId, SettledBy};
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::mutex::Mutex;
 use crate::util::owner_id::{Mark, marked};
@@ -53,14 +53,14 @@ pub(crate) fn in_background(client: &Arc<ClientState>, mut release: Release) {
     let Some(channel) = channel.filter(|channel| channel.is_open()) else {
         return leave_to_driver(client, release);
     };
-    let (lock, valid_until) = (release.lock.clone(), release.valid_until.take());
+    let (lock, logs) = (release.lock.clone(), mem::take(&mut release.logs));
     let sent_at = client.now();
     let mut request = request_in_order(client, &channel, &lock, release.stays_until);
     let waker = Arc::new(ReplyWaker { here: here.clone(), state: Mutex::new(WakerState::Sending) });
     let on_reply = task::adopted_waker(Waker::from(Arc::clone(&waker)));
     match request.as_mut().poll(&mut Context::from_waker(&on_reply)) {
         Poll::Ready(reply) => {
-            note_reply(client, &lock, valid_until, &reply);
+            note_reply(client, &lock, logs, &reply);
             if reply.is_err() {
                 leave_to_driver(client, release);
             }
@@ -69,7 +69,7 @@ pub(crate) fn in_background(client: &Arc<ClientState>, mut release: Release) {
             let id = client.update(|table| table.releases.add_sent(release, sent_at));
             let client = Arc::clone(client);
             waker.wait_for(
-                SentRelease { client, lock, sent_at, valid_until, id, answered: false },
+                SentRelease { client, lock, sent_at, logs, id, answered: false },
                 request,
             );
         }
@@ -77,14 +77,14 @@ pub(crate) fn in_background(client: &Arc<ClientState>, mut release: Release) {
 }
 
 /// The request that releases `lock`, or lets it expire if its `min_hold` has yet to end at
-/// `stays_until`. That is `Timestamp::ZERO` without one.
+/// `stays_until`.
 pub(crate) fn request(
     client: &ClientState,
     channel: &Arc<dyn Channel>,
     lock: &Lock,
-    stays_until: Timestamp,
+    stays_until: Option<Timestamp>,
 ) -> BoxFuture<StoreResult<Released>> {
-    if stays_until == Timestamp::ZERO {
+    if stays_until.is_none() {
         channel.release(lock, client.tuning.claim)
     } else {
         request_in_order(client, channel, lock, stays_until)
@@ -96,12 +96,10 @@ pub(crate) fn request_in_order(
     client: &ClientState,
     channel: &Arc<dyn Channel>,
     lock: &Lock,
-    stays_until: Timestamp,
+    stays_until: Option<Timestamp>,
 ) -> BoxFuture<StoreResult<Released>> {
     let claim = client.tuning.claim;
-    if stays_until == Timestamp::ZERO {
-        return channel.release_in_order(lock, claim);
-    }
+    let Some(stays_until) = stays_until else { return channel.release_in_order(lock, claim) };
     let left = stays_until.since(client.now());
     if !left.is_zero() {
         return expire_after(client, channel, lock, left);
@@ -118,31 +116,30 @@ pub(crate) fn request_in_order(
     })
 }
 
-/// Handles the reply to any release. Given `valid_until`, the deadline of the hold, it also logs a
-/// failed request, or a lock that was gone before that deadline; so with `Timestamp::ZERO`, only
-/// the former. Returns whether it has found such a loss.
+/// Handles the reply to any release. Returns whether it has logged that the lock was lost.
 pub(crate) fn note_reply(
     client: &ClientState,
     lock: &Lock,
-    valid_until: Option<Timestamp>,
+    logs: Logs,
     reply: &StoreResult<Released>,
 ) -> bool {
-    match (reply, valid_until) {
+    match (reply, logs) {
         // If the new owner is this process's contender, it need not wait for the store's message.
         (Ok(Released::Granted { owner }), _) => {
             client.update(|table| table.waiters.granted(&lock.key, owner));
         }
         // After the deadline, the lease may have ended while the release was on its way.
-        (Ok(Released::Foreign | Released::Gone | Released::Taken), Some(deadline))
-            if client.now() < deadline =>
-        {
+        (
+            Ok(Released::Foreign | Released::Gone | Released::Taken),
+            Logs::FailureOrLoss(deadline),
+        ) if client.now() < deadline => {
             client.recent.lost(lock, Loss::Taken);
-            client.table().watchdog.by_name.failed_releases += 1;
+            client.table().stats.failed_releases += 1;
             telemetry::release_found_gone(lock);
             return true;
         }
-        (Err(error), Some(_)) => {
-            client.table().watchdog.by_name.failed_releases += 1;
+        (Err(error), Logs::Failure | Logs::FailureOrLoss(_)) => {
+            client.table().stats.failed_releases += 1;
             telemetry::release_unanswered(lock, error);
         }
         _ => {}
@@ -157,7 +154,7 @@ pub(crate) fn leave_to_driver(client: &ClientState, release: Release) {
         && let Some(reply @ Ok(_)) =
             request(client, &channel, &release.lock, release.stays_until).now_or_never()
     {
-        note_reply(client, &release.lock, release.valid_until, &reply);
+        note_reply(client, &release.lock, release.logs, &reply);
     } else {
         client.update(|table| table.releases.add(release));
     }
@@ -219,8 +216,7 @@ struct SentRelease {
     client: Arc<ClientState>,
     lock: Lock,
     sent_at: Timestamp,
-    /// The deadline of its hold, if the answer is to be logged.
-    valid_until: Option<Timestamp>,
+    logs: Logs,
     id: ReleaseId,
     answered: bool,
 }
@@ -235,8 +231,11 @@ impl SentRelease {
         let is_first =
             self.client.update(|table| table.releases.answered_directly(self.id, reply, now));
         // If the driver has sent the release too, `Gone` does not prove that the lock was lost.
-        let valid_until = self.valid_until.map(|at| if is_first { at } else { Timestamp::ZERO });
-        note_reply(&self.client, &self.lock, valid_until, reply);
+        let logs = match self.logs {
+            Logs::FailureOrLoss(_) if !is_first => Logs::Failure,
+            logs => logs,
+        };
+        note_reply(&self.client, &self.lock, logs, reply);
         self.client.release_answered.notify_waiters();
     }
 }

@@ -3,56 +3,46 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::runtime::{self, Handle};
-
+use super::drivers::Drivers;
 use super::roll_call::RollCalls;
-use super::watchdog::{HoldId, Watchdog};
+use super::watchdog::Watchdog;
 use crate::backend::roll_call::RollCall;
-use crate::lease::Lease;
-use crate::observe::by_name::Call;
-use crate::protocol::hold::HoldState;
+use crate::observe::by_name::LocksByName;
 use crate::protocol::releases::{Release, Releases};
 use crate::protocol::waiters::Waiters;
+use crate::util::backoff::Chance;
 use crate::util::clock::Timestamp;
 
 /// A client's waiters, holds and unfinished releases, and how its driver is doing.
+///
+/// The public parts keep their own invariants. What concerns several of them is a method here, or in
+/// `holds.rs`.
 #[derive(Debug)]
 pub(crate) struct LockTable {
     pub(crate) waiters: Waiters,
     pub(crate) watchdog: Watchdog,
     pub(crate) releases: Releases,
+    pub(crate) stats: LocksByName,
     pub(crate) roll_calls: RollCalls,
-    pub(crate) phase: Phase,
     pub(crate) duties: Duties,
-    pub(crate) connection: DriverConnection,
+    pub(crate) drivers: Drivers,
+    phase: Phase,
+    connection: DriverConnection,
     /// How many holds are not dropped yet. Lost holds count, since their code may still be running.
     holds: usize,
     /// The key of each `attach` that may have taken a lock which it has yet to hold or give back.
-    pub(crate) attaching: Vec<Arc<str>>,
+    attaching: Vec<Arc<str>>,
     /// How many callers are in `block_on`.
-    pub(crate) blocked: usize,
-    /// When the driver wakes up next, unless it is notified earlier.
-    pub(crate) sleeps_until: Timestamp,
-    /// The runtime of the driver that has its own thread, while it runs.
-    pub(crate) own_driver: Option<Handle>,
-    /// The callers' runtimes on which a driver runs.
-    pub(crate) drivers: Vec<runtime::Id>,
+    blocked: usize,
     /// Whether the store reports lost holds on the driver's channel.
     watches_holds: bool,
     /// Whether owners have promised that this client answers roll calls.
-    pub(crate) answers_roll_calls: bool,
-}
-
-/// Where a driver runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DriverLocation {
-    OwnThread,
-    Runtime(runtime::Id),
+    answers_roll_calls: bool,
 }
 
 /// The lifecycle of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Phase {
+enum Phase {
     Open,
     /// The client was shut down, or its last handle is gone: the driver exits when no work is left.
     Closing {
@@ -72,7 +62,7 @@ pub(crate) struct Duties {
 
 /// The driver's own connection to the store, as far as is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DriverConnection {
+enum DriverConnection {
     /// Not connected, or perhaps disconnected. `want_connection` has no effect before `retry_from`.
     Unknown {
         retry_from: Timestamp,
@@ -98,9 +88,8 @@ impl LockTable {
             holds: 0,
             attaching: Vec::new(),
             blocked: 0,
-            sleeps_until: Timestamp::NEVER,
-            own_driver: None,
-            drivers: Vec::new(),
+            stats: LocksByName::new(),
+            drivers: Drivers::new(),
         }
     }
 
@@ -108,21 +97,60 @@ impl LockTable {
         self.phase == Phase::Closing { shut_down: true }
     }
 
-    /// Registers the hold that `call` begins at `now`.
-    pub(crate) fn hold_begins(
-        &mut self,
-        hold: HoldState,
-        lease: Arc<Lease>,
-        call: Call<'_>,
-        now: Timestamp,
-    ) -> HoldId {
+    pub(crate) fn is_closing(&self) -> bool {
+        self.phase != Phase::Open
+    }
+
+    /// The client's last handle is gone. Calls that have begun go on.
+    pub(crate) fn close(&mut self) {
+        self.phase = Phase::Closing { shut_down: self.is_shut_down() };
+    }
+
+    /// Grants no more locks, and refuses all waiters.
+    pub(crate) fn shut_down(&mut self) {
+        self.phase = Phase::Closing { shut_down: true };
+        self.waiters.shut_down();
+    }
+
+    /// Whether the driver's own thread may end once it has no work.
+    pub(crate) fn is_left_by_all(&self) -> bool {
+        self.is_closing() && self.blocked == 0
+    }
+
+    #[cfg(feature = "blocking")]
+    pub(crate) fn caller_blocks(&mut self) {
+        self.blocked += 1;
+    }
+
+    #[cfg(feature = "blocking")]
+    pub(crate) fn caller_returns(&mut self) {
+        self.blocked -= 1;
+    }
+
+    /// Registers an `attach` of `key`, for which a shutdown waits. False if that has begun.
+    pub(crate) fn attach_begins(&mut self, key: &Arc<str>) -> bool {
+        let may_begin = !self.is_shut_down();
+        self.attaching.extend(may_begin.then(|| Arc::clone(key)));
+        may_begin
+    }
+
+    pub(crate) fn attach_ends(&mut self, key: &str) {
+        if let Some(at) = self.attaching.iter().position(|known| **known == *key) {
+            self.attaching.swap_remove(at);
+        }
+    }
+
+    /// The keys whose locks may be in the store. May repeat a key.
+    pub(crate) fn unsettled_keys(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.waiters.unsettled_keys().chain(self.releases.unsettled_keys()).chain(&self.attaching)
+    }
+
+    /// Counts a hold that begins at `now`, and whose first renewal is `due` then.
+    pub(super) fn add_hold(&mut self, due: Timestamp, now: Timestamp) {
         self.holds += 1;
-        if self.watches_holds
-            || !(now + CONNECTS_WITHIN..now + LISTENS_WITHIN).contains(&hold.next_step())
-        {
+        if self.watches_holds || !(now + CONNECTS_WITHIN..now + LISTENS_WITHIN).contains(&due) {
             self.want_connection(now);
         }
-        self.watchdog.insert(hold, lease, call)
     }
 
     /// The last entry into a hold is gone, and its release is answered or in the background.
@@ -137,6 +165,33 @@ impl LockTable {
         } else {
             DriverConnection::Unknown { retry_from: now + RETRY_AFTER }
         };
+    }
+
+    /// The driver has opened a channel, on which it may hear of grants and of roll calls.
+    pub(crate) fn note_channel(&mut self, hears_grants: bool, answers_roll_calls: bool) {
+        self.waiters.set_announced(hears_grants);
+        self.answers_roll_calls = answers_roll_calls;
+    }
+
+    pub(crate) fn is_connecting(&self) -> bool {
+        matches!(self.connection, DriverConnection::Wanted | DriverConnection::Opening)
+    }
+
+    /// A connection was lost, and the next one may lead to another server: everything is verified.
+    pub(super) fn interrupted(&mut self, now: Timestamp) {
+        self.connection = DriverConnection::Unknown { retry_from: now };
+        self.waiters.interrupted();
+        self.watchdog.interrupted(now);
+        self.releases.interrupted(now, Chance::roll());
+    }
+
+    /// Makes all requests in flight due again, because the driver has died with their replies.
+    pub(crate) fn retry_all(&mut self, now: Timestamp) {
+        self.drivers.sleep_until(Timestamp::NEVER);
+        self.connection = DriverConnection::Unknown { retry_from: now };
+        self.waiters.restart();
+        self.watchdog.restart(now);
+        self.releases.restart();
     }
 
     pub(crate) fn note_roll_call(&mut self, call: RollCall, now: Timestamp) {
@@ -175,7 +230,7 @@ impl LockTable {
 
     /// When to connect again for the sake of roll calls. With a long lease the next renewal may be
     /// minutes away, and until then viewers would take this client for dead.
-    pub(crate) fn listen_at(&self) -> Timestamp {
+    fn listen_at(&self) -> Timestamp {
         match self.connection {
             DriverConnection::Unknown { retry_from }
                 if self.answers_roll_calls && self.watchdog.next_due() != Timestamp::NEVER =>
@@ -186,12 +241,17 @@ impl LockTable {
         }
     }
 
-    /// Has the driver connect if [`listen_at`](Self::listen_at) has come.
-    pub(crate) fn keep_listening(&mut self, now: Timestamp) {
+    /// Whether the driver is to connect now, ahead of need. If so, it counts as connecting.
+    pub(crate) fn begin_to_connect(&mut self, now: Timestamp) -> bool {
         if self.listen_at() <= now {
             self.roll_calls.listen_at = now + RETRY_AFTER;
             self.want_connection(now);
         }
+        let is_wanted = self.connection == DriverConnection::Wanted;
+        if is_wanted {
+            self.connection = DriverConnection::Opening;
+        }
+        is_wanted
     }
 
     pub(crate) fn next_due(&self) -> Timestamp {

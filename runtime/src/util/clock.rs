@@ -48,7 +48,7 @@ pub(crate) fn tokio_now() -> tokio::time::Instant {
 pub(crate) struct Timestamp(u64);
 
 impl Timestamp {
-    /// Not later than any reading: due at once.
+    /// Not later than any reading. It is only ever compared, and never stands for "none".
     pub(crate) const ZERO: Self = Self(0);
 
     /// Later than any reading a process will ever make.

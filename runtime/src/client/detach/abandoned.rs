@@ -81,20 +81,14 @@ impl Attempt {
 impl Attaching {
     /// `None` if the client is shut down.
     pub(super) fn begin(client: &Arc<ClientState>, key: &Arc<str>) -> Option<Self> {
-        let mut table = client.table();
-        (!table.is_shut_down()).then(|| {
-            table.attaching.push(Arc::clone(key));
-            Self(Arc::clone(client), Arc::clone(key))
-        })
+        let has_begun = client.table().attach_begins(key);
+        has_begun.then(|| Self(Arc::clone(client), Arc::clone(key)))
     }
 }
 
 impl Drop for Attaching {
     fn drop(&mut self) {
-        self.0.update(|table| {
-            let at = table.attaching.iter().position(|key| *key == self.1);
-            at.map(|at| table.attaching.swap_remove(at))
-        });
+        self.0.update(|table| table.attach_ends(&self.1));
     }
 }
 

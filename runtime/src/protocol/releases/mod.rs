@@ -4,6 +4,7 @@
 //! A release stays pending until a reply settles it or its lease expires. So their number is
 //! bounded by the attempts begun within one lease.
 
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ mod release;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use self::release::{Release, SettledBy};
+pub(crate) use self::release::{Logs, Release, SettledBy};
 
 pub(crate) type ReleaseId = u64;
 
@@ -37,8 +38,8 @@ pub(crate) struct Releases<C = Arc<dyn Channel>> {
 #[derive(Clone, Debug, Hash)]
 struct Pending<C> {
     release: Release<C>,
-    /// When it was last sent, or [`Timestamp::ZERO`].
-    sent_at: Timestamp,
+    /// When it was last sent.
+    sent_at: Option<Timestamp>,
     failures: u32,
     /// Whether the store's last reply leaves nothing to release. The release is still repeated, in
     /// case an earlier request takes effect late.
@@ -63,7 +64,7 @@ pub(crate) struct DueRelease<C = Arc<dyn Channel>> {
     pub(crate) id: ReleaseId,
     pub(crate) lock: Lock,
     /// Until when the key stays, as in its [`Release`].
-    pub(crate) stays_until: Timestamp,
+    pub(crate) stays_until: Option<Timestamp>,
     /// Where to send it. `None` for the driver's own channel.
     pub(crate) channel: Option<C>,
 }
@@ -81,12 +82,12 @@ impl<C: Clone> Releases<C> {
 
     /// Adds a release that is sent at once.
     pub(crate) fn add(&mut self, release: Release<C>) {
-        self.insert(release, Timestamp::ZERO, Timestamp::ZERO);
+        self.insert(release, None, Timestamp::ZERO);
     }
 
     /// Adds a release that is sent at `due`.
     pub(crate) fn add_later(&mut self, release: Release<C>, due: Timestamp) {
-        self.insert(release, Timestamp::ZERO, due);
+        self.insert(release, None, due);
     }
 
     /// Adds a release to be sent [shortly](BATCH_WINDOW), batched with others: one command for all
@@ -94,8 +95,7 @@ impl<C: Clone> Releases<C> {
     /// same key must [take it back](Self::take_postponed) and send it first.
     pub(crate) fn postpone(&mut self, release: Release<C>, now: Timestamp) {
         let key = Arc::clone(&release.lock.key);
-        let id =
-            self.insert(release, Timestamp::ZERO, (now + BATCH_WINDOW).rounded_up(BATCH_WINDOW));
+        let id = self.insert(release, None, (now + BATCH_WINDOW).rounded_up(BATCH_WINDOW));
         self.postponed.insert(key, id);
     }
 
@@ -112,10 +112,15 @@ impl<C: Clone> Releases<C> {
     /// Adds a release that its caller sent at `now` on its own channel. If no
     /// [reply](Self::answered_directly) comes in time, the driver sends it too.
     pub(crate) fn add_sent(&mut self, release: Release<C>, now: Timestamp) -> ReleaseId {
-        self.insert(release, now, now + DIRECT_REPLY_WITHIN)
+        self.insert(release, Some(now), now + DIRECT_REPLY_WITHIN)
     }
 
-    fn insert(&mut self, release: Release<C>, sent_at: Timestamp, due: Timestamp) -> ReleaseId {
+    fn insert(
+        &mut self,
+        release: Release<C>,
+        sent_at: Option<Timestamp>,
+        due: Timestamp,
+    ) -> ReleaseId {
         let id = self.next_id;
         self.next_id += 1;
         let mut pending =
@@ -136,7 +141,7 @@ impl<C: Clone> Releases<C> {
         while let Some(id) = self.due.pop(now) {
             let Some(pending) = self.pending.get_mut(&id) else { continue };
             pending.due = Timestamp::NEVER;
-            pending.sent_at = now;
+            pending.sent_at = Some(now);
             let lock = pending.release.lock.clone();
             if self.postponed.get(&*lock.key) == Some(&id) {
                 self.postponed.remove(&*lock.key);
@@ -150,10 +155,9 @@ impl<C: Clone> Releases<C> {
         }
     }
 
-    /// The deadline of the hold that this release ended, if its first answer is to be logged.
-    /// Returns it once.
-    pub(crate) fn take_valid_until(&mut self, id: ReleaseId) -> Option<Timestamp> {
-        self.pending.get_mut(&id)?.release.valid_until.take()
+    /// What to log of the answer to a release. Only the first answer is logged.
+    pub(crate) fn take_logs(&mut self, id: ReleaseId) -> Logs {
+        self.pending.get_mut(&id).map_or(Logs::Nothing, |it| mem::take(&mut it.release.logs))
     }
 
     /// Records that the store has told `owner` when the lock ends, after it was given up.
@@ -177,7 +181,7 @@ impl<C: Clone> Releases<C> {
         let Some(pending) = self.pending.get_mut(&id) else { return };
         let settled_by = &mut pending.release.settled_by;
         let until = pending.release.until;
-        if settled_by.settles(reply) || pending.sent_at >= until {
+        if settled_by.settles(reply) || pending.sent_at >= Some(until) {
             self.pending.remove(&id);
             self.settled_at = now;
             return;
@@ -268,7 +272,7 @@ impl<C: Clone> Releases<C> {
     /// Whether a release of `owner` is owed that frees the lock, and keeps no `min_hold`.
     pub(crate) fn gives_up(&self, owner: &str) -> bool {
         let mut releases = self.pending.values().map(|pending| &pending.release);
-        releases.any(|it| *it.lock.owner == *owner && it.stays_until == Timestamp::ZERO)
+        releases.any(|it| *it.lock.owner == *owner && it.stays_until.is_none())
     }
 
     /// Whether a release of `owner` is owed.

@@ -15,13 +15,23 @@ pub(crate) struct Release<C = Arc<dyn Channel>> {
     pub(crate) settled_by: SettledBy<C>,
     /// The latest time at which the lock can expire, whichever requests took effect.
     pub(crate) until: Timestamp,
-    /// The end of `min_hold`, until which the key must stay. [`Timestamp::ZERO`] to free the lock.
-    pub(crate) stays_until: Timestamp,
-    /// The deadline of a hold whose caller does not wait for the release: the first answer is
-    /// logged, and compared with this. `None` if there is nothing to log.
-    pub(crate) valid_until: Option<Timestamp>,
+    /// The end of `min_hold`, until which the key must stay. `None` to free the lock.
+    pub(crate) stays_until: Option<Timestamp>,
+    /// What to log of the first answer, if no caller waits for it.
+    pub(crate) logs: Logs,
     /// Whether its owner was told what the contenders behind it do not know, see [`Leftovers::News`].
     pub(crate) has_news: bool,
+}
+
+/// What is logged of the answer to a release.
+#[derive(Clone, Copy, Debug, Default, Hash)]
+pub(crate) enum Logs {
+    #[default]
+    Nothing,
+    /// That the request has failed. A lock that is gone proves nothing, as after an earlier send.
+    Failure,
+    /// That too, or that the lock was gone before this deadline of its hold.
+    FailureOrLoss(Timestamp),
 }
 
 /// The kind of reply that settles a release, so that it need not be repeated.
@@ -54,14 +64,7 @@ impl<C> SettledBy<C> {
 impl<C> Release<C> {
     /// A release whose answer is not logged.
     pub(crate) fn new(lock: Lock, settled_by: SettledBy<C>, until: Timestamp) -> Self {
-        Self {
-            lock,
-            settled_by,
-            until,
-            stays_until: Timestamp::ZERO,
-            valid_until: None,
-            has_news: false,
-        }
+        Self { lock, settled_by, until, stays_until: None, logs: Logs::Nothing, has_news: false }
     }
 
     /// The release of a grant. If the grant is uncertain, it is repeated until the lease ends.

@@ -1,0 +1,203 @@
+//! The changes of the table in the life of a hold. Each keeps the watchdog, the queue of the key and
+//! the statistics in step.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::table::LockTable;
+use super::watchdog::{Due, HoldId, RenewalFailure, Watched};
+use crate::backend::{Lock, Renewal, Renewed};
+use crate::lease::Lease;
+use crate::observe::by_name::{Call, Counts, Snapshot};
+use crate::protocol::hold::{Granted, HoldState, Loss};
+use crate::util::clock::Timestamp;
+
+/// What is due for the holds of a client.
+#[derive(Debug, Default)]
+pub(crate) struct DueHolds {
+    /// Holds that are over before their release.
+    pub(crate) lost: Vec<(Lock, Loss, Granted)>,
+    /// Holds that last for far longer than the time that is usual for their name.
+    pub(crate) overlong: Vec<(Arc<Lease>, Duration)>,
+    /// Holds to renew, with their keys.
+    pub(crate) renewals: Vec<(HoldId, Arc<str>)>,
+}
+
+/// The grant of a hold, as confirmed by the store.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Confirmed {
+    pub(crate) granted: Granted,
+    /// Whether the current server has confirmed the grant, as far as is known.
+    pub(crate) is_sure: bool,
+}
+
+impl LockTable {
+    /// Registers the hold that `call` begins at `now`.
+    pub(crate) fn hold_begins(
+        &mut self,
+        hold: HoldState,
+        lease: Arc<Lease>,
+        call: Call<'_>,
+        now: Timestamp,
+    ) -> HoldId {
+        self.add_hold(hold.next_step(), now);
+        let (tag, overlong_at) = self.stats.hold_begins(call, &lease);
+        self.watchdog.insert(hold, lease, tag, overlong_at)
+    }
+
+    /// Keeps a tentative hold for its body: it enters the statistics as asked for at `asked_at`, and
+    /// its `max_hold` begins.
+    pub(crate) fn keep_hold(
+        &mut self,
+        id: HoldId,
+        asked_at: Timestamp,
+        max_hold: Option<Duration>,
+    ) {
+        let Some(Watched { tag, lease, .. }) = self.watchdog.get_mut(id) else { return };
+        self.stats.count_hold(tag, asked_at, lease);
+        if let Some(max_hold) = max_hold {
+            self.watchdog.restart_max_hold(id, max_hold);
+        }
+    }
+
+    /// Stops watching a hold that is lost or about to be released. `None` if it had ended before.
+    pub(crate) fn hold_ends(&mut self, id: HoldId, now: Timestamp) -> Option<Confirmed> {
+        let Watched { hold, lease, tag, .. } = self.watchdog.remove(id)?;
+        self.stats.hold_ends(tag, &lease, now);
+        Some(Confirmed { granted: hold.granted(), is_sure: hold.is_sure() })
+    }
+
+    /// Takes what is due at `now`. A hold that is lost no longer blocks local callers.
+    pub(crate) fn due_holds(&mut self, now: Timestamp) -> DueHolds {
+        let mut due = DueHolds::default();
+        self.watchdog.step(now, |step| match step {
+            Due::Loss(Watched { hold, lease, tag, .. }, loss) => {
+                self.stats.hold_ends(tag, &lease, now);
+                self.waiters.hold_ended(lease.lock());
+                due.lost.push((lease.lock().clone(), loss, hold.granted()));
+            }
+            Due::Overlong(Watched { lease, tag, .. }) => {
+                let usual = self.stats.get_mut(tag.name).usual_hold();
+                due.overlong.extend(usual.map(|usual| (Arc::clone(lease), usual)));
+            }
+            Due::Renewal(id, watched) => due.renewals.push((id, Arc::clone(watched.lease.key()))),
+        });
+        due
+    }
+
+    /// Records the outcome of a `renewal` sent at `sent_at`. Returns whether the reply shows that the
+    /// hold is lost.
+    #[must_use]
+    pub(crate) fn renewed(
+        &mut self,
+        id: HoldId,
+        renewal: &Renewal,
+        reply: Result<Renewed, &RenewalFailure>,
+        sent_at: Timestamp,
+        now: Timestamp,
+    ) -> bool {
+        // A hold that is not here was released or lost meanwhile.
+        let Some(watched) = self.watchdog.get_mut(id) else { return false };
+        let counts = self.stats.get_mut(watched.tag.name);
+        match reply {
+            Ok(Renewed::Renewed) => {
+                counts.renewed += 1;
+                self.watchdog.renewed(id, sent_at, renewal.lease);
+            }
+            Ok(Renewed::Foreign | Renewed::Gone | Renewed::Taken) => {
+                watched.lease.end(Loss::Taken);
+                self.hold_ends(id, now);
+                self.waiters.hold_ended(&renewal.lock);
+                return true;
+            }
+            Ok(Renewed::Unanswered) | Err(_) => {
+                counts.failed_renewals += 1;
+                self.watchdog.failed(id, reply.err(), now);
+            }
+        }
+        false
+    }
+
+    /// Ends every hold, since the client is shut down. Returns their locks.
+    pub(crate) fn end_all_holds(&mut self) -> Vec<Lock> {
+        let ended = self.watchdog.remove_all().map(|Watched { lease, tag, .. }| {
+            lease.end(Loss::ShutDown);
+            self.stats.hold_ends(tag, &lease, lease.now());
+            lease.lock().clone()
+        });
+        ended.collect()
+    }
+
+    /// The counters for the name of a hold. `None` once the hold has ended.
+    pub(crate) fn counts_of(&mut self, id: HoldId) -> Option<&mut Counts> {
+        Some(self.stats.get_mut(self.watchdog.get_mut(id)?.tag.name))
+    }
+
+    /// The statistics per lock name, in a stable order.
+    pub(crate) fn snapshots(&self, now: Timestamp) -> Vec<Snapshot> {
+        let mut snapshots = self.stats.snapshots(now);
+        for (tag, lease) in self.watchdog.tagged_leases() {
+            let snapshot = &mut snapshots[tag.name.index()];
+            snapshot.held += 1;
+            snapshot.oldest_hold = snapshot.oldest_hold.max(Some(now.since(lease.begun_at())));
+        }
+        snapshots
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::StoreError;
+    use crate::observe::name::Name;
+    use crate::protocol::contender::Pace;
+    use crate::protocol::offer::HandOff;
+    use crate::protocol::waiters::{Process, Waiters};
+    use crate::util::clock::Clock;
+    use crate::util::instance::Instance;
+
+    const LEASE: Duration = Duration::from_secs(10);
+
+    fn table() -> LockTable {
+        let process = Process { clock: Clock::Boot, instance: Instance::named("test") };
+        LockTable::new(
+            Waiters::new(process, Pace::new(LEASE), HandOff { passes: 0, within: Duration::ZERO }),
+            false,
+        )
+    }
+
+    fn begin(table: &mut LockTable, key: &str) -> (HoldId, Arc<Lease>) {
+        let now = Clock::Boot.now();
+        let hold = HoldState::new(Granted::new(now, LEASE), now, None);
+        let lock = Lock::new(key.into(), format!("test/{key}").into());
+        let lease = Arc::new(Lease::new(lock, Clock::Boot, now, &hold, None));
+        let call =
+            Call { name: &Name::UNNAMED, begun_at: now, is_election: false, is_tentative: false };
+        (table.hold_begins(hold, Arc::clone(&lease), call, now), lease)
+    }
+
+    /// Checks each kind of reply against holds that began after the renewal was sent.
+    #[test]
+    fn late_renewal_of_an_ended_hold_changes_no_other_hold() {
+        let error = StoreError::unavailable("down");
+        let failure = RenewalFailure { error, is_timeout: false };
+        let replies = [Ok(Renewed::Renewed), Ok(Renewed::Gone), Ok(Renewed::Taken), Err(&failure)];
+        for reply in replies {
+            let mut table = table();
+            let (first, _) = begin(&mut table, "first");
+            let (ended, lease) = begin(&mut table, "ended");
+            table.hold_ends(ended, Clock::Boot.now());
+            table.hold_ends(first, Clock::Boot.now());
+            let others = ["second", "third", "fourth"].map(|key| begin(&mut table, key));
+            let before = others.each_ref().map(|(_, lease)| lease.deadline());
+            let next_due = table.next_due();
+
+            let (renewal, now) = (Renewal::new(lease.lock().clone(), 6 * LEASE), Clock::Boot.now());
+            assert!(!table.renewed(ended, &renewal, reply, now, now), "{reply:?}");
+
+            assert_eq!(others.each_ref().map(|(_, lease)| lease.deadline()), before, "{reply:?}");
+            assert!(others.iter().all(|(_, lease)| lease.over().is_none()), "{reply:?}");
+            assert_eq!(table.next_due(), next_due, "{reply:?}");
+        }
+    }
+}
