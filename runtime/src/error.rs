@@ -65,7 +65,8 @@ pub enum LockErrorKind {
     ForeignValue,
     /// `max_hold` ran out: the body was cancelled.
     HoldLimit,
-    /// A part of the key is empty, or the key is too long. Nothing was sent.
+    /// A part of the key is empty, the key is too long, or a layer rejected a request for its key
+    /// or an oversized body. Nothing was sent.
     InvalidKey,
     /// A renewal was not confirmed in time, or the store reports that the caller no longer owns the
     /// lock.

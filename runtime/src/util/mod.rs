@@ -1,4 +1,4 @@
-//! Tools that have nothing to do with locks.
+//! Tools that any layer may use.
 
 pub(crate) mod attempt;
 pub(crate) mod backoff;
