@@ -120,7 +120,7 @@ impl Info {
         }
         if self.get("role") != Some("master") {
             return Finding::wrong("replicas", "this server is a replica, which grants no locks")
-                .remedy("name the master in the URL");
+                .remedy("name the primary in the URL");
         }
         let written = self.number("master_repl_offset").unwrap_or_default();
         let replicas: Vec<_> = (0..self.number("connected_slaves").unwrap_or_default())
