@@ -1,17 +1,7 @@
-//! The manual: one page for each topic.
+//! The manual: a guide to read in order, and a reference.
 //!
-//! - **Start:** [getting started](getting_started), [recipes], [guarantees],
-//!   [how it is tested](how_it_is_tested), [migrating from another library](coming_from)
-//! - **Use:** [the attribute](macro@crate::distributed_lock), [without the attribute](by_hand),
-//!   [routes](crate::layer), [keys], [nested calls](nesting), [fencing tokens](fencing),
-//!   [shared and limited locks](kinds), [scheduled jobs](jobs), [leader election](leader), [testing]
-//! - **Operate:** [stores], [Redis and Valkey](self::redis), [Redis Cluster](crate::cluster),
-//!   [quorum and replicas](crate::topologies), [Redisson](redisson), [PostgreSQL](postgres),
-//!   [MariaDB and MySQL](mysql), [etcd], [ZooKeeper](zookeeper),
-//!   [inspecting and freeing locks](operating), [the web page](crate::page), [the command](command),
-//!   [metrics, traces and logs](self::metrics), [shutting down](shutdown)
-//! - **Look up:** [glossary], [options], [errors], [waiting], [compatibility],
-//!   [stored formats](formats), [performance](crate::costs)
+#![doc = include_str!("links.md")]
+#![doc = include_str!("../docs/README.md")]
 
 // Each page is a file in `docs/`, whose links point to other files so that it reads well in the
 // repository. The first definition of a link wins, so `links.md` precedes each page and redirects
@@ -168,7 +158,7 @@ pub mod options {}
 #[cfg_attr(any(not(doctest), feature = "postgres"), doc = include_str!("../docs/postgres.md"))]
 pub mod postgres {}
 
-/// Code to paste for stock, a cart, a cache and a payment, and the faults that each survives.
+/// Code to paste for a cart, a cache and a payment, and the faults that each survives.
 ///
 #[doc = include_str!("links.md")]
 #[cfg_attr(not(doctest), doc = include_str!("../docs/recipes.md"))]
@@ -186,6 +176,12 @@ pub mod redis {}
 #[doc = include_str!("links.md")]
 #[cfg_attr(not(doctest), doc = include_str!("../docs/shutdown.md"))]
 pub mod shutdown {}
+
+/// A shop that does not oversell, on axum, sqlx and PostgreSQL.
+///
+#[doc = include_str!("links.md")]
+#[cfg_attr(not(doctest), doc = include_str!("../docs/stock.md"))]
+pub mod stock {}
 
 /// Choosing a store and connecting to it: URLs, features, failovers, TLS, and locks in files.
 ///

@@ -62,6 +62,7 @@ impl Database {
         tokio::spawn(connection);
         let database = Self { schema, client };
         database.run(&format!("CREATE SCHEMA {0}; SET search_path = {0}", database.schema)).await;
+        database.run(&pages::blocks(pages::STOCK, "sql").concat()).await;
         database.run(&pages::blocks(pages::RECIPES, "sql").concat()).await;
         database
     }

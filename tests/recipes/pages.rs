@@ -6,6 +6,7 @@ use distlock::LockKey;
 use testkit::{http, repository};
 use tower::ServiceExt;
 
+pub(crate) const STOCK: &str = "runtime/docs/stock.md";
 pub(crate) const RECIPES: &str = "runtime/docs/recipes.md";
 pub(crate) const FENCING: &str = "runtime/docs/fencing.md";
 
@@ -21,7 +22,7 @@ fn recipes_are_the_files_that_run() {
         include_str!("printed/payment.rs"),
     ];
 
-    assert_eq!(blocks(RECIPES, "rust"), files);
+    assert_eq!([blocks(STOCK, "rust"), blocks(RECIPES, "rust")].concat(), files);
     assert_eq!(blocks(FENCING, "rust"), [include_str!("printed/fenced.rs")]);
     assert_eq!(
         blocks("runtime/docs/guarantees.md", "rust"),
