@@ -30,6 +30,7 @@ use crate::kit::{Answer, Door, LONG, ask, grpc, hold, post, waiters, with_header
 // Its `main` is not run: it names a Redis and a port that are not the test's.
 #[allow(dead_code)]
 mod readme {
+    include!("../recipes/printed/attribute.rs");
     include!("../recipes/printed/readme.rs");
 
     pub(super) fn service(locks: &LockClient) -> Router {

@@ -56,6 +56,7 @@ fn readmes_show_the_program_that_is_built() {
 mod readme {
     use super::{LockKey, ServiceExt, http};
 
+    include!("printed/attribute.rs");
     include!("printed/readme.rs");
 
     #[tokio::test(start_paused = true)]

@@ -1,11 +1,6 @@
 use axum::{Router, extract::Path, routing::post};
+use distlock::LockClient;
 use distlock::layer::{FinishLayer, LockLayer};
-use distlock::{LockClient, LockError, distributed_lock};
-
-#[distributed_lock(key = "stock:lock:<sku_id>", wait = "3s", lease = "10s")]
-async fn deduct(sku_id: u64) -> Result<String, LockError> {
-    Ok(format!("sold one of {sku_id}")) // Read, decide, write: one caller at a time for this SKU.
-}
 
 fn app(locks: &LockClient) -> Router {
     // The same lock on a route, taken after the request body has arrived.
