@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 use testkit::repository;
 
 /// Pages that are read in the repository only.
-const REPOSITORY: [&str; 6] = [
+const REPOSITORY: [&str; 7] = [
     "README.md",
     "README.zh-CN.md",
+    "getting-started.zh-CN.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
     "SECURITY.md",

@@ -3,3 +3,4 @@
 mod architecture;
 mod libraries;
 mod links;
+mod translation;
