@@ -162,7 +162,7 @@ impl Gathering {
         Some(Taken::new(tried.ok()?, attempt, &caller, wanted))
     }
 
-    /// Adds to the outage that has `failed` one key what is known of the others: no body runs
+    /// Adds to the outage for which one key has `failed` what is known of the others: no body runs
     /// unlocked beside a holder. A call that may do so first tries its keys on the other servers.
     async fn look_beyond(
         &self,

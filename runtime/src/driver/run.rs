@@ -54,8 +54,8 @@ impl Driver {
     async fn run(&mut self) {
         let client = Arc::clone(&self.client);
         let dispatcher = Dispatcher::new(Arc::clone(&client));
-        // Bounded: one task for each release that is not answered, and some for all renewals and
-        // contenders.
+        // Bounded: one task for each release on a caller's channel, and a window of them for each
+        // other kind of request.
         let mut under_way = JoinSet::new();
         loop {
             // Created before the table is read, so that no later change is missed.
