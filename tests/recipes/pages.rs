@@ -101,14 +101,15 @@ pub(crate) fn blocks(page: &str, language: &str) -> Vec<String> {
     blocks.filter_map(|block| block.strip_prefix(&start)).map(str::to_owned).collect()
 }
 
-/// A cell of the table of recipes by faults.
+/// A cell of the table of recipes by faults. Faults with the same results share a column.
 pub(crate) fn cell(title: &str, column: &str) -> String {
     let text = read(RECIPES);
     let row = |title: &str| {
         let line = text.lines().find(|line| line.starts_with(&format!("| {title} |")));
         line.unwrap_or_else(|| panic!("the page has no row {title}")).split('|').map(str::trim)
     };
-    let found = row("code").zip(row(title)).find(|(heading, _)| *heading == column);
+    let mut cells = row("code").zip(row(title));
+    let found = cells.find(|(faults, _)| faults.split(", ").any(|fault| fault == column));
     found.unwrap_or_else(|| panic!("the page has no column {column}")).1.to_owned()
 }
 
