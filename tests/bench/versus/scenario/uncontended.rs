@@ -46,22 +46,26 @@ pub(super) fn measure_kinds(scenario: &'static str, bench: &mut Bench) {
     }
 }
 
-/// What a service sees: one call at a time, with each kind of release.
+/// What a service sees: a server on another machine, with each kind of release.
 pub(super) fn measure_distant(scenario: &'static str, bench: &mut Bench) {
-    let job = distant(bench);
     let contestants = [Name::Distlock, Name::DistlockBackground, Name::Rslock];
-    let mut figures = observe(scenario.to_owned(), bench, &job, &contestants);
-    for (name, aim) in [(Name::Distlock, 0.98), (Name::DistlockBackground, 1.8)] {
-        let of_peer = figures.ratio(name, Name::Rslock, "pairs/s");
-        let what = format!("pairs/s of {}, of rslock", name.text());
-        figures.judge(what, of_peer, Limit::AtLeast(aim));
+    for tasks in bench.options.tasks(bench.options.pick(&[1, 16, 256][..], &[1])) {
+        let job = distant(bench, tasks);
+        let mut figures = observe(format!("{scenario}-{tasks}"), bench, &job, &contestants);
+        // A background release saves a round trip, but no work: many tasks are bound by the CPU.
+        let in_background = if tasks == 1 { 1.8 } else { 0.98 };
+        for (name, aim) in [(Name::Distlock, 0.98), (Name::DistlockBackground, in_background)] {
+            let of_peer = figures.ratio(name, Name::Rslock, "pairs/s");
+            let what = format!("pairs/s of {}, of rslock", name.text());
+            figures.judge(what, of_peer, Limit::AtLeast(aim));
+        }
+        figures.print();
     }
-    figures.print();
 }
 
 /// Calls that need ten keys each. A whole cart counts as one pair.
 pub(super) fn measure_cart(scenario: &'static str, bench: &mut Bench) {
-    let job = distant(bench).with("cart", 10);
+    let job = distant(bench, 1).with("cart", 10);
     let mut figures = observe(scenario.to_owned(), bench, &job, &[Name::Distlock, Name::Rslock]);
     let of_peer = figures.ratio(Name::Distlock, Name::Rslock, "pairs/s");
     figures.judge("carts/s of rslock", of_peer, Limit::AtLeast(4.0));
@@ -85,10 +89,10 @@ fn nearby(bench: &Bench, tasks: u64) -> Job {
     bench.job("uncontended", Name::Distlock).with("tasks", tasks).with("keys", tasks)
 }
 
-/// One task with another key for each call, a millisecond away from the server.
-fn distant(bench: &Bench) -> Job {
+/// `tasks` tasks with another key for each call, a millisecond away from the server.
+fn distant(bench: &Bench, tasks: u64) -> Job {
     let url = distance::url_behind(Duration::from_millis(1), bench.server.port());
-    Job::new("uncontended", Name::Distlock, &url).with("tasks", 1).with("keys", 1_000)
+    Job::new("uncontended", Name::Distlock, &url).with("tasks", tasks).with("keys", 1_000 * tasks)
 }
 
 /// Gives `job` to each of the `contestants`.
