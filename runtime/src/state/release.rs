@@ -13,7 +13,7 @@
 
 use std::mem;
 use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -28,7 +28,7 @@ use crate::observe::telemetry;
 use crate::protocol::hold::Loss;
 use crate::protocol::releases::{Logs, Release, ReleaseId, SettledBy};
 use crate::util::clock::{Clock, Timestamp};
-use crate::util::mutex::Mutex;
+use crate::util::on_wake::OnWake;
 use crate::util::owner_id::{Mark, marked};
 use crate::util::task;
 
@@ -56,7 +56,7 @@ pub(crate) fn in_background(client: &Arc<ClientState>, mut release: Release) {
     let (lock, logs) = (release.lock.clone(), mem::take(&mut release.logs));
     let sent_at = client.now();
     let mut request = request_in_order(client, &channel, &lock, release.stays_until);
-    let waker = Arc::new(ReplyWaker { here: here.clone(), state: Mutex::new(WakerState::Sending) });
+    let waker = OnWake::new();
     let on_reply = task::adopted_waker(Waker::from(Arc::clone(&waker)));
     match request.as_mut().poll(&mut Context::from_waker(&on_reply)) {
         Poll::Ready(reply) => {
@@ -67,11 +67,12 @@ pub(crate) fn in_background(client: &Arc<ClientState>, mut release: Release) {
         }
         Poll::Pending => {
             let id = client.update(|table| table.releases.add_sent(release, sent_at));
-            let client = Arc::clone(client);
-            waker.wait_for(
-                SentRelease { client, lock, sent_at, logs, id, answered: false },
-                request,
-            );
+            let (client, home) = (Arc::clone(client), here.clone());
+            let sent = SentRelease { client, lock, sent_at, logs, id, answered: false };
+            // The waker owns the request, which holds the waker. The reply breaks this cycle, or else
+            // the end of the connection does. Replies on a channel come in order, so such cycles number
+            // at most the peak number of holds, plus the releases that the driver knows to be in flight.
+            waker.set(move || sent.take_reply(request, &home));
         }
     }
 }
@@ -222,6 +223,25 @@ struct SentRelease {
 }
 
 impl SentRelease {
+    /// Polls `request` inside its waker. It was first polled on `home`, which has its timers.
+    ///
+    /// The store's own code may call that waker from anywhere. So the table must not be locked while
+    /// a request is polled, the waking code must not need it, and nothing here may run user code.
+    fn take_reply(mut self, mut request: BoxFuture<StoreResult<Released>>, home: &Handle) {
+        let at_home = Handle::try_current().is_ok_and(|here| here.id() == home.id());
+        match at_home.then(|| (&mut request).now_or_never()).flatten() {
+            Some(reply @ Ok(Released::Freed | Released::Granted { .. })) => self.answered(&reply),
+            // This reply is logged, which runs user code and so needs a task.
+            Some(reply) => {
+                home.spawn(task::adopted(async move { self.answered(&reply) }));
+            }
+            // The task ends with the request, so within the store's response timeout.
+            None => {
+                home.spawn(task::adopted(request.map(move |reply| self.answered(&reply))));
+            }
+        }
+    }
+
     fn answered(&mut self, reply: &StoreResult<Released>) {
         self.answered = true;
         // A request that is given up is followed by a release. So this is how calls that cannot wait
@@ -247,70 +267,6 @@ impl Drop for SentRelease {
             let silence = Err(StoreError::unavailable(text));
             let now = self.client.now();
             self.client.update(|table| table.releases.answered_directly(self.id, &silence, now));
-        }
-    }
-}
-
-/// The waker of a release request. It owns the request, which in turn holds this waker. The reply
-/// breaks the cycle, or else the end of the connection does.
-///
-/// Replies on a channel come in order, so these wakers number at most the peak number of holds,
-/// plus one for each release that the driver knows to be in flight.
-///
-/// The store's own code may call this waker from anywhere. So the table must not be locked while a
-/// request is polled, the waking code must not need it, and nothing here may run user code.
-struct ReplyWaker {
-    /// The runtime where the request was first polled, which has its timers.
-    here: Handle,
-    state: Mutex<WakerState>,
-}
-
-enum WakerState {
-    /// The request is polled for the first time.
-    Sending,
-    Waiting(SentRelease, BoxFuture<StoreResult<Released>>),
-    /// The waker was called, and has taken the request out if it was stored.
-    Woken,
-}
-
-impl ReplyWaker {
-    /// Stores the request until the waker is called, or polls it now if that has already happened.
-    fn wait_for(&self, sent: SentRelease, request: BoxFuture<StoreResult<Released>>) {
-        let mut state = self.state.lock();
-        if matches!(*state, WakerState::Sending) {
-            *state = WakerState::Waiting(sent, request);
-        } else {
-            drop(state);
-            self.take_reply(sent, request);
-        }
-    }
-
-    fn take_reply(&self, mut sent: SentRelease, mut request: BoxFuture<StoreResult<Released>>) {
-        let at_home = Handle::try_current().is_ok_and(|here| here.id() == self.here.id());
-        // Elsewhere the request would lack the timers of its runtime.
-        match at_home.then(|| (&mut request).now_or_never()).flatten() {
-            Some(reply @ Ok(Released::Freed | Released::Granted { .. })) => sent.answered(&reply),
-            // This reply is logged, which runs user code and so needs a task.
-            Some(reply) => {
-                self.here.spawn(task::adopted(async move { sent.answered(&reply) }));
-            }
-            // The task ends with the request, so within the store's response timeout.
-            None => {
-                self.here.spawn(task::adopted(request.map(move |reply| sent.answered(&reply))));
-            }
-        }
-    }
-}
-
-impl Wake for ReplyWaker {
-    fn wake(self: Arc<Self>) {
-        self.wake_by_ref();
-    }
-
-    fn wake_by_ref(self: &Arc<Self>) {
-        let state = mem::replace(&mut *self.state.lock(), WakerState::Woken);
-        if let WakerState::Waiting(sent, request) = state {
-            self.take_reply(sent, request);
         }
     }
 }

@@ -7,6 +7,7 @@ pub(crate) mod instance;
 #[cfg(feature = "tracing")]
 mod muted;
 pub(crate) mod mutex;
+pub(crate) mod on_wake;
 pub(crate) mod own_thread;
 pub(crate) mod owner_id;
 #[cfg(feature = "tower")]
