@@ -19,7 +19,7 @@ use crate::protocol::hold::Loss;
 #[cfg(not(feature = "tracing"))]
 macro_rules! event {
     ($level:ident, $message:literal $(, $field:literal = $value:expr)*) => {
-        { $(let _ = &$value;)* }
+        { let _ = ($message, $(&$value),*); }
     };
 }
 
