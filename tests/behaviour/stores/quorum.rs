@@ -120,6 +120,20 @@ async fn majority_that_is_down_is_an_error_within_the_wait() {
     let (client, inside) = (nodes.client(), Inside::default());
     let call = || client.on("majority").wait(ms(700)).run(|_| async { drop(inside.enter()) });
     client.on("majority").wait(LONG).run(|_| async { drop(inside.enter()) }).await.unwrap();
+    // A call returns at a majority. A node that is still connecting or replying would count as slow.
+    let is_on_all_nodes = async || {
+        let mut is_on_all = true;
+        for node in &nodes.0 {
+            let keys: Vec<String> = node.connection().await.keys("*warm-up*").await.unwrap();
+            is_on_all &= !keys.is_empty();
+        }
+        is_on_all
+    };
+    eventually("all nodes take part", SOON, async || {
+        client.on("warm-up").wait(LONG).run(|_| is_on_all_nodes()).await.unwrap()
+    })
+    .await;
+    nodes.are_empty(SOON).await;
     nodes.0[0].kill();
     nodes.0[1].pause();
     for _ in 0..2 {
