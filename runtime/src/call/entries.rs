@@ -67,6 +67,12 @@ impl Entered {
         let frame = Frame::nested(&permit, settings);
         Ok(Self(Entry { hold, permit: Some(permit), _timer: HoldTimer::none() }, frame))
     }
+
+    /// Lets the `max_hold` of a nested call count from now.
+    pub(super) fn restarted(self, settings: &Settings) -> Self {
+        let frame = self.0.permit.as_ref().map_or(self.1, |permit| Frame::nested(permit, settings));
+        Self(self.0, frame)
+    }
 }
 
 impl Entries {
@@ -157,9 +163,10 @@ impl Entries {
         self.frames().iter().filter(|frame| frame.cancels())
     }
 
-    /// Makes the keys stay for `min_hold` from now, whenever their holds began.
+    /// Makes the keys stay for `min_hold` from now, whenever their holds began. Not if one has ended:
+    /// then the body never runs.
     pub(crate) fn keep_for(&self, min_hold: Duration) {
-        if min_hold.is_zero() {
+        if min_hold.is_zero() || self.frames().iter().any(|frame| frame.over().is_some()) {
             return;
         }
         for Entry { hold, .. } in &self.entries {

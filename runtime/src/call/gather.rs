@@ -206,7 +206,7 @@ impl Gathering {
     /// Keeps a key for the body. Its hold counts in the statistics, and against `max_hold`, from now.
     fn enter(&self, mut wanted: Wanted) -> Entered {
         match wanted.taken.take().expect("the call has all its keys") {
-            Taken::Nested(entered) => entered,
+            Taken::Nested(entered) => entered.restarted(&self.settings),
             Taken::New { hold, attempt, asked_at } => {
                 let max_hold = self.settings.max_hold();
                 self.client.update(|table| table.keep_hold(hold.id(), asked_at, max_hold));

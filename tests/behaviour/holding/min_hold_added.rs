@@ -84,6 +84,24 @@ async fn nested_call_that_lacks_another_key_keeps_none() {
     freed(&store, "a").await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn nested_call_that_loses_a_key_before_its_body_keeps_none() {
+    let store = Store::memory();
+    let client = store.client();
+    store.put_foreign("c", "other program", Some(4 * RENEWED)).await;
+    let all = client.lock_all(["a", "b", "c"].map(literal)).wait(LONG).lease(RENEWED);
+    let loss = async {
+        sleep(RENEWED).await;
+        store.put_foreign("b", "other program", Some(LONG)).await;
+    };
+
+    let outer = client.on("a").run(|_| all.min_hold(HOUR).run(|_| async {}));
+    let error = tokio::join!(outer, loss).0.unwrap().unwrap_err();
+
+    assert_eq!(error.kind(), LockErrorKind::Lost { completed: false }, "{error}");
+    freed(&store, "a").await;
+}
+
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn store_without_a_minimum_refuses_it_in_a_nested_call_too() {

@@ -51,6 +51,17 @@ async fn max_hold_counts_from_the_start_of_the_body() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn max_hold_of_a_reentered_key_counts_from_the_start_of_the_body_too() {
+    let store = Store::memory();
+    store.put_foreign("2", "other program", Some(ms(3_000))).await;
+    let client = store.client();
+
+    let outer = client.on("1").run(|_| cart(&client).run(|_| sleep(MAX_HOLD - ms(100))));
+
+    outer.await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn key_of_a_call_that_is_polled_no_more_is_free_after_wait_and_max_hold() {
     let store = Store::memory();
     store.put_foreign("2", "other program", Some(LONG)).await;
