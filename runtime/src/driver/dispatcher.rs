@@ -211,9 +211,10 @@ impl Dispatcher {
         // The channel of a runtime that is not polled never answers. Retry on the driver's channel.
         let text = "the caller's connection did not answer in time";
         self.note_release(&due, &Err(StoreError::unavailable(text)));
-        // If the channel is only slow, its answer still settles the release for good.
-        let (limit, silent_for) =
-            (client.tuning.response_timeout, || channel.silent_for(&due.lock.key));
+        // If the channel is only slow, its answer still settles the release for good. But stop before
+        // the request's own timeout, which would close the channel of a runtime that is only blocked.
+        let limit = (client.tuning.response_timeout * 9 / 10).saturating_sub(ANSWERED_WITHIN);
+        let silent_for = || channel.silent_for(&due.lock.key);
         if let Some(reply @ Ok(_)) = until_silent(limit, silent_for, request.as_mut()).await {
             client.update(|table| table.releases.settle(due.id, client.now()));
             release::note_reply(client, &due.lock, Logs::Nothing, &reply);

@@ -21,6 +21,7 @@ macro_rules! on_servers {
 pub(super) use on_servers;
 
 on_servers!(blocked_runtime_is_no_outage: redis quorum postgres mysql etcd zookeeper);
+on_servers!(release_by_the_driver_closes_no_connection_of_a_blocked_runtime: redis postgres mysql etcd);
 on_servers!(distance_is_no_outage: redis quorum postgres mysql etcd zookeeper);
 on_servers!(short_waits_learn_of_a_silent_outage_and_of_its_end: redis quorum postgres mysql etcd zookeeper);
 on_servers!(short_waits_learn_that_connecting_times_out: redis quorum postgres mysql etcd zookeeper);
@@ -100,6 +101,21 @@ async fn blocked_runtime_is_no_outage(scene: Scene) {
     for outcome in <[_; 5]>::from(calls.await) {
         assert_kind(outcome, LockErrorKind::Timeout);
     }
+}
+
+/// The driver repeats the release of a cancelled call on the callers' connection, whose replies
+/// nobody reads.
+async fn release_by_the_driver_closes_no_connection_of_a_blocked_runtime(scene: Scene) {
+    let timeout = ms(4_000);
+    let client = scene.connected(timeout).await;
+    let connections = scene.proxies[0].connections();
+    scene.delay_replies(ms(50));
+    assert!(poll_once(pin!(client.on("cancelled").acquire())).await.is_pending());
+
+    std::thread::sleep(timeout + ms(2_000));
+
+    client.on("next").run(|_| async {}).await.unwrap();
+    assert_eq!(scene.proxies[0].connections(), connections, "a connection was replaced");
 }
 
 async fn distance_is_no_outage(scene: Scene) {
