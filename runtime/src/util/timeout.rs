@@ -17,15 +17,23 @@ use super::clock::{Clock, Timestamp};
 /// When a connection has last delivered a reply. Relaxed: no other memory is read by it.
 #[derive(Debug, Default)]
 #[allow(dead_code, reason = "for the stores that have servers")]
-pub(crate) struct LastReply(AtomicU64);
+pub(crate) struct LastReply {
+    at: AtomicU64,
+    before: AtomicU64,
+}
 
 #[allow(dead_code, reason = "for the stores that have servers")]
 impl LastReply {
     /// Records a reply, and returns the time.
     pub(crate) fn note(&self) -> Timestamp {
         let now = Clock::Boot.now();
-        self.0.store(now.as_nanos(), Ordering::Relaxed);
+        self.before.store(self.at.swap(now.as_nanos(), Ordering::Relaxed), Ordering::Relaxed);
         now
+    }
+
+    /// Takes back the last note: what has arrived was no reply.
+    pub(crate) fn retract(&self) {
+        self.at.store(self.before.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 
     /// Awaits a `request` of another crate, which does not show its round trips: each reply wakes it.
@@ -38,7 +46,7 @@ impl LastReply {
     }
 
     pub(crate) fn at(&self) -> Timestamp {
-        Timestamp::from_nanos(self.0.load(Ordering::Relaxed))
+        Timestamp::from_nanos(self.at.load(Ordering::Relaxed))
     }
 
     pub(crate) fn elapsed(&self) -> Duration {

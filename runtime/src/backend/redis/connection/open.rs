@@ -90,9 +90,7 @@ async fn attempt(
     let state = Arc::new(ConnectionState::new(found, Arc::clone(owner), in_flight));
     let mut dialer = server.dialer.clone();
     dialer.sockets.address = address;
-    // On a subscribed connection, what arrives need not be a reply.
-    dialer.sockets.last_reply =
-        channels.is_empty().then(|| Arc::clone(&state.in_flight.last_reply));
+    dialer.sockets.last_reply = Some(Arc::clone(&state.in_flight.last_reply));
     let dialed = dialer.dial(&found.info, Some(Arc::new(PushReceiver::new(&state)))).await;
     let mut dialed = dialed.map_err(|error| explain(&error, server, found))?;
     // Count the handshake as a request, to get a first round-trip time.

@@ -215,6 +215,8 @@ impl AsyncPushSender for PushReceiver {
         match push.kind {
             PushKind::Disconnection => self.0.close("the server or the network ended it"),
             PushKind::Message | PushKind::PMessage | PushKind::SMessage => {
+                // Messages may go on arriving on a connection that loses all requests.
+                self.0.in_flight.last_reply.retract();
                 self.0.pushed.notify_one();
                 self.0.owner.message(&push.data);
             }

@@ -76,6 +76,27 @@ async fn an_answer_that_a_blocked_runtime_did_not_read_is_no_time_out() {
 }
 
 #[tokio::test]
+async fn a_reply_that_nobody_awaits_ends_the_silence_and_a_message_does_not() {
+    let server = RedisServer::start();
+    let contender = Contender::on(Arc::new(server.backend())).await;
+    let (channel, key) = (contender.channel(), Arc::from("k"));
+    let other = server.backend().open().await.unwrap().into_admin().unwrap();
+    let quiet_since = Instant::now();
+    let is_silent = || {
+        let at_least = quiet_since.elapsed();
+        channel.silent_for(&key) >= at_least
+    };
+
+    other.announce(&key).await.unwrap();
+    contender.hears(Heard::Replaced { key: "k".into() }).await;
+    assert!(is_silent());
+
+    let mut asking = channel.inspect(&key);
+    assert!(poll_once(&mut asking).await.is_none());
+    eventually("the reply is noted", || !is_silent()).await;
+}
+
+#[tokio::test]
 async fn a_disconnect_closes_the_channels_and_is_told() {
     let server = RedisServer::start();
     let backend = Arc::new(server.backend());
