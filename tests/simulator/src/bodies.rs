@@ -54,6 +54,7 @@ struct Link {
 pub(crate) struct Local<'a> {
     pub(crate) client: &'a LockClient,
     pub(crate) held: &'a HeldLock,
+    pub(crate) is_in_helper: bool,
 }
 
 impl Turn {
@@ -174,8 +175,11 @@ impl Drop for Local<'_> {
         let (key, owner) = (self.held.key(), self.held.owner());
         let (is_inside, fault) = match self.held.check() {
             Ok(()) => {
+                // A helper of a nested call may use the outer guard, and ends at the nested `max_hold`.
+                let may_be_capped =
+                    self.is_in_helper && sim().judge.borrow_mut().key(key).has_had_max_hold;
                 let key = LockKey::literal(key.to_owned());
-                (self.client.holds_shared(&key), "outside of its scope")
+                (self.client.holds_shared(&key) || may_be_capped, "outside of its scope")
             }
             Err(error) => (!error.to_string().contains("released"), "after the release"),
         };

@@ -233,7 +233,7 @@ impl Call {
 
     /// Does the work of a body, which must not be polled once it should have been stopped.
     pub(crate) async fn work(self: &Rc<Self>, client: &LockClient, held: &HeldLock, chain: &Chain) {
-        let _local = Local { client, held };
+        let _local = Local { client, held, is_in_helper: chain.is_helper };
         let mut steps = pin!(self.take_steps(client, held, chain));
         poll_fn(|context| {
             if self.on_lost == OnLost::Cancel {

@@ -108,7 +108,7 @@ pub(crate) struct Key {
     pub(crate) longest_within: Duration,
     /// Whether it has been taken from a holder on purpose.
     was_taken: bool,
-    /// The owners whose work went on after a shutdown had ended their hold.
+    /// The owners whose work went on during a shutdown, after their hold had ended.
     outlived: BTreeSet<Arc<str>>,
     holders: Vec<Holder>,
     /// For each holder, until when it had or has a use for the lock.
@@ -163,7 +163,7 @@ impl Judge {
         self.taken.contains(owner)
     }
 
-    /// Whether some work of `process` went on after a shutdown had ended its hold.
+    /// Whether some work of `process` went on during a shutdown, after its hold had ended.
     pub(crate) fn has_outlived_shutdown(&self, process: usize) -> bool {
         self.keys.values().flat_map(|key| &key.outlived).any(|it| process_of(it) == process)
     }
@@ -379,12 +379,14 @@ impl Key {
         former: &BTreeSet<Arc<str>>,
     ) {
         let now = sim.now();
-        let turns = self.living_turns();
+        let (turns, mut outlived) = (self.living_turns(), Vec::new());
         for turn in &turns {
-            if turn.owners.borrow().iter().any(|owner| self.end_of(owner) <= now) {
+            for owner in turn.owners.borrow().iter().filter(|owner| self.end_of(owner) <= now) {
                 turn.is_ousted.set(true);
+                outlived.extend(is_stopping(sim, owner).then(|| Arc::clone(owner)));
             }
         }
+        self.outlived.extend(outlived);
         self.used_at.retain(|owner, _| self.holders.iter().any(|it| it.0 == *owner));
         for (owner, ends) in &self.holders {
             let used_at = self.used_at.entry(Arc::clone(owner)).or_insert(now);
