@@ -125,7 +125,7 @@ pub(crate) fn refusal_of_full_queue(
         return None;
     }
     let (text, name) = (Arc::from(&*key.text), key.name.clone());
-    let mut caller = Caller::new(Arc::clone(client), text, name, client.adapt(settings).ok()?);
+    let caller = Caller::new(Arc::clone(client), text, name, client.adapt(settings).ok()?);
     caller.finds_queue_full().then(|| {
         let attempt = Attempt::new(&key.name, &key.text, client.clock, &settings);
         let error = caller.error(crate::hold::refusal::Refusal::QueueFull, Duration::ZERO);

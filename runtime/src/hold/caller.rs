@@ -66,20 +66,22 @@ enum Offered {
 }
 
 impl Caller {
-    /// A caller that wants the lock of `key`, which is called `name`.
+    /// A caller that wants the lock of `key`, which is called `name`. Its `wait` begins now.
     pub(crate) fn new(
         client: Arc<ClientState>,
         key: Arc<str>,
         name: Name,
         settings: Settings,
     ) -> Self {
+        let begun_at = client.now();
+        let until = (!settings.wait().is_zero()).then(|| begun_at + settings.wait());
         Self {
             client,
             key,
             name,
             settings,
-            begun_at: Timestamp::ZERO,
-            until: None,
+            begun_at,
+            until,
             place: QueuePlace::None,
             late_grant: None,
         }
@@ -99,7 +101,6 @@ impl Caller {
     /// a grant that came late. If the caller is dropped at any of them, it leaves the local queue
     /// at once, and what it was granted is released in the background.
     pub(crate) async fn acquire(&mut self) -> Result<Arc<Hold>, Refusal> {
-        self.begin();
         // The code below may never yield. A caller that retries in a loop would then starve a
         // holder on the same thread.
         consume_budget().await;
@@ -135,23 +136,16 @@ impl Caller {
 
     /// Instead of [`acquire`](Self::acquire): one try, whose failure is neither explained nor counted.
     pub(crate) async fn try_once(&mut self) -> Result<Arc<Hold>, Refusal> {
-        self.begun_at = self.client.now();
+        self.until = None;
         self.attempt(self.begun_at).await
     }
 
     /// Instead of [`acquire`](Self::acquire): whether that would find callers queued, and no room.
     #[cfg(feature = "tower")]
-    pub(crate) fn finds_queue_full(&mut self) -> bool {
-        self.begin();
+    pub(crate) fn finds_queue_full(&self) -> bool {
         let table = self.client.table();
         !table.is_shut_down()
             && table.waiters.turns_away(&self.key, self.wait_settings(self.begun_at))
-    }
-
-    fn begin(&mut self) {
-        self.begun_at = self.client.now();
-        self.until =
-            (!self.settings.wait().is_zero()).then(|| self.begun_at + self.settings.wait());
     }
 
     /// Makes one attempt, starting at `now`.

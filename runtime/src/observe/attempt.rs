@@ -16,7 +16,8 @@ use crate::util::clock::{Clock, Timestamp};
 pub(crate) struct Attempt {
     /// `None` once the outcome is recorded, or if there is nothing to record.
     name: Option<Name>,
-    begun_at: Timestamp,
+    /// `None` if its wait is not measured.
+    begun_at: Option<Timestamp>,
     expects_a_holder: bool,
     is_set_aside: bool,
     span: AcquireSpan,
@@ -40,7 +41,7 @@ impl Attempt {
     /// Starts measuring an acquire of `key`.
     #[inline]
     pub(crate) fn new(name: &Name, key: &str, clock: Clock, settings: &Settings) -> Self {
-        let begun_at = if metrics::ENABLED { clock.now() } else { Timestamp::ZERO };
+        let begun_at = metrics::ENABLED.then(|| clock.now());
         let (span, expects_a_holder) = (AcquireSpan::new(name, key), settings.expects_a_holder());
         Self { name: Some(name.clone()), begun_at, expects_a_holder, is_set_aside: false, span }
     }
@@ -48,7 +49,7 @@ impl Attempt {
     /// An attempt that is refused before it begins; without a name it is not counted.
     pub(crate) fn not_begun(name: Option<Name>) -> Self {
         let span = AcquireSpan::none();
-        Self { name, begun_at: Timestamp::ZERO, expects_a_holder: false, is_set_aside: false, span }
+        Self { name, begun_at: None, expects_a_holder: false, is_set_aside: false, span }
     }
 
     /// From now on a drop is not counted: a call with several keys has let go of this one.
@@ -77,7 +78,9 @@ impl Attempt {
             return HoldTimer::none();
         }
         let at = lease.begun_at();
-        metrics::waited(&name, at.since(self.begun_at));
+        if let Some(begun_at) = self.begun_at {
+            metrics::waited(&name, at.since(begun_at));
+        }
         HoldTimer(Some(Box::new(Held { name, at, lease: Arc::clone(lease), span })))
     }
 

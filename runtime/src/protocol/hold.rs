@@ -19,7 +19,7 @@ pub(crate) struct Granted {
     /// locks.
     lease: u64,
     /// Until this time, an earlier unanswered request for this owner may still take effect and
-    /// leave an orphaned lock. [`Timestamp::ZERO`] if there is no such request.
+    /// leave an orphaned lock. It is in the past if there is no such request.
     pub(crate) uncertain_until: Timestamp,
     /// Whether another hold of this process had the lock under this grant.
     is_passed_on: bool,
