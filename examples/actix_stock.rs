@@ -32,7 +32,7 @@ use rusqlite::{Connection, OptionalExtension};
 
 async fn deduct(shop: Data<Shop>, sku_id: Path<u64>) -> Result<HttpResponse, ShopError> {
     // `finish` lets a sale that has begun run to its end, even if actix drops the handler.
-    let sold = distlock::finish(async move { shop.sell(*sku_id).await }).await?;
+    let sold = distlock::tasks::finish(async move { shop.sell(*sku_id).await }).await?;
     Ok(match sold {
         Some(left) => HttpResponse::Ok().body(format!("sold: {left} left\n")),
         None => HttpResponse::Conflict().body("sold out\n"),

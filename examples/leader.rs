@@ -18,7 +18,8 @@ use std::env;
 use std::error::Error;
 use std::time::Duration;
 
-use distlock::{LockClient, LockKey, Term};
+use distlock::jobs::Term;
+use distlock::{LockClient, LockKey};
 #[cfg(unix)]
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;

@@ -18,7 +18,8 @@ use std::env;
 use std::error::Error;
 use std::time::{Duration, SystemTimeError, UNIX_EPOCH};
 
-use distlock::{LockClient, LockKey, Tick};
+use distlock::jobs::Tick;
+use distlock::{LockClient, LockKey};
 #[cfg(unix)]
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;

@@ -16,7 +16,8 @@
 use std::error::Error;
 use std::time::Duration;
 
-use distlock::{LockClient, LockStats, lock_key};
+use distlock::inspect::LockStats;
+use distlock::{LockClient, lock_key};
 use prometheus::core::Collector;
 use prometheus::proto::MetricFamily;
 use prometheus::{CounterVec, GaugeVec, IntCounter, Opts, TextEncoder};

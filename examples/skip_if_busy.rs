@@ -14,7 +14,8 @@
 
 use std::time::Duration;
 
-use distlock::{LockClient, LockError, MemoryStore, distributed_lock};
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockError, distributed_lock};
 
 // `fallback` would also return "skipped" for the two errors below, on every instance.
 #[distributed_lock(key = "mail:<org>", wait = "0s", if_busy = Ok("skipped"))]

@@ -6,7 +6,8 @@ use std::path::Path;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-use distlock::{LockClient, LockKey, MemoryStore};
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockKey};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::instance::{Instance, Message, Order};

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::thread::{self, JoinHandle};
 
-use distlock::{LockClient, MemoryStore};
+use distlock::LockClient;
+use distlock::testing::MemoryStore;
 use tokio::runtime::Builder;
 use tokio::sync::Notify;
 

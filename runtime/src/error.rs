@@ -271,8 +271,8 @@ impl LockError {
         self.0.retry_after
     }
 
-    /// The HTTP status that a [locked route](crate::layer#responses) answers this error with. It is a
-    /// number, so that it fits every web framework.
+    /// The HTTP status that a [locked route](crate::guide::routes#responses) answers this error
+    /// with. It is a number, so that it fits every web framework.
     ///
     /// ```
     /// use distlock::{LockError, LockErrorKind};

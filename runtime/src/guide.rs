@@ -8,6 +8,13 @@
 // those links to modules. A page whose examples need a feature has no doctests without it, and one
 // whose examples need sqlx has none: `tests/recipes` runs those, on real servers.
 
+/// Locking a function with [`#[distributed_lock]`](macro@crate::distributed_lock).
+///
+#[cfg(feature = "macros")]
+#[doc = include_str!("links.md")]
+#[cfg_attr(any(not(doctest), feature = "blocking"), doc = include_str!("../docs/distributed_lock.md"))]
+pub mod attribute {}
+
 /// Using the lock without the attribute: [`LockClient`](crate::LockClient),
 /// [`LockRequest`](crate::LockRequest), [`LockGuard`](crate::LockGuard) and
 /// [`HeldLock`](crate::HeldLock).
@@ -16,8 +23,16 @@
 #[cfg_attr(any(not(doctest), feature = "blocking"), doc = include_str!("../docs/by-hand.md"))]
 pub mod by_hand {}
 
-/// See [`stores`] for which store to choose, and [`guarantees`] for when you need no lock.
+// A page of earlier releases, whose text is now in `stores` and `guarantees`.
+#[doc(hidden)]
 pub mod choosing {}
+
+/// Locks in a Redis Cluster.
+///
+#[cfg(feature = "cluster")]
+#[doc = include_str!("links.md")]
+#[doc = include_str!("../docs/cluster.md")]
+pub mod cluster {}
 
 /// The command `distlock`: locks for scripts and operators.
 ///
@@ -36,6 +51,12 @@ pub mod coming_from {}
 #[doc = include_str!("links.md")]
 #[doc = include_str!("../docs/compatibility.md")]
 pub mod compatibility {}
+
+/// Measured figures, compared with hand-written commands and other libraries.
+///
+#[doc = include_str!("links.md")]
+#[doc = include_str!("../docs/costs.md")]
+pub mod costs {}
 
 /// Every kind of [`LockError`](crate::LockError), and what to do about it.
 ///
@@ -152,11 +173,26 @@ pub mod operating {}
 #[cfg_attr(any(not(doctest), feature = "serde"), doc = include_str!("../docs/options.md"))]
 pub mod options {}
 
+/// The web page for operators: [`LocksPage`](crate::page::LocksPage).
+///
+#[cfg(feature = "page")]
+#[doc = include_str!("links.md")]
+#[cfg_attr(any(not(doctest), feature = "axum"), doc = include_str!("../docs/page.md"))]
+// Rustdoc does not copy the screenshot.
+#[doc = "\n<style>img[src='page.png'] { display: none }</style>"]
+pub mod page {}
+
 /// Locks in a PostgreSQL database: URLs, tables, permissions, poolers, failovers.
 ///
 #[doc = include_str!("links.md")]
 #[cfg_attr(any(not(doctest), feature = "postgres"), doc = include_str!("../docs/postgres.md"))]
 pub mod postgres {}
+
+/// Redlock on a quorum of Redis servers, and waiting for replicas.
+///
+#[doc = include_str!("links.md")]
+#[doc = include_str!("../docs/quorum.md")]
+pub mod quorum {}
 
 /// Code to paste for a cart, a cache and a payment, and the faults that each survives.
 ///
@@ -169,6 +205,12 @@ pub mod recipes {}
 #[doc = include_str!("links.md")]
 #[cfg_attr(any(not(doctest), feature = "redis"), doc = include_str!("../docs/redis.md"))]
 pub mod redis {}
+
+/// Locking routes of axum and services of tonic: [`layer`](crate::layer).
+///
+#[doc = include_str!("links.md")]
+#[cfg_attr(any(not(doctest), all(feature = "axum", feature = "page")), doc = include_str!("../docs/routes.md"))]
+pub mod routes {}
 
 /// Ending a program without leaving locks behind.
 ///

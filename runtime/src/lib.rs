@@ -45,65 +45,102 @@ pub mod __simulator {
     pub use crate::util::simulated::{Action, Line, World, set_world};
 }
 
-// See `guide.rs` for how these pages and their links are made.
-
-/// See [`guide::stores`] for URLs and TLS, and [`guide::redis`] for Redis and Sentinel.
-#[cfg(feature = "redis")]
-pub mod servers {}
-
-/// Redlock on a quorum of Redis servers, and waiting for replicas.
-///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/quorum.md")]
-pub mod topologies {}
-
-/// Measured figures, compared with hand-written commands and other libraries.
-///
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/costs.md")]
-pub mod costs {}
-
-/// Locks in a Redis Cluster.
-///
-#[cfg(feature = "cluster")]
-#[doc = include_str!("links.md")]
-#[doc = include_str!("../docs/cluster.md")]
-pub mod cluster {}
-
-pub use backend::credentials::Credentials;
-pub use backend::memory::MemoryStore;
-#[cfg(feature = "redis")]
-pub use backend::redis::LockFormat;
-pub use call::guard::{GuardScope, LockGuard};
-#[cfg(feature = "blocking")]
-pub use client::blocking::{BlockingClient, BlockingGuard, BlockingRequest};
-pub use client::{
-    ClientSettings, ClientStats, DetachedLock, ForcedUnlock, LocalLocks, LocalWait, LockClient,
-    LockClientBuilder, LockHolder, LockOwner, LockPages, LockRequest, LockStats, LockStatus,
-    QuorumNode, UnlockTarget,
-};
-pub use duty::{Job, Leader, LeaderState, LeaderWatch, Term, Tick, TickOutcome, WorkOutput};
+pub use call::guard::LockGuard;
+pub use client::{LockClient, LockRequest};
 pub use error::{LockError, LockErrorKind};
 pub use fencing::FencingToken;
-// Released as `distlock::stores`.
-#[doc(inline)]
-pub use guide::stores;
 pub use key::{IntoLockKey, LockKey};
-pub use options::{LockKind, LockOptions, OnLost, Release};
-pub use scope::finish::{Finish, finish};
 pub use scope::held::HeldLock;
-pub use scope::spawned::{Instrumented, LockScope};
+
+/// Locks for code that is not async, from [`LockClient::blocking`].
+#[cfg(feature = "blocking")]
+pub mod blocking {
+    pub use crate::client::blocking::{BlockingClient, BlockingGuard, BlockingRequest};
+}
+
+/// Who holds a lock and who waits, statistics, and freeing a lock by force.
+///
+/// Start from [`LockClient::inspect`], [`LockClient::stats`] or [`LockClient::force_unlock`], and
+/// see [the manual](guide::operating).
+pub mod inspect {
+    pub use crate::client::{
+        ClientStats, ForcedUnlock, LocalLocks, LocalWait, LockHolder, LockOwner, LockPages,
+        LockStats, LockStatus, UnlockTarget,
+    };
+    pub use crate::options::LockKind;
+}
+
+/// Work that one instance does for all: scheduled jobs and leader election.
+///
+/// Start from [`LockClient::job`] or [`LockClient::leader`], and see the manual on
+/// [jobs](guide::jobs) and on [leaders](guide::leader).
+pub mod jobs {
+    pub use crate::duty::{
+        Job, Leader, LeaderState, LeaderWatch, Term, Tick, TickOutcome, WorkOutput,
+    };
+}
+
+/// The settings of a client and of a lock.
+///
+/// Start from [`LockClient::builder`]. [The manual](guide::options) lists the defaults.
+pub mod settings {
+    pub use crate::backend::credentials::Credentials;
+    #[cfg(feature = "redis")]
+    pub use crate::backend::redis::LockFormat;
+    pub use crate::client::{ClientSettings, LockClientBuilder, QuorumNode};
+    pub use crate::options::{LockOptions, OnLost, Release};
+}
+
+/// Taking a lock along: into a future, a spawned task or another process.
+///
+/// See the manual on [nested calls](guide::nesting) and on [guards](guide::by_hand).
+pub mod tasks {
+    pub use crate::call::guard::GuardScope;
+    pub use crate::client::DetachedLock;
+    pub use crate::scope::finish::{Finish, finish};
+    pub use crate::scope::spawned::{Instrumented, LockScope};
+}
+
+// The paths of 0.1.3 and before. They stay for good, and new items get none.
+#[cfg(feature = "blocking")]
+#[doc(hidden)]
+pub use blocking::{BlockingClient, BlockingGuard, BlockingRequest};
+#[cfg(feature = "cluster")]
+#[doc(hidden)]
+pub use guide::cluster;
+#[cfg(feature = "redis")]
+#[doc(hidden)]
+pub use {guide::redis as servers, settings::LockFormat};
+#[doc(hidden)]
+pub use {
+    guide::{costs, quorum as topologies, stores},
+    inspect::{ClientStats, ForcedUnlock, LocalLocks, LocalWait, LockHolder, LockKind, LockOwner},
+    inspect::{LockPages, LockStats, LockStatus, UnlockTarget},
+    jobs::{Job, Leader, LeaderState, LeaderWatch, Term, Tick, TickOutcome, WorkOutput},
+    settings::{ClientSettings, Credentials, LockClientBuilder, LockOptions},
+    settings::{OnLost, QuorumNode, Release},
+    tasks::{DetachedLock, Finish, GuardScope, Instrumented, LockScope, finish},
+    testing::MemoryStore,
+};
 
 /// Runs a function for one caller at a time, per key, across all instances.
 ///
+/// ```
+/// #[distlock::distributed_lock(key = "stock:lock:<sku_id>", wait = "3s", lease = "10s")]
+/// async fn deduct(sku_id: u64) -> Result<bool, distlock::LockError> {
+///     Ok(sku_id > 0) // Read, decide, write: nobody else does it for this SKU now.
+/// }
+/// ```
+///
+/// **[The attribute's page](guide::attribute)** has the [arguments](guide::attribute#arguments) and
+/// the [return types](guide::attribute#return-types).
+///
 #[cfg(feature = "macros")]
-#[doc = include_str!("links.md")]
-#[cfg_attr(any(not(doctest), feature = "blocking"), doc = include_str!("../docs/distributed_lock.md"))]
 pub use distlock_macros::distributed_lock;
 
 /// Makes a [`LockKey`] from a template and the variables in scope.
 ///
-/// The grammar is that of [`distributed_lock`](macro@distributed_lock)'s `key`: `<...>` holds a
+/// The grammar is that of [the attribute](guide::attribute)'s `key`: `<...>` holds a
 /// variable or a constant, and from there fields, tuple indices, method calls and indexing.
 ///
 /// ```
@@ -132,7 +169,7 @@ macro_rules! lock_key {
 ///
 /// The settings are `wait`, `lease`, `max_hold`, `fencing`, `max_holders`, `max_waiters`,
 /// `min_hold`, `on_lost`, `reentrant`, `release`, `retry_errors`, `shared` and `strict`, as in
-/// [`distributed_lock`](macro@distributed_lock).
+/// [the attribute](guide::attribute).
 ///
 /// ```
 /// use distlock::{LockClient, LockError, distributed_lock, lock_template};

@@ -3,4 +3,5 @@
 mod architecture;
 mod libraries;
 mod links;
+mod old_paths;
 mod translation;

@@ -3,8 +3,8 @@
 use std::io::{self, Write, stdout};
 use std::time::Duration;
 
+use distlock::inspect::{LockKind, LockOwner};
 use distlock::survey::{Count, HolderReport, LockReport, WaiterReport};
-use distlock::{LockKind, LockOwner};
 use serde_json::{Value, json};
 
 /// Each holder of a lock, with the facts of the lock as a whole.

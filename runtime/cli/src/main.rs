@@ -2,7 +2,8 @@
 
 use std::process::ExitCode;
 
-use distlock::{LockClient, LockClientBuilder};
+use distlock::LockClient;
+use distlock::settings::LockClientBuilder;
 use tokio::runtime::Builder;
 
 use crate::args::Command;

@@ -3,7 +3,7 @@
 use std::env;
 use std::time::Duration;
 
-use distlock::LockKind;
+use distlock::inspect::LockKind;
 use distlock::survey::{HolderReport, LockReport, LockState};
 use unicode_width::UnicodeWidthStr;
 

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use distlock::{LockKind, LockOwner};
+use distlock::inspect::{LockKind, LockOwner};
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 /// Escapes every character that would move the cursor, end the line or be invisible.

@@ -3,8 +3,9 @@
 use std::io::{IsTerminal, Write, stderr, stdin};
 use std::time::Duration;
 
+use distlock::inspect::{ForcedUnlock, LockHolder};
 use distlock::survey::LockState;
-use distlock::{ForcedUnlock, LockClient, LockHolder, LockKey};
+use distlock::{LockClient, LockKey};
 
 use crate::args::UnlockArguments;
 use crate::say::say;

@@ -39,7 +39,8 @@ impl LockClient {
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
-    /// use distlock::{LockClient, LockKey, LockOptions};
+    /// use distlock::settings::LockOptions;
+    /// use distlock::{LockClient, LockKey};
     ///
     /// let locks = LockClient::in_memory();
     /// let key = LockKey::literal("report");

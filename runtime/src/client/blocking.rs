@@ -93,7 +93,8 @@ impl BlockingRequest {
     /// # fn main() -> Result<(), distlock::LockError> {
     /// use std::time::Duration;
     ///
-    /// use distlock::{LockClient, LockKey, LockOptions};
+    /// use distlock::settings::LockOptions;
+    /// use distlock::{LockClient, LockKey};
     ///
     /// let locks = LockClient::in_memory().blocking();
     /// let one_second = LockOptions::new().wait(Duration::from_secs(1));

@@ -35,7 +35,8 @@ use crate::util::shown::is_invisible;
 /// # fn main() -> Result<(), distlock::LockError> {
 /// use std::time::Duration;
 ///
-/// use distlock::{LockClient, MemoryStore};
+/// use distlock::LockClient;
+/// use distlock::testing::MemoryStore;
 ///
 /// let store = MemoryStore::new();
 /// let locks = LockClient::builder()
@@ -174,7 +175,8 @@ impl LockClientBuilder {
     /// ```no_run
     /// # fn main() -> Result<(), distlock::LockError> {
     /// # async fn new_token() -> Result<String, std::io::Error> { Ok(String::new()) }
-    /// use distlock::{Credentials, LockClient};
+    /// use distlock::LockClient;
+    /// use distlock::settings::Credentials;
     ///
     /// let locks = LockClient::builder()
     ///     .url("redis://redis.example/")
@@ -256,7 +258,7 @@ impl LockClientBuilder {
     /// must agree. If all are Redis servers, the URL `redlock://h1,h2,h3` is equivalent.
     ///
     /// Locks keep working while fewer than half of the nodes are down. See
-    /// [`topologies`](crate::topologies) for the guarantees; notably, waiting processes are not
+    /// [the manual](crate::guide::quorum) for the guarantees; notably, waiting processes are not
     /// served in order.
     #[doc(alias = "redlock")]
     pub fn quorum<N>(self, nodes: impl IntoIterator<Item = N>) -> Self
@@ -351,8 +353,8 @@ impl LockClientBuilder {
     /// other processes get their turn. With zero passes the store decides every time, and
     /// background releases are sent immediately.
     ///
-    /// Longer turns [save commands](crate::costs#hand-over-within-a-process), and shorter ones let
-    /// other processes in sooner.
+    /// Longer turns [save commands](crate::guide::costs#hand-over-within-a-process), and shorter
+    /// ones let other processes in sooner.
     ///
     /// Defaults to 1024 passes within 20 milliseconds.
     pub fn local_handoff(mut self, passes: u32, within: Duration) -> Self {
@@ -431,8 +433,8 @@ impl LockClientBuilder {
 
     /// Sets how many replicas of the Redis server (in a cluster, of the key's node) must
     /// acknowledge each acquire and renewal. If this covers every replica that can be promoted, a
-    /// failover loses no lock; see [`topologies`](crate::topologies) for the guarantees with fewer.
-    /// It costs one more connection per runtime (in a cluster, to each node), and adds the
+    /// failover loses no lock; see [the manual](crate::guide::quorum) for the guarantees with
+    /// fewer. It costs one more connection per runtime (in a cluster, to each node), and adds the
     /// replication delay to each acquire and renewal. If the replicas do not acknowledge in time,
     /// the acquire fails, or the lock is lost at its deadline.
     ///

@@ -31,7 +31,8 @@ impl LockClient {
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
-    /// use distlock::{LockClient, LockKey, LockKind};
+    /// use distlock::inspect::LockKind;
+    /// use distlock::{LockClient, LockKey};
     ///
     /// let locks = LockClient::in_memory();
     /// let key = LockKey::literal("jobs:nightly");

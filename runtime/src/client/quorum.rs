@@ -10,7 +10,8 @@ use crate::backend::url::StoreUrl;
 /// [`MemoryStore`], or a client of the crate `redis`.
 ///
 /// ```
-/// use distlock::{LockClient, MemoryStore};
+/// use distlock::LockClient;
+/// use distlock::testing::MemoryStore;
 ///
 /// # fn main() -> Result<(), distlock::LockError> {
 /// let nodes = [MemoryStore::new(), MemoryStore::new(), MemoryStore::new()];

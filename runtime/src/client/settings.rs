@@ -17,7 +17,7 @@ use crate::options::{OnLost, Release};
 /// For options without a field, such as `read_only`, continue with [`builder`](Self::builder).
 ///
 /// ```
-/// let mut settings = distlock::ClientSettings::new("redis://app:secret@redis.example/");
+/// let mut settings = distlock::settings::ClientSettings::new("redis://app:secret@redis.example/");
 /// settings.namespace = Some("shop".to_owned());
 /// assert!(!format!("{settings:?}").contains("secret"));
 ///

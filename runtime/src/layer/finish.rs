@@ -28,8 +28,8 @@ use crate::scope::finish::{Finish, finish};
 ///
 /// Inside a `LockLayer`, it also keeps that layer's lock held until the handler ends.
 ///
-/// [The module docs](super#clients-that-hang-up) say what is not covered. For code without tower
-/// there is [`finish`](crate::finish).
+/// [The guide](crate::guide::routes#clients-that-hang-up) says what is not covered. For code
+/// without tower there is [`finish`](crate::finish).
 ///
 /// ```
 /// use distlock::LockClient;

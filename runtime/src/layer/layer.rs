@@ -19,7 +19,7 @@ use crate::client::LockClient;
 use crate::error::LockError;
 use crate::options::{LockOptions, OnLost, Release};
 
-/// Puts a lock around a route or a service. See the [module docs](super).
+/// Puts a lock around a route or a service. See [the guide](crate::guide::routes).
 ///
 /// Setters never fail. Call [`check`](Self::check) to detect invalid settings; otherwise they make
 /// every locked request fail with 500.
@@ -32,7 +32,8 @@ pub struct LockLayer {
 impl LockLayer {
     /// Creates a layer whose keys come from `template`: a string such as
     /// `"stock:lock:<sku_id as u64>"`, or a lock declared by
-    /// [`lock_template!`](crate::lock_template). See [the module docs](super#keys) for the syntax.
+    /// [`lock_template!`](crate::lock_template). See [the guide](crate::guide::routes#keys) for the
+    /// syntax.
     ///
     /// **If the handler reads a request body, add [`buffered`](Self::buffered).** Without it, a
     /// client that stops sending its body holds the lock for as long as it stays connected.
@@ -258,7 +259,7 @@ impl LockLayer {
     /// Builds the responses to rejected requests with `respond`. Start from [`Rejection::response`]
     /// to change only a part of the default response.
     ///
-    /// Defaults to [the layer's own responses](super#responses).
+    /// Defaults to [the layer's own responses](crate::guide::routes#responses).
     pub fn on_rejected<F, B>(mut self, respond: F) -> Self
     where
         F: Fn(&Rejection) -> Response<B> + Send + Sync + 'static,
@@ -279,7 +280,8 @@ impl LockLayer {
     }
 
     /// Receives the whole request body before asking for the lock, so that a slow or stalled upload
-    /// holds no lock. See [request bodies](super#request-bodies) for the limits and an example.
+    /// holds no lock. See [request bodies](crate::guide::routes#request-bodies) for the limits and
+    /// an example.
     ///
     /// **Call it last**, as in `.wait(..).buffered()`: the result has only the setters for the body.
     pub fn buffered(self) -> BufferedLockLayer {
@@ -310,7 +312,8 @@ impl LockLayer {
 
     /// Checks that the key can be built on the route `path`, as passed to axum's `Router::route`.
     /// Call it at startup; otherwise a mistake first shows as a 500 response. It also logs the
-    /// warning for an [ambiguous placeholder](super#keys), so include the prefix of a nested route.
+    /// warning for an [ambiguous placeholder](crate::guide::routes#keys), so include the prefix of
+    /// a nested route.
     ///
     /// # Errors
     ///

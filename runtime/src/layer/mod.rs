@@ -1,7 +1,6 @@
 //! Locks around routes and services: axum, tonic, and whatever else tower can wrap.
 //!
-#![doc = include_str!("../links.md")]
-#![cfg_attr(any(not(doctest), all(feature = "axum", feature = "page")), doc = include_str!("../../docs/routes.md"))]
+//! Start from [`LockLayer`] and [`FinishLayer`], and see [the guide](crate::guide::routes).
 
 mod body;
 mod buffered;

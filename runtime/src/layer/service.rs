@@ -14,7 +14,7 @@ use super::decision::Decision;
 use super::future::LockFuture;
 use super::settings::LayerSettings;
 
-/// A service whose calls run under a lock. See the [module docs](super).
+/// A service whose calls run under a lock. See [the guide](crate::guide::routes).
 #[derive(Clone, Debug)]
 pub struct LockService<S> {
     inner: S,

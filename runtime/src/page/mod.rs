@@ -1,9 +1,6 @@
 //! A page for operators: who holds which lock, for how long, and who waits.
 //!
-#![doc = include_str!("../links.md")]
-#![cfg_attr(any(not(doctest), feature = "axum"), doc = include_str!("../../docs/page.md"))]
-// Rustdoc does not copy the screenshot.
-#![doc = "\n<style>img[src='page.png'] { display: none }</style>"]
+//! [The manual](crate::guide::page) shows how to mount a [`LocksPage`].
 
 mod data;
 mod forgery;

@@ -21,7 +21,7 @@ use crate::survey::{Monitor, Order};
 ///
 /// **It has no access control.** It shows the keys and holders of all locks, which name customers,
 /// orders and hosts: mount it behind the authorisation of your application, even if it is
-/// read-only. [The manual](crate::page) shows how.
+/// read-only. [The manual](crate::guide::page) shows how.
 ///
 /// Clones share one scan of the store, which runs while any of them has viewers.
 #[derive(Clone)]

@@ -50,7 +50,7 @@ use crate::util::task;
 /// let stock = || locks.lock(LockKey::literal("stock:lock:7"));
 /// let sale = stock().run(|_held| sleep(Duration::from_secs(60)));
 ///
-/// let in_time = timeout(Duration::from_millis(10), distlock::finish(sale)).await;
+/// let in_time = timeout(Duration::from_millis(10), distlock::tasks::finish(sale)).await;
 ///
 /// assert!(in_time.is_err());
 /// assert!(stock().try_acquire().await?.is_none(), "the sale goes on under its lock");

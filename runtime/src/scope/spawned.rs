@@ -21,7 +21,8 @@ use crate::hold::Hold;
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
-/// use distlock::{LockClient, LockKey, LockScope};
+/// use distlock::tasks::LockScope;
+/// use distlock::{LockClient, LockKey};
 ///
 /// let locks = LockClient::in_memory();
 /// locks

@@ -1,4 +1,5 @@
-//! Tests whether your locked code is right, even if the store loses the lock: see [`race_rounds`].
+//! Testing your locked code: [`race_rounds`] loses its lock at every point, and a [`MemoryStore`]
+//! stands in for the server.
 
 use std::fmt::{self, Debug};
 use std::panic::AssertUnwindSafe;
@@ -10,7 +11,7 @@ use tokio::time::timeout;
 use self::call::{Call, Stop};
 pub use self::case::Round;
 use self::case::{ALL_STEPS, Case};
-use crate::backend::memory::MemoryStore;
+pub use crate::backend::memory::MemoryStore;
 use crate::client::LockClient;
 
 mod call;
@@ -69,8 +70,10 @@ pub async fn race_rounds<A: Debug, B: Debug>(
     if cases > 0 { Ok(cases) } else { Err(RaceError("no rounds: pass `Round::ALL`".to_owned())) }
 }
 
-/// [`race_rounds`] with only [`Round::LossUnnoticed`], and with the same errors and cancel safety.
-/// Both calls run to their ends, so a pass says nothing about a wrong key or a stopped body.
+/// Prefer [`race_rounds`] with [`Round::ALL`]: this runs only [`Round::LossUnnoticed`].
+///
+/// Both calls run to their ends, so a pass says nothing about a wrong key or a stopped body. Errors
+/// and cancel safety are those of [`race_rounds`].
 pub async fn race<A: Debug, B: Debug>(
     set_up: impl AsyncFnMut(),
     first: impl AsyncFnMut(LockClient) -> A,

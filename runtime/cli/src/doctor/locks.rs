@@ -3,7 +3,8 @@
 use std::error::Error;
 use std::time::{Duration, Instant};
 
-use distlock::{LockClient, LockClientBuilder, LockError, LockKey};
+use distlock::settings::LockClientBuilder;
+use distlock::{LockClient, LockError, LockKey};
 use tokio::time::sleep;
 
 use super::finding::Finding;

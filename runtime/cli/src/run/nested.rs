@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::env;
 
-use distlock::{LockClient, LockError, LockKey, LockKind};
+use distlock::inspect::LockKind;
+use distlock::{LockClient, LockError, LockKey};
 
 use crate::args::RunArguments;
 

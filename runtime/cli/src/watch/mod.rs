@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use distlock::LockClient;
+use distlock::inspect::LockHolder;
 use distlock::survey::Monitor;
-use distlock::{LockClient, LockHolder};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::{MissedTickBehavior, interval};
 

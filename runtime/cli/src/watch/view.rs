@@ -1,7 +1,7 @@
 //! What the user has chosen, and the lines of the screen.
 
+use distlock::inspect::{LockHolder, LockOwner};
 use distlock::survey::{Count, LockReport, LockState, Order, Overview, WaiterReport};
-use distlock::{LockHolder, LockOwner};
 use unicode_width::UnicodeWidthStr;
 
 use super::screen::Key;

@@ -47,7 +47,7 @@ mod tests;
 /// ```
 /// use std::time::Duration;
 ///
-/// use distlock::MemoryStore;
+/// use distlock::testing::MemoryStore;
 ///
 /// let store = MemoryStore::new();
 /// store.insert_foreign("stock:lock:7", "some other program", Some(Duration::from_secs(5)));
@@ -66,7 +66,7 @@ impl MemoryStore {
     /// Creates an empty store.
     ///
     /// ```
-    /// assert_eq!(distlock::MemoryStore::new().get("stock:lock:7"), None);
+    /// assert_eq!(distlock::testing::MemoryStore::new().get("stock:lock:7"), None);
     /// ```
     #[must_use]
     pub fn new() -> Self {
@@ -77,7 +77,7 @@ impl MemoryStore {
     /// owners hold the lock, returns the one whose lease ends last.
     ///
     /// ```
-    /// let store = distlock::MemoryStore::new();
+    /// let store = distlock::testing::MemoryStore::new();
     /// store.insert_foreign("stock:lock:7", "mine", None);
     /// assert_eq!(store.get("stock:lock:7").as_deref(), Some("mine"));
     /// ```
@@ -92,7 +92,7 @@ impl MemoryStore {
     /// [`ForeignValue`](crate::LockErrorKind::ForeignValue).
     ///
     /// ```
-    /// let store = distlock::MemoryStore::new();
+    /// let store = distlock::testing::MemoryStore::new();
     /// store.insert_foreign("stock:lock:7", "no lock at all", None);
     /// ```
     pub fn insert_foreign(&self, key: &str, value: &str, ttl: Option<Duration>) {
@@ -103,7 +103,7 @@ impl MemoryStore {
     /// this key fails with [`ForeignValue`](crate::LockErrorKind::ForeignValue).
     ///
     /// ```
-    /// let store = distlock::MemoryStore::new();
+    /// let store = distlock::testing::MemoryStore::new();
     /// store.insert_foreign_type("stock:lock:7");
     /// assert_eq!(store.get("stock:lock:7"), None);
     /// ```
@@ -114,7 +114,7 @@ impl MemoryStore {
     /// Removes the value of `key`, as another program could.
     ///
     /// ```
-    /// let store = distlock::MemoryStore::new();
+    /// let store = distlock::testing::MemoryStore::new();
     /// store.insert_foreign("stock:lock:7", "no lock at all", None);
     /// store.remove("stock:lock:7");
     /// assert_eq!(store.get("stock:lock:7"), None);

@@ -17,7 +17,8 @@ use crate::util::instance::is_owner;
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
 /// # use std::time::Duration;
-/// use distlock::{DetachedLock, LockClient, LockKey};
+/// use distlock::tasks::DetachedLock;
+/// use distlock::{LockClient, LockKey};
 /// # let locks = LockClient::in_memory();
 /// # let guard = locks.lock(LockKey::literal("order:7")).acquire().await?;
 ///

@@ -245,7 +245,8 @@ impl Job {
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {
-    /// use distlock::{LockClient, LockKey, TickOutcome};
+    /// use distlock::jobs::TickOutcome;
+    /// use distlock::{LockClient, LockKey};
     ///
     /// # let scheduled_for = std::time::SystemTime::now();
     /// let locks = LockClient::in_memory();

@@ -72,7 +72,8 @@ impl Leader {
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() {
-    /// use distlock::{LeaderState, LockClient, LockKey};
+    /// use distlock::jobs::LeaderState;
+    /// use distlock::{LockClient, LockKey};
     ///
     /// let leader = LockClient::in_memory().leader(LockKey::literal("leader:relay"));
     /// let mut watch = leader.watch();

@@ -77,7 +77,8 @@ impl Rejection {
     }
 
     /// How long to wait before retrying, if known: an estimate of the time in the queue, and at
-    /// most [`LockError::retry_after`], or else one lease. See [the guide](crate::layer#responses).
+    /// most [`LockError::retry_after`], or else one lease. See [the
+    /// guide](crate::guide::routes#responses).
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         if self.is_past_deadline() { None } else { self.error.retry_advice() }

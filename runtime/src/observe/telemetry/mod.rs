@@ -95,7 +95,7 @@ pub(crate) fn body_dropped(name: &Name, lock: &Lock, count: u64) {
             WARN,
             "a locked body was dropped half-way, for example by a client disconnect or a timeout: \
              requests that it already sent may take effect after the next holder has started; to \
-             let it finish, put FinishLayer around the routes or distlock::finish around the call, \
+             let it finish, put FinishLayer around the routes or distlock::tasks::finish around the call, \
              with timeouts outside of it. Further drops under this lock name are only counted",
             "distlock.lock" = name,
             "distlock.key" = lock.key,

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use distlock::{Job, Tick, TickOutcome, WorkOutput};
+use distlock::jobs::{Job, Tick, TickOutcome, WorkOutput};
 
 /// The work of the old store's job. It fails if the run under `new` fails or is skipped.
 async fn tick_in<W: WorkOutput>(

@@ -1,6 +1,7 @@
 use std::time::Duration;
 
-use distlock::{LockClient, LockError, LockErrorKind, LockKey, MemoryStore, distributed_lock};
+use distlock::testing::MemoryStore;
+use distlock::{LockClient, LockError, LockErrorKind, LockKey, distributed_lock};
 
 #[distributed_lock(key = "report", client = locks)]
 async fn write_report(locks: &LockClient) -> Result<(), LockError> {
