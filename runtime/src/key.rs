@@ -102,11 +102,13 @@ impl LockKey {
         self.check()?;
         let bytes = self.text.len() + namespace.map_or(0, |namespace| namespace.len() + 1);
         if bytes > max_bytes {
+            let raise = ", or raise max_key_bytes of the client";
+            let raise = if max_bytes == COMMAND_KEY_BYTES { "" } else { raise };
             return Err(LockError::new(
                 LockErrorKind::InvalidKey,
                 format!(
                     "the key of template {:?} is {bytes} bytes long, but may have at most {max_bytes}: \
-                     use a shorter value, or raise max_key_bytes of the client",
+                     use a shorter value{raise}",
                     Quoted(self.template()),
                 ),
             ));
@@ -319,3 +321,6 @@ pub trait Template {
 fn is_blank(text: &str) -> bool {
     text.chars().all(char::is_whitespace)
 }
+
+/// The `max_key_bytes` of the command `distlock`, whose user cannot raise it.
+pub const COMMAND_KEY_BYTES: usize = 64 * 1024;

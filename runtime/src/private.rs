@@ -37,7 +37,7 @@ pub use crate::client::default_client;
 #[cfg(feature = "redis")]
 pub use crate::client::doctor::redis_servers;
 pub use crate::error::LockError;
-pub use crate::key::{IntoLockKey, KeyBuilder, KeyPart, LockKey, Template};
+pub use crate::key::{COMMAND_KEY_BYTES, IntoLockKey, KeyBuilder, KeyPart, LockKey, Template};
 pub use crate::options::{LockOptions, OnLost, Release};
 pub use crate::scope::{AfterDrop, LastPoll};
 

@@ -4,7 +4,9 @@ use std::env::{self, VarError};
 use std::path::Path;
 use std::sync::OnceLock;
 
-use distlock::{LockClient, LockClientBuilder};
+use distlock::__private::COMMAND_KEY_BYTES;
+use distlock::LockClient;
+use distlock::settings::LockClientBuilder;
 
 use crate::args::StoreArguments;
 use crate::url_file::{VARIABLE as URL, read};
@@ -12,7 +14,7 @@ use crate::url_file::{VARIABLE as URL, read};
 /// A client builder for the configured store.
 pub(crate) fn builder(arguments: &StoreArguments) -> Result<LockClientBuilder, String> {
     // Services may allow longer keys than the default, and people must be able to free those, too.
-    Ok(LockClient::builder().url(url(arguments)?).max_key_bytes(64 * 1024))
+    Ok(LockClient::builder().url(url(arguments)?).max_key_bytes(COMMAND_KEY_BYTES))
 }
 
 /// Rejects a URL that needs features missing from this build, and names them.

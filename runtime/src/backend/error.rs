@@ -107,3 +107,7 @@ impl fmt::Display for StoreError {
 }
 
 impl Error for StoreError {}
+
+/// The advice for missing tables. Both a program and the command print it.
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+pub(super) const MIGRATE: &str = "call LockClient::migrate or run `distlock migrate`";

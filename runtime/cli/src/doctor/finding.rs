@@ -5,7 +5,6 @@ use std::io::{self, IsTerminal, Write, stdout};
 use serde_json::json;
 use unicode_width::UnicodeWidthStr;
 
-use crate::say::for_command;
 use crate::table::width;
 use crate::text::visible;
 
@@ -37,7 +36,7 @@ impl Finding {
     }
 
     pub(super) fn wrong(what: &'static str, text: impl Into<String>) -> Self {
-        Self { what, state: State::Wrong, text: for_command(&text.into()), remedy: None }
+        Self { what, state: State::Wrong, text: text.into(), remedy: None }
     }
 
     pub(super) fn remedy(self, remedy: impl Into<String>) -> Self {

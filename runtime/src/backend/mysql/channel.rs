@@ -11,6 +11,7 @@ use super::config::MysqlConfig;
 use super::connection::Connection;
 use super::row::TextRow;
 use super::step::{PAGE, Step, Tables, random};
+use crate::backend::error::MIGRATE;
 use crate::backend::reporter::Reporter;
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, ListPage, Lock,
@@ -159,9 +160,9 @@ impl Channel for MysqlChannel {
             match (row.number(0).ok_or_else(malformed)?, row.text(1)) {
                 (0, None) if takes => Ok(None),
                 (0, None) => Ok(Some(Issued::Gone)),
-                (0, Some(holder)) if holder == owner => Err(StoreError::permanent(
-                    "the table distlock_tokens is missing its row: call the client's migrate()",
-                )),
+                (0, Some(holder)) if holder == owner => Err(StoreError::permanent(format!(
+                    "the table distlock_tokens is missing its row: {MIGRATE}"
+                ))),
                 (0, Some(holder)) => Ok(Some(Issued::HeldBy(holder))),
                 (token, _) => Ok(Some(Issued::Token(token))),
             }

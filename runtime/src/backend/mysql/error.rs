@@ -3,7 +3,7 @@
 use mysql_async::{DriverError, Error, IoError, ServerError};
 
 use super::config::MysqlConfig;
-use crate::backend::StoreError;
+use crate::backend::error::{MIGRATE, StoreError};
 
 /// Converts an error of the driver, and adds a remedy if one is known.
 pub(super) fn explain(error: &Error, config: &MysqlConfig) -> StoreError {
@@ -57,12 +57,12 @@ fn explain_reply(error: &ServerError, config: &MysqlConfig) -> StoreError {
     match code {
         // No such table, or no such column in it.
         1146 | 1054 => StoreError::permanent(format!(
-            "the database {name} has no distlock tables, or incompatible ones: call the client's \
-             migrate() once, or run its statements ({message})"
+            "the database {name} has no distlock tables, or incompatible ones: \
+             {MIGRATE}, or create them by hand ({message})"
         )),
         _ if is_denied(error) => StoreError::permanent(format!(
             "the database at {name} denies this user a privilege: GRANT SELECT, INSERT, UPDATE, \
-             DELETE on distlock_locks and distlock_tokens, and CREATE for migrate() ({message})"
+             DELETE on distlock_locks and distlock_tokens, and CREATE to migrate ({message})"
         )),
         // The servers give this reply for a wrong password, and also if they miss TLS.
         1045 => StoreError::permanent(format!(

@@ -3,7 +3,7 @@
 use tokio_postgres::Error;
 use tokio_postgres::error::{DbError, SqlState};
 
-use crate::backend::StoreError;
+use crate::backend::error::{MIGRATE, StoreError};
 
 /// Converts an error of signing in to the database `name`, and adds a remedy if one is known.
 pub(super) fn explain_sign_in(error: &Error, name: &str) -> StoreError {
@@ -62,14 +62,13 @@ pub(super) fn explain(error: &Error, name: &str) -> StoreError {
         .contains(code)
     {
         return StoreError::permanent(format!(
-            "the database {name} has no distlock tables, or outdated ones: call the client's \
-             migrate() once ({message})"
+            "the database {name} has no distlock tables, or outdated ones: {MIGRATE} ({message})"
         ));
     }
     if is_denied(error) {
         return StoreError::permanent(format!(
             "postgres at {name} denies this user a privilege: locks need GRANT USAGE ON SCHEMA \
-             distlock, and migrate() needs GRANT CREATE ON DATABASE or to own that schema \
+             distlock, and migrating needs GRANT CREATE ON DATABASE or to own that schema \
              ({message})"
         ));
     }

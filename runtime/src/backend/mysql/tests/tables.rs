@@ -31,7 +31,7 @@ async fn a_database_without_tables_says_what_to_do() {
     let channel = database.backend().open().await.unwrap();
     let error = channel.acquire(&lock("k", "ours"), LEASE).await.unwrap_err();
     assert_eq!(error.kind, StoreErrorKind::Permanent);
-    assert!(error.message.contains("migrate()"), "{error}");
+    assert!(error.message.contains("LockClient::migrate"), "{error}");
 }
 
 /// The rights in the manual are sufficient, and each of them is necessary.

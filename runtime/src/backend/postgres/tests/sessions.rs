@@ -108,7 +108,7 @@ async fn a_database_without_tables_is_refused_and_the_remedy_named() {
     let channel = database.backend().open().await.unwrap();
     let error = channel.acquire(&lock("k", "ours"), LEASE).await.unwrap_err();
     assert_eq!(error.kind, StoreErrorKind::Permanent);
-    assert!(error.message.contains("migrate()"), "{error}");
+    assert!(error.message.contains("LockClient::migrate"), "{error}");
 }
 
 /// Behind a pooler, a client receives grants only if its URL names the server with `direct=`.
