@@ -33,7 +33,7 @@ impl Store {
         }
     }
 
-    /// Whether each key has one Redis master.
+    /// Whether each key has one Redis primary.
     #[cfg(feature = "redis")]
     pub(super) fn is_one_redis(&self) -> bool {
         match self {

@@ -68,8 +68,8 @@ impl RedisChannel {
             fenced_acquires: Arc::default(),
         };
         #[cfg(feature = "sentinel")]
-        if let Some(master) = &server.master {
-            master.add(channel.connection.state(), name.is_some());
+        if let Some(primary) = &server.primary {
+            primary.add(channel.connection.state(), name.is_some());
             re_release::release_again(&channel.connection);
         }
         Ok(Arc::new(channel))
@@ -119,7 +119,7 @@ impl RedisChannel {
         released: fn(&T) -> &Released,
     ) -> BoxFuture<StoreResult<T>> {
         #[cfg(feature = "sentinel")]
-        if self.connection.server.master.is_some() {
+        if self.connection.server.primary.is_some() {
             let (connection, lock) = (Arc::clone(&self.connection), lock.clone());
             return Box::pin(async move {
                 let answer = releasing.await?;
@@ -360,10 +360,10 @@ impl fmt::Debug for RedisChannel {
     }
 }
 
-/// The scripts find another holder without a write, so a former master finds one in stale data.
+/// The scripts find another holder without a write, so a former primary finds one in stale data.
 async fn confirm_losses(connection: &Connection, renewed: &[Renewed]) -> StoreResult<()> {
     if renewed.iter().any(|it| matches!(it, Renewed::Foreign | Renewed::Taken)) {
-        connection.confirm_master().await?;
+        connection.confirm_primary().await?;
     }
     Ok(())
 }

@@ -68,7 +68,7 @@ pub(crate) use self::redisson::tests::RedissonCluster;
 pub(crate) use self::redisson::tests::RedissonServer;
 pub(crate) use self::replicas::ReplicatedBackend;
 
-/// A single server, or the master of a service that sentinels monitor.
+/// A single server, or the primary of a service that sentinels monitor.
 #[derive(Debug)]
 pub(crate) struct RedisBackend {
     server: Arc<Server>,

@@ -1,4 +1,4 @@
-//! Repeats recent releases on a new master, since the old master may not have replicated them.
+//! Repeats recent releases on a new primary, since the old primary may not have replicated them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,13 +22,13 @@ pub(crate) fn remember(
     let epoch = connection.state().epoch();
     if was_ours && !connection.server.recent_releases.add(epoch, lock, claim) {
         let address = connection.address();
-        let text = format!("redis at {address} released the lock, but was no longer the master");
+        let text = format!("redis at {address} released the lock, but was no longer the primary");
         return Err(StoreError::transient(text));
     }
     Ok(())
 }
 
-/// Repeats on a new connection the recent releases of earlier masters. Runs in the background: at
+/// Repeats on a new connection the recent releases of earlier primaries. Runs in the background: at
 /// worst, a lock whose release fails here expires with its lease.
 pub(crate) fn release_again(connection: &Arc<Connection>) {
     let epoch = connection.state().epoch();
@@ -52,7 +52,7 @@ pub(crate) fn release_again(connection: &Arc<Connection>) {
                 locks => release::several(&connection, locks, claim).await.map(drop),
             };
             if answered.is_err() {
-                // Retry on the next connection, which may lead to yet another master.
+                // Retry on the next connection, which may lead to yet another primary.
                 connection.server.recent_releases.put_back(locks, claim);
             }
         }

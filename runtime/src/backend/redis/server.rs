@@ -15,7 +15,7 @@ use super::endpoint::Endpoint;
 use super::found::FoundServer;
 use super::other_holders::OtherHolders;
 #[cfg(feature = "sentinel")]
-use super::sentinel::{MasterWatch, RecentReleases};
+use super::sentinel::{PrimaryWatch, RecentReleases};
 use crate::backend::{StoreResult, StoreWarning};
 use crate::util::mutex::Mutex;
 
@@ -46,9 +46,9 @@ pub(crate) struct Server {
     publishes_sharded: AtomicBool,
     /// What the user has not been told yet.
     warnings: Mutex<Vec<StoreWarning>>,
-    /// Finds the master and watches over it, if sentinels monitor the server.
+    /// Finds the primary and watches over it, if sentinels monitor the server.
     #[cfg(feature = "sentinel")]
-    pub(crate) master: Option<Arc<MasterWatch>>,
+    pub(crate) primary: Option<Arc<PrimaryWatch>>,
     #[cfg(feature = "sentinel")]
     pub(crate) recent_releases: RecentReleases,
 }
@@ -77,7 +77,7 @@ pub(crate) enum Fact {
     Clustered,
     /// It has refused a script that uses keys without declaring them, or would not isolate it.
     DeclaresKeys,
-    /// A `HELLO` reply did not say whether it is a master.
+    /// A `HELLO` reply did not say whether it is a primary.
     HidesRole,
     /// It may be a proxy: it has refused RESP3 or a script with two keys, or calls itself neither
     /// Redis nor Valkey.
@@ -102,12 +102,12 @@ impl Server {
             connect_timeout: config.connect_timeout,
         });
         #[cfg(feature = "sentinel")]
-        let master = match &config.endpoint {
+        let primary = match &config.endpoint {
             Endpoint::Fixed(_) => None,
             Endpoint::Sentinels(sentinels) => {
                 let (sentinels, dialer) = (sentinels.clone(), dialer.clone());
                 let (connect, response) = (config.connect_timeout, config.response_timeout);
-                Some(Arc::new(MasterWatch::new(sentinels, dialer, connect, response)))
+                Some(Arc::new(PrimaryWatch::new(sentinels, dialer, connect, response)))
             }
         };
         Self {
@@ -126,7 +126,7 @@ impl Server {
             publishes_sharded: AtomicBool::new(true),
             warnings: Mutex::default(),
             #[cfg(feature = "sentinel")]
-            master,
+            primary,
             #[cfg(feature = "sentinel")]
             recent_releases: RecentReleases::default(),
         }
@@ -145,8 +145,8 @@ impl Server {
     #[cfg_attr(not(feature = "sentinel"), expect(clippy::unused_async))]
     pub(crate) async fn find(&self) -> StoreResult<FoundServer> {
         #[cfg(feature = "sentinel")]
-        if let Some(master) = &self.master {
-            return master.find().await;
+        if let Some(primary) = &self.primary {
+            return primary.find().await;
         }
         let (info, address) = (self.config.endpoint.info().clone(), Arc::clone(&self.name));
         Ok(FoundServer { info, address, epoch: 0 })

@@ -57,7 +57,7 @@ pub(crate) fn explain(error: &RedisError, address: &str) -> StoreError {
         }
         (code, _) if is_from_replica(error) => {
             let text =
-                format!("redis at {address} is a replica, or a master that was replaced ({code})");
+                format!("redis at {address} is a replica, or a primary that was replaced ({code})");
             return StoreError::declined(text);
         }
         (code, _) if !code.is_empty() => {

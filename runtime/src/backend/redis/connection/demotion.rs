@@ -1,9 +1,9 @@
-//! Notices that the server of an open connection is no longer the master.
+//! Notices that the server of an open connection is no longer the primary.
 //!
-//! A former master keeps its connections. It refuses most requests, and that ends the connection
+//! A former primary keeps its connections. It refuses most requests, and that ends the connection
 //! (see `error::ends_connection`). But it answers reads from stale data, and with
 //! `replica-read-only no` it takes writes too. Such an answer counts only if the server calls
-//! itself a master afterwards.
+//! itself a primary afterwards.
 
 use redis::aio::MultiplexedConnection;
 use redis::{Pipeline, RedisResult, Value};
@@ -12,7 +12,7 @@ use super::greeting::Greeting;
 
 /// Sends `pipeline`, and asks for the server's role in the same write. Returns the replies to
 /// `pipeline`, or the error of a read-only replica.
-pub(super) async fn send_to_master(
+pub(super) async fn send_to_primary(
     redis: &mut MultiplexedConnection,
     mut pipeline: Pipeline,
 ) -> RedisResult<Vec<Value>> {

@@ -100,8 +100,8 @@ mod tests {
 
     #[test]
     fn role_and_mode_are_read() {
-        let master = Greeting::read(&hello("redis", "7.0.15", "standalone", "master"));
-        assert!(!master.is_replica && !master.is_sentinel);
+        let primary = Greeting::read(&hello("redis", "7.0.15", "standalone", "master"));
+        assert!(!primary.is_replica && !primary.is_sentinel);
         assert!(Greeting::read(&hello("redis", "7.0.15", "standalone", "replica")).is_replica);
         assert!(Greeting::read(&hello("redis", "7.0.15", "sentinel", "master")).is_sentinel);
     }

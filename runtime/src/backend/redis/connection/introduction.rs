@@ -22,7 +22,7 @@ use crate::backend::{StoreError, StoreResult, StoreWarning};
 /// The role of a server in replication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ServerRole {
-    Master,
+    Primary,
     Replica,
 }
 
@@ -53,7 +53,7 @@ pub(super) async fn introduce(
     let asked = Questions::new(server, found, dialect);
     if asked.pipeline.is_empty() {
         // The `redis` crate refuses to send that.
-        return Ok(ServerRole::Master);
+        return Ok(ServerRole::Primary);
     }
     let replies = dialed.redis.send_packed_commands(&asked.pipeline, 0, asked.pipeline.len()).await;
     let replies = replies.map_err(|error| hung_up(&error, found, dialect))?;
@@ -136,7 +136,7 @@ pub(super) async fn introduce(
     {
         return Err(error);
     }
-    Ok(ServerRole::Master)
+    Ok(ServerRole::Primary)
 }
 
 impl Questions {

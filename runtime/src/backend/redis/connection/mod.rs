@@ -7,8 +7,9 @@
 //!   sent again after it, would leave a lock that nobody holds. The cluster connection resends.
 //! - Each step has a time limit. The manager reconnects for many seconds outside of its timeout,
 //!   which is longer than a lease may have left.
-//! - A connection that is silent or leads to a former master is given up, and the client is told so
-//!   that it verifies its locks. The manager keeps both kinds, and the Sentinel client asks once.
+//! - A connection that is silent or leads to a former primary is given up, and the client is told
+//!   so that it verifies its locks. The manager keeps both kinds, and the Sentinel client asks
+//!   once.
 
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -68,8 +69,8 @@ enum SendMode {
     /// After `ASKING`, to a cluster node that is importing the slot.
     Asking,
     Plain,
-    /// The reply counts only if the server is still a master after it.
-    ToMaster,
+    /// The reply counts only if the server is still a primary after it.
+    ToPrimary,
 }
 
 /// Why a request got no reply that can be read.
@@ -193,7 +194,7 @@ impl Connection {
         let mut redis = self.redis.clone();
         let replies = Box::pin(async {
             if self.server.is(Fact::WritableAsReplica) && self.tells_role() {
-                return demotion::send_to_master(&mut redis, pipeline.clone()).await;
+                return demotion::send_to_primary(&mut redis, pipeline.clone()).await;
             }
             redis.send_packed_commands(pipeline, 0, pipeline.len()).await
         });
@@ -202,11 +203,11 @@ impl Connection {
     }
 
     /// Fails if the server says that it has become a replica.
-    pub(crate) async fn confirm_master(&self) -> StoreResult<()> {
+    pub(crate) async fn confirm_primary(&self) -> StoreResult<()> {
         if self.tells_role() {
             let under_way = self.state.begin(Role::Harmless)?;
             let mut redis = self.redis.clone();
-            let asking = pin!(demotion::send_to_master(&mut redis, redis::pipe()));
+            let asking = pin!(demotion::send_to_primary(&mut redis, redis::pipe()));
             let reply = under_way.wait(asking).await?;
             self.finish(under_way, reply)?;
         }
@@ -266,7 +267,7 @@ impl Connection {
         now.since(*self.refusing_since.get_or_init(|| now)) >= self.server.config.response_timeout
     }
 
-    /// Whether it can and must be asked if it is a master. A cluster's replicas redirect requests.
+    /// Whether it can and must be asked if it is a primary. A cluster's replicas redirect requests.
     fn tells_role(&self) -> bool {
         self.dialect == Dialect::Resp3 && !self.server.is_routed && !self.server.is(Fact::HidesRole)
     }
@@ -277,7 +278,7 @@ impl Connection {
         }
         let is_doubtful = request.only_reads() || self.server.is(Fact::WritableAsReplica);
         Ok(if is_doubtful && self.tells_role() {
-            SendMode::ToMaster
+            SendMode::ToPrimary
         } else if request.needs_asking {
             SendMode::Asking
         } else {
@@ -355,10 +356,10 @@ impl Connection {
             // Boxed: this is by far the largest part of a request's future, which is moved several
             // times before its first poll.
             SendMode::Plain => Box::pin(redis.send_packed_command(command)).await?,
-            SendMode::ToMaster => {
+            SendMode::ToPrimary => {
                 let mut alone = redis::pipe();
                 alone.add_command(command.clone());
-                let mut replies = Box::pin(demotion::send_to_master(&mut redis, alone)).await?;
+                let mut replies = Box::pin(demotion::send_to_primary(&mut redis, alone)).await?;
                 let nothing = (redis::ErrorKind::UnexpectedReturnType, "only HELLO got a reply");
                 replies.pop().ok_or(nothing)?
             }

@@ -1,4 +1,4 @@
-//! Opening a connection: finding the master, signing in, the introduction, subscribing.
+//! Opening a connection: finding the primary, signing in, the introduction, subscribing.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -34,8 +34,8 @@ pub(crate) struct Opened {
 /// subscribes to `channels` if there are any: each round trip within the connect timeout. The
 /// first of them gets a message for a test, so it should not be one for all clients.
 ///
-/// A host name, such as a Kubernetes service, may lead to the master or to a replica. So if it
-/// has led to a replica and to no master, this retries for up to the connect timeout.
+/// A host name, such as a Kubernetes service, may lead to the primary or to a replica. So if it
+/// has led to a replica and to no primary, this retries for up to the connect timeout.
 pub(crate) async fn open(
     server: &Arc<Server>,
     owner: Arc<dyn Owner>,
@@ -55,14 +55,14 @@ pub(crate) async fn open(
             let at = |address| async move {
                 let opened = attempt(server, found, owner, channels, address).await?;
                 opened.ok_or_else(|| {
-                    replica.get_or_init(|| (Instant::now(), no_master(found))).1.clone()
+                    replica.get_or_init(|| (Instant::now(), no_primary(found))).1.clone()
                 })
             };
             let outcome = first_address(addresses.into_iter().map(at).collect(), limit).await;
             let may_pass = outcome.as_ref().is_err_and(|it| it.kind == StoreErrorKind::Unavailable);
             let outcome = turn.end(outcome);
             let Some((since, error)) = replica.get().filter(|_| may_pass) else { return outcome };
-            // The sentinels name a new master soon, and the caller tries again.
+            // The sentinels name a new primary soon, and the caller tries again.
             if server.follows_sentinels() || since.elapsed() >= limit {
                 return Err(error.clone());
             }
@@ -117,8 +117,8 @@ async fn attempt(
     Ok(Some(Opened { connection, is_subscribed }))
 }
 
-fn no_master(found: &FoundServer) -> StoreError {
-    let text = format!("redis at {} is a replica: there is no master yet", found.address);
+fn no_primary(found: &FoundServer) -> StoreError {
+    let text = format!("redis at {} is a replica: there is no primary yet", found.address);
     StoreError::unavailable(text)
 }
 

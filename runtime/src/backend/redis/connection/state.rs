@@ -120,11 +120,11 @@ impl ConnectionState {
         self.close("it sent an unexpected reply");
     }
 
-    /// Closes the connection if a later failover made `found` the master.
+    /// Closes the connection if a later failover made `found` the primary.
     #[cfg(feature = "sentinel")]
     pub(crate) fn close_if_replaced_by(&self, found: &FoundServer) {
         if found.epoch > self.epoch && found.address != self.address {
-            self.close(&format!("the sentinels now report a different master: {}", found.address));
+            self.close(&format!("the sentinels now report a different primary: {}", found.address));
         }
     }
 

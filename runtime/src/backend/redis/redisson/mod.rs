@@ -25,7 +25,7 @@ pub(super) mod reply;
 #[cfg(test)]
 pub(crate) mod tests;
 
-/// A single server, or the master of a service that sentinels monitor, with Redisson's locks.
+/// A single server, or the primary of a service that sentinels monitor, with Redisson's locks.
 #[derive(Debug)]
 pub(crate) struct RedissonBackend {
     server: Arc<Server>,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use redis::aio::MultiplexedConnection;
 use redis::{ConnectionInfo, RedisError, RedisResult, Value};
 
-use super::service::{Master, Sentinels};
+use super::service::{Primary, Sentinels};
 use crate::backend::redis::command::error;
 use crate::backend::redis::connection::dial::{Dialed, Dialer, Pushes};
 use crate::backend::redis::connection::greeting::field;
@@ -14,7 +14,7 @@ use crate::backend::{StoreError, StoreResult};
 /// The outcome of asking a sentinel.
 #[derive(Clone, Debug)]
 pub(super) enum Report {
-    Master(Master),
+    Primary(Primary),
     /// The sentinel does not monitor the service. Lists the services that it does monitor.
     Unknown(Vec<String>),
     Failed(StoreError),
@@ -37,7 +37,7 @@ impl Sentinels {
                 Err(error) => return Report::Failed(error),
             };
         match ask(&mut connection, &self.service).await {
-            Ok(Some(master)) => Report::Master(master),
+            Ok(Some(primary)) => Report::Primary(primary),
             Ok(None) => Report::Unknown(services(&mut connection).await),
             Err(error) => Report::Failed(explain(&error, sentinel)),
         }
@@ -56,33 +56,34 @@ impl Sentinels {
     }
 }
 
-/// Asks for the master of `service`. `None` if the sentinel does not know the service.
+/// Asks for the primary of `service`. `None` if the sentinel does not know the service.
 pub(super) async fn ask(
     connection: &mut MultiplexedConnection,
     service: &str,
-) -> RedisResult<Option<Master>> {
+) -> RedisResult<Option<Primary>> {
     let mut both = redis::pipe();
-    // During a failover the first command names the new master earlier. The second one has the epoch.
+    // During a failover the first command names the new primary earlier. The second one has the
+    // epoch.
     both.cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(service);
     both.cmd("SENTINEL").arg("MASTER").arg(service);
     let mut replies = connection.send_packed_commands(&both, 0, 2).await?.into_iter();
     let address = replies.next().unwrap_or(Value::Nil).extract_error()?;
     let epoch = replies.next().as_ref().and_then(epoch).unwrap_or(0);
     let Some((host, port)) = redis::from_redis_value(address)? else { return Ok(None) };
-    Ok(Some(Master { host, port, epoch }))
+    Ok(Some(Primary { host, port, epoch }))
 }
 
 /// The services that a sentinel monitors. Empty if the request fails.
 async fn services(connection: &mut MultiplexedConnection) -> Vec<String> {
-    let mut masters = redis::cmd("SENTINEL");
-    masters.arg("MASTERS");
-    let reply = connection.send_packed_command(&masters).await.unwrap_or(Value::Nil);
-    let Value::Array(masters) = reply else { return Vec::new() };
-    masters.iter().filter_map(|master| Some(field(master, "name")?.to_owned())).collect()
+    let mut primaries = redis::cmd("SENTINEL");
+    primaries.arg("MASTERS");
+    let reply = connection.send_packed_command(&primaries).await.unwrap_or(Value::Nil);
+    let Value::Array(primaries) = reply else { return Vec::new() };
+    primaries.iter().filter_map(|primary| Some(field(primary, "name")?.to_owned())).collect()
 }
 
-fn epoch(master: &Value) -> Option<u64> {
-    field(master, "config-epoch")?.parse().ok()
+fn epoch(primary: &Value) -> Option<u64> {
+    field(primary, "config-epoch")?.parse().ok()
 }
 
 fn explain(error: &RedisError, sentinel: &ConnectionInfo) -> StoreError {

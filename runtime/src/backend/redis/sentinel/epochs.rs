@@ -13,11 +13,11 @@ use crate::util::clock::Timestamp;
 #[derive(Debug, Default)]
 pub(super) struct Epochs {
     latest: u64,
-    /// The address of the master of epoch `latest`.
+    /// The address of the primary of epoch `latest`.
     address: Option<Arc<str>>,
     /// The offset added to the sentinels' own epochs.
     raised_by: u64,
-    /// When the sentinels began to report a different master with a lower epoch.
+    /// When the sentinels began to report a different primary with a lower epoch.
     behind_since: Option<Timestamp>,
 }
 
@@ -44,7 +44,7 @@ impl Epochs {
             return self.take(found);
         }
         if self.address.as_ref() == Some(&found.address) {
-            // A lower epoch for the same master means that the sentinels were recreated.
+            // A lower epoch for the same primary means that the sentinels were recreated.
             found.epoch = self.latest;
         } else {
             // The sentinels may not know of the last failover yet, which takes a second or two.
@@ -98,13 +98,13 @@ mod tests {
     }
 
     #[test]
-    fn another_master_by_an_earlier_number_counts_only_after_a_while() {
+    fn another_primary_by_an_earlier_number_counts_only_after_a_while() {
         let mut epochs = Epochs::default();
         assert_eq!(agreed(&mut epochs, "b", 5, 0), 5);
         // The sentinels do not know of the last failover yet.
         assert_eq!(agreed(&mut epochs, "a", 4, 1), 4);
         assert_eq!(agreed(&mut epochs, "b", 5, 2), 5);
-        // The sentinels were recreated with another master.
+        // The sentinels were recreated with another primary.
         assert_eq!(agreed(&mut epochs, "c", 0, 10), 0);
         assert_eq!(agreed(&mut epochs, "c", 0, 15), 6);
         assert_eq!(agreed(&mut epochs, "c", 0, 16), 6);

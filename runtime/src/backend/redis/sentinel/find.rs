@@ -1,4 +1,4 @@
-//! Finding the master: all sentinels are asked at once.
+//! Finding the primary: all sentinels are asked at once.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::backend::redis::found::FoundServer;
 use crate::util::timeout::each_trip_within;
 
 impl Sentinels {
-    /// Asks for the master, with `limit` for each round trip. `newest` is the latest known epoch.
+    /// Asks for the primary, with `limit` for each round trip. `newest` is the latest known epoch.
     pub(crate) async fn find(
         &self,
         dialer: &Dialer,
@@ -40,6 +40,6 @@ impl Sentinels {
                 () = &mut patience, if !tally.is_one_enough() => tally.take_any(),
             }
         }
-        tally.master(self).map(|master| self.found(&master))
+        tally.primary(self).map(|primary| self.found(&primary))
     }
 }

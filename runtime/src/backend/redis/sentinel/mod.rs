@@ -1,9 +1,9 @@
-//! Finds the master of a service through Redis Sentinel, once for each new connection.
+//! Finds the primary of a service through Redis Sentinel, once for each new connection.
 //!
 //! The `redis` crate's Sentinel support asks the sentinels one by one, without a timeout for each,
 //! and trusts the first answer. This module asks all of them at once, waits for a majority and
-//! takes the highest epoch, since a partitioned sentinel may report an old master. `watch` closes
-//! connections to a master that was replaced.
+//! takes the highest epoch, since a partitioned sentinel may report an old primary. `watch` closes
+//! connections to a primary that was replaced.
 
 mod ask;
 mod epochs;
@@ -17,4 +17,4 @@ mod watch;
 pub(crate) use self::recent_releases::RecentReleases;
 pub(crate) use self::service::Sentinels;
 pub(crate) use self::url::read as read_url;
-pub(crate) use self::watch::MasterWatch;
+pub(crate) use self::watch::PrimaryWatch;

@@ -1,9 +1,9 @@
-//! Releases of the last seconds, which the next master may not know of.
+//! Releases of the last seconds, which the next primary may not know of.
 //!
-//! A master that is replaced by a manual failover, or partitioned, keeps answering for a second or
+//! A primary that is replaced by a manual failover, or partitioned, keeps answering for a second or
 //! more after another one was promoted. A lock that was released there in that time would stay on
-//! the new master until its lease ends, with no holder. So recent releases are sent to the new
-//! master again. This cannot end a live hold, since an owner is never used after its release.
+//! the new primary until its lease ends, with no holder. So recent releases are sent to the new
+//! primary again. This cannot end a live hold, since an owner is never used after its release.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub(crate) struct RecentReleases(Mutex<State>);
 struct State {
     /// Oldest first.
     confirmed: VecDeque<Confirmed>,
-    /// The epoch of the latest master that a connection was opened to.
+    /// The epoch of the latest primary that a connection was opened to.
     newest: u64,
     /// The claim of the releases, which is the same for all releases of a client.
     claim: Duration,
@@ -29,14 +29,14 @@ struct State {
 #[derive(Debug)]
 struct Confirmed {
     answered_at: Timestamp,
-    /// The epoch of the master that answered.
+    /// The epoch of the primary that answered.
     epoch: u64,
     lock: Lock,
 }
 
 impl RecentReleases {
-    /// Adds a release that the master of `epoch` confirmed. False if that master has been replaced by now, so
-    /// that the confirmation proves nothing.
+    /// Adds a release that the primary of `epoch` confirmed. False if that primary has been
+    /// replaced by now, so that the confirmation proves nothing.
     pub(crate) fn add(&self, epoch: u64, lock: Lock, claim: Duration) -> bool {
         let now = Clock::Boot.now();
         self.change(now, |recent| {
@@ -53,7 +53,7 @@ impl RecentReleases {
     }
 
     /// Removes and returns the releases confirmed before `epoch`, with their claim. Called when a
-    /// connection to the master of `epoch` has opened.
+    /// connection to the primary of `epoch` has opened.
     pub(crate) fn take_before(&self, epoch: u64) -> (Vec<Lock>, Duration) {
         self.change(Clock::Boot.now(), |recent| {
             recent.newest = recent.newest.max(epoch);
@@ -64,7 +64,7 @@ impl RecentReleases {
         })
     }
 
-    /// Puts back releases that failed at the new master, for the next connection.
+    /// Puts back releases that failed at the new primary, for the next connection.
     pub(crate) fn put_back(&self, locks: &[Lock], claim: Duration) {
         let now = Clock::Boot.now();
         self.change(now, |recent| {
@@ -87,7 +87,7 @@ impl RecentReleases {
 /// Longer than a promotion takes to be noticed.
 const KEPT_FOR: Duration = Duration::from_secs(10);
 /// The maximum number of releases kept. If an older release was not replicated, its lock stays on
-/// the new master until the lease expires.
+/// the new primary until the lease expires.
 const MOST: usize = 1024;
 
 #[cfg(test)]
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_earlier_master_confirmed_is_taken_once() {
+    fn what_an_earlier_primary_confirmed_is_taken_once() {
         let releases = RecentReleases::default();
         for (epoch, owner) in [(1, "a"), (2, "b"), (1, "c")] {
             assert!(releases.add(epoch, lock(owner), Duration::from_secs(1)));
@@ -109,7 +109,7 @@ mod tests {
         assert_eq!(owners(2), ["a", "c"]);
         assert_eq!(owners(2), [""; 0]);
         assert_eq!(owners(3), ["b"]);
-        // The former master confirms a release late: it has to be sent again.
+        // The former primary confirms a release late: it has to be sent again.
         assert!(!releases.add(2, lock("d"), Duration::from_secs(1)));
         assert_eq!(owners(3), [""; 0]);
     }

@@ -27,9 +27,9 @@ pub(crate) struct Sentinels {
     pub(super) sign_in: SignIn,
 }
 
-/// The master of a service, as one sentinel names it.
+/// The primary of a service, as one sentinel names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Master {
+pub(super) struct Primary {
     pub(super) host: String,
     pub(super) port: u16,
     /// The number of the latest failover that the sentinel knows.
@@ -37,7 +37,7 @@ pub(super) struct Master {
 }
 
 impl Sentinels {
-    /// How to sign in at the master.
+    /// How to sign in at the primary.
     pub(crate) fn server(&self) -> &ConnectionInfo {
         &self.server
     }
@@ -46,9 +46,9 @@ impl Sentinels {
         slice::from_ref(&*self.server).iter().chain(self.sentinels.iter())
     }
 
-    /// How to connect to the master.
-    pub(super) fn found(&self, master: &Master) -> FoundServer {
-        let (host, port) = (master.host.clone(), master.port);
+    /// How to connect to the primary.
+    pub(super) fn found(&self, primary: &Primary) -> FoundServer {
+        let (host, port) = (primary.host.clone(), primary.port);
         let addr = match self.server.addr() {
             ConnectionAddr::TcpTls { .. } => {
                 ConnectionAddr::TcpTls { host, port, insecure: false, tls_params: None }
@@ -56,9 +56,9 @@ impl Sentinels {
             _ => ConnectionAddr::Tcp(host, port),
         };
         let service = if self.may_show_password { "***" } else { &self.service };
-        let address = format!("{addr} (the master of {service:?})").into();
+        let address = format!("{addr} (the primary of {service:?})").into();
         let info = ConnectionInfo::clone(&self.server).set_addr(addr);
-        FoundServer { info, address, epoch: master.epoch }
+        FoundServer { info, address, epoch: primary.epoch }
     }
 }
 

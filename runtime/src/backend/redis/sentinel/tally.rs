@@ -1,7 +1,7 @@
-//! Collects the sentinels' answers and picks the master from them.
+//! Collects the sentinels' answers and picks the primary from them.
 
 use super::ask::Report;
-use super::service::{Master, Sentinels};
+use super::service::{Primary, Sentinels};
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 
 /// The answers so far.
@@ -32,20 +32,20 @@ impl Tally {
         self.is_one_enough = true;
     }
 
-    /// Whether no more answers are needed: a majority has named a master, so that at least one of
+    /// Whether no more answers are needed: a majority has named a primary, so that at least one of
     /// them took part in the last failover, or one answer is enough by now. A majority is not
     /// enough while it is behind `newest`, which this client may have learned from the sentinel
     /// that led the failover.
     pub(super) fn is_complete(&self) -> bool {
-        let named = self.masters().count();
-        let up_to_date = self.masters().any(|master| master.epoch >= self.newest);
+        let named = self.primaries().count();
+        let up_to_date = self.primaries().any(|primary| primary.epoch >= self.newest);
         (named > self.asked / 2 && up_to_date) || (self.is_one_enough && named > 0)
     }
 
-    /// The master of the highest epoch, or why there is none.
-    pub(super) fn master(self, sentinels: &Sentinels) -> StoreResult<Master> {
-        if let Some(master) = self.masters().max_by_key(|master| master.epoch) {
-            return Ok(master.clone());
+    /// The primary of the highest epoch, or why there is none.
+    pub(super) fn primary(self, sentinels: &Sentinels) -> StoreResult<Primary> {
+        if let Some(primary) = self.primaries().max_by_key(|primary| primary.epoch) {
+            return Ok(primary.clone());
         }
         if let Some(unknown) = self.unknown(sentinels) {
             return Err(unknown);
@@ -66,7 +66,7 @@ impl Tally {
             StoreErrorKind::Unavailable
         };
         let reasons: Vec<_> = failures.iter().map(|error| &*error.message).collect();
-        let mut text = format!("cannot find the master of {sentinels}");
+        let mut text = format!("cannot find the primary of {sentinels}");
         // Each reason names its sentinel.
         if !sentinels.may_show_password {
             text = format!("{text}: {}", reasons.join("; "));
@@ -74,9 +74,9 @@ impl Tally {
         Err(StoreError::new(kind, text))
     }
 
-    fn masters(&self) -> impl Iterator<Item = &Master> {
+    fn primaries(&self) -> impl Iterator<Item = &Primary> {
         self.reports.iter().filter_map(|report| match report {
-            Report::Master(master) => Some(master),
+            Report::Primary(primary) => Some(primary),
             _ => None,
         })
     }
@@ -107,7 +107,7 @@ mod tests {
         assert!(!tally.is_complete());
         tally.add(named("new", 2));
         assert!(tally.is_complete());
-        assert_eq!(tally.master(&sentinels()).unwrap().host, "new");
+        assert_eq!(tally.primary(&sentinels()).unwrap().host, "new");
     }
 
     #[test]
@@ -118,7 +118,7 @@ mod tests {
         assert!(!tally.is_complete());
         tally.add(named("new", 2));
         assert!(tally.is_complete());
-        assert_eq!(tally.master(&sentinels()).unwrap().host, "new");
+        assert_eq!(tally.primary(&sentinels()).unwrap().host, "new");
     }
 
     #[test]
@@ -136,7 +136,7 @@ mod tests {
         let mut tally = Tally::new(2, 0);
         tally.add(Report::Failed(failure(StoreErrorKind::Unavailable)));
         tally.add(Report::Unknown(vec!["orders".into(), "carts".into()]));
-        let error = tally.master(&sentinels()).unwrap_err();
+        let error = tally.primary(&sentinels()).unwrap_err();
         assert_eq!(error.kind, StoreErrorKind::Permanent);
         assert!(error.message.contains("\"s\"; they monitor: orders, carts"), "{error}");
     }
@@ -150,7 +150,7 @@ mod tests {
         {
             let mut tally = Tally::new(2, 0);
             kinds.into_iter().for_each(|kind| tally.add(Report::Failed(failure(kind))));
-            assert_eq!(tally.master(&sentinels()).unwrap_err().kind, expected);
+            assert_eq!(tally.primary(&sentinels()).unwrap_err().kind, expected);
         }
     }
 
@@ -161,13 +161,13 @@ mod tests {
         for answer in [Report::Failed(unreachable), Report::Unknown(vec!["orders".into()])] {
             let mut tally = Tally::new(1, 0);
             tally.add(answer);
-            let error = tally.master(&sentinels).unwrap_err();
+            let error = tally.primary(&sentinels).unwrap_err();
             assert!(!error.message.contains("secret"), "{error}");
         }
     }
 
     fn named(host: &str, epoch: u64) -> Report {
-        Report::Master(Master { host: host.to_owned(), port: 1, epoch })
+        Report::Primary(Primary { host: host.to_owned(), port: 1, epoch })
     }
 
     fn failure(kind: StoreErrorKind) -> StoreError {

@@ -1,11 +1,11 @@
-//! Polls the sentinels while connections are open, and closes connections to a replaced master.
+//! Polls the sentinels while connections are open, and closes connections to a replaced primary.
 //!
-//! A master that dies closes its connections. But after a manual failover the old master keeps
-//! serving for some seconds until it is demoted, and a master that is cut off from the sentinels
-//! but not from us keeps serving until they reach it again. Both grant locks that the new master
+//! A primary that dies closes its connections. But after a manual failover the old primary keeps
+//! serving for some seconds until it is demoted, and a primary that is cut off from the sentinels
+//! but not from us keeps serving until they reach it again. Both grant locks that the new primary
 //! grants too. So each sentinel is asked as soon as it announces a promotion, and also once a
-//! second, since announcements may be missed or forbidden. When a sentinel reports another master
-//! with a later epoch, which takes a majority vote, connections to the old master are closed. If
+//! second, since announcements may be missed or forbidden. When a sentinel reports another primary
+//! with a later epoch, which takes a majority vote, connections to the old primary are closed. If
 //! all sentinels are unreachable, `min-replicas-to-write` on the servers helps.
 
 use std::pin::pin;
@@ -28,14 +28,14 @@ use crate::util::clock::Clock;
 use crate::util::mutex::Mutex;
 use crate::util::timeout::{each_trip_within, within};
 
-/// Tracks the master of a client's service.
+/// Tracks the primary of a client's service.
 #[derive(Debug)]
-pub(crate) struct MasterWatch {
+pub(crate) struct PrimaryWatch {
     sentinels: Sentinels,
     dialer: Dialer,
     connect_timeout: Duration,
     response_timeout: Duration,
-    /// The open connections to masters.
+    /// The open connections to primaries.
     connections: Mutex<Vec<Weak<ConnectionState>>>,
     epochs: Mutex<Epochs>,
     /// Whether tasks on the driver's runtime, which is always polled, ask the sentinels.
@@ -47,11 +47,11 @@ pub(crate) struct MasterWatch {
 
 /// State shared by the polling tasks, of which there is one per sentinel.
 struct Asking {
-    watch: Arc<MasterWatch>,
+    watch: Arc<PrimaryWatch>,
     by_driver: bool,
 }
 
-impl MasterWatch {
+impl PrimaryWatch {
     pub(crate) fn new(
         sentinels: Sentinels,
         dialer: Dialer,
@@ -70,7 +70,7 @@ impl MasterWatch {
         }
     }
 
-    /// Asks the sentinels for the master.
+    /// Asks the sentinels for the primary.
     pub(crate) async fn find(&self) -> StoreResult<FoundServer> {
         let latest = self.epochs.lock().latest_of_sentinels();
         let mut found = self.sentinels.find(&self.dialer, self.connect_timeout, latest).await?;
@@ -146,9 +146,9 @@ impl Asking {
             each_trip_within(watch.connect_timeout, pin!(connecting)).await??;
         while self.is_needed() {
             let asking = ask(&mut connection, &watch.sentinels.service);
-            let master = within(watch.response_timeout, pin!(asking)).await?.ok()??;
-            let mut found = watch.sentinels.found(&master);
-            // Record the epoch before closing, so that a reconnect does not go to the old master.
+            let primary = within(watch.response_timeout, pin!(asking)).await?.ok()??;
+            let mut found = watch.sentinels.found(&primary);
+            // Record the epoch before closing, so that a reconnect does not go to the old primary.
             watch.epochs.lock().hear(&mut found);
             for connection in watch.open_connections() {
                 connection.close_if_replaced_by(&found);
