@@ -21,9 +21,8 @@ mod values;
 
 use proc_macro::TokenStream;
 
-/// Runs a function for one caller at a time, per key, across all instances.
-///
-/// See `distlock::distributed_lock`.
+/// `key` names the function's lock, `wait` limits the wait for it, and `lease` is how long the lock
+/// outlasts a crash.
 #[proc_macro_attribute]
 pub fn distributed_lock(args: TokenStream, item: TokenStream) -> TokenStream {
     attribute::distributed_lock(&args.into(), &item.into()).into()

@@ -125,15 +125,15 @@ pub use {
 
 /// Runs a function for one caller at a time, per key, across all instances.
 ///
+/// **[The attribute's page](guide::attribute)** has all [arguments](guide::attribute#arguments) and
+/// the [return types](guide::attribute#return-types).
+///
 /// ```
 /// #[distlock::distributed_lock(key = "stock:lock:<sku_id>", wait = "3s", lease = "10s")]
 /// async fn deduct(sku_id: u64) -> Result<bool, distlock::LockError> {
 ///     Ok(sku_id > 0) // Read, decide, write: nobody else does it for this SKU now.
 /// }
 /// ```
-///
-/// **[The attribute's page](guide::attribute)** has the [arguments](guide::attribute#arguments) and
-/// the [return types](guide::attribute#return-types).
 ///
 #[cfg(feature = "macros")]
 pub use distlock_macros::distributed_lock;
