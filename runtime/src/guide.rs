@@ -20,7 +20,7 @@ pub mod attribute {}
 /// [`HeldLock`](crate::HeldLock).
 ///
 #[doc = include_str!("links.md")]
-#[cfg_attr(any(not(doctest), feature = "blocking"), doc = include_str!("../docs/by-hand.md"))]
+#[doc = include_str!("../docs/by-hand.md")]
 pub mod by_hand {}
 
 // A page of earlier releases, whose text is now in `stores` and `guarantees`.
@@ -148,7 +148,7 @@ pub mod metrics {}
 /// Locks in a MariaDB or MySQL database: tables, permissions, failover.
 ///
 #[doc = include_str!("links.md")]
-#[cfg_attr(any(not(doctest), feature = "mysql"), doc = include_str!("../docs/mysql.md"))]
+#[doc = include_str!("../docs/mysql.md")]
 pub mod mysql {}
 
 /// Calling locked code from locked code, and spawning tasks there:
@@ -185,7 +185,7 @@ pub mod page {}
 /// Locks in a PostgreSQL database: URLs, tables, permissions, poolers, failovers.
 ///
 #[doc = include_str!("links.md")]
-#[cfg_attr(any(not(doctest), feature = "postgres"), doc = include_str!("../docs/postgres.md"))]
+#[doc = include_str!("../docs/postgres.md")]
 pub mod postgres {}
 
 /// Redlock on a quorum of Redis servers, and waiting for replicas.
@@ -203,7 +203,7 @@ pub mod recipes {}
 /// Locks in Redis or Valkey: URLs, permissions, Sentinel, proxies, versions.
 ///
 #[doc = include_str!("links.md")]
-#[cfg_attr(any(not(doctest), feature = "redis"), doc = include_str!("../docs/redis.md"))]
+#[doc = include_str!("../docs/redis.md")]
 pub mod redis {}
 
 /// Locking routes of axum and services of tonic: [`layer`](crate::layer).
@@ -228,7 +228,7 @@ pub mod stock {}
 /// Choosing a store and connecting to it: URLs, features, failovers, TLS, and locks in files.
 ///
 #[doc = include_str!("links.md")]
-#[cfg_attr(any(not(doctest), feature = "tls"), doc = include_str!("../docs/stores.md"))]
+#[doc = include_str!("../docs/stores.md")]
 pub mod stores {}
 
 /// Testing your code: [races](crate::testing::race_rounds), [`MemoryStore`](crate::MemoryStore) and a drill.

@@ -263,11 +263,14 @@ async fn the_documented_rights_are_enough() {
     assert!(!is_first, "the server takes no documented line");
 }
 
-/// The ACL lines in the manual, starting with the line for the newest servers.
+/// The ACL line in the manual, and then the same without what the manual leaves out on Redis 6.2.
 fn documented_rights() -> Vec<Vec<&'static str>> {
     let docs = include_str!("../../../../docs/cluster.md");
-    let lines = docs.lines().filter_map(|line| line.strip_prefix("ACL SETUSER app on >password "));
-    lines.map(|line| line.split(' ').collect()).collect()
+    let line = docs.lines().find_map(|line| line.strip_prefix("ACL SETUSER app on >password "));
+    let all: Vec<_> = line.unwrap().split(' ').collect();
+    let left_out = docs.lines().find(|line| line.starts_with("On Redis 6.2")).unwrap();
+    let older = all.iter().copied().filter(|right| !left_out.contains(&format!("`{right}`")));
+    vec![all.clone(), older.collect()]
 }
 
 #[tokio::test]
