@@ -43,7 +43,16 @@ macro_rules! event {
     };
 }
 
-// After the macro, which it uses.
+/// Whether the [`Burst`] of this place allows one more event. `$summary` reports the others, with
+/// their number in `$field`.
+macro_rules! within_limit {
+    ($level:ident, $summary:literal, $field:literal) => {{
+        static BURST: Burst = Burst::new();
+        BURST.allows(|more| event!($level, $summary, $field = more))
+    }};
+}
+
+// After `event!`, which it uses.
 mod duties;
 pub(crate) use self::duties::*;
 
@@ -61,7 +70,6 @@ pub(crate) fn released(lock: &Lock) {
 
 /// A hold ended before its release.
 pub(crate) fn ended(lock: &Lock, end: Loss) {
-    static LOST: Burst = Burst::new();
     if end == Loss::ShutDown {
         event!(
             INFO,
@@ -76,7 +84,7 @@ pub(crate) fn ended(lock: &Lock, end: Loss) {
         Loss::Limit => "held for max_hold",
         Loss::ShutDown | Loss::Taken => "the store no longer has this owner",
     };
-    if LOST.allows(|more| event!(WARN, "more locks were lost", "distlock.locks" = more)) {
+    if within_limit!(WARN, "more locks were lost", "distlock.locks") {
         event!(
             WARN,
             "lock lost",
@@ -106,10 +114,7 @@ pub(crate) fn body_dropped(name: &Name, lock: &Lock, count: u64) {
 
 /// A hold lasts for many times longer than `usual` for its name.
 pub(crate) fn overlong(lock: &Lock, held: Duration, usual: Duration) {
-    static OVERLONG: Burst = Burst::new();
-    if OVERLONG.allows(|more| {
-        event!(WARN, "more locks are held for far longer than usual", "distlock.locks" = more);
-    }) {
+    if within_limit!(WARN, "more locks are held for far longer than usual", "distlock.locks") {
         event!(
             WARN,
             "lock held for far longer than usual",
@@ -174,11 +179,8 @@ pub(crate) fn renewal_failed(locks: usize, error: &StoreError) {
 
 /// A release got an error or no answer, and is repeated in the background.
 pub(crate) fn release_unanswered(lock: &Lock, error: &StoreError) {
-    static UNANSWERED: Burst = Burst::new();
     metrics::release_failed("unanswered");
-    if !UNANSWERED.allows(|more| {
-        event!(WARN, "more releases got no answer, or were refused", "distlock.releases" = more);
-    }) {
+    if !within_limit!(WARN, "more releases got no answer, or were refused", "distlock.releases") {
         return;
     }
     if error.cause == Cause::Server || error.kind == StoreErrorKind::Permanent {
@@ -202,11 +204,8 @@ pub(crate) fn release_unanswered(lock: &Lock, error: &StoreError) {
 
 /// A release found the lock already gone, so the body may have overlapped with another holder.
 pub(crate) fn release_found_gone(lock: &Lock) {
-    static GONE: Burst = Burst::new();
     metrics::release_failed("gone");
-    if GONE.allows(|more| {
-        event!(WARN, "more locks were gone at their release", "distlock.locks" = more);
-    }) {
+    if within_limit!(WARN, "more locks were gone at their release", "distlock.locks") {
         event!(
             WARN,
             "the lock was already lost when it was released",
@@ -218,10 +217,7 @@ pub(crate) fn release_found_gone(lock: &Lock) {
 
 /// A body runs without its lock, because the store is unavailable and the caller allows that.
 pub(crate) fn runs_unlocked(error: &LockError) {
-    static UNLOCKED: Burst = Burst::new();
-    if UNLOCKED.allows(|more| {
-        event!(WARN, "more calls ran without their lock", "distlock.calls" = more);
-    }) {
+    if within_limit!(WARN, "more calls ran without their lock", "distlock.calls") {
         event!(
             WARN,
             "running without the lock: the store is unavailable",
@@ -233,16 +229,12 @@ pub(crate) fn runs_unlocked(error: &LockError) {
 /// A fallback or a response takes the place of `error`, so the program may never see it. Logs those
 /// that no retry cures, except for losses, which have a warning of their own.
 pub(crate) fn error_replaced(error: &LockError) {
-    // Two limits, so that a flood of bad input cannot hide a mistake.
-    static MISTAKES: Burst = Burst::new();
-    static OTHERS: Burst = Burst::new();
     let lock = error.lock().unwrap_or("unnamed");
     // A `ShutDown` without a name has stopped a body that had its lock.
     let is_refusal = error.lock().is_some();
+    // Two limits, so that a flood of bad input cannot hide a mistake.
     if error.is_mistake() {
-        if MISTAKES.allows(|more| {
-            event!(ERROR, "more calls could not take their lock", "distlock.calls" = more);
-        }) {
+        if within_limit!(ERROR, "more calls could not take their lock", "distlock.calls") {
             event!(
                 ERROR,
                 "a call cannot take its lock until this error is fixed, so its work was skipped",
@@ -252,9 +244,7 @@ pub(crate) fn error_replaced(error: &LockError) {
         }
     } else if is_refusal
         && matches!(error.kind(), LockErrorKind::InvalidKey | LockErrorKind::ShutDown)
-        && OTHERS.allows(|more| {
-            event!(WARN, "more calls could not ask for their lock", "distlock.calls" = more);
-        })
+        && within_limit!(WARN, "more calls could not ask for their lock", "distlock.calls")
     {
         event!(
             WARN,
