@@ -9,15 +9,8 @@ use std::fmt;
 ///
 /// No lock can stop a write that arrives after somebody else got the lock, such as that of a
 /// process that was frozen. The storage can, if each holder stamps the row with its token **before
-/// it reads**, and writes only while the row has that stamp:
-///
-/// ```sql
-/// UPDATE stock SET fence = $2 WHERE sku_id = $1 AND fence <= $2 RETURNING items;
-/// UPDATE stock SET items = $3 WHERE sku_id = $1 AND fence = $2;
-/// ```
-///
-/// If either changes no row, a later holder was there, and the work is not done. See [the
-/// rules](crate::guide::fencing), with the form for MySQL, and [the recipes](crate::guide::recipes).
+/// it reads**, and writes only while the row has that stamp. [The manual](crate::guide::fencing) has
+/// the statements, and the rules.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {

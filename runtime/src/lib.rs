@@ -167,9 +167,7 @@ macro_rules! lock_key {
 /// one lock. `key` takes exactly the same type, here `&u64` (for `as str` a `&str`, for `as uuid` a
 /// `&uuid::Uuid`), so the attribute and the route always build the same key from the same value.
 ///
-/// The settings are `wait`, `lease`, `max_hold`, `fencing`, `max_holders`, `max_waiters`,
-/// `min_hold`, `on_lost`, `reentrant`, `release`, `retry_errors`, `shared` and `strict`, as in
-/// [the attribute](guide::attribute).
+/// It takes all [options](guide::options) of a lock but `name`, written as in the attribute.
 ///
 /// ```
 /// use distlock::{LockClient, LockError, distributed_lock, lock_template};

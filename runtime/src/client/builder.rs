@@ -170,21 +170,8 @@ impl LockClientBuilder {
     /// `ask` and its future **must not block**, because they also run on the thread that renews the
     /// client's locks. Move blocking work to `tokio::task::spawn_blocking`.
     ///
-    /// Defaults to user and password of the URL.
-    ///
-    /// ```no_run
-    /// # fn main() -> Result<(), distlock::LockError> {
-    /// # async fn new_token() -> Result<String, std::io::Error> { Ok(String::new()) }
-    /// use distlock::LockClient;
-    /// use distlock::settings::Credentials;
-    ///
-    /// let locks = LockClient::builder()
-    ///     .url("redis://redis.example/")
-    ///     .credentials(|| async { Ok(Credentials::new("app", new_token().await?)) })
-    ///     .build()?;
-    /// # Ok(())
-    /// # }
-    /// ```
+    /// Defaults to user and password of the URL. [The manual](crate::guide::stores#passwords) has an
+    /// example.
     pub fn credentials<F, C>(mut self, ask: F) -> Self
     where
         F: Fn() -> C + Send + Sync + 'static,
@@ -433,10 +420,7 @@ impl LockClientBuilder {
 
     /// Sets how many replicas of the Redis server (in a cluster, of the key's node) must
     /// acknowledge each acquire and renewal. If this covers every replica that can be promoted, a
-    /// failover loses no lock; see [the manual](crate::guide::quorum) for the guarantees with
-    /// fewer. It costs one more connection per runtime (in a cluster, to each node), and adds the
-    /// replication delay to each acquire and renewal. If the replicas do not acknowledge in time,
-    /// the acquire fails, or the lock is lost at its deadline.
+    /// failover loses no lock. See [the costs and limits](crate::guide::quorum#waiting-for-replicas).
     ///
     /// Defaults to 0: the client does not wait for replicas.
     pub fn min_replicas(mut self, min_replicas: u32) -> Self {

@@ -7,14 +7,8 @@ use crate::state::{ClientState, Duties};
 impl LockClient {
     /// Stops this client's [jobs](Self::job) and [leaders](Self::leader) from starting new work, so
     /// that other instances take over. Call it as soon as the process is told to stop. It cannot be
-    /// undone. See [the guide](crate::guide::shutdown).
-    ///
-    /// - A job claims no more ticks. A tick whose claim is granted or in flight runs as usual. Then
-    ///   the job's `run` returns `Ok`.
-    /// - A standby leaves the election, and its `run` returns `Ok`. A leader keeps its term until
-    ///   [`shutdown`](Self::shutdown), and does not rejoin the election if the term ends earlier.
-    /// - All other calls get their locks as before, and no work is told to
-    ///   [stop](crate::HeldLock::stopping).
+    /// undone. [Work that has begun goes on](crate::guide::shutdown#what-drain-does), and all other
+    /// calls get their locks as before.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), distlock::LockError> {

@@ -14,15 +14,10 @@ use crate::state::{ClientState, LockTable};
 impl LockClient {
     /// Shuts the client down gracefully. No more locks are granted, waiters get `ShutDown`, and
     /// holders have `deadline` to finish, as [`stopping`](crate::HeldLock::stopping) tells them.
-    /// [Leaders](Self::leader) and [jobs](Self::job) end. Locks still held after that are marked
-    /// lost: their bodies are dropped, their calls return `ShutDown`, and the locks are released.
-    /// Guards and bodies with [`OnLost::Signal`](crate::OnLost::Signal) are not cancelled, so their
-    /// locks only stop being renewed.
+    /// Bodies that still run then are dropped. It returns when the store has confirmed all releases,
+    /// or at most one second after the deadline. [The manual](crate::guide::shutdown#what-shutdown-does)
+    /// has the steps, and what becomes of guards, leaders and jobs.
     ///
-    /// It first calls [`drain`](Self::drain), and waits up to half of `deadline` for jobs that have
-    /// claimed a tick to acquire their locks.
-    ///
-    /// Returns when the store has confirmed all releases, or at most one second after the deadline.
     /// Until the deadline, it also waits for queued log events to reach your subscriber.
     /// Calling it again is harmless. If an abandoned acquire may still reach the store, the client
     /// keeps releasing that lock for one lease, as long as the process lives.

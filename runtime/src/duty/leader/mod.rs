@@ -89,13 +89,9 @@ impl Leader {
 
     /// Waits indefinitely until this instance is elected, and runs `work` once in each term.
     ///
-    /// | when | then |
-    /// |---|---|
-    /// | the lock is lost | the work is dropped, and this instance rejoins the election after a backoff |
-    /// | the work returns an error, or panics | that is logged, the lock is released, and this instance rejoins the election after a backoff |
-    /// | the work returns otherwise | the lock is released, and the call returns `Ok` |
-    /// | the client [drains](LockClient::drain) | the current term continues, and the call returns `Ok` when it ends |
-    /// | the client is [shut down](LockClient::shutdown) | [`stopping`](crate::HeldLock::stopping) tells the work, which has until the deadline to end. Then the lock is released, and the call returns `Ok` |
+    /// After a lost lock, or an error or a panic of the work, it rejoins the election. It returns
+    /// `Ok` when a term [ends otherwise](crate::guide::leader#how-a-term-ends), and leaves the
+    /// election once the client [drains](LockClient::drain).
     ///
     /// # Cancel safety
     ///
