@@ -44,7 +44,7 @@ async fn each_is_counted_and_the_first_of_a_name_logged_with_the_remedy() {
     let told = about("dropped half-way");
     let [stock, cache] = &told[..] else { panic!("{told:?}") };
     assert!(stock.contains("distlock.lock=stock:<sku_id>"), "{stock}");
-    assert!(stock.contains("FinishLayer") && stock.contains("distlock::finish"), "{stock}");
+    assert!(stock.contains("FinishLayer") && stock.contains("tasks::finish"), "{stock}");
     assert!(cache.contains("distlock.lock=cache"), "{cache}");
 }
 
