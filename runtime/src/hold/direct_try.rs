@@ -74,7 +74,7 @@ impl<'a> DirectTry<'a> {
                 Err(refusal) => refusal,
             };
             // The connection may have closed long ago, while its runtime was not polled, or lead to
-            // a former master. The store itself may be fine, so retry on a new connection.
+            // a former primary. The store itself may be fine, so retry on a new connection.
             if self.failed_on.as_ref().is_some_and(|channel| !channel.is_open())
                 && !self.is_worth_waiting(&refusal)
                 && mem::take(&mut may_reconnect)
