@@ -55,7 +55,7 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - run: cargo run --example oversell
+      - run: cargo run -p distlock-examples --example oversell
       # With the system's bash 3.2, even if Homebrew has a newer one.
       - run: /bin/bash tests/run
 
@@ -65,5 +65,5 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - run: cargo run --example oversell
-      - run: cargo build --examples --all-features
+      - run: cargo run -p distlock-examples --example oversell
+      - run: cargo build -p distlock-examples --examples --all-features

@@ -27,6 +27,7 @@ fn promtool(arguments: &[&str], rules: &Path) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "full"), ignore = "needs promtool, and --features full")]
 fn promtool_sees_alerts_raised_when_they_should_be() {
     promtool(&["test", "rules"], &file("alerts_test.yml"));
 }
@@ -50,6 +51,7 @@ fn texts(value: &Value) -> Vec<&str> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "full"), ignore = "needs promtool, and --features full")]
 fn promtool_accepts_the_queries_of_the_dashboard() {
     let dashboard: Value = serde_json::from_str(&read("dashboard.json")).unwrap();
     let targets = dashboard["panels"].as_array().unwrap().iter().flat_map(|panel| {

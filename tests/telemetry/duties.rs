@@ -212,6 +212,7 @@ async fn job_tells_of_a_wrong_password_at_its_start_and_goes_on() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "postgres"), ignore = "needs --features postgres")]
 async fn job_tells_of_a_missing_migration_on_postgres_at_its_start_and_goes_on() {
     if testkit::ran_in_own_process() {
         return;

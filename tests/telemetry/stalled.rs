@@ -23,12 +23,14 @@ async fn blocked_subscriber_costs_no_lock_on_redis() {
 
 /// The crate `h2` logs each frame.
 #[tokio::test]
+#[cfg_attr(not(feature = "etcd"), ignore = "needs --features etcd")]
 async fn blocked_subscriber_costs_no_lock_on_etcd() {
     blocked_subscriber_costs_no_lock("etcd").await;
 }
 
 /// The session has a thread of its own, on which `zookeeper-client` logs.
 #[tokio::test]
+#[cfg_attr(not(feature = "zookeeper"), ignore = "needs --features zookeeper")]
 async fn blocked_subscriber_costs_no_lock_on_zookeeper() {
     blocked_subscriber_costs_no_lock("zookeeper").await;
 }

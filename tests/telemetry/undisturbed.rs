@@ -21,11 +21,13 @@ fn layer_finds_the_current_span_beside_a_client_of_redis() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "postgres"), ignore = "needs --features postgres")]
 fn layer_finds_the_current_span_beside_a_client_of_postgres() {
     layer_finds_the_current_span("postgres");
 }
 
 #[test]
+#[cfg_attr(not(feature = "mysql"), ignore = "needs --features mysql")]
 fn layer_finds_the_current_span_beside_a_client_of_mysql() {
     layer_finds_the_current_span("mysql");
 }
@@ -54,6 +56,7 @@ fn layer_finds_the_current_span(store: &str) {
 
 /// `tracing_subscriber::fmt::init` installs such a bridge from the crate `log`.
 #[test]
+#[cfg_attr(not(feature = "postgres"), ignore = "needs --features postgres")]
 fn postgres_queries_that_are_logged_on_the_driver_do_not_reach_the_subscriber() {
     struct Bridge;
 

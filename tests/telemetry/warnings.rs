@@ -229,6 +229,7 @@ async fn loss_that_detach_notices_before_the_watchdog_is_told() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "postgres"), ignore = "needs --features postgres")]
 fn schema_in_a_postgres_url_is_told_to_separate_no_locks() {
     if testkit::ran_in_own_process() {
         return;

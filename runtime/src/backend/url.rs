@@ -402,6 +402,15 @@ mod tests {
 
     /// Puts unencoded passwords, generated from a fixed seed, into each form of URL.
     #[test]
+    #[cfg_attr(
+        not(all(
+            feature = "etcd",
+            feature = "mysql",
+            feature = "postgres",
+            feature = "zookeeper"
+        )),
+        ignore = "needs every driver: --all-features"
+    )]
     fn nothing_that_a_client_says_of_its_url_shows_a_part_of_a_password() {
         let passwords = "(1|1/)?(zq|zq|zq|[/?=&]|[/?=&]|[@:,]|[#%+;\\[\\] ]|[?&]protocol=){1,8}";
         let passwords = proptest::string::string_regex(passwords).unwrap();

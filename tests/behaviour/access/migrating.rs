@@ -28,11 +28,13 @@ async fn migration_is_retried_within_wait(store: &str) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "postgres"), ignore = "needs --features postgres")]
 async fn migration_is_retried_within_wait_on_postgres() {
     migration_is_retried_within_wait("postgres").await;
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "mysql"), ignore = "needs --features mysql")]
 async fn migration_is_retried_within_wait_on_mysql() {
     migration_is_retried_within_wait("mysql").await;
 }

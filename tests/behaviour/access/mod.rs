@@ -1,8 +1,10 @@
 //! Reaching a store: names, connections, TLS, accounts, and what stays secret.
 
+pub(crate) mod accounts;
 mod connecting;
 mod migrating;
 mod names;
+#[cfg(all(feature = "mysql", feature = "postgres"))]
 mod providers;
 mod renewal_connection;
 mod restricted;

@@ -16,19 +16,21 @@ use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED, SOON, begun, litera
 macro_rules! on_each_store {
     ($($store:ident),*) => {$(
         mod $store {
-            #[test]
-            fn connect_opens_the_connection_for_renewals() {
-                super::connect_opens_the_connection_for_renewals(stringify!($store));
-            }
+            testkit::on_store! { $store:
+                #[test]
+                fn connect_opens_the_connection_for_renewals() {
+                    super::connect_opens_the_connection_for_renewals(stringify!($store));
+                }
 
-            #[test]
-            fn renewals_borrow_the_connection_of_a_caller() {
-                super::renewals_borrow_the_connection_of_a_caller(stringify!($store));
-            }
+                #[test]
+                fn renewals_borrow_the_connection_of_a_caller() {
+                    super::renewals_borrow_the_connection_of_a_caller(stringify!($store));
+                }
 
-            #[test]
-            fn connect_timeout_bounds_each_round_trip() {
-                super::connect_timeout_bounds_each_round_trip(stringify!($store));
+                #[test]
+                fn connect_timeout_bounds_each_round_trip() {
+                    super::connect_timeout_bounds_each_round_trip(stringify!($store));
+                }
             }
         }
     )*};
@@ -102,6 +104,7 @@ async fn full_cluster_renews_on_the_connection_of_a_caller() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "postgres"), ignore = "needs --features postgres")]
 fn postgres_renews_through_the_pooler_while_the_direct_host_is_down() {
     let scene = Scene::start("postgres");
     for fault in [Proxy::refuse, Proxy::blackhole] {

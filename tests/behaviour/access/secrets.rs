@@ -4,6 +4,7 @@ use distlock::LockClient;
 
 /// Such a character ends the login early, so that the rest looks like a host, a path or a setting.
 #[tokio::test]
+#[cfg_attr(not(feature = "full"), ignore = "needs every driver: --features full")]
 async fn password_that_is_not_percent_encoded_is_never_shown() {
     let mut leaks = Vec::new();
     for (scheme, rest) in [
@@ -36,6 +37,7 @@ async fn password_that_is_not_percent_encoded_is_never_shown() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "postgres"), ignore = "needs --features postgres")]
 fn password_among_the_settings_is_not_shown() {
     for url in [
         "postgres://h1/shop?user=app&password=hunter@sesame",
@@ -57,6 +59,10 @@ fn connection_string_that_is_no_url_is_not_shown() {
 }
 
 #[test]
+#[cfg_attr(
+    not(all(feature = "mysql", feature = "zookeeper")),
+    ignore = "needs --features mysql,zookeeper"
+)]
 fn store_without_tls_refuses_certificates() {
     for url in ["mysql://h1/shop", "zookeeper://h1/locks"] {
         let builder = || LockClient::builder().url(url);
@@ -68,6 +74,7 @@ fn store_without_tls_refuses_certificates() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "zookeeper"), ignore = "needs --features zookeeper")]
 fn store_without_accounts_refuses_credentials() {
     let ask = || async { Ok(distlock::Credentials::password("sesame")) };
     let builder = LockClient::builder().url("zookeeper://h1/locks").credentials(ask);

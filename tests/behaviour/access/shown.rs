@@ -14,6 +14,7 @@ use testkit::{
 };
 use tower::ServiceExt;
 
+use crate::access::accounts::{as_app, shop, with_users};
 use crate::access::tls::{Authority, TlsServer};
 use crate::common::{LONG, LockText, literal, ms};
 use crate::logged;
@@ -110,6 +111,7 @@ async fn sentinel_shows_no_password() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "postgres"), ignore = "needs --features postgres")]
 async fn postgres_shows_no_password() {
     if ran_in_own_process() {
         return;
@@ -127,19 +129,20 @@ async fn postgres_shows_no_password() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "mysql"), ignore = "needs --features mysql")]
 async fn mysql_shows_no_password() {
     if ran_in_own_process() {
         return;
     }
     let server = MariadbServer::start();
-    let url =
-        crate::stores::mysql::as_app(&crate::stores::mysql::shop(&server, "shop").await, "app");
+    let url = as_app(&shop(&server, "shop").await, "app");
     let mut others = mistaken(&url);
     others.push(url.replace("/shop", &format!("/shop&password={MARKER}")));
     assert_nothing_shows(patient(&url), &others, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "etcd"), ignore = "needs --features etcd")]
 async fn etcd_shows_no_password_or_token() {
     if ran_in_own_process() {
         return;
@@ -148,7 +151,7 @@ async fn etcd_shows_no_password_or_token() {
     let key = folder.path().join("key");
     fs::write(&key, "a key that signs tokens").unwrap();
     let tokens = format!("jwt,sign-method=HS256,priv-key={}", key.display());
-    let etcd = crate::stores::etcd::with_users(&["--auth-token", &tokens]).await;
+    let etcd = with_users(&["--auth-token", &tokens]).await;
     let url = format!("etcd://app:p%40ss@{}/distlock", etcd.address(0));
     let mut others = mistaken(&url);
     others.push(url.replace("p%40ss", MARKER));
@@ -157,6 +160,7 @@ async fn etcd_shows_no_password_or_token() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "zookeeper"), ignore = "needs --features zookeeper")]
 async fn zookeeper_shows_no_password() {
     if ran_in_own_process() {
         return;

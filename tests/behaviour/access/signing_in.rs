@@ -11,6 +11,7 @@ use testkit::{
 };
 use tokio::time::{sleep, timeout};
 
+use crate::access::accounts::with_users;
 use crate::common::{LONG, LockText, calls_wait, ms};
 
 /// The user `app` of a server of its own, whose password is `first` at the start.
@@ -29,7 +30,7 @@ enum Server {
 
 impl Account {
     async fn in_etcd() -> Self {
-        let etcd = crate::stores::etcd::with_users(&[]).await;
+        let etcd = with_users(&[]).await;
         Self::at(etcd.address(0), Server::Etcd(etcd)).await
     }
 
@@ -231,6 +232,7 @@ async fn dropped_user_is_replaced_by_the_closures_new_one(account: &Account) {
 
 /// Such a session fails with another error than one that has lost its privilege.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "postgres"), ignore = "needs --features postgres")]
 async fn dropped_user_is_replaced_where_postgres_lets_everybody_take_locks() {
     let account = Account::in_postgres().await;
     let Server::Postgres(_, url) = &account.server else { unreachable!() };
@@ -240,6 +242,7 @@ async fn dropped_user_is_replaced_where_postgres_lets_everybody_take_locks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "postgres"), ignore = "needs --features postgres")]
 async fn closures_user_without_the_privilege_in_postgres_is_refused_and_seldom_reconnects() {
     let account = Account::in_postgres().await;
     let Server::Postgres(_, url) = &account.server else { unreachable!() };
@@ -265,16 +268,19 @@ async fn password_changes(account: Account) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "etcd"), ignore = "needs --features etcd")]
 async fn password_changes_in_etcd() {
     password_changes(Account::in_etcd().await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "mysql"), ignore = "needs --features mysql")]
 async fn password_changes_in_mysql() {
     password_changes(Account::in_mysql().await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "postgres"), ignore = "needs --features postgres")]
 async fn password_changes_in_postgres() {
     password_changes(Account::in_postgres().await).await;
 }

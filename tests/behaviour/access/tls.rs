@@ -319,6 +319,7 @@ fn certificates_that_cannot_be_used_are_refused_before_anything_is_connected() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "etcd"), ignore = "needs --features etcd")]
 async fn etcd_is_reached_over_tls_by_those_who_trust_it() {
     use testkit::Etcd;
 

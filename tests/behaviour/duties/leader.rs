@@ -425,9 +425,11 @@ async fn outlasts_outages(store: &str) {
 macro_rules! outlasts_outages_of {
     ($($store:ident)*) => {
         mod outlasts_outages {$(
-            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn $store() {
-                super::outlasts_outages(stringify!($store)).await;
+            testkit::on_store! { $store:
+                #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+                async fn $store() {
+                    super::outlasts_outages(stringify!($store)).await;
+                }
             }
         )*}
     };

@@ -52,6 +52,7 @@ impl Play {
     }
 
     /// As [`busy`](Self::busy), until the process is killed.
+    #[cfg(feature = "postgres")]
     pub(crate) fn busy_for_ever(key: &str) -> Self {
         Self { rounds: 0, ..Self::busy(key) }
     }

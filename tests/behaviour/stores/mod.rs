@@ -3,13 +3,16 @@
 //! `network`, `server`, `wire` and `write_pause` are of Redis.
 
 mod cluster;
-pub(crate) mod etcd;
+#[cfg(feature = "etcd")]
+mod etcd;
 #[cfg(target_os = "linux")]
 mod file;
 mod memory_faults;
+#[cfg(feature = "mysql")]
 pub(crate) mod mysql;
 mod network;
 mod other_programs;
+#[cfg(feature = "postgres")]
 pub(crate) mod postgres;
 mod quorum;
 mod redis_as_run;
@@ -18,4 +21,5 @@ mod sentinel;
 mod server;
 mod wire;
 mod write_pause;
+#[cfg(feature = "zookeeper")]
 mod zookeeper;

@@ -61,6 +61,7 @@ async fn run(server: &RedisServer, words: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn lock_counts_once_the_replica_has_it() {
     let pair = Pair::start().await;
     let client = pair.client(1);
@@ -82,6 +83,7 @@ async fn lock_counts_once_the_replica_has_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn lock_that_the_replica_does_not_get_is_an_error_and_leaves_nothing() {
     let pair = Pair::start().await;
     let (client, inside) = (pair.client(1), Inside::default());
@@ -108,6 +110,7 @@ async fn lock_that_the_replica_does_not_get_is_an_error_and_leaves_nothing() {
 
 /// Without `min_replicas` the failover forgets the lock, and two hold it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn failover_to_a_replica_that_lags_forgets_a_lock_that_was_not_waited_for() {
     let pair = Pair::start().await;
     let client = pair.client(0);
@@ -124,6 +127,7 @@ async fn failover_to_a_replica_that_lags_forgets_a_lock_that_was_not_waited_for(
 /// holders. The key `late` is never obtained; `held` is lost before the new primary grants it
 /// again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn failover_to_a_replica_that_was_waited_for_makes_no_two_holders() {
     let pair = Pair::start().await;
     let client = pair.client(1);
@@ -152,6 +156,7 @@ async fn failover_to_a_replica_that_was_waited_for_makes_no_two_holders() {
 
 /// Concurrent acquires share their `WAIT` for the replicas.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn many_locks_are_waited_for_together() {
     let pair = Pair::start().await;
     let client = pair.client(1);
@@ -177,6 +182,7 @@ async fn many_locks_are_waited_for_together() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn server_that_forbids_waiting_says_so_at_the_start() {
     let server = RedisServer::start();
     run(&server, &["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all", "-wait"]).await;
@@ -195,6 +201,7 @@ async fn server_that_forbids_waiting_says_so_at_the_start() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn store_without_replicas_is_refused_at_once() {
     let builder = LockClient::builder().memory_store(MemoryStore::new()).min_replicas(1);
     assert_eq!(builder.build().unwrap_err().kind(), LockErrorKind::Config);
@@ -231,6 +238,7 @@ async fn is_not_to_be_had(client: &LockClient, key: &str, owner: impl Fn() -> Op
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn lock_in_a_cluster_counts_once_the_replica_of_its_node_has_it() {
     let cluster = cluster().await;
     let client = client_of(cluster.url(), 1);
@@ -262,6 +270,7 @@ async fn lock_in_a_cluster_counts_once_the_replica_of_its_node_has_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn lock_whose_slot_moves_is_waited_for_at_its_new_node() {
     let cluster = cluster().await;
     let client = client_of(cluster.url(), 1);
@@ -285,6 +294,7 @@ async fn lock_whose_slot_moves_is_waited_for_at_its_new_node() {
 
 /// The elected replica lacks the latest writes, but has every lock granted under `min_replicas`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn failover_in_a_cluster_forgets_only_what_was_not_waited_for() {
     let cluster = cluster().await;
     let [plain, waits] = [0, 1].map(|replicas| client_of(cluster.url(), replicas));
@@ -310,6 +320,7 @@ async fn failover_in_a_cluster_forgets_only_what_was_not_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn node_of_a_cluster_that_forbids_waiting_says_so_at_the_start() {
     let cluster = spawn_blocking(Cluster::start).await.unwrap();
     for server in cluster.primaries() {
@@ -326,6 +337,7 @@ async fn node_of_a_cluster_that_forbids_waiting_says_so_at_the_start() {
 
 /// Both replicas must have the lock, also after a failover.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn lock_under_sentinels_counts_once_the_replicas_have_it() {
     let setup = spawn_blocking(SentinelSetup::start).await.unwrap();
     let client = client_of(setup.url(), 2);
@@ -352,6 +364,7 @@ async fn lock_under_sentinels_counts_once_the_replicas_have_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn replica_that_lags_slows_calls_down_and_costs_no_connection() {
     let primary = RedisServer::with_arguments(&["--repl-diskless-sync-delay", "0"]);
     let (link, front) = (Proxy::blind(primary.address()), Proxy::start(primary.address()));

@@ -122,6 +122,7 @@ async fn failover_is_followed(fail_over: fn(&SentinelSetup) -> u16) {
 
 /// The readers keep their shared lock, and the waiting writer gets it after them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn holders_of_one_lock_outlast_a_failover() {
     let setup = start(SentinelOptions::default()).await;
     let (key, client) = (unique_key("shared"), builder(&setup).build().unwrap());
@@ -149,6 +150,7 @@ async fn holders_of_one_lock_outlast_a_failover() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn locks_of_redisson_outlast_a_failover() {
     let setup = start(SentinelOptions::default()).await;
     let [holds, waits] = [(); 2].map(|()| {
@@ -174,17 +176,20 @@ async fn locks_of_redisson_outlast_a_failover() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn master_that_dies_is_replaced_under_holders_waiters_and_newcomers() {
     failover_is_followed(SentinelSetup::kill_master).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn master_that_falls_silent_is_replaced_under_holders_waiters_and_newcomers() {
     failover_is_followed(SentinelSetup::pause_master).await;
 }
 
 /// The former master keeps running, and for some seconds still replies as a second master.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn master_that_steps_down_is_left_by_holders_waiters_and_newcomers() {
     failover_is_followed(SentinelSetup::order_failover).await;
 }
@@ -192,6 +197,7 @@ async fn master_that_steps_down_is_left_by_holders_waiters_and_newcomers() {
 /// The client must leave a master that the sentinels cannot demote, although it still replies
 /// normally.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn isolated_master_that_still_answers_is_left() {
     let setup = start(SentinelOptions::default()).await;
     let locks = builder(&setup).build().unwrap();
@@ -219,6 +225,7 @@ async fn isolated_master_that_still_answers_is_left() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn sentinels_that_do_not_answer_and_services_that_they_do_not_know_are_told() {
     let setup = start(SentinelOptions::default()).await;
     let unknown = LockClient::connect(&setup.url_for("odrers")).await.unwrap_err();
@@ -257,6 +264,7 @@ async fn sentinels_that_do_not_answer_and_services_that_they_do_not_know_are_tol
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn servers_and_sentinels_have_passwords_of_their_own() {
     let (servers, sentinels) = ("for-servers".to_owned(), "for-sentinels".to_owned());
     let options = SentinelOptions {
@@ -302,6 +310,7 @@ async fn servers_and_sentinels_have_passwords_of_their_own() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn documented_rights_at_the_sentinels_are_enough() {
     let setup = start(SentinelOptions::default()).await;
     let documented = include_str!("../../../runtime/docs/redis.md");

@@ -33,6 +33,7 @@ async fn file() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "mysql"), ignore = "needs --features mysql")]
 async fn mysql() {
     moves_from_redis_and_back(Store::mysql()).await;
 }

@@ -32,9 +32,11 @@ async fn many_free_keys_are_acquired_together(store: &str) {
 
 macro_rules! on {
     ($($store:ident)*) => {$(
-        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-        async fn $store() {
-            super::many_free_keys_are_acquired_together(stringify!($store)).await;
+        testkit::on_store! { $store:
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn $store() {
+                super::many_free_keys_are_acquired_together(stringify!($store)).await;
+            }
         }
     )*};
 }

@@ -11,9 +11,11 @@ use crate::common::{ANSWERED, LONG, LockText, SOON, literal, ms, poll_once, queu
 macro_rules! on_servers {
     ($test:ident: $($store:ident)*) => {
         mod $test {$(
-            #[tokio::test]
-            async fn $store() {
-                super::$test(super::Scene::new(stringify!($store)).await).await;
+            testkit::on_store! { $store:
+                #[tokio::test]
+                async fn $store() {
+                    super::$test(super::Scene::new(stringify!($store)).await).await;
+                }
             }
         )*}
     };
@@ -202,6 +204,10 @@ async fn missing_permission_or_wrong_password_runs_no_body() {
 }
 
 #[tokio::test]
+#[cfg_attr(
+    not(all(feature = "mysql", feature = "postgres")),
+    ignore = "needs --features mysql,postgres"
+)]
 async fn missing_tables_in_postgres_or_mysql_run_no_body() {
     for store in ["postgres", "mysql"] {
         let server = StoreServer::start(store).unwrap();

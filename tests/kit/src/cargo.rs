@@ -13,7 +13,7 @@ pub fn repository() -> &'static Path {
 
 /// A command that runs the example `name`, as `cargo run --example` would.
 pub fn example(name: &str) -> Command {
-    // The flags of `tests/run`, so that the library is not built again with other features.
+    // The flags of `tests/run --all`, so that the library is not built again with other features.
     Command::new(built(repository(), &["--workspace", "--all-features", "--example", name]))
 }
 

@@ -80,7 +80,7 @@ impl Etcd {
         more: &[&str],
         mut link: impl FnMut(usize, u16) -> u16,
     ) -> Self {
-        crate::needs("etcd");
+        crate::needs("etcd", cfg!(feature = "etcd"));
         let folder = server_folder();
         let ports: Vec<_> = (0..count).map(|_| (free_port(), free_port())).collect();
         let peers = ports

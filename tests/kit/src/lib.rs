@@ -37,6 +37,8 @@ mod store_server;
 #[cfg(feature = "stores")]
 mod stores;
 #[cfg(feature = "stores")]
+mod without_drivers;
+#[cfg(feature = "stores")]
 mod witness;
 #[cfg(feature = "stores")]
 mod zookeeper_server;
@@ -69,11 +71,9 @@ pub use self::{
     zookeeper_server::ZookeeperServer,
 };
 
-/// Fails a test of the quick run that starts another server than Redis: a newcomer may not have it.
+/// Fails a test that starts another server than Redis without its feature: a newcomer may not have
+/// that server.
 #[cfg(feature = "stores")]
-fn needs(server: &str) {
-    assert!(
-        std::env::var_os("DISTLOCK_REDIS_ONLY").is_none(),
-        "this test starts {server}, so it belongs to `tests/run --all`: put that word in its name"
-    );
+fn needs(feature: &str, is_on: bool) {
+    assert!(is_on, "this test needs --features {feature}, and must be ignored without it");
 }

@@ -7,10 +7,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, process, thread};
 
-use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, Opts, Row};
+#[cfg(feature = "mysql")]
+use mysql_async::{Conn, Opts, Row, prelude::Queryable};
 
 use super::storage;
+#[cfg(not(feature = "mysql"))]
+use super::without_drivers::mysql::try_run;
 
 /// A running server with its own data folder. Both go away when this value is dropped or this
 /// process exits, even by a crash.
@@ -43,7 +45,7 @@ impl MariadbServer {
 
     /// Like `start_on`, with further options for the server.
     pub fn start_with(port: Option<u16>, options: &[&str]) -> Self {
-        crate::needs("mysql");
+        crate::needs("mysql", cfg!(feature = "mysql"));
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let (process, count) = (process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
         let folder = storage::parent().join(format!("distlock-mariadb-{process}-{count}"));
@@ -111,6 +113,7 @@ pub fn run(url: &str, statements: &str) -> Rows {
 }
 
 /// Runs `statements` on a separate thread, since the caller may be inside a runtime.
+#[cfg(feature = "mysql")]
 fn try_run(url: &str, statements: &str) -> mysql_async::Result<Rows> {
     thread::scope(|scope| {
         let asking = scope.spawn(|| {
@@ -126,6 +129,7 @@ fn try_run(url: &str, statements: &str) -> mysql_async::Result<Rows> {
     })
 }
 
+#[cfg(feature = "mysql")]
 fn texts(row: Row) -> Vec<Option<String>> {
     row.unwrap().into_iter().map(mysql_async::from_value).collect()
 }

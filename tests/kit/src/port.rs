@@ -22,7 +22,7 @@ use tokio::net::{TcpListener, TcpSocket};
 pub fn free_port() -> u16 {
     static PORTS: Mutex<Ports> = Mutex::new(Ports { blocks: Vec::new(), next: 0..0 });
     let mut ports = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
-    (0..2 * BLOCK)
+    (0..1_000)
         .map(|_| ports.next())
         // An unrelated program may be listening there.
         .find(|port| is_port_free(*port))
@@ -80,4 +80,5 @@ fn reserve_block() -> Option<(u16, File)> {
 /// itself. A cluster node also listens 10 000 above its port, still below the ephemeral ports.
 const FIRST: u16 = 11_000;
 const LAST: u16 = 21_000;
-const BLOCK: u16 = 500;
+/// Small, so that there are enough blocks if each test has a process of its own, as under nextest.
+const BLOCK: u16 = 100;

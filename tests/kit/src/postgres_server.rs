@@ -8,8 +8,13 @@ use std::sync::{Arc, LazyLock, Mutex, Once, PoisonError};
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
+#[cfg(feature = "postgres")]
 use tokio_postgres::{NoTls, SimpleQueryMessage, SimpleQueryRow};
 
+#[cfg(not(feature = "postgres"))]
+use super::without_drivers::postgres::SimpleQueryRow;
+#[cfg(not(feature = "postgres"))]
+pub use super::without_drivers::postgres::try_query;
 use super::{at_exit, storage};
 
 /// A running server with a Unix socket in its folder. It stops on drop.
@@ -60,7 +65,7 @@ impl PostgresServer {
 
     /// Starts a server on the data that the program `init` makes.
     fn start_from(mut init: Command, settings: &[&str], files: &[(&str, &str)]) -> Self {
-        crate::needs("postgres");
+        crate::needs("postgres", cfg!(feature = "postgres"));
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         let name = format!("distlock-postgres-{}-{number}", process::id());
@@ -213,6 +218,7 @@ pub fn query(url: &str, statements: &str) -> Vec<SimpleQueryRow> {
 }
 
 /// Runs statements, on a thread of its own since the caller may be on a runtime.
+#[cfg(feature = "postgres")]
 pub fn try_query(
     url: &str,
     statements: &str,

@@ -97,7 +97,8 @@ pub fn ran_in_own_process() -> bool {
     }
     let test = thread::current().name().expect("a test's thread has its name").to_owned();
     let mut command = Command::new(env::current_exe().expect("our own binary"));
-    let output = command.args(["--exact", &test]).env(IS_ALONE, "1").output().expect("it starts");
+    command.args(["--include-ignored", "--exact", &test]);
+    let output = command.env(IS_ALONE, "1").output().expect("it starts");
     let said = String::from_utf8_lossy(&output.stdout);
     let has_passed = output.status.success() && said.contains(" 1 passed;");
     // Indented, so that the summary of the run does not count these lines.

@@ -20,6 +20,7 @@ mod file;
 mod mysql;
 mod postgres;
 mod redisson;
+#[cfg(feature = "zookeeper")]
 mod zookeeper;
 
 /// Runs each test on every store that supports it, as `the_test::memory`, `the_test::redis` and so
@@ -104,6 +105,32 @@ macro_rules! on_every_store_without_a_runtime {
     )*};
 }
 
+/// Ignores tests on a store while the package that has them lacks the feature for that store.
+#[macro_export]
+macro_rules! on_store {
+    (etcd: $($test:item)*) => {$(
+        #[cfg_attr(not(feature = "etcd"), ignore = "needs --features etcd")]
+        $test
+    )*};
+    (mysql: $($test:item)*) => {$(
+        #[cfg_attr(not(feature = "mysql"), ignore = "needs --features mysql")]
+        $test
+    )*};
+    (postgres: $($test:item)*) => {$(
+        #[cfg_attr(not(feature = "postgres"), ignore = "needs --features postgres")]
+        $test
+    )*};
+    (redisson: $($test:item)*) => {$(
+        #[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+        $test
+    )*};
+    (zookeeper: $($test:item)*) => {$(
+        #[cfg_attr(not(feature = "zookeeper"), ignore = "needs --features zookeeper")]
+        $test
+    )*};
+    ($quick:ident: $($test:item)*) => { $($test)* };
+}
+
 /// Declares the stores, each as `NAME: the abilities it lacks;`. `Store::NAME()` must exist.
 macro_rules! stores {
     ($d:tt abilities: $($ability:ident)+; $($(#[$only:meta])* $store:ident: $($lack:ident)*;)+) => {
@@ -128,10 +155,12 @@ macro_rules! stores {
                 };
             )+
             ($d store:ident [] $d($d attribute:tt)*) => {
-                #[test]
-                $d($d attribute)*
-                fn $d store() {
-                    test($crate::Store::$d store());
+                $crate::on_store! { $d store:
+                    #[test]
+                    $d($d attribute)*
+                    fn $d store() {
+                        test($crate::Store::$d store());
+                    }
                 }
             };
         }

@@ -60,7 +60,7 @@ impl ZookeeperServer {
     }
 
     fn launch(port: u16, settings: &str, options: &[&str], number: usize) -> Self {
-        crate::needs("zookeeper");
+        crate::needs("zookeeper", cfg!(feature = "zookeeper"));
         assert!(
             Path::new(JAR).exists(),
             "{JAR} is missing: these tests need ZooKeeper; install it with `apt-get install zookeeper`"

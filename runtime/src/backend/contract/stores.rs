@@ -29,12 +29,29 @@ macro_rules! stores {
                 ($d store:ident $d test:ident $d start:tt [! $ability]) => {};
             )+
             ($d store:ident $d test:ident ($d start:expr) []) => {
-                #[tokio::test]
-                async fn $d test() {
-                    super::$d test(&$d start).await;
+                on_store! { $d store
+                    #[tokio::test]
+                    async fn $d test() {
+                        super::$d test(&$d start).await;
+                    }
                 }
             };
         }
+    };
+}
+
+/// Ignores a test on a server that no feature stands for.
+macro_rules! on_store {
+    (kvrocks $test:item) => {
+        #[ignore = "needs Kvrocks: ./tests/run --server kvrocks"]
+        $test
+    };
+    (twemproxy $test:item) => {
+        #[ignore = "needs twemproxy: ./tests/run --server twemproxy"]
+        $test
+    };
+    ($store:ident $test:item) => {
+        $test
     };
 }
 

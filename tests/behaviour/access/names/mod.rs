@@ -58,16 +58,19 @@ async fn is_reached_by_its_name(store: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "etcd"), ignore = "needs --features etcd")]
 async fn etcd_is_reached_by_its_name() {
     is_reached_by_its_name("etcd").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "mysql"), ignore = "needs --features mysql")]
 async fn mysql_is_reached_by_its_name() {
     is_reached_by_its_name("mysql").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "postgres"), ignore = "needs --features postgres")]
 async fn postgres_is_reached_by_its_name() {
     is_reached_by_its_name("postgres").await;
 }
@@ -78,6 +81,7 @@ async fn redis_is_reached_by_its_name() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "zookeeper"), ignore = "needs --features zookeeper")]
 async fn zookeeper_is_reached_by_its_name() {
     is_reached_by_its_name("zookeeper").await;
 }

@@ -31,6 +31,7 @@ async fn take_and_release(cluster: &Cluster, client: &LockClient, keys: &[String
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn releases_of_many_slots_share_scripts_and_each_gets_its_own_answer() {
     let (cluster, keys) = (Cluster::start(), keys());
     let (client, other) = (client(&cluster), client(&cluster));
@@ -56,6 +57,7 @@ async fn releases_of_many_slots_share_scripts_and_each_gets_its_own_answer() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn slots_that_move_spoil_no_batch() {
     let (cluster, mut keys) = (Cluster::start(), keys());
     let client = client(&cluster);
@@ -73,6 +75,7 @@ async fn slots_that_move_spoil_no_batch() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn locks_of_several_slots_are_released_where_scripts_must_declare_their_keys() {
     let cluster = Cluster::planned(Plan { proxies: true, ..Plan::default() });
     let (client, keys) = (client(&cluster), keys());
@@ -90,6 +93,7 @@ async fn locks_of_several_slots_are_released_where_scripts_must_declare_their_ke
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn keys_with_one_hash_tag_are_renewed_while_their_slot_is_half_moved() {
     let cluster = Cluster::start();
     let (client, tag) = (client(&cluster), cluster.key_at(0, "tag"));

@@ -11,6 +11,7 @@ use crate::waiting::outage::runs_unlocked;
 
 /// Replicas are never asked. The first request after the failover is a release, a renewal, an acquire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn deposed_primary_is_left_for_its_successor() {
     let cluster = Cluster::planned(Plan { replicas: true, ..Plan::default() });
     let keys = [0; 3].map(|node| cluster.key_at(node, "deposed"));
@@ -43,6 +44,7 @@ async fn deposed_primary_is_left_for_its_successor() {
 
 /// The client had no connection to that node, and still takes it for the primary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn new_connection_to_a_deposed_primary_is_redirected() {
     let cluster = Cluster::planned(Plan { replicas: true, ..Plan::default() });
     let client = patient(format!("redis-cluster://{}", cluster.address(1))).build().unwrap();
@@ -57,6 +59,7 @@ async fn new_connection_to_a_deposed_primary_is_redirected() {
 
 /// A coordinated failover loses no data, so nothing may overlap, hang or fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn primaries_are_deposed_under_load() {
     let cluster = Cluster::planned(Plan { replicas: true, ..Plan::default() });
     let keys = [cluster.key_at(0, "deposed"), cluster.key_at(1, "beside")];
@@ -75,6 +78,7 @@ async fn primaries_are_deposed_under_load() {
 /// Unreplicated writes die with the primary, so an overlap cannot be ruled out. Replicated locks
 /// survive, and other slots are unaffected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn killed_primary_is_followed_by_its_replica_under_load() {
     let cluster = Cluster::planned(Plan { replicas: true, ..Plan::default() });
     let held = cluster.key_at(0, "held");
@@ -108,6 +112,7 @@ async fn killed_primary_is_followed_by_its_replica_under_load() {
 /// A frozen node affects only its own slots. Holders, waiters and new clients on other nodes carry
 /// on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn silent_node_harms_its_own_slots_only() {
     let cluster = Cluster::start();
     let [silent, held, passed] = [0, 1, 2].map(|node| cluster.key_at(node, "silent"));
@@ -142,6 +147,7 @@ async fn silent_node_harms_its_own_slots_only() {
 
 /// Nothing is sent on a subscription's connection, so its death shows only on the node's other one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn waiter_is_woken_again_after_its_connections_to_a_node_have_died() {
     let cluster = Cluster::planned(Plan { proxies: true, ..Plan::default() });
     let key = cluster.key_at(0, "deaf");
@@ -163,6 +169,7 @@ async fn waiter_is_woken_again_after_its_connections_to_a_node_have_died() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn call_that_never_reached_its_node_owes_no_release() {
     let cluster = Cluster::planned(Plan { proxies: true, ..Plan::default() });
     let (key, client) = (cluster.key_at(2, "unreached"), client(&cluster));
@@ -178,6 +185,7 @@ async fn call_that_never_reached_its_node_owes_no_release() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn outage_of_one_primary_is_none_of_the_others_and_is_not_ended_by_them() {
     let cluster = Cluster::planned(Plan { proxies: true, ..Plan::default() });
     let [silent, far] = [0, 1].map(|node| cluster.key_at(node, "outage"));

@@ -61,6 +61,7 @@ impl Pairs {
 /// While its keys migrate, a lock is split over two nodes. No new holder may enter then, and no
 /// holder may be lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn holders_outlast_the_moves_of_their_slot() {
     let cluster = Cluster::start();
     let key = cluster.key_at(0, "group");
@@ -83,6 +84,7 @@ async fn holders_outlast_the_moves_of_their_slot() {
 
 /// A node refuses a script whose keys it has only in part, and a lock that nobody waits for has no queue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn holds_are_renewed_and_released_while_their_slot_is_on_its_way() {
     let cluster = Cluster::start();
     let tag = cluster.key_at(0, "way");
@@ -121,6 +123,7 @@ async fn holds_are_renewed_and_released_while_their_slot_is_on_its_way() {
 
 /// If only the lock's key were renewed, a script would find all members expired, and free the lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn hold_whose_keys_are_on_two_nodes_is_not_renewed() {
     let cluster = Cluster::start();
     let key = cluster.key_at(0, "torn");
@@ -142,6 +145,7 @@ async fn hold_whose_keys_are_on_two_nodes_is_not_renewed() {
 
 /// The waiter's script empties the queue, and from then on the node refuses it that key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn waiter_that_comes_in_while_the_slot_moves_brings_its_lower_limit() {
     let cluster = Cluster::start();
     let key = cluster.key_at(0, "lower");
@@ -173,6 +177,7 @@ async fn waiter_that_comes_in_while_the_slot_moves_brings_its_lower_limit() {
 
 /// The failover is coordinated, so no data is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn limit_holds_while_primaries_are_deposed() {
     let cluster = Cluster::planned(Plan { replicas: true, ..Plan::default() });
     let pairs = Pairs::start(&cluster, &cluster.key_at(0, "deposed"));

@@ -13,6 +13,7 @@ fn builder(cluster: &Cluster) -> LockClientBuilder {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn release_wakes_a_waiter_on_either_kind_of_channel() {
     let cluster = Cluster::start();
     for channels in [|builder| builder, LockClientBuilder::without_sharded_channels] {
@@ -35,6 +36,7 @@ async fn release_wakes_a_waiter_on_either_kind_of_channel() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn locks_of_many_slots_are_renewed() {
     let cluster = Cluster::shared();
     let client = builder(&cluster).lease(RENEWED).strict().build().unwrap();
@@ -50,6 +52,7 @@ async fn locks_of_many_slots_are_renewed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn slot_moves_under_load() {
     let cluster = Cluster::start();
     let key = cluster.key_at(0, "moves");
@@ -68,6 +71,7 @@ async fn slot_moves_under_load() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn key_that_java_could_not_release_is_refused() {
     let cluster = Cluster::shared();
     let client = builder(&cluster).build().unwrap();
@@ -81,6 +85,7 @@ async fn key_that_java_could_not_release_is_refused() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn what_the_format_lacks_is_refused_also_where_replicas_are_waited_for() {
     let cluster = Cluster::shared();
     for replicas in [0, 1] {

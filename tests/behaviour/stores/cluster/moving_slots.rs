@@ -10,6 +10,7 @@ use crate::common::{LONG, LockText, SOON, WOKEN, calls_wait, literal, ms, unpoll
 
 /// A request to the slot's old node is redirected, and later requests go straight to the new node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn lock_whose_slot_has_moved_is_found_again() {
     let cluster = Cluster::start();
     let key = cluster.key_at(0, "moved");
@@ -34,6 +35,7 @@ async fn lock_whose_slot_has_moved_is_found_again() {
 /// While a slot migrates, Redis refuses a script that names both a lock and a missing queue key.
 /// Every step must still work, on either node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn lock_is_taken_waited_for_and_released_while_its_slot_is_on_its_way() {
     let cluster = Cluster::start();
     let key = cluster.key_at(0, "way");
@@ -68,6 +70,7 @@ async fn lock_is_taken_waited_for_and_released_while_its_slot_is_on_its_way() {
 
 /// Waiters that were already queued are served during and after the migration.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn waiters_outlast_the_move_of_their_slot() {
     let cluster = Cluster::start();
     let key = cluster.key_at(0, "queue");
@@ -97,6 +100,7 @@ async fn waiters_outlast_the_move_of_their_slot() {
 
 /// A slot goes back and forth under load: nothing overlaps, hangs or fails.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn slot_moves_back_and_forth_under_load() {
     let cluster = Cluster::start();
     let key = cluster.key_at(0, "forth");

@@ -13,6 +13,7 @@ use crate::programs::processes::{Play, assert_no_overlap};
 
 /// Runs processes with several tasks each, on a key of every primary.
 #[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 fn lock_passes_between_processes() {
     let cluster = Cluster::shared();
     let play = |node| {
@@ -32,6 +33,7 @@ fn lock_passes_between_processes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn lock_passes_between_clients_by_messages_of_a_shard() {
     let cluster = Cluster::start();
     let key = unique_key("shard");
@@ -58,6 +60,7 @@ async fn lock_passes_between_clients_by_messages_of_a_shard() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn user_without_shard_channels_hears_by_ordinary_ones() {
     let cluster = Cluster::start();
     for server in cluster.primaries() {
@@ -89,6 +92,7 @@ async fn user_without_shard_channels_hears_by_ordinary_ones() {
 
 /// A lock and its side keys share a slot, whatever bytes the key has.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn keys_of_any_bytes_lock_wait_and_release() {
     let cluster = Cluster::shared();
     let (first, second) = (client(&cluster), client(&cluster));
@@ -107,6 +111,7 @@ async fn keys_of_any_bytes_lock_wait_and_release() {
 
 /// Renewals are batched per node, not per slot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn thousand_locks_are_renewed_with_few_commands() {
     let cluster = Cluster::start();
     let client = patient(cluster.url()).lease(ms(9_000)).connect_timeout(LONG);
@@ -137,6 +142,7 @@ async fn thousand_locks_are_renewed_with_few_commands() {
 /// Loses the reply of each kind of request once. The router must not resend the request; the client
 /// discovers its effect, and leaves nothing behind.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn lost_replies_do_no_harm() {
     let cluster = Cluster::planned(Plan { proxies: true, ..Plan::default() });
     let lose: [fn(&Proxy, &str); 2] = [Proxy::drop_next_reply, Proxy::cut_at_next_reply];

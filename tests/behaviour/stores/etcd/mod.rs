@@ -15,6 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
+use crate::access::accounts::with_users;
 use crate::common::{LONG, LockText, RENEWED, SOON, WOKEN, ms, unpolled};
 
 mod bursts;
@@ -214,27 +215,6 @@ async fn hold_and_wait_outlast_a_leader_that_falls_silent_and_one_that_dies() {
     guard.release().await.unwrap();
     let next = waiting.await.unwrap().unwrap();
     next.release().await.unwrap();
-}
-
-/// A server with the user `app`, who may use locks, and `guest`, who may not.
-pub(crate) async fn with_users(arguments: &[&str]) -> Etcd {
-    // Make password hashing fast.
-    let etcd = Etcd::start(&[&["--bcrypt-cost", "4"], arguments].concat()).await;
-    let range = format!(r#""key":"{}","range_end":"{}""#, coded("distlock/"), coded("distlock0"));
-    for (path, body) in [
-        ("role/add", r#"{"name":"root"}"#.to_owned()),
-        ("role/add", r#"{"name":"locks"}"#.to_owned()),
-        ("role/grant", format!(r#"{{"name":"locks","perm":{{"permType":"READWRITE",{range}}}}}"#)),
-        ("user/add", r#"{"name":"root","password":"r"}"#.to_owned()),
-        ("user/add", r#"{"name":"app","password":"p@ss"}"#.to_owned()),
-        ("user/add", r#"{"name":"guest","password":"g"}"#.to_owned()),
-        ("user/grant", r#"{"user":"root","role":"root"}"#.to_owned()),
-        ("user/grant", r#"{"user":"app","role":"locks"}"#.to_owned()),
-        ("enable", "{}".to_owned()),
-    ] {
-        etcd.request(&format!("auth/{path}"), &body).await;
-    }
-    etcd
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,29 +7,14 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts};
 use testkit::{MariadbServer, mysql_query, mysql_url, patient, unique_key};
 
+use crate::access::accounts::{as_app, shop};
+
 mod proxies;
 mod roles;
 mod rows;
 mod sessions;
 mod settings;
 pub(crate) mod tls;
-
-/// Creates the database `name` with distlock's tables, and returns its URL.
-pub(crate) async fn shop(server: &MariadbServer, name: &str) -> String {
-    mysql_query(&server.url("mysql"), &format!("CREATE DATABASE {name}"));
-    patient(server.url(name)).build().unwrap().migrate().await.unwrap();
-    server.url(name)
-}
-
-/// Creates a user with the password `sesame` and no rights but on data. Returns `url` for that user.
-pub(crate) fn as_app(url: &str, user: &str) -> String {
-    let create = format!("CREATE USER {user}@localhost IDENTIFIED BY 'sesame'");
-    mysql_query(
-        url,
-        &format!("{create}; GRANT SELECT, INSERT, UPDATE, DELETE ON * TO {user}@localhost"),
-    );
-    url.replacen("root", &format!("{user}:sesame"), 1)
-}
 
 /// For example, an administrator selects the row `FOR UPDATE` and commits later.
 #[tokio::test(flavor = "multi_thread")]

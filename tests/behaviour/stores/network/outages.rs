@@ -150,6 +150,7 @@ async fn waiters_of_very_many_keys_all_learn_of_an_outage() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(feature = "full"), ignore = "needs every driver: --features full")]
 async fn call_that_never_got_a_connection_owes_no_release() {
     let scene = Scene::new();
     scene.proxy.refuse();
