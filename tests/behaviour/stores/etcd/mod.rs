@@ -9,7 +9,7 @@ use std::time::Duration;
 use distlock::{LockClient, LockError, LockErrorKind, LockGuard, LockOptions};
 use futures_util::future::try_join_all;
 use tempfile::TempDir;
-use testkit::{Etcd, Orders, Process, coded, eventually, free_port, patient, unique_key};
+use testkit::{Etcd, Orders, Process, eventually, free_port, patient, unique_key};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;

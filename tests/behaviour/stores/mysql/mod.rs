@@ -5,7 +5,7 @@ use std::time::Duration;
 use distlock::{LockClient, LockErrorKind, LockKey, LockOptions};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts};
-use testkit::{MariadbServer, mysql_query, mysql_url, patient, unique_key};
+use testkit::{mysql_url, patient, unique_key};
 
 use crate::access::accounts::{as_app, shop};
 
