@@ -30,26 +30,19 @@ pub(crate) struct Key {
     pub(crate) bodies: Vec<Body>,
     /// The earliest time at which each owner's hold can have begun.
     pub(crate) holds: HashMap<String, Moment>,
-    /// The highest token that was drawn.
-    pub(crate) drawn: u64,
+    /// Each token, and when it was drawn. The reports of different processes arrive in any order.
+    pub(crate) drawn: Vec<(Moment, u64)>,
     /// The highest token that the fenced store has seen.
     pub(crate) written: u64,
     /// When the last completed body began, for exclusive holders (`true`) and for the others.
     pub(crate) completed: HashMap<bool, Moment>,
 }
 
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Asked {
-    pub(crate) at: Moment,
-    /// The highest token that had been drawn by then.
-    pub(crate) drawn: u64,
-}
-
 #[derive(Clone, Debug)]
 pub(crate) struct Body {
     pub(crate) call: Call,
     pub(crate) room: Room,
-    pub(crate) asked: Asked,
+    pub(crate) asked: Moment,
     pub(crate) entered: Moment,
     pub(crate) hold_since: Moment,
     /// When the body was first known to be running: its first report outside a frozen poll.

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
-use crate::bodies::{Asked, Body, Key, Loss, Stretch, lowest};
+use crate::bodies::{Body, Key, Loss, Stretch, lowest};
 use crate::clock::{Moment, between, nanos};
 use crate::fault::Kind;
 use crate::plan::LEASE;
@@ -21,7 +21,7 @@ pub(crate) struct Judge {
     /// When the drill began.
     origin: Moment,
     keys: HashMap<u32, Key>,
-    calls: HashMap<Call, Asked>,
+    calls: HashMap<Call, Moment>,
     /// The calls under way whose bodies have begun. A freeze may outlast the memory of a body.
     entered: HashSet<Call>,
     freezes: HashMap<u32, Vec<Stretch>>,
@@ -67,13 +67,13 @@ impl Judge {
         let key = self.keys.entry(number).or_default();
         match what {
             What::Began => {
-                self.calls.insert(call, Asked { at, drawn: key.drawn });
+                self.calls.insert(call, at);
             }
             What::Entered(owner, room) => {
-                let asked = self.calls.get(&call).copied().unwrap_or(Asked { at, drawn: 0 });
+                let asked = self.calls.get(&call).copied().unwrap_or(at);
                 self.entered.insert(call);
                 key.forget(at);
-                let hold_since = *key.holds.entry(owner).or_insert(asked.at);
+                let hold_since = *key.holds.entry(owner).or_insert(asked);
                 key.bodies.push(Body {
                     call,
                     room,
@@ -89,8 +89,10 @@ impl Judge {
                 self.at_work(number, call, at, poll);
             }
             What::Drew(token) => {
-                let floor = key.body(call).map_or(0, |body| body.asked.drawn);
-                key.drawn = key.drawn.max(token);
+                let asked = key.body(call).map_or(0, |body| body.asked);
+                let earlier = key.drawn.iter().filter(|(drawn_at, _)| *drawn_at < asked);
+                let floor = earlier.map(|(_, token)| *token).max().unwrap_or(0);
+                key.drawn.push((at, token));
                 if token <= floor {
                     self.find(
                         at,
@@ -390,7 +392,7 @@ impl Judge {
         let Some(body) = key.body(call) else { return };
         body.has_written = true;
         let entered = body.entered;
-        let newer = key.bodies.iter().find(|other| other.has_written && other.asked.at > entered);
+        let newer = key.bodies.iter().find(|other| other.has_written && other.asked > entered);
         if let Some(newer) = newer {
             let text = format!(
                 "the fenced store of key {number} took a write of {call}, which is stale since {}",
@@ -651,6 +653,19 @@ mod tests {
         tell_from(&mut judge, A, 1, 3001, What::Wrote(1));
 
         assert_eq!((judge.tally().refused, judge.tally().accepted), (1, 1));
+        assert_eq!(judge.findings, &[] as &[String]);
+    }
+
+    #[test]
+    fn earlier_token_that_is_reported_late_is_no_finding() {
+        let mut judge = Judge::default();
+        enter(&mut judge, B, 3);
+        tell(&mut judge, B, 3, What::Drew(6));
+        tell(&mut judge, B, 4, What::Returned);
+        enter(&mut judge, A, 1);
+        tell(&mut judge, A, 1, What::Drew(5));
+        tell(&mut judge, A, 2, What::Returned);
+
         assert_eq!(judge.findings, &[] as &[String]);
     }
 
