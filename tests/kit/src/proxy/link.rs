@@ -255,12 +255,17 @@ impl Link<'_> {
             if self.is_dead() {
                 continue;
             }
-            let rate = self.shared.rules().bytes_per_second;
-            let piece = rate.map_or(usize::MAX, |rate| (rate / PIECES_PER_SECOND).max(1) as usize);
-            for bytes in transfer.bytes.chunks(piece) {
-                if rate.is_some() {
+            let mut rest = &transfer.bytes[..];
+            while !rest.is_empty() {
+                // For each piece, so that `heal` also speeds up a transfer that has begun.
+                let rate = self.shared.rules().bytes_per_second;
+                let mut piece = rest.len();
+                if let Some(rate) = rate {
+                    piece = piece.min((rate / PIECES_PER_SECOND).max(1) as usize);
                     time::sleep(Duration::from_secs(1) / PIECES_PER_SECOND).await;
                 }
+                let bytes;
+                (bytes, rest) = rest.split_at(piece);
                 // Ignore the error if the peer has gone: the read half notices that.
                 let _ = to.write_all(bytes).await;
             }
