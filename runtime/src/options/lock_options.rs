@@ -76,7 +76,7 @@ impl LockOptions {
     }
 
     /// Sets the maximum time to acquire the lock, including connecting and network faults. Zero
-    /// means one try, which takes as long as the store takes to answer, within the client's
+    /// means one try, which lasts until the store answers, or is silent for one of the client's
     /// timeouts.
     ///
     /// Defaults to 3 seconds.
