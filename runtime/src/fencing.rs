@@ -55,7 +55,7 @@ use std::fmt;
 /// The tokens of a key increase from hold to hold, regardless of the store's clock. On Redis, in
 /// databases and in files they increase even if the store's counter is lost (a restart without
 /// data, failover to a lagging replica), as long as the granting server's clock is not behind the
-/// last token. [The guide](crate::guide::fencing#when-tokens-go-back) has each store and event.
+/// last token. [The manual](crate::guide::fencing#when-tokens-go-back) has each store and event.
 /// Within one hold, nested calls included, the token stays the same. It fits in 53 bits, so JSON
 /// numbers, SQL `BIGINT`s and Lua represent it exactly.
 ///

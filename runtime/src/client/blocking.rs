@@ -120,7 +120,7 @@ impl BlockingRequest {
     /// Tries to acquire the lock without waiting. Returns `None` if another owner holds it.
     ///
     /// The next try succeeds as soon as that owner is done, so this alone does not ensure that a
-    /// job runs only once. See [the guide](crate::guide::jobs).
+    /// job runs only once. See [the manual](crate::guide::jobs).
     ///
     /// # Errors
     ///

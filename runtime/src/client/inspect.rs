@@ -16,7 +16,7 @@ use crate::hold::refusal;
 use crate::key::IntoLockKey;
 
 impl LockClient {
-    /// Asks the store for the holders and waiters of a lock. [The guide](crate::guide::operating)
+    /// Asks the store for the holders and waiters of a lock. [The manual](crate::guide::operating)
     /// compares this with similar methods.
     ///
     /// # Cancel safety

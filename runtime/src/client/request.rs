@@ -227,7 +227,7 @@ impl LockRequest {
     /// Tries to acquire the lock without waiting. Returns `None` if another owner holds it.
     ///
     /// The next try succeeds as soon as the holder is done, so this alone does not make a job run
-    /// only once. See [the guide](crate::guide::jobs).
+    /// only once. See [the manual](crate::guide::jobs).
     ///
     /// # Cancel safety
     ///

@@ -159,7 +159,7 @@ impl LockOptions {
     }
 
     /// Lets any number of callers hold the lock concurrently, but never together with an exclusive
-    /// holder, like the read side of a read-write lock. See [the guide](crate::guide::kinds).
+    /// holder, like the read side of a read-write lock. See [the manual](crate::guide::kinds).
     ///
     /// Defaults to off: one caller holds it.
     #[doc(alias("rwlock", "read-write lock"))]
@@ -169,7 +169,7 @@ impl LockOptions {
     }
 
     /// Lets at most `max_holders` callers hold the lock concurrently, across all instances. Must
-    /// be 1 to 10 000. See [the guide](crate::guide::kinds).
+    /// be 1 to 10 000. See [the manual](crate::guide::kinds).
     ///
     /// Defaults to 1.
     #[doc(alias = "semaphore")]

@@ -28,7 +28,7 @@ mod tick;
 mod timer;
 
 /// A scheduled job, from [`LockClient::job`]: give it a schedule, then [`run`](Self::run) it on
-/// every instance. See [the guide](crate::guide::jobs).
+/// every instance. See [the manual](crate::guide::jobs).
 #[derive(Clone)]
 #[must_use = "a job does nothing until it is run"]
 pub struct Job {
