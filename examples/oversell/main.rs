@@ -7,8 +7,8 @@
 //! lock.
 //!
 //! ```sh
-//! cargo run --example oversell                                 # needs no server
-//! REDIS_URL=redis://127.0.0.1/ cargo run --example oversell    # on your Redis
+//! cargo run -p distlock-examples --example oversell                               # no server
+//! REDIS_URL=redis://127.0.0.1/ cargo run -p distlock-examples --example oversell  # your Redis
 //! ```
 //!
 //! With `REDIS_URL`, the instances are processes that lock on that server. Without it, on Linux they
