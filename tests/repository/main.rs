@@ -3,5 +3,4 @@
 mod architecture;
 mod libraries;
 mod links;
-mod old_paths;
 mod translation;

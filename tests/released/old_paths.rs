@@ -1,6 +1,6 @@
 //! The paths at the crate's root that 0.1.3 had, and that rustdoc now hides.
 //!
-//! The programs in `tests/released/` use them all, but allow warnings. This file does not.
+//! The released programs use them all, but allow warnings. This file does not.
 
 #![deny(warnings)]
 
@@ -34,7 +34,7 @@ fn types_at_the_root_are_those_of_the_modules() {
 #[tokio::test]
 async fn function_trait_and_pages_are_at_the_root() {
     #[expect(unused_imports, reason = "a page has no items")]
-    use distlock::{costs, guide::choosing, servers, stores, topologies};
+    use distlock::{cluster, costs, guide::choosing, servers, stores, topologies};
 
     fn output(work: impl distlock::WorkOutput) -> impl jobs::WorkOutput {
         work
