@@ -1,17 +1,30 @@
 //! Fixed seeds of the simulator. `.ci/run simulator` tries fresh ones.
 
+use std::ops::Range;
 use std::thread;
 
 use simulator::{Rewrite, Rule, Run, StoreKind};
 
 #[test]
 fn no_rule_is_broken_on_the_memory_store() {
-    expect_no_breach(StoreKind::Memory, 400);
+    expect_no_breach(StoreKind::Memory, 0..40);
 }
 
 #[test]
 fn no_rule_is_broken_on_redis() {
-    expect_no_breach(StoreKind::Redis, 200);
+    expect_no_breach(StoreKind::Redis, 0..20);
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+fn no_rule_is_broken_on_the_memory_store_with_more_seeds() {
+    expect_no_breach(StoreKind::Memory, 40..400);
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
+fn no_rule_is_broken_on_redis_with_more_seeds() {
+    expect_no_breach(StoreKind::Redis, 20..200);
 }
 
 #[test]
@@ -40,12 +53,13 @@ fn a_script_that_renews_for_too_short_is_noticed_and_explained() {
     assert!(text.contains("believes in") && text.ends_with(&format!("--seed {seed}")), "{text}");
 }
 
-fn expect_no_breach(store: StoreKind, seeds: u64) {
+fn expect_no_breach(store: StoreKind, seeds: Range<u64>) {
+    let runs = seeds.end - seeds.start;
     let mut bodies = 0;
-    for run in (0..seeds).map(|seed| Run::new(seed, store)) {
+    for run in seeds.map(|seed| Run::new(seed, store)) {
         let report = run.play();
         assert!(report.breach.is_none(), "{}", run.explain());
         bodies += report.bodies;
     }
-    assert!(bodies > 5 * seeds, "only {bodies} bodies ran");
+    assert!(bodies > 5 * runs, "only {bodies} bodies ran");
 }

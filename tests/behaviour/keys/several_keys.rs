@@ -194,6 +194,7 @@ async fn earlier_key_is_free_while_the_call_waits_for_a_hot_one(store: Store) {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(feature = "slow"), ignore = "needs --features slow")]
 async fn very_many_keys_are_acquired_entered_and_released() {
     let store = Store::memory();
     let client = store.client();

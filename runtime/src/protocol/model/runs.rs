@@ -1,4 +1,5 @@
-//! The runs of the checker: small bounds, exhaustively, in every test run, and larger ones on demand.
+//! The runs of the checker: small bounds, exhaustively, and larger ones on demand. The quick tests
+//! leave out the searches with the most states.
 
 use std::time::{Duration, Instant};
 
@@ -19,6 +20,7 @@ const BODY: Duration = Duration::from_millis(1_200);
 
 /// No faults, but a waiter may be dropped or no longer polled.
 #[test]
+#[cfg_attr(not(feature = "__slow"), ignore = "needs --features slow")]
 fn waiters_take_turns() {
     let two_and_two = Bounds { callers: [2, 2], body: NO_BODY, ..bounds(0) };
     explore(
@@ -29,6 +31,7 @@ fn waiters_take_turns() {
 
 /// One fault at any point, while locks are passed on between and inside of processes.
 #[test]
+#[cfg_attr(not(feature = "__slow"), ignore = "needs --features slow")]
 fn one_fault_among_waiters() {
     let two_and_one = Bounds { callers: [2, 1], body: NO_BODY, ..bounds(1) };
     explore(
@@ -43,6 +46,7 @@ fn one_fault_among_waiters() {
 
 /// One fault at any point, while locks are held and renewed.
 #[test]
+#[cfg_attr(not(feature = "__slow"), ignore = "needs --features slow")]
 fn one_fault_around_a_hold() {
     let one_and_one = Bounds { driver: Driver::AnyOrder, ..bounds(1) };
     let arrive_within = Duration::from_millis(1_500);
@@ -57,6 +61,7 @@ fn one_fault_around_a_hold() {
 
 /// One fault and one dropped caller, or two faults.
 #[test]
+#[cfg_attr(not(feature = "__slow"), ignore = "needs --features slow")]
 fn two_things_go_wrong() {
     let one_and_one = Bounds { body: NO_BODY, ..bounds(1) };
     let two_faults = Bounds { body: NO_BODY, ..bounds(2) };
@@ -72,6 +77,7 @@ fn two_things_go_wrong() {
 
 /// Holders do not await their releases, and the next caller follows immediately.
 #[test]
+#[cfg_attr(not(feature = "__slow"), ignore = "needs --features slow")]
 fn releases_go_on_in_the_background() {
     let release = Release::Background;
     let two_and_one = Bounds { callers: [2, 1], body: NO_BODY, release, ..bounds(1) };
@@ -121,6 +127,7 @@ fn several_hold_the_lock_beside_one_who_wants_it_alone() {
 
 /// The limits differ, as during a deploy.
 #[test]
+#[cfg_attr(not(feature = "__slow"), ignore = "needs --features slow")]
 fn never_more_hold_the_lock_than_the_lowest_limit_says() {
     let kinds: [&[_]; 2] = [&[Limited(3)], &[Limited(2)]];
     let limited = Bounds { callers: [2, 1], kinds, ..bounds(1) };
@@ -146,6 +153,7 @@ fn one_fault_around_companions() {
 
 /// A reader, a writer and a reader in one process, whose contender changes its kind.
 #[test]
+#[cfg_attr(not(feature = "__slow"), ignore = "needs --features slow")]
 fn kinds_keep_their_order_within_a_process() {
     let three = lined_up(2, [3, 1], [&[Shared, Exclusive], &[Exclusive]]);
     let faulty = Bounds { budget: bounds(1).budget, ..three };
@@ -155,6 +163,7 @@ fn kinds_keep_their_order_within_a_process() {
 /// A process has lost three places in the store's queue to changes of kind, and keeps the next one:
 /// a writer's in the first run, a reader's in the second.
 #[test]
+#[cfg_attr(not(feature = "__slow"), ignore = "needs --features slow")]
 fn kinds_keep_their_order_in_an_overloaded_process() {
     for kinds in [&[Shared, Exclusive], &[Exclusive, Shared]] {
         let three = Bounds { gave_up: 3, ..lined_up(6, [6, 1], [kinds, &[Exclusive]]) }.drops(1);
@@ -164,6 +173,7 @@ fn kinds_keep_their_order_in_an_overloaded_process() {
 
 /// More callers than places, in both processes.
 #[test]
+#[cfg_attr(not(feature = "__slow"), ignore = "needs --features slow")]
 fn processes_take_turns_on_the_places_of_a_limited_lock() {
     let five = lined_up(3, [3, 2], [&[Limited(2)]; 2]);
     explore(five, &[five.drops(1), five.stalls(1)]);
