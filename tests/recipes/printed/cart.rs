@@ -8,7 +8,11 @@ use super::service::Error;
 /// The amount of each SKU. Sorted, so that all transactions lock their rows in one order.
 pub type Cart = BTreeMap<i64, u32>;
 
-#[distributed_lock(keys = cart.keys().map(|id| lock_key!("stock:lock:<id>")), on_lost = "signal")]
+#[distributed_lock(
+    keys = cart.keys().map(|id| lock_key!("stock:lock:<id>")),
+    on_lost = "signal",
+    max_waiters = 100
+)]
 pub async fn sell(db: &PgPool, cart: &Cart, order_id: &str) -> Result<bool, Error> {
     // A return before the commit rolls back. A frozen process keeps its rows until the timeout.
     let mut tx = db.begin().await?;

@@ -3,7 +3,7 @@ use sqlx::PgPool;
 
 use super::service::Error;
 
-#[distributed_lock(key = "stock:lock:<sku_id>", fencing = true, guard = held)]
+#[distributed_lock(key = "stock:lock:<sku_id>", fencing = true, max_waiters = 100, guard = held)]
 pub async fn sell(db: &PgPool, sku_id: i64, order_id: &str) -> Result<bool, Error> {
     let token = held.fencing_token().await?.as_i64();
 

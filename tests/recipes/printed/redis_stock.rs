@@ -3,7 +3,7 @@ use redis::{AsyncCommands, cmd};
 
 use super::service::Error;
 
-#[distributed_lock(key = "stock:lock:<sku_id>")]
+#[distributed_lock(key = "stock:lock:<sku_id>", max_waiters = 100)]
 pub async fn sell(db: &mut impl AsyncCommands, sku_id: i64, order_id: &str) -> Result<bool, Error> {
     let keys = [format!("stock:{{{sku_id}}}"), format!("order:{{{sku_id}}}:{order_id}")];
     let items = match db.mget::<_, (Option<i64>, Option<i64>)>(&keys).await? {

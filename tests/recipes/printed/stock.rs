@@ -13,7 +13,7 @@ pub fn routes(db: PgPool) -> Router {
     Router::new().route("/skus/{sku_id}/buy/{order_id}", post(buy)).with_state(db)
 }
 
-#[distributed_lock(key = "stock:lock:<sku_id>")]
+#[distributed_lock(key = "stock:lock:<sku_id>", max_waiters = 100)]
 pub async fn sell(db: &PgPool, sku_id: i64, order_id: &str) -> Result<bool, Error> {
     let read = "SELECT items, EXISTS (SELECT FROM orders WHERE id = $2 AND sku_id = $1)
         FROM stock WHERE sku_id = $1";
