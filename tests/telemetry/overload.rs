@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockRequest, MemoryStore, lock_key};
 use futures_util::future::join_all;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::log::{about, warnings};
 
@@ -68,5 +68,43 @@ async fn single_tries_rare_timeouts_and_outages_are_no_overload() {
     store.go_down();
     refuse(stock(&locks), 1).await;
     refuse(stock(&locks).max_waiters(20), 100).await;
+    assert_eq!(about("keeps refusing"), [""; 0]);
+}
+
+/// A hundred callers who hang up after a second, well before their `wait` ends.
+async fn hang_up(locks: &LockClient) {
+    let second = Duration::from_secs(1);
+    let calls = (0..100).map(|_| timeout(second, stock(locks).run(|_| sleep(second / 5))));
+    assert!(join_all(calls).await.iter().filter(|call| call.is_err()).count() > 90);
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiters_that_leave_while_others_are_served_are_an_overload() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    drop(warnings());
+
+    hang_up(&LockClient::in_memory()).await;
+
+    let [warning] = about("keeps refusing").try_into().unwrap();
+    assert!(warning.contains("timed_out=0 ") && warning.contains("cancelled=10 "), "{warning}");
+    assert!(warning.contains("well below your callers' timeout"), "{warning}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiters_that_leave_behind_one_holder_or_during_a_drain_are_no_overload() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    drop(warnings());
+    let locks = LockClient::in_memory();
+
+    let held = stock(&locks).acquire().await.unwrap();
+    hang_up(&locks).await;
+    held.release().await.unwrap();
+    locks.drain();
+    hang_up(&locks).await;
+
     assert_eq!(about("keeps refusing"), [""; 0]);
 }

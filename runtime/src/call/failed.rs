@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::error::{LockError, LockErrorKind};
 use crate::hold::caller::Caller;
 use crate::observe::attempt::Attempt;
-use crate::observe::telemetry;
+use crate::observe::overload::Unserved;
 
 /// A refusal that metrics have not counted yet, since the call may still run unlocked.
 pub(super) struct FailedCall {
@@ -21,7 +21,11 @@ impl FailedCall {
             client.outages.call_failed(&error);
         }
         client.recent.refused(&error, caller.settings());
-        note_overload(caller, &error);
+        match error.kind() {
+            _ if !error.is_busy() => {}
+            LockErrorKind::QueueFull => caller.note_overload(Unserved::QueueFull),
+            _ => caller.note_overload(Unserved::TimedOut),
+        }
         Self { error, attempt }
     }
 
@@ -47,21 +51,5 @@ impl FailedCall {
 impl From<LockError> for FailedCall {
     fn from(error: LockError) -> Self {
         Self { error, attempt: Attempt::not_begun(None) }
-    }
-}
-
-/// Counts a caller that was ready to wait for a busy lock, and logs a summary if one is due.
-fn note_overload(caller: &Caller, error: &LockError) {
-    let (client, settings, name) = (caller.client(), caller.settings(), caller.call().name);
-    let is_queue_full = error.kind() == LockErrorKind::QueueFull;
-    let would_wait = !settings.expects_a_holder() && settings.max_waiters > 0;
-    let Some(key) = error.key().filter(|_| error.is_busy() && would_wait) else { return };
-    let mut table = client.table();
-    let id = table.stats.id(name);
-    let due = table.stats.get_mut(id).refusals.add(is_queue_full, client.now());
-    if let Some(refusals) = due {
-        let waiting = table.waiters.waiting(key);
-        drop(table);
-        telemetry::overloaded(name, key, refusals, waiting);
     }
 }

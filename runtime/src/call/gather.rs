@@ -78,7 +78,7 @@ impl Gathering {
                 give_back(&mut keys);
                 next = 0;
             }
-            match self.wait_for(&keys[awaited]).await {
+            match self.wait_for(&keys[awaited], keys.len() - next - 1).await {
                 Ok(taken) => (keys[awaited].taken, keys[awaited].holder) = (Some(taken), None),
                 Err(mut failed) => {
                     if failed.error.is_outage() {
@@ -105,8 +105,8 @@ impl Gathering {
         (0..keys.len()).min_by_key(|&at| Reverse(queue(&keys[at]))).unwrap_or(0)
     }
 
-    /// Waits for one key, for what is left of `wait`.
-    async fn wait_for(&self, wanted: &Wanted) -> Result<Taken, FailedCall> {
+    /// Waits for one key, for what is left of `wait`. The call lacks so many `further` keys.
+    async fn wait_for(&self, wanted: &Wanted, further: usize) -> Result<Taken, FailedCall> {
         if let Some(around) = &wanted.around {
             let entered = nested::enter(around, &self.client, &self.settings(wanted)).await;
             return entered
@@ -118,6 +118,7 @@ impl Gathering {
             Ok(caller) => caller,
             Err(error) => return Err(FailedCall { error, attempt }),
         };
+        caller.lacks_other_keys = further > 0;
         let spent = self.client.now().since(self.begun_at);
         match caller.acquire().await {
             Ok(hold) => {
@@ -181,7 +182,7 @@ impl Gathering {
                 is_up && it.taken.is_none()
             });
             let tries = join_all(others.map(|key| async {
-                let mut miss = single.wait_for(key).await.map(|_| key.holder = None).err()?;
+                let mut miss = single.wait_for(key, 0).await.map(|_| key.holder = None).err()?;
                 miss.attempt.set_aside();
                 Some(miss.error).filter(|error| !error.is_outage())
             }));

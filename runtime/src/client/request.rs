@@ -298,10 +298,10 @@ impl LockRequest {
         Run::new(self.start(), body)
     }
 
-    /// Ends the wait at a deadline. Unlike a `wait` that the user sets, it conflicts with nothing.
+    /// Sets the time that is `left` until the deadline of the request that this call serves.
     #[cfg(feature = "tower")]
-    pub(crate) fn cut_wait(&mut self, left: Duration) {
-        self.settings.set_wait(left);
+    pub(crate) fn set_deadline(&mut self, left: Duration) {
+        self.settings.set_deadline(left);
     }
 
     /// Lifts the `max_hold` of the client or the key.

@@ -22,10 +22,12 @@ use crate::backend::{Channel, Expiry, Lock, StoreErrorKind};
 use crate::error::LockError;
 use crate::observe::by_name::Call;
 use crate::observe::name::Name;
+use crate::observe::overload::Unserved;
+use crate::observe::telemetry;
 use crate::options::Settings;
 use crate::protocol::releases::{Release, SettledBy};
-use crate::protocol::waiters::{Admission, FailedTry, Ticket, WaitSettings};
-use crate::state::{ClientState, release};
+use crate::protocol::waiters::{Admission, FailedTry, Need, Ticket, WaitSettings};
+use crate::state::{ClientState, LockTable, release};
 use crate::util::backoff::{self, Chance};
 use crate::util::clock::Timestamp;
 
@@ -42,6 +44,8 @@ pub(crate) struct Caller {
     begun_at: Timestamp,
     /// When `wait` ends. `None` for a single try, which the store's own time-outs bound.
     until: Option<Timestamp>,
+    /// Whether its call has to get further keys within that time.
+    pub(crate) lacks_other_keys: bool,
     place: QueuePlace,
     /// Why the last grant could not be used, if there was one.
     late_grant: Option<Box<Refusal>>,
@@ -82,6 +86,7 @@ impl Caller {
             settings,
             begun_at,
             until,
+            lacks_other_keys: false,
             place: QueuePlace::None,
             late_grant: None,
         }
@@ -143,9 +148,9 @@ impl Caller {
     /// Instead of [`acquire`](Self::acquire): whether that would find callers queued, and no room.
     #[cfg(feature = "tower")]
     pub(crate) fn finds_queue_full(&self) -> bool {
-        let table = self.client.table();
-        !table.is_shut_down()
-            && table.waiters.turns_away(&self.key, self.wait_settings(self.begun_at))
+        let mut table = self.client.table();
+        let settings = self.wait_settings(&mut table, self.begun_at);
+        !table.is_shut_down() && table.waiters.turns_away(&self.key, settings)
     }
 
     /// Makes one attempt, starting at `now`.
@@ -222,9 +227,9 @@ impl Caller {
 
     /// Joins the local queue, or registers a direct try.
     fn enter(&mut self, now: Timestamp, waker: &Waker) -> Result<(), Refusal> {
-        let settings = self.wait_settings(now);
         let (admission, postponed) = self.client.update(|table| {
             check_running(&self.client, table)?;
+            let settings = self.wait_settings(table, now);
             let admission = table.waiters.enter(&self.key, settings, waker);
             if matches!(admission, Admission::Wait(..)) {
                 table.stats.begins_to_wait(self.call());
@@ -252,10 +257,16 @@ impl Caller {
         Call { name: &self.name, begun_at: self.begun_at, is_election, is_tentative }
     }
 
-    fn wait_settings(&self, now: Timestamp) -> WaitSettings {
+    fn wait_settings(&self, table: &mut LockTable, now: Timestamp) -> WaitSettings {
         let Self { settings, until, .. } = self;
         let (kind, lease) = (settings.capacity.kind(), settings.first_lease());
-        WaitSettings { now, kind, lease, until: *until, max_waiters: settings.max_waiters }
+        let asks_again = settings.fencing || self.lacks_other_keys;
+        let mut need = until.filter(|_| asks_again).map_or(Need::NOTHING, Need::of_requests);
+        if let Some(deadline) = settings.deadline() {
+            let name = table.stats.id(&self.name);
+            need = need.and_body(self.begun_at + deadline, table.stats.get_mut(name).mean_hold());
+        }
+        WaitSettings { now, kind, lease, until: *until, need, max_waiters: settings.max_waiters }
     }
 
     /// The time left of `wait`. `None` for a single try.
@@ -293,6 +304,30 @@ impl Caller {
         refusal.error(client, key, self.settings.capacity.kind(), self.begun_at - spent, &report)
     }
 
+    /// Counts this caller if it was ready to wait for a busy lock, and logs a summary if one is due.
+    pub(crate) fn note_overload(&self, why: Unserved) {
+        if self.settings.expects_a_holder() || self.settings.max_waiters == 0 {
+            return;
+        }
+        let mut table = self.client.table();
+        let name = table.stats.id(&self.name);
+        if let Some(refusals) = table.stats.get_mut(name).refusals.add(why, self.client.now()) {
+            let waiting = table.waiters.waiting(&self.key);
+            drop(table);
+            telemetry::overloaded(&self.name, &self.key, refusals, waiting);
+        }
+    }
+
+    /// Whether a drop would take this caller out of a queue that moves, but too slowly for it. During
+    /// a shutdown, callers leave for another reason.
+    fn is_left_behind(&self) -> bool {
+        let QueuePlace::Waiting(ticket) = self.place else { return false };
+        let table = self.client.table();
+        table.waiters.has_served_since(&self.key, ticket)
+            && !(table.duties.is_draining || table.is_shut_down())
+            && self.left() > Some(Duration::ZERO)
+    }
+
     /// Confirms a grant that is stale or lacks its fencing token, and begins the hold.
     async fn confirm(&self, mut pending: PendingGrant) -> Result<Arc<Hold>, Refusal> {
         within(self.left(), pin!(pending.confirm(&self.settings))).await??;
@@ -314,11 +349,11 @@ impl Caller {
             Refusal::Store(error) => FailedTry::Unanswered(error),
             refusal => return Err(refusal),
         };
-        let settings = self.wait_settings(now);
         let is_unanswered = matches!(&failed, FailedTry::Unanswered(error) if !error.is_unsent);
         let adopted = self.client.update(|table| {
             // Shutdown refuses only the waiters queued at the time. A later waiter would hang.
             check_running(&self.client, table)?;
+            let settings = self.wait_settings(table, now);
             if table.waiters.is_full(&self.key, settings) {
                 return Err(Refusal::QueueFull);
             }
@@ -331,7 +366,7 @@ impl Caller {
         // The request may yet take the lock, for an owner that no contender goes on with.
         if is_unanswered && !matches!(adopted, Ok(true)) {
             let settled_by = failed_on.map_or(SettledBy::Finding, SettledBy::AnswerOn);
-            let release = Release::new(lock, settled_by, now + settings.lease);
+            let release = Release::new(lock, settled_by, now + self.settings.first_lease());
             release::in_background(&self.client, release);
         }
         adopted.map(drop)
@@ -389,7 +424,11 @@ impl Caller {
 
 impl Drop for Caller {
     fn drop(&mut self) {
+        let is_left_behind = self.is_left_behind();
         self.leave_queue();
+        if is_left_behind {
+            self.note_overload(Unserved::Cancelled);
+        }
     }
 }
 

@@ -107,10 +107,12 @@ impl Plan {
         let Self { mut lock, mut responder, .. } = self;
         // Invalid settings are reported by the `Acquire`.
         if let Some(left) = left
-            && lock.settings().is_ok_and(|settings| left < settings.wait())
+            && let Ok(settings) = lock.settings()
         {
-            responder.limit = Limit::RequestDeadline;
-            lock.cut_wait(left);
+            if left < settings.wait() {
+                responder.limit = Limit::RequestDeadline;
+            }
+            lock.set_deadline(left);
         }
         (lock.start().on_unavailable(responder.settings.on_unavailable), responder)
     }

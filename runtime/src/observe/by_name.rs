@@ -288,7 +288,12 @@ impl Counts {
 
     /// The typical hold time. `None` until there are enough samples.
     pub(crate) fn usual_hold(&self) -> Option<Duration> {
-        (self.usual.holds == MIN_SAMPLES).then(|| Duration::from_nanos(self.usual.mean))
+        (self.usual.holds == MIN_SAMPLES).then(|| self.mean_hold())
+    }
+
+    /// The same, from however few samples.
+    pub(crate) fn mean_hold(&self) -> Duration {
+        Duration::from_nanos(self.usual.mean)
     }
 
     /// The age at which a hold counts as overlong, if the typical hold time is known.

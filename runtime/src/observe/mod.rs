@@ -17,7 +17,7 @@ pub(crate) mod metrics;
 #[path = "no_metrics.rs"]
 mod metrics;
 pub(crate) mod name;
-mod overload;
+pub(crate) mod overload;
 #[cfg(feature = "page")]
 pub(crate) mod recent;
 #[cfg(not(feature = "page"))]

@@ -10,20 +10,33 @@ use crate::util::clock::Timestamp;
 pub(crate) struct Refusals {
     pub(super) timed_out: u64,
     pub(super) queue_full: u64,
+    pub(super) cancelled: u64,
     first_at: Timestamp,
     last_at: Timestamp,
     quiet_until: Timestamp,
 }
 
+/// How a call ended without its lock.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Unserved {
+    TimedOut,
+    QueueFull,
+    /// It was dropped in the queue, as by a timeout that is shorter than `wait`.
+    Cancelled,
+}
+
 impl Refusals {
     /// Counts a refusal. If a summary is due, takes the refusals out and returns them.
-    pub(crate) fn add(&mut self, is_queue_full: bool, now: Timestamp) -> Option<Self> {
+    pub(crate) fn add(&mut self, why: Unserved, now: Timestamp) -> Option<Self> {
         if self.count() == 0 || now.since(self.last_at) >= PERIOD {
             *self = Self { first_at: now, quiet_until: self.quiet_until, ..Self::default() };
         }
         self.last_at = now;
-        self.queue_full += u64::from(is_queue_full);
-        self.timed_out += u64::from(!is_queue_full);
+        match why {
+            Unserved::TimedOut => self.timed_out += 1,
+            Unserved::QueueFull => self.queue_full += 1,
+            Unserved::Cancelled => self.cancelled += 1,
+        }
         (self.count() >= FEWEST && now >= self.quiet_until)
             .then(|| mem::replace(self, Self { quiet_until: now + PERIOD, ..Self::default() }))
     }
@@ -34,7 +47,7 @@ impl Refusals {
     }
 
     fn count(&self) -> u64 {
-        self.timed_out + self.queue_full
+        self.timed_out + self.queue_full + self.cancelled
     }
 }
 

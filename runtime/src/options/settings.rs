@@ -85,6 +85,7 @@ pub(crate) struct Settings {
     max_hold: u64,
     min_hold: u64,
     retry_errors: u64,
+    deadline: u64,
     pub(crate) max_waiters: usize,
     pub(crate) capacity: Capacity,
     pub(crate) on_lost: OnLost,
@@ -111,6 +112,7 @@ impl Settings {
         max_hold: NO_CAP,
         min_hold: 0,
         retry_errors: 0,
+        deadline: NO_CAP,
         max_waiters: usize::MAX,
         capacity: Capacity::ONE,
         on_lost: OnLost::Cancel,
@@ -145,6 +147,19 @@ impl Settings {
     /// How long a call with a `wait` of zero retries while the store is unavailable.
     pub(crate) fn retry_errors(&self) -> Duration {
         Duration::from_nanos(self.retry_errors)
+    }
+
+    /// The time from the start of the call to the deadline of the request that it serves.
+    pub(crate) fn deadline(&self) -> Option<Duration> {
+        (self.deadline != NO_CAP).then(|| Duration::from_nanos(self.deadline))
+    }
+
+    /// Also ends the wait at that deadline. Unlike a `wait` that the user sets, that conflicts with
+    /// nothing.
+    #[cfg(feature = "tower")]
+    pub(crate) fn set_deadline(&mut self, left: Duration) {
+        self.deadline = nanos(left);
+        self.wait = self.wait.min(self.deadline);
     }
 
     /// The lease with which the lock is taken.

@@ -34,6 +34,7 @@ pub(crate) struct Call {
     min_hold: Option<Duration>,
     max_hold: Option<Duration>,
     on_lost: OnLost,
+    fencing: bool,
     /// Whether a call around it holds one of its keys.
     is_reentry: bool,
     depth: u8,
@@ -64,6 +65,11 @@ enum Entrance {
 impl Call {
     /// Draws a call, inside of `chain`.
     pub(crate) fn draw(process: usize, chain: &Chain) -> Rc<Self> {
+        Self::draw_with(process, chain, None)
+    }
+
+    /// Draws a call that has this `wait`, if one is given.
+    pub(crate) fn draw_with(process: usize, chain: &Chain, wait: Option<Duration>) -> Rc<Self> {
         let sim = sim();
         let (plan, dice) = (&sim.plan, &sim.dice);
         let uses = |feature| plan.has(feature) && dice.one_in(3);
@@ -89,7 +95,9 @@ impl Call {
         let uses_option = |feature| entrance != Entrance::Attribute && uses(feature);
         let lease = dice.pick(&plan.leases);
         let longest_wait = dice.pick(&[plan.pace, plan.pace * 10, ms(20_000)]);
-        let wait = plan.time(dice, longest_wait).max(dice.up_to(longest_wait)).max(ms(1));
+        let wait = wait.unwrap_or_else(|| {
+            plan.time(dice, longest_wait).max(dice.up_to(longest_wait)).max(ms(1))
+        });
         let min_hold =
             uses_option(Feature::MinHold).then(|| plan.time(dice, plan.longest_rest()).max(ms(1)));
         let wait = if uses(Feature::SingleTries) { Duration::ZERO } else { wait };
@@ -104,6 +112,7 @@ impl Call {
             min_hold,
             max_hold: uses_option(Feature::MaxHold).then(|| lease + plan.time(dice, plan.pace)),
             on_lost: if uses_option(Feature::Signal) { OnLost::Signal } else { OnLost::Cancel },
+            fencing: limit == 1 && uses_option(Feature::Fencing),
             is_reentry: around.is_some(),
             depth: chain.depth,
             turns: RefCell::new(
@@ -121,7 +130,7 @@ impl Call {
             judge.key(key).has_had_max_hold |= call.max_hold.is_some();
         }
         if call.is_in_line() {
-            sim.judge.borrow_mut().key(call.keys[0]).line.push((process, call.begun_at));
+            sim.judge.borrow_mut().key(call.keys[0]).line.push(call.place_in_line());
         }
         Rc::new(call)
     }
@@ -172,7 +181,7 @@ impl Call {
         let mut options =
             LockOptions::new().wait(self.wait).lease(self.lease).on_lost(self.on_lost);
         options = match self.limit {
-            1 => options.set_fencing(uses(Feature::Fencing)),
+            1 => options.set_fencing(self.fencing),
             u32::MAX => options.shared(),
             limit => options.max_holders(limit),
         };
@@ -309,7 +318,7 @@ impl Call {
         let gives_up = is_early && is_backend && error.to_string().contains("refused");
         sim.require(!gives_up, Rule::Wait, || format!("{self:?} does not retry: {error}"));
         // Only then is no other call of this process in its way.
-        let is_alone = sim.plan.users == 1
+        let is_alone = sim.plan.has_lone_users()
             && self.depth == 0
             && !sim.plan.has(Feature::Tasks)
             && sim.faults.has_spared(self.process);
@@ -342,11 +351,21 @@ impl Call {
             && sim.plan.latency <= ms(5)
             && !sim.plan.has(Feature::SingleTries);
         let mut judge = sim.judge.borrow_mut();
-        let is_earlier = |it: &(usize, Duration)| it.0 == self.process && it.1 < self.begun_at;
-        let overtakes = is_due
-            && !judge.has_taken(Some(self.keys[0]))
-            && judge.key(self.keys[0]).line.iter().any(is_earlier);
+        if !is_due || judge.has_taken(Some(self.keys[0])) {
+            return;
+        }
+        let key = judge.key(self.keys[0]);
+        let overtakes = key.line.iter().any(|&(process, begun_at, safe_until)| {
+            process == self.process && begun_at < self.begun_at && sim.now() < safe_until
+        });
         sim.require(!overtakes, Rule::Order, || format!("{self:?} overtakes an earlier call"));
+        let is_next = key.served.insert(self.process, self.begun_at) <= Some(self.begun_at);
+        sim.require(is_next, Rule::Order, || format!("{self:?} is served after a later call"));
+    }
+
+    fn place_in_line(&self) -> (usize, Duration, Duration) {
+        let safe_until = if self.fencing { self.begun_at + self.wait / 2 } else { Duration::MAX };
+        (self.process, self.begun_at, safe_until)
     }
 
     fn is_in_line(&self) -> bool {
@@ -358,7 +377,7 @@ impl Call {
         if self.is_in_line() && self.body_begun_at.get().is_none() {
             let mut judge = sim.judge.borrow_mut();
             let line = &mut judge.key(self.keys[0]).line;
-            let own = line.iter().position(|it| *it == (self.process, self.begun_at));
+            let own = line.iter().position(|it| *it == self.place_in_line());
             line.swap_remove(own.expect("it was added"));
         }
         for key in self.keys.iter().filter(|_| self.body_begun_at.get().is_none()) {

@@ -53,7 +53,8 @@ pub enum Rule {
     /// No release is sent or owed for an owner that never asked for anything.
     NothingOwed,
     /// A call with several keys never waits for one while it holds a later one. Without a fault, the
-    /// callers of one process get an exclusive lock in the order in which they came.
+    /// callers of one process get an exclusive lock in the order in which they came. Only one that
+    /// needs a token may be passed over, in the second half of its `wait`, and is not served later.
     Order,
     /// No lock stays in the store for long after its living owner has had a use for it.
     Orphan,
@@ -90,7 +91,10 @@ pub(crate) struct Key {
     /// How many holders each call allows that has yet to get this key.
     pub(crate) wanted: Vec<u32>,
     /// The process and the start of each exclusive call that waits for this key alone.
-    pub(crate) line: Vec<(usize, Duration)>,
+    /// The last value says after when each may be passed over.
+    pub(crate) line: Vec<(usize, Duration, Duration)>,
+    /// For each process, when the latest of those came that has been served.
+    pub(crate) served: BTreeMap<usize, Duration>,
     /// When somebody last held or wanted it who does not share it with any number.
     pub(crate) strict_at: Duration,
     /// Until then, `force_unlock` may replace its holders.
@@ -206,7 +210,7 @@ impl Judge {
             }));
         }
         // Only then are all holds and waiters of a process those of one call.
-        if sim.plan.users == 1 && !sim.plan.has_nesting() {
+        if sim.plan.has_lone_users() && !sim.plan.has_nesting() {
             let first = inside.awaited.iter().filter(|key| KEYS.contains(&&***key)).min();
             let mut later = KEYS.iter().filter(|key| first.is_some_and(|first| **key > &**first));
             let held = later.find(|key| self.owners(process, key).count() > 0);

@@ -47,6 +47,8 @@ pub(crate) enum Feature {
     MaxWaiters,
     MinHold,
     Nesting,
+    /// For a while, calls arrive faster than they are served.
+    Overload,
     SeveralKeys,
     Shared,
     Shutdown,
@@ -76,6 +78,7 @@ impl Plan {
             MaxWaiters,
             MinHold,
             Nesting,
+            Overload,
             SeveralKeys,
             Shared,
             Shutdown,
@@ -112,6 +115,11 @@ impl Plan {
 
     pub(crate) fn has(&self, feature: Feature) -> bool {
         self.features.contains(&feature)
+    }
+
+    /// Whether a process makes no call beside that of its one user, apart from those in bodies.
+    pub(crate) fn has_lone_users(&self) -> bool {
+        self.users == 1 && !self.has(Feature::Overload)
     }
 
     /// Whether bodies make further calls.

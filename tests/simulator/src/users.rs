@@ -50,6 +50,9 @@ pub(crate) async fn direct() {
         sim.faults.may_strike_at_start(&sim, process);
         (0..plan.users)
             .for_each(|_| sim.spawn_user(process, use_locks(process, Rc::clone(&queue))));
+        if plan.has(Feature::Overload) {
+            sim.spawn_user(process, overload(process));
+        }
         if plan.has(Feature::Shutdown) && sim.dice.one_in(2) {
             sim.spawn_user(process, shut_down(process, Rc::clone(&ticks)));
         }
@@ -116,6 +119,23 @@ async fn use_locks(process: usize, queue: Rc<Queue>) {
             drop(turns);
             end(guard, may_detach.then_some((&*queue, None))).await;
         }
+    }
+}
+
+/// Starts calls with one `wait` at a fixed rate, whatever becomes of earlier ones.
+async fn overload(process: usize) {
+    let sim = sim();
+    let (plan, dice) = (&sim.plan, &sim.dice);
+    let (gap, chain) = (dice.up_to(plan.latency * 2) + ms(1), Chain::default);
+    let wait = dice.up_to(plan.pace.min(gap * 20)) + gap * 8;
+    sim.network.pause(plan.pace).await;
+    for _ in 0..10 + dice.below(20) {
+        let client = sim.client(process);
+        sim.spawn_user(process, async move {
+            let call = Call::draw_with(process, &chain(), Some(wait));
+            maybe_drop(call.make(&client, &chain())).await;
+        });
+        sleep(gap).await;
     }
 }
 

@@ -133,13 +133,15 @@ pub(crate) fn overloaded(name: &Name, key: &str, refusals: Refusals, waiting: us
     event!(
         WARN,
         "a lock keeps refusing callers: it has more calls than it can serve, or its holder is \
-         stuck. With max_waiters, the excess is refused immediately instead of piling up. This is \
-         logged once a minute at most",
+         stuck. With max_waiters, the excess is refused immediately instead of piling up. Keep \
+         `wait` well below your callers' timeout, or the lock goes to those who are about to \
+         leave. This is logged once a minute at most",
         "distlock.lock" = name,
         "distlock.key" = key,
         "distlock.timed_out" = refusals.timed_out,
         "distlock.queue_full" = refusals.queue_full,
         "distlock.waiting" = waiting,
+        "distlock.cancelled" = refusals.cancelled,
         "distlock.seconds" = refusals.duration().as_secs()
     );
 }

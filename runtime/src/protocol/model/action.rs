@@ -218,7 +218,9 @@ impl World {
                 fault.inject(&mut self.processes[process], bounds);
             }
             Action::GiveUp(process, caller) => {
-                self.left_free |= self.free_for() >= CLAIM + PROMPT;
+                let is_passed_over = self.processes[process].passed_over.contains(&caller);
+                self.left_free |= self.free_for() >= CLAIM + PROMPT && !is_passed_over;
+                self.processes[process].has_timed_out = true;
                 self.processes[process].drop_caller(caller);
             }
             Action::AdvanceTime => self.advance_time(),

@@ -27,11 +27,21 @@ pub(super) struct Bounds {
     pub(super) arrive_within: Duration,
     /// How long a caller waits. `None` for callers that never give up.
     pub(super) wait: Option<Duration>,
+    /// The first callers of the first process have these instead.
+    pub(super) patience: &'static [Patience],
     pub(super) faults: Faults,
     pub(super) driver: Driver,
     /// Whether bodies that finish wait for the answers to their releases.
     pub(super) release: Release,
     pub(super) budget: Budget,
+}
+
+/// How long one caller waits.
+#[derive(Clone, Copy, Debug, Hash)]
+pub(super) struct Patience {
+    pub(super) wait: Duration,
+    /// Whether its body must end by then, too.
+    pub(super) is_deadline: bool,
 }
 
 /// When a driver takes a step.

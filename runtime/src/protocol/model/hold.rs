@@ -11,13 +11,14 @@ use crate::backend::{Acquired, Lock, Released};
 use crate::options::Release as ReleaseMode;
 use crate::protocol::hold::{Granted, HoldState};
 use crate::protocol::releases::{Release, ReleaseProgress, SettledBy};
-use crate::protocol::waiters::{Admission, FailedTry, Ticket, WaitSettings};
+use crate::protocol::waiters::{Admission, FailedTry, Need, Ticket, WaitSettings};
 use crate::util::clock::Timestamp;
 
 impl Process {
     /// A caller arrives.
     pub(super) fn arrive(&mut self, at: usize) {
-        let until = self.wait.map_or(Timestamp::NEVER, |wait| self.now() + wait);
+        let wait = self.patience.get(at).map(|it| it.wait).or(self.wait);
+        let until = wait.map_or(Timestamp::NEVER, |wait| self.now() + wait);
         let admission =
             self.waiters.enter(&key(), self.settings(at, until), environment::waker(at));
         if let Some(release) = self.releases.take_postponed(super::KEY) {
@@ -35,7 +36,9 @@ impl Process {
 
     fn settings(&self, at: usize, until: Timestamp) -> WaitSettings {
         let (now, kind) = (self.now(), self.kinds[at % self.kinds.len()]);
-        WaitSettings { now, kind, lease: LEASE, until: Some(until), max_waiters: usize::MAX }
+        let deadline = self.patience.get(at).filter(|it| it.is_deadline);
+        let need = deadline.map_or(Need::NOTHING, |_| Need::NOTHING.and_body(until, self.body));
+        WaitSettings { now, kind, lease: LEASE, until: Some(until), need, max_waiters: usize::MAX }
     }
 
     fn try_directly(&mut self, at: usize, ticket: Ticket, until: Timestamp) {

@@ -42,7 +42,7 @@
 //! | an offer stands until it is taken, however long | without a fault no lock lapses; every waiter is served |
 //! | a waiter is not woken when a lock is passed on to it | without a fault no lock stands idle |
 //! | a queued contender relies on being told | every waiter is served in time |
-//! | a waiter is passed over and not told | every waiter is served in time |
+//! | a waiter misses its offer and is not told | every waiter is served in time |
 //! | a place that is kept under overload goes to a later waiter | waiters of a process get offers in their order |
 //! | a hold that was passed on takes the next one out of the queue | each hold is known to its queue |
 //!

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::KEY;
-use super::bounds::{Bounds, CLAIM, HAND_OFF};
+use super::bounds::{Bounds, CLAIM, HAND_OFF, Patience};
 use super::caller::{Attention, Caller, Holding};
 use super::environment::{self, ModelEnvironment};
 use super::messages::{Channel, Messages, Request, RequestKind, Route, Sender};
@@ -29,6 +29,7 @@ pub(super) struct Process {
     pub(super) messages: Messages,
     pub(super) body: Duration,
     pub(super) wait: Option<Duration>,
+    pub(super) patience: &'static [Patience],
     pub(super) release: ReleaseMode,
     /// Owners that must not be used any more: a release was sent for them, or is owed.
     given_up: BTreeSet<Arc<str>>,
@@ -37,7 +38,11 @@ pub(super) struct Process {
     pub(super) passed_on: BTreeMap<Arc<str>, u32>,
     /// Whether a caller got a place together with that of the contender.
     pub(super) brought_along: bool,
-    /// Whether a waiter was woken while one that came before it slept on.
+    /// Whether a waiter has run out of time.
+    pub(super) has_timed_out: bool,
+    /// The waiters that a later one has overtaken as it may: they were short of time.
+    pub(super) passed_over: BTreeSet<usize>,
+    /// Whether any other waiter was overtaken, or one of those was woken after all.
     pub(super) overtook: bool,
     /// Whether a caller sent a postponed release in front of its own request.
     pub(super) took_postponed: bool,
@@ -76,11 +81,14 @@ impl Process {
             messages: Messages::default(),
             body: bounds.body,
             wait: bounds.wait,
+            patience: if index == 0 { bounds.patience } else { &[] },
             release: bounds.release,
             given_up: BTreeSet::new(),
             breach: None,
             passed_on: BTreeMap::new(),
             brought_along: false,
+            has_timed_out: false,
+            passed_over: BTreeSet::new(),
             overtook: false,
             took_postponed: false,
         }
@@ -111,14 +119,20 @@ impl Process {
     /// Marks the callers that the last action woke.
     pub(super) fn note_woken(&mut self) {
         self.waiters.take_wakers().into_iter().for_each(Wakers::wake);
-        let mut one_sleeps = false;
-        for (caller, woken) in self.callers.iter_mut().zip(environment::take_woken()) {
-            let Caller::Waiting { attention: attention @ Attention::Asleep, .. } = caller else {
+        let (mut one_sleeps, mut short_of_time, now) = (false, Vec::new(), self.now());
+        let callers = self.callers.iter_mut().enumerate();
+        for ((at, caller), woken) in callers.zip(environment::take_woken()) {
+            let Caller::Waiting { attention: attention @ Attention::Asleep, until, .. } = caller
+            else {
                 continue;
             };
+            let is_short = |it: &Patience| it.is_deadline && until.since(now) < it.wait / 2;
             if woken {
                 *attention = Attention::Woken;
-                self.overtook |= one_sleeps;
+                self.overtook |= one_sleeps || self.passed_over.contains(&at);
+                self.passed_over.extend(&short_of_time);
+            } else if self.has_timed_out && self.patience.get(at).is_some_and(is_short) {
+                short_of_time.push(at);
             } else {
                 one_sleeps = true;
             }
@@ -158,6 +172,12 @@ impl Process {
             || self.waiters.owners(KEY).iter().any(|known| **known == *owner)
             || self.releases.owes(owner)
             || self.messages.carries(owner)
+    }
+
+    /// Whether a caller still expects to get the lock.
+    pub(super) fn awaits_lock(&self) -> bool {
+        let mut callers = self.callers.iter().enumerate();
+        callers.any(|(at, caller)| caller.expects_lock() && !self.passed_over.contains(&at))
     }
 
     pub(super) fn holdings(&self) -> impl Iterator<Item = &Holding> {

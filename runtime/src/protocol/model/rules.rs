@@ -102,6 +102,9 @@ pub(super) fn all() -> Vec<Property<Explored>> {
                     || world.processes.iter().any(|process| process.took_postponed)
             },
         ),
+        Property::sometimes("a waiter is passed over", |explored, world: &World| {
+            explored.0.patience.is_empty() || !world.processes[0].passed_over.is_empty()
+        }),
         Property::sometimes("every caller has been and gone", |_, world: &World| {
             world.is_at_rest() && world.callers().all(|caller| matches!(caller, Caller::Gone))
         }),
@@ -162,7 +165,7 @@ impl World {
     }
 
     pub(super) fn is_awaited(&self) -> bool {
-        self.callers().any(Caller::expects_lock)
+        self.processes.iter().any(Process::awaits_lock)
     }
 
     fn holder_is_known(&self) -> bool {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use stateright::{Checker, Expectation, Model};
 
 use super::Explored;
-use super::bounds::{Bounds, Budget, Driver, Faults};
+use super::bounds::{Bounds, Budget, Driver, Faults, Patience};
 use crate::options::LockKind::{self, Exclusive, Limited, Shared};
 use crate::options::Release;
 use crate::util::clock::Timestamp;
@@ -171,6 +171,20 @@ fn kinds_keep_their_order_in_an_overloaded_process() {
     }
 }
 
+/// The first waiter may run out of time. Two are short of time then, but only one has a deadline.
+#[test]
+fn queue_that_is_behind_passes_over_only_those_who_would_waste_the_lock() {
+    const WAIT: Duration = Duration::from_millis(250);
+    const PATIENCE: &[Patience] = &[
+        Patience { wait: Duration::from_millis(150), is_deadline: false },
+        Patience { wait: WAIT, is_deadline: true },
+        Patience { wait: WAIT, is_deadline: false },
+    ];
+    let (body, wait) = (Duration::from_millis(200), Some(Duration::from_secs(3)));
+    let four = Bounds { body, wait, patience: PATIENCE, ..lined_up(4, [4, 1], [&[Exclusive]; 2]) };
+    explore(four, &[four.drops(1), Bounds { driver: Driver::AnyOrder, ..four }]);
+}
+
 /// More callers than places, in both processes.
 #[test]
 #[cfg_attr(not(feature = "__slow"), ignore = "needs --features slow")]
@@ -194,6 +208,7 @@ fn bounds(faults: u8) -> Bounds {
         body: BODY,
         arrive_within: Duration::ZERO,
         wait: None,
+        patience: &[],
         faults: Faults::Any,
         driver: Driver::AtOnce,
         release: Release::Await,

@@ -103,16 +103,25 @@ impl Contention {
         }
     }
 
-    /// Offers a lock to the first waiter, and returns its waker. Returns the offer if there is no
+    /// Offers a lock to the next waiter, and returns its waker. Returns the offer if there is no
     /// waiter, or the lock does not suit it.
-    pub(super) fn offer(&mut self, offer: Offer) -> Result<Option<Waker>, Offer> {
-        // No renewal shortens a TTL, so a longer lease than the waiter's would stay if it died.
-        let first = self.waiters.first_awake().filter(|it| it.lease() >= offer.granted.lease());
-        let Some(first) = first else { return Err(offer) };
-        if first.kind == offer.lock.kind {
-            self.lost_places = 0;
-        } else if !self.is_overloaded() || offer.lock.kind.at_most() > first.kind.at_most() {
+    pub(super) fn offer(&mut self, offer: Offer, now: Timestamp) -> Result<Option<Waker>, Offer> {
+        let (kind, may_be_stricter) = (offer.lock.kind, self.is_overloaded());
+        let suits = |waiter: &Waiter| {
+            // No renewal shortens a TTL, so a longer lease than the waiter's would stay if it died.
+            waiter.lease() >= offer.granted.lease()
+                && (waiter.kind == kind
+                    || may_be_stricter && kind.at_most() <= waiter.kind.at_most())
+        };
+        // A reader that is short of time takes no place from another reader.
+        if kind != LockKind::Shared {
+            self.waiters.catch_up(now, suits);
+        }
+        let Some(first) = self.waiters.first_awake().filter(|it| suits(it)) else {
             return Err(offer);
+        };
+        if first.kind == kind {
+            self.lost_places = 0;
         }
         let Some(mut waiter) = self.waiters.leave(first.ticket) else { return Err(offer) };
         let waker = waiter.waker.take();

@@ -85,7 +85,7 @@ impl<E: Environment> QueueContext<E> {
         if !offer.stands(now) {
             return self.give_back(offer, now);
         }
-        match contention.offer(offer) {
+        match contention.offer(offer, now) {
             Ok(waker) => self.wakers.wake.add(waker),
             Err(offer) => self.give_back(offer, now),
         }

@@ -25,6 +25,7 @@ mod contention;
 mod context;
 mod environment;
 mod key_state;
+mod need;
 #[cfg(test)]
 mod snapshot;
 mod store_side;
@@ -36,6 +37,7 @@ mod wakers;
 pub(crate) use self::context::Command;
 pub(crate) use self::environment::{Environment, Process};
 pub(crate) use self::key_state::ContentionReport;
+pub(crate) use self::need::Need;
 pub(crate) use self::waiter_queue::{Ticket, WaitError};
 pub(crate) use self::wakers::Wakers;
 
@@ -55,6 +57,7 @@ pub(crate) struct WaitSettings {
     pub(crate) lease: Duration,
     /// When the caller's `wait` ends. `None` if it does not wait.
     pub(crate) until: Option<Timestamp>,
+    pub(crate) need: Need,
     pub(crate) max_waiters: usize,
 }
 
@@ -179,6 +182,12 @@ impl<E: Environment> Waiters<E> {
         self.keys.get(key).map_or(0, KeyState::waiting)
     }
 
+    /// Whether a waiter of this process has got the lock since the one with `ticket` came.
+    pub(crate) fn has_served_since(&self, key: &str, ticket: Ticket) -> bool {
+        let contention = self.keys.get(key).and_then(|state| state.contention.as_ref());
+        contention.is_some_and(|it| ticket < it.waiters.saw_progress)
+    }
+
     /// Records that a caller's direct try got `lock`.
     pub(crate) fn try_granted(&mut self, lock: &Lock, now: Timestamp) {
         self.change(&lock.key, |state, _| {
@@ -213,6 +222,7 @@ impl<E: Environment> Waiters<E> {
         let context = &mut self.context;
         if let Some((waiter, offer)) = contention.take_offer(ticket, |offer| offer.stands(now)) {
             context.wakers.spent.add(waiter.waker);
+            contention.waiters.saw_progress = self.next_ticket;
             state.add_hold(&offer.lock, offer.turn, now);
             context.settle(key, state);
             return Poll::Ready(Ok((offer.lock, offer.granted)));
@@ -226,7 +236,7 @@ impl<E: Environment> Waiters<E> {
                 contention.waiters.wake_up(ticket);
                 context.settle(key, state);
             }
-            WaiterState::Awake | WaiterState::Gone => {}
+            WaiterState::Awake | WaiterState::PassedOver | WaiterState::Gone => {}
             WaiterState::Refused => {
                 // Refused waiters always find an error.
                 if let Some(error) = contention.waiters.error() {
@@ -242,12 +252,13 @@ impl<E: Environment> Waiters<E> {
     pub(crate) fn leave(&mut self, key: &Arc<str>, ticket: Ticket) {
         self.change(key, |state, context| {
             let Some(contention) = &mut state.contention else { return };
+            let now = context.environment.now();
             let waiter = match contention.take_offer(ticket, |_| true) {
                 Some((waiter, offer)) => {
-                    context.offer_again(contention, offer, context.environment.now());
+                    context.offer_again(contention, offer, now);
                     Some(waiter)
                 }
-                None => contention.waiters.leave(ticket),
+                None => contention.waiters.give_up(ticket, now),
             };
             context.wakers.spent.add(waiter.and_then(|waiter| waiter.waker));
         });
@@ -381,6 +392,8 @@ impl<E: Environment> Waiters<E> {
 impl WaitSettings {
     fn waiter(self, ticket: Ticket, waker: Option<Waker>) -> Waiter {
         let until = self.until.unwrap_or(self.now);
-        Waiter::new(ticket, self.kind, self.lease, self.now..until, waker)
+        let mut waiter = Waiter::new(ticket, self.kind, self.lease, self.now..until, waker);
+        waiter.need = self.need;
+        waiter
     }
 }

@@ -172,10 +172,12 @@ impl<E: Environment> QueueContext<E> {
     ) {
         let contender = contention.contender.as_mut();
         let Some(contender) = contender.filter(|it| it.lock().owner == lock.owner) else { return };
-        match handle(contender, self.environment.now(), self.environment.roll()) {
+        let now = self.environment.now();
+        match handle(contender, now, self.environment.roll()) {
             Ok(None) => contention.plan_after(sent_at),
             Ok(Some(granted)) => {
                 contention.contender = None;
+                contention.waiters.round_trip = now.since(sent_at);
                 self.offer_grant(contention, lock.clone(), granted);
             }
             Err(error) => self.refuse(contention, WaitError::Store(error)),

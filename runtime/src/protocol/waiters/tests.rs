@@ -17,6 +17,7 @@ const SETTINGS: WaitSettings = WaitSettings {
     kind: Exclusive,
     lease: LEASE,
     until: Some(Timestamp::NEVER),
+    need: Need::NOTHING,
     max_waiters: 1,
 };
 const HAND_OFF: HandOff = HandOff { passes: 3, within: LEASE };
@@ -163,9 +164,13 @@ impl Fixture {
     }
 
     fn come(&mut self, kind: LockKind) {
-        let settings = WaitSettings { kind, max_waiters: usize::MAX, ..SETTINGS };
+        self.come_with(WaitSettings { kind, ..SETTINGS });
+    }
+
+    fn come_with(&mut self, settings: WaitSettings) {
+        let settings = WaitSettings { max_waiters: usize::MAX, ..settings };
         if let Admission::Try(ticket) = self.waiters.enter(&self.key, settings, Waker::noop()) {
-            let lock = self.waiters.context.new_lock(&self.key, kind);
+            let lock = self.waiters.context.new_lock(&self.key, settings.kind);
             assert!(self.waiters.queue_up(
                 &lock,
                 ticket,
@@ -378,4 +383,35 @@ fn short_wait_at_the_end_of_a_long_queue_is_heeded() {
 
     let asks_at = fixture.waiters.environment().now;
     assert!((Timestamp::ZERO + CLAIM / 2..until).contains(&asks_at), "{asks_at:?}");
+}
+
+/// A key that is behind. The waiter with ticket 1 is short of time, and that with ticket 2 is not.
+fn behind([short, later]: [LockKind; 2]) -> Fixture {
+    let (mut fixture, now) = (Fixture::of([]), Timestamp::ZERO + CLAIM);
+    for (kind, until) in [(short, now), (short, now + CLAIM / 2), (later, now + LEASE)] {
+        let need = Need::NOTHING.and_body(until, CLAIM);
+        fixture.come_with(WaitSettings { kind, until: Some(until), need, ..SETTINGS });
+    }
+    fixture.waiters.environment_mut().now = now;
+    fixture.waiters.leave(&fixture.key, 0);
+    fixture
+}
+
+#[test]
+fn waiter_is_passed_over_only_for_an_offer_that_suits_the_next_and_is_not_shared() {
+    for (kinds, served) in [
+        ([Exclusive; 2], 2),
+        ([Limited(2); 2], 2),
+        ([Shared; 2], 1),
+        ([Exclusive, Shared], 1),
+        ([Limited(2), Exclusive], 1),
+    ] {
+        let mut fixture = behind(kinds);
+        let (lock, companions) = fixture.claimed();
+
+        fixture.waiters.confirmed(&lock, companions, Ok((Renewed::Renewed, 0)), granted());
+
+        let taken = poll(&mut fixture.waiters, &fixture.key, served, Waker::noop());
+        assert!(matches!(taken, Poll::Ready(Ok(_))), "{kinds:?}");
+    }
 }

@@ -3,6 +3,9 @@
 //! A caller that leaves from the middle leaves a gap, so that nothing is moved for it: ten thousand
 //! may be cancelled at once. Gaps at the front are closed at once, all others when there are more
 //! gaps than callers.
+//!
+//! The queue is *behind* from when its first waiter runs out of time until it is empty. Only then
+//! does a waiter's [`Need`] count, so a burst that can be served whole is served whole.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
@@ -10,6 +13,7 @@ use std::ops::Range;
 use std::task::Waker;
 use std::time::Duration;
 
+use super::need::Need;
 use super::wakers::Wakers;
 use crate::backend::StoreError;
 use crate::options::LockKind;
@@ -30,8 +34,15 @@ pub(crate) enum WaitError {
 pub(super) struct WaiterQueue {
     waiters: VecDeque<Waiter>,
     gaps: usize,
-    /// How many are `Awake`. Thousands of refused waiters leave without a search for one that is.
-    awake: usize,
+    /// The first that is `Awake`. Thousands that were refused or passed over may stand before it.
+    first_awake: Option<Ticket>,
+    /// Set while the queue is behind. Those awake before this ticket were found short of time, and
+    /// are not looked at again.
+    behind: Option<Ticket>,
+    /// How long the request for the last grant took.
+    pub(super) round_trip: Duration,
+    /// The waiters before this ticket have seen another one get the lock.
+    pub(super) saw_progress: Ticket,
     /// The error of all refused waiters. One for all of them, since there may be thousands.
     error: Option<Box<WaitError>>,
 }
@@ -46,6 +57,7 @@ pub(super) struct Waiter {
     pub(super) since: Timestamp,
     /// When its `wait` ends.
     pub(super) until: Timestamp,
+    pub(super) need: Need,
     /// How many were ahead of it when it joined.
     pub(super) ahead: u32,
     /// Taken to wake the waiter, and stored again by its next poll.
@@ -60,6 +72,9 @@ pub(super) enum WaiterState {
     Awake,
     /// Missed an offer, and gets no other until it is polled again.
     Asleep,
+    /// A later waiter got the lock. It gets no offer any more, so that those who are served are
+    /// served in order, and times out at its own time.
+    PassedOver,
     /// Gets the queue's error on its next poll.
     Refused,
     /// Has left the queue: this entry is a gap.
@@ -77,12 +92,14 @@ impl WaiterQueue {
 
     /// Inserts a waiter in ticket order.
     pub(super) fn join(&mut self, waiter: Waiter) {
+        if waiter.is_awake() {
+            self.note_awake(waiter.ticket);
+        }
         let waiters = &mut self.waiters;
         if waiters.len() == waiters.capacity() {
             // Grow by half instead of doubling: with many waiters, the unused capacity matters.
             waiters.reserve_exact((waiters.len() / 2).max(2));
         }
-        self.awake += usize::from(waiter.is_awake());
         match waiters.back() {
             // A caller that asked the store first, or has missed an offer, has an earlier ticket
             // than those who came meanwhile. It goes before its own gap.
@@ -98,17 +115,44 @@ impl WaiterQueue {
         let gap = self.get_mut(ticket)?;
         let waiter = Waiter { waker: gap.waker.take(), ..*gap };
         gap.state = WaiterState::Gone;
-        self.awake -= usize::from(waiter.is_awake());
         self.gaps += 1;
         self.close_gaps();
+        if self.first_awake == Some(ticket) {
+            self.first_awake = self.first_awake().map(|next| next.ticket);
+        }
         Some(waiter)
+    }
+
+    /// Removes a caller that has had no offer by `now`.
+    pub(super) fn give_up(&mut self, ticket: Ticket, now: Timestamp) -> Option<Waiter> {
+        if self.first_awake().is_some_and(|first| first.ticket == ticket && first.until <= now) {
+            self.behind.get_or_insert(ticket);
+        }
+        self.leave(ticket)
+    }
+
+    /// If the queue is behind, makes the first waiter with enough time the next to get an offer,
+    /// provided that there is one and that the offer `suits` it.
+    pub(super) fn catch_up(&mut self, now: Timestamp, suits: impl Fn(&Waiter) -> bool) {
+        let Some((short, first)) = self.behind.zip(self.first_awake) else { return };
+        let has_time = |it: &&Waiter| it.need.is_met(it.since..it.until, self.round_trip, now);
+        let found = self.awake_from(short.max(first)).find(has_time);
+        let (next, is_suited) = found.map_or((Ticket::MAX, false), |it| (it.ticket, suits(it)));
+        self.behind = Some(next);
+        if is_suited {
+            let ahead = self.position(first)..self.position(next);
+            for waiter in self.waiters.range_mut(ahead).filter(|it| it.is_awake()) {
+                waiter.state = WaiterState::PassedOver;
+            }
+            self.first_awake = Some(next);
+        }
     }
 
     /// Lets a waiter that is `Asleep` have offers again.
     pub(super) fn wake_up(&mut self, ticket: Ticket) {
         if let Some(waiter) = self.get_mut(ticket).filter(|it| it.state == WaiterState::Asleep) {
             waiter.state = WaiterState::Awake;
-            self.awake += 1;
+            self.note_awake(ticket);
         }
     }
 
@@ -133,7 +177,7 @@ impl WaiterQueue {
 
     /// The waiters that would take an offer.
     pub(super) fn awake(&self) -> impl Iterator<Item = &Waiter> {
-        self.waiters.iter().filter(|waiter| waiter.is_awake()).take(self.awake)
+        self.awake_from(self.first_awake.unwrap_or(Ticket::MAX))
     }
 
     /// The first waiter that would take an offer.
@@ -151,7 +195,7 @@ impl WaiterQueue {
                 waiter.state = WaiterState::Refused;
             }
         }
-        self.awake = 0;
+        self.first_awake = None;
         self.wake_all(wakers);
     }
 
@@ -165,6 +209,16 @@ impl WaiterQueue {
         for waiter in &mut self.waiters {
             wakers.wake.add(waiter.waker.take());
         }
+    }
+
+    fn awake_from(&self, ticket: Ticket) -> impl Iterator<Item = &Waiter> {
+        self.waiters.range(self.position(ticket)..).filter(|waiter| waiter.is_awake())
+    }
+
+    /// Has the searches for the next waiter begin no later than at `ticket`.
+    fn note_awake(&mut self, ticket: Ticket) {
+        self.first_awake = Some(self.first_awake.map_or(ticket, |first| first.min(ticket)));
+        self.behind = self.behind.map(|short| short.min(ticket));
     }
 
     /// The index at which `ticket` is, or belongs.
@@ -185,7 +239,7 @@ impl WaiterQueue {
             self.gaps = 0;
         }
         if self.waiters.is_empty() {
-            self.error = None;
+            (self.error, self.behind) = (None, None);
         }
         // The space of very many waiters is given back as they leave.
         if self.waiters.capacity() > KEPT_CAPACITY
@@ -205,8 +259,8 @@ impl Waiter {
         Range { start: since, end: until }: Range<Timestamp>,
         waker: Option<Waker>,
     ) -> Self {
-        let state = WaiterState::Awake;
-        Self { ticket, kind, lease: nanos(lease), since, until, ahead: 0, waker, state }
+        let (state, need) = (WaiterState::Awake, Need::NOTHING);
+        Self { ticket, kind, lease: nanos(lease), since, until, need, ahead: 0, waker, state }
     }
 
     /// The waiter after it has missed an offer.
@@ -236,19 +290,22 @@ impl Waiter {
     }
 }
 
-// Gaps make no difference to what happens next.
+// Gaps make no difference to what happens next, and the round trip only to a waiter with a need.
 impl Hash for WaiterQueue {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        (self.len(), &self.error).hash(hasher);
+        (self.len(), &self.error, self.behind).hash(hasher);
+        if self.present().any(|waiter| waiter.need != Need::NOTHING) {
+            self.round_trip.hash(hasher);
+        }
         self.present().for_each(|waiter| waiter.hash(hasher));
     }
 }
 
-// Only the presence of a waker affects later steps, so its identity, `since` and `ahead` are not
-// hashed.
+// Only the presence of a waker affects later steps, so its identity and `ahead` are not hashed.
+// `since` matters only to a need, and follows from `until` then.
 impl Hash for Waiter {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        (self.ticket, self.kind, self.lease, self.until).hash(hasher);
+        (self.ticket, self.kind, self.lease, self.until, self.need).hash(hasher);
         (self.waker.is_some(), self.state).hash(hasher);
     }
 }
@@ -303,7 +360,7 @@ mod tests {
             queue.wake_up(ticket);
         }
 
-        assert_eq!((tickets(&queue), queue.awake), (vec![0, 1, 2], 3));
+        assert_eq!(tickets(&queue), [0, 1, 2]);
     }
 
     #[test]

@@ -1,0 +1,49 @@
+//! The time that a waiter still needs once the lock is offered to it.
+//!
+//! Under overload the first waiter is always about to time out. If it has yet to get a token or
+//! further keys, or to meet a request's deadline, it wastes the lock, and so does the next one. So a
+//! queue that is behind passes over those who are short of time.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::util::clock::Timestamp;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Need {
+    /// By when its further requests must be answered. `NEVER` if nothing depends on that.
+    answered_by: Timestamp,
+}
+
+impl Need {
+    /// That of a plain caller, which can use the lock until the last moment of its `wait`.
+    pub(crate) const NOTHING: Self = Self { answered_by: Timestamp::NEVER };
+
+    /// For a token or further keys, within a `wait` that lasts `until` then.
+    pub(crate) const fn of_requests(until: Timestamp) -> Self {
+        Self { answered_by: until }
+    }
+
+    /// Adds a body that must have ended, and released its lock, by `deadline`.
+    pub(crate) fn and_body(self, deadline: Timestamp, mean_hold: Duration) -> Self {
+        Self { answered_by: self.answered_by.min(deadline - mean_hold * HOLDS) }
+    }
+
+    /// Whether enough time is left at `now`. In the first half of its `wait` a waiter always has
+    /// enough, so that one slow reply or a long body cannot rule out all of them.
+    pub(super) fn is_met(
+        self,
+        wait: Range<Timestamp>,
+        round_trip: Duration,
+        now: Timestamp,
+    ) -> bool {
+        now + round_trip * ROUND_TRIPS <= self.answered_by
+            || now.since(wait.start) <= wait.end.since(now)
+    }
+}
+
+/// A token and a cart's other keys take one each. Doubled, since they vary.
+const ROUND_TRIPS: u32 = 4;
+
+/// Many holds last longer than the mean.
+const HOLDS: u32 = 2;

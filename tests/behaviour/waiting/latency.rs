@@ -1,0 +1,107 @@
+//! Puts the memory store at a distance, so that round trips count in paused time.
+
+use std::cell::Cell;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::io;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex};
+use std::task::Waker;
+use std::time::Duration;
+
+use distlock::__simulator::{Action, Line, World, set_world};
+use futures_util::future::BoxFuture;
+use redis::aio::AsyncStream;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep_until};
+
+/// Applies to the clients that the test makes from now on, until its thread ends.
+pub(super) fn set_round_trip(round_trip: Duration) {
+    let world = Distance { start: Instant::now(), delay: round_trip / 2, draws: Cell::new(0) };
+    set_world(Some(Rc::new(world)));
+}
+
+struct Distance {
+    start: Instant,
+    delay: Duration,
+    draws: Cell<u64>,
+}
+
+struct SlowLine {
+    /// The messages of both directions, and when each was sent.
+    messages: mpsc::UnboundedSender<(Instant, Action)>,
+    kept: Mutex<Vec<Arc<dyn Send + Sync>>>,
+}
+
+impl World for Distance {
+    fn now(&self) -> Duration {
+        Duration::from_secs(1_000) + self.start.elapsed()
+    }
+
+    fn draw(&self) -> u64 {
+        let count = self.draws.replace(self.draws.get() + 1);
+        BuildHasherDefault::<DefaultHasher>::new().hash_one(count)
+    }
+
+    fn adopt(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+        task
+    }
+
+    fn adopt_waker(&self, waker: Waker) -> Waker {
+        waker
+    }
+
+    fn start_thread(&self, task: BoxFuture<'static, ()>) {
+        tokio::spawn(task);
+    }
+
+    fn open_socket(&self) -> BoxFuture<'static, io::Result<Box<dyn AsyncStream + Send + Unpin>>> {
+        panic!("only the memory store runs in paused time")
+    }
+
+    fn open_line(&self, _closed: Action) -> BoxFuture<'static, io::Result<Arc<dyn Line>>> {
+        let (messages, mut in_flight) = mpsc::unbounded_channel();
+        let (line, delay) = (SlowLine { messages, kept: Mutex::default() }, self.delay);
+        tokio::spawn(async move {
+            while let Some((sent_at, arrive)) = in_flight.recv().await {
+                sleep_until(sent_at + delay).await;
+                arrive();
+            }
+        });
+        Box::pin(async { Ok(Arc::new(line) as Arc<dyn Line>) })
+    }
+}
+
+// A message has no receiver only if its caller has left, or the test has ended.
+impl Line for SlowLine {
+    fn is_open(&self) -> bool {
+        true
+    }
+
+    fn silent_for(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn retire(&self) {}
+
+    fn send(
+        &self,
+        _name: &'static str,
+        _owners: Vec<Arc<str>>,
+        execute: Action,
+    ) -> BoxFuture<'static, io::Result<()>> {
+        let (messages, (reply, replied)) = (self.messages.clone(), oneshot::channel());
+        self.push(Box::new(move || {
+            execute();
+            drop(messages.send((Instant::now(), Box::new(move || _ = reply.send(())))));
+        }));
+        Box::pin(async { replied.await.map_err(io::Error::other) })
+    }
+
+    fn push(&self, deliver: Action) {
+        drop(self.messages.send((Instant::now(), deliver)));
+    }
+
+    fn keep(&self, state: Arc<dyn Send + Sync>) {
+        self.kept.lock().unwrap().push(state);
+    }
+}
