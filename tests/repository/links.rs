@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use testkit::repository;
 
 /// Pages that are read in the repository only.
-const REPOSITORY: [&str; 7] = [
+const REPOSITORY: [&str; 8] = [
     "README.md",
     "README.zh-CN.md",
     "getting-started.zh-CN.md",
@@ -16,6 +16,7 @@ const REPOSITORY: [&str; 7] = [
     "CONTRIBUTING.md",
     "SECURITY.md",
     "examples/README.md",
+    "tests/README.md",
 ];
 
 #[test]
@@ -88,7 +89,7 @@ fn contributing_names_files_that_exist() {
     for folder in ["examples", "macros", "runtime", "tests"] {
         collect(&repository().join(folder), &mut files);
     }
-    let text = read(Path::new("CONTRIBUTING.md"));
+    let text = ["CONTRIBUTING.md", "tests/README.md"].map(|page| read(Path::new(page))).concat();
     let named = text.split('`').skip(1).step_by(2);
     let is_file = |name: &&str| name.ends_with(".rs") || name.ends_with('/') && !name.contains(' ');
     for name in named.filter(is_file) {
