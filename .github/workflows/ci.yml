@@ -47,6 +47,8 @@ jobs:
           rustup component add clippy rustfmt
           apt-get update
           apt-get install --yes --no-install-recommends default-jdk-headless jq maven npm python3-pip python3-venv
+      # Fails if Cargo.lock is out of date, which the stages would otherwise update in silence.
+      - run: cargo fetch --locked
       - run: .ci/run ${{ matrix.stages }}
 
   # The README's commands. Untried: for macOS, the code has only been type-checked.
@@ -55,7 +57,7 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - run: cargo run -p distlock-examples --example oversell
+      - run: cargo run --locked -p distlock-examples --example oversell
       # With the system's bash 3.2, even if Homebrew has a newer one.
       - run: /bin/bash tests/run
 
@@ -65,5 +67,5 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - run: cargo run -p distlock-examples --example oversell
-      - run: cargo build -p distlock-examples --examples --all-features
+      - run: cargo run --locked -p distlock-examples --example oversell
+      - run: cargo build --locked -p distlock-examples --examples --all-features
