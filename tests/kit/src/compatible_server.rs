@@ -38,19 +38,26 @@ impl CompatibleServer {
 
     /// twemproxy in front of two servers.
     pub fn twemproxy() -> Self {
+        Self::twemproxy_with_connections(1)
+    }
+
+    /// twemproxy with `count` connections to each of two servers.
+    pub fn twemproxy_with_connections(count: u8) -> Self {
         static PROGRAM: LazyLock<PathBuf> =
             LazyLock::new(|| installed("twemproxy").join("nutcracker"));
         let (port, folder) = (free_port(), server_folder());
         let shards = vec![RedisServer::start(), RedisServer::start()];
         let settings = format!(
-            "locks:\n  listen: 127.0.0.1:{port}\n  redis: true\n  hash: murmur\n  servers:\n    \
-             - {}:1 first\n    - {}:1 second\n",
+            "locks:\n  listen: 127.0.0.1:{port}\n  redis: true\n  hash: murmur\n  \
+             server_connections: {count}\n  servers:\n    - {}:1 first\n    - {}:1 second\n",
             shards[0].address(),
             shards[1].address()
         );
         let file = folder.path().join("nutcracker.yml");
         fs::write(&file, settings).expect("our own folder");
         let mut command = Command::new(&*PROGRAM);
+        // Debian's build would log to a folder that only its installation creates.
+        command.arg("-o").arg(folder.path().join("output.log"));
         // Without `-a`, its statistics would listen on every address.
         command.args(["-a", "127.0.0.1", "-s", &free_port().to_string(), "-c"]);
         Self::start(command.arg(file), port, shards, folder)
