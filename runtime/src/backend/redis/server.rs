@@ -64,6 +64,8 @@ pub(crate) enum Trust {
     Unproven,
     /// There is no result yet, so nothing may be granted.
     Untried,
+    /// It has answered wrongly, so nothing may be granted before it has passed twice.
+    Doubted,
 }
 
 /// What a client learns of a server once, and never forgets.
@@ -172,7 +174,9 @@ impl Server {
 
     /// Whether a rehearsal must come before the next grant.
     pub(crate) fn is_untried(&self) -> bool {
-        self.trusts(Trust::Untried) && !self.config.is_read_only
+        let trust = self.trust.load(Ordering::Relaxed);
+        (trust == Trust::Untried as u8 || trust == Trust::Doubted as u8)
+            && !self.config.is_read_only
     }
 
     /// The slot for a rehearsal, if this is a node of a cluster.
@@ -180,9 +184,13 @@ impl Server {
         self.is_routed.then(|| self.slot.load(Ordering::Relaxed))
     }
 
+    /// Takes the slot from a new topology, by which a rehearsal that was redirected may succeed.
     #[cfg(feature = "cluster")]
     pub(crate) fn note_slot(&self, slot: Option<u16>) {
         self.slot.store(slot.unwrap_or_default(), Ordering::Relaxed);
+        if self.trusts(Trust::Unproven) {
+            self.note_trust(Trust::Untried);
+        }
     }
 
     /// How to acquire locks on this server.

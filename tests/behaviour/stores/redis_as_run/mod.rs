@@ -1,7 +1,9 @@
 //! Redis as people run it: the URLs that they paste, masters that they demote, proxies in between.
 
+use std::sync::{Arc, OnceLock};
+
 use distlock::{LockClient, LockClientBuilder, LockErrorKind};
-use testkit::{RedisServer, free_port, patient, unique_key};
+use testkit::{Imitation, RedisServer, free_port, patient, unique_key};
 
 use crate::common::{LONG, LockText};
 
@@ -13,6 +15,7 @@ mod other_routes;
 mod proxies;
 mod real_products;
 mod rehearsal;
+mod repeated_rehearsals;
 mod urls;
 
 /// Takes a lock, and returns what `look` sees of its key meanwhile.
@@ -27,6 +30,17 @@ async fn while_held<T>(builder: LockClientBuilder, look: impl FnOnce(&str) -> T)
 /// Asserts that the locks of `url` are in database 0 of `server`.
 async fn assert_locks_at(url: &str, server: &RedisServer) {
     assert!(while_held(patient(url), |key| server.run::<bool>(&["EXISTS", key])).await, "{url}");
+}
+
+/// Leads through `proxy` to the only `node` of a cluster, and passes for that node's address.
+fn in_front_of_node(node: &RedisServer, proxy: &Imitation) -> Imitation {
+    let (from, port) = (format!(":{}\r\n", node.port()), Arc::new(OnceLock::new()));
+    let named = Arc::clone(&port);
+    let front = Imitation::of_replies(proxy.address(), move |frame| {
+        frame.replace(&from, &format!(":{}\r\n", named.wait()))
+    });
+    port.set(front.address().port()).unwrap();
+    front
 }
 
 /// The text of the error that ends `connect` for good.

@@ -8,6 +8,7 @@ use testkit::{CompatibleServer, patient};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use super::refusal_of;
 use crate::common::{Inside, LONG, LockText, ms};
 
 /// Six clients compete for 16 keys, and often give up. A witness counts the bodies of each key.
@@ -53,4 +54,14 @@ async fn bodies_never_overlap_on_kvrocks() {
 #[ignore = "needs twemproxy: ./tests/run --server twemproxy"]
 async fn bodies_never_overlap_through_twemproxy() {
     bodies_never_overlap(&CompatibleServer::twemproxy()).await;
+}
+
+#[tokio::test]
+#[ignore = "needs twemproxy: ./tests/run --server twemproxy"]
+async fn setting_that_reorders_requests_is_named_on_twemproxy() {
+    let proxy = CompatibleServer::twemproxy_with_connections(2);
+    for scheme in ["", "redisson+"] {
+        let text = refusal_of(&format!("{scheme}{}", proxy.url())).await;
+        assert!(text.contains("server_connections: 1"), "{text}");
+    }
 }

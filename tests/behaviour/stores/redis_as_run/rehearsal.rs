@@ -1,12 +1,11 @@
 //! A server is tried with a lock before it is trusted with one.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use testkit::{Imitation, Proxy, RedisServer, eventually, patient};
 use tokio::time::sleep;
 
-use super::{assert_locks_at, refusal_of, serve_all_slots};
+use super::{assert_locks_at, in_front_of_node, refusal_of, serve_all_slots};
 use crate::common::{LONG, LockText, PAST_ONE_LEASE, RENEWED};
 
 const NOT_LITERAL: &str = "bad lua script for redis cluster, first parameter of \
@@ -60,14 +59,7 @@ async fn server_that_cannot_release_is_refused_in_its_own_words() {
 async fn cluster_that_cannot_release_is_refused() {
     let node = RedisServer::with_arguments(&["--cluster-enabled", "yes"]);
     serve_all_slots(&node).await;
-    let (from, proxy) = (format!(":{}\r\n", node.port()), checking_scripts(&node));
-    let port = Arc::new(std::sync::OnceLock::new());
-    let named = Arc::clone(&port);
-    // The node must name the proxy as its address.
-    let front = Imitation::of_replies(proxy.address(), move |frame| {
-        frame.replace(&from, &format!(":{}\r\n", named.wait()))
-    });
-    port.set(front.address().port()).unwrap();
+    let front = in_front_of_node(&node, &checking_scripts(&node));
 
     let text = refusal_of(&format!("redis-cluster://{}", front.address())).await;
 

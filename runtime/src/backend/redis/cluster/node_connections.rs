@@ -21,6 +21,7 @@ use crate::backend::redis::connection::open::open;
 use crate::backend::redis::connection::rehearsal::Verdict;
 use crate::backend::redis::connection::state::{ConnectionState, Owner};
 use crate::backend::redis::format::LockFormat;
+use crate::backend::redis::server::Trust;
 use crate::backend::{Events, StoreError, StoreResult};
 use crate::util::mutex::Mutex;
 use crate::util::pool::{Pool, Pooled};
@@ -124,7 +125,7 @@ impl NodeConnections {
     pub(super) async fn rehearse(&self) -> StoreResult<()> {
         for (_, connection) in self.pool.opened() {
             if connection.server.is_untried()
-                && let Ok(Verdict::Refused(error)) = connection.rehearse().await
+                && let Ok(Verdict::Refused(error)) = connection.rehearse(Trust::Untried).await
             {
                 return Err(error);
             }

@@ -172,9 +172,17 @@ pub(crate) fn lacks_resp3(error: &RedisError) -> bool {
 
 /// Whether the server, or a proxy in front of it, does not know a command.
 pub(crate) fn is_unknown_command(error: &RedisError) -> bool {
-    // Envoy answers `-unsupported command 'HELLO'`, without a code.
-    let text = format!("{} {}", code(error), detail(error)).to_lowercase();
+    let text = words(error).to_lowercase();
     ["unknown command", "unknown redis command", "unknown valkey command", "unsupported command"]
+        .iter()
+        .any(|words| text.contains(words))
+}
+
+/// Whether a proxy or a cluster could not reach the server of a key. Envoy speaks of its upstream,
+/// and twemproxy gives the system's words for the error of its socket.
+pub(crate) fn has_no_route(error: &RedisError) -> bool {
+    let text = words(error).to_lowercase();
+    ["broken pipe", "clusterdown", "connection", "is down", "no route", "unreachable", "upstream"]
         .iter()
         .any(|words| text.contains(words))
 }
@@ -256,6 +264,11 @@ pub(crate) fn code(error: &RedisError) -> &str {
 pub(crate) fn detail(error: &RedisError) -> String {
     let text = error.detail().map_or_else(|| error.to_string(), ToOwned::to_owned);
     text.split(", with args beginning with").next().unwrap_or_default().to_owned()
+}
+
+/// The code and the [`detail`]. Envoy's errors have no code, so their first word passes for one.
+pub(crate) fn words(error: &RedisError) -> String {
+    format!("{} {}", code(error), detail(error))
 }
 
 fn lower(text: &str) -> String {

@@ -7,6 +7,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use redis::aio::MultiplexedConnection;
 use redis::{Cmd, Pipeline, RedisError, Value};
 
 use super::dial::{DEFAULT_USER, Dialect, Dialed};
@@ -16,7 +17,7 @@ use super::rights::{self, Rights};
 use super::sharding;
 use crate::backend::redis::command::{error, script};
 use crate::backend::redis::found::FoundServer;
-use crate::backend::redis::server::{Fact, Server};
+use crate::backend::redis::server::{Fact, Server, Trust};
 use crate::backend::{StoreError, StoreResult, StoreWarning};
 
 /// The role of a server in replication.
@@ -131,12 +132,29 @@ pub(super) async fn introduce(
         server.note_rights(address);
     }
     // After the rights, whose error names all that is missing.
-    if let replies @ [_, ..] = to(&asked.rehearsal)
-        && let Verdict::Refused(error) = rehearsal::judge(server, replies, address)
-    {
-        return Err(error);
+    if let replies @ [_, ..] = to(&asked.rehearsal) {
+        finish_rehearsal(server, &dialed.redis, replies, address).await?;
     }
     Ok(ServerRole::Primary)
+}
+
+/// Fails only if the server is refused: holders need the connection even while it grants nothing.
+async fn finish_rehearsal(
+    server: &Server,
+    redis: &MultiplexedConnection,
+    replies: &[Value],
+    address: &str,
+) -> StoreResult<()> {
+    let send = |pipeline: Pipeline| async move {
+        let replies = redis.clone().send_packed_commands(&pipeline, 0, pipeline.len()).await;
+        replies.map_err(|error| error::explain(&error, address))
+    };
+    // The slots of a node may not be known yet.
+    let if_unproven = if server.is_routed { Trust::Untried } else { Trust::Unproven };
+    match rehearsal::judge(server, address, if_unproven, Some(replies.to_vec()), send).await? {
+        Verdict::Refused(error) => Err(error),
+        Verdict::Admitted | Verdict::Postponed(_) | Verdict::Undecided(_) => Ok(()),
+    }
 }
 
 impl Questions {

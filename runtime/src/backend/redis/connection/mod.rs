@@ -14,17 +14,16 @@
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::Poll;
 
-use futures_util::future::poll_immediate;
+use futures_util::future::{WeakShared, poll_immediate};
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, Pipeline, RedisError, RedisResult, Value};
 use tokio::task::unconstrained;
 
 use self::dial::Dialect;
 use self::io_task::IoTask;
-use self::rehearsal::Verdict;
 use self::state::{ConnectionState, UnderWay};
 use super::command::error::{self, Redirect};
 use super::command::reply::Reader;
@@ -33,6 +32,7 @@ use super::command::role::Role;
 use super::server::{Fact, Server, Trust};
 use crate::backend::{BoxFuture, StoreError, StoreResult};
 use crate::util::clock::{Clock, Timestamp};
+use crate::util::mutex::Mutex;
 
 mod demotion;
 pub(crate) mod dial;
@@ -41,6 +41,7 @@ pub(crate) mod greeting;
 pub(crate) mod in_flight;
 mod introduction;
 pub(crate) mod io_task;
+mod late_rehearsal;
 pub(crate) mod open;
 pub(crate) mod rehearsal;
 pub(crate) mod rights;
@@ -59,6 +60,9 @@ pub(crate) struct Connection {
     dialect: Dialect,
     /// When the server first refused a request because it takes no writes at all.
     refusing_since: OnceLock<Timestamp>,
+    /// The latest rehearsal for which grants were withheld.
+    rehearsal: Mutex<Option<WeakShared<BoxFuture<StoreResult<()>>>>>,
+    this: Weak<Self>,
     state: Arc<ConnectionState>,
     pub(crate) server: Arc<Server>,
 }
@@ -131,7 +135,7 @@ impl Connection {
             reply => self.finish(under_way, reply),
         }?;
         if request.role == Role::Takes && self.server.is_untried() && !request.transfers() {
-            Box::pin(self.rehearse_before_grant()).await?;
+            self.rehearse_before_grant().await?;
         }
         Ok(reply)
     }
@@ -160,33 +164,9 @@ impl Connection {
     ) -> StoreResult<Vec<Value>> {
         let replies = self.pipelined(pipeline, role).await?;
         if role == Role::Takes && self.server.is_untried() {
-            Box::pin(self.rehearse_before_grant()).await?;
+            self.rehearse_before_grant().await?;
         }
         Ok(replies)
-    }
-
-    /// Rehearses on an open connection. A refusal closes it, so that the next one is refused too.
-    pub(crate) async fn rehearse(&self) -> StoreResult<Verdict> {
-        let mut pipeline = redis::pipe();
-        for command in rehearsal::questions(&self.server) {
-            pipeline.add_command(command);
-        }
-        let replies = self.pipelined(&pipeline, Role::Harmless).await?;
-        let verdict = rehearsal::judge(&self.server, &replies, self.address());
-        if let Verdict::Refused(error) = &verdict {
-            self.state.close(&error.message);
-        }
-        Ok(verdict)
-    }
-
-    /// Withholds a reply that may be a grant until the server has passed. The request went first, so
-    /// that it kept its place in the order; so an error must say that it may have taken effect.
-    async fn rehearse_before_grant(&self) -> StoreResult<()> {
-        match self.rehearse().await? {
-            Verdict::Admitted => Ok(()),
-            Verdict::Postponed(error) => Err(StoreError::declined(self.failed(&error).message)),
-            Verdict::Refused(error) => Err(StoreError::transient(error.message)),
-        }
     }
 
     async fn pipelined(&self, pipeline: &Pipeline, role: Role) -> StoreResult<Vec<Value>> {

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use redis::ConnectionAddr::TcpTls;
@@ -21,6 +21,7 @@ use crate::backend::redis::command::role::Role;
 use crate::backend::redis::found::FoundServer;
 use crate::backend::redis::server::Server;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
+use crate::util::mutex::Mutex;
 use crate::util::timeout::each_trip_within;
 
 /// A new connection, and whether it receives grant notifications.
@@ -111,9 +112,16 @@ async fn attempt(
             return Box::pin(attempt(server, found, owner, &[], address)).await;
         }
     };
-    let (server, refusing_since) = (Arc::clone(server), OnceLock::new());
-    let connection =
-        Arc::new(Connection { redis, io_task, dialect, refusing_since, state, server });
+    let connection = Arc::new_cyclic(|this| Connection {
+        redis,
+        io_task,
+        dialect,
+        refusing_since: OnceLock::new(),
+        rehearsal: Mutex::default(),
+        this: Weak::clone(this),
+        state,
+        server: Arc::clone(server),
+    });
     Ok(Some(Opened { connection, is_subscribed }))
 }
 

@@ -1,20 +1,21 @@
 //! Tries a lock on a server, before the server is trusted with one.
 //!
 //! The real commands and scripts take a random key, try it as a second owner, renew it and release
-//! it, in one round trip. Only proof refuses a server: a second owner is granted, or a key that was
-//! taken cannot be renewed or released.
+//! it, in one round trip. A flush or a failover in between makes a healthy server answer wrongly, and
+//! a proxy that reorders requests may answer rightly by chance. So a second wrong answer refuses a
+//! server, and after the first it must pass twice in a row.
 
 use std::slice;
 use std::time::Duration;
 
-use redis::{Cmd, RedisError, Value};
+use redis::{Cmd, Pipeline, RedisError, Value};
 
 use crate::backend::redis::command::error;
 use crate::backend::redis::command::request::{AcquireMode, Declared, Request};
 use crate::backend::redis::command::slot::NUMBERS;
 use crate::backend::redis::format::LockFormat;
-use crate::backend::redis::server::{Server, Trust};
-use crate::backend::{Lock, Renewal, StoreError};
+use crate::backend::redis::server::{Fact, Server, Trust};
+use crate::backend::{Lock, Renewal, StoreError, StoreResult};
 use crate::util::random;
 
 /// What a rehearsal means for the request or connection that waits for it.
@@ -24,6 +25,8 @@ pub(crate) enum Verdict {
     Admitted,
     /// The server takes no new lock for the time being, and must be tried again.
     Postponed(RedisError),
+    /// It has answered wrongly, and routing errors hide whether it still does. It must be tried again.
+    Undecided(StoreError),
     Refused(StoreError),
 }
 
@@ -53,63 +56,122 @@ pub(super) fn questions(server: &Server) -> Vec<Cmd> {
     commands
 }
 
-/// Judges the replies to the [`questions`], and records in `server` how far it is trusted.
-pub(super) fn judge(server: &Server, replies: &[Value], address: &str) -> Verdict {
-    let (trust, verdict) = match replies.iter().filter_map(error::in_reply).find(is_for_now) {
-        Some(error) => (Trust::Untried, Verdict::Postponed(error)),
-        None => match trust_in(replies) {
-            // The node does not serve that slot. The next topology names one that it does.
-            Ok(Trust::Unproven) if server.is_routed => (Trust::Untried, Verdict::Admitted),
-            Ok(trust) => (trust, Verdict::Admitted),
-            Err(fault) => {
-                let text = format!("redis at {address} cannot keep a lock: in a trial it {fault}");
-                (Trust::Untried, Verdict::Refused(StoreError::permanent(text)))
+/// Judges the `replies` to the [`questions`], and records in `server` how far it is trusted: as
+/// `if_unproven`, if no key was taken. `send` carries further rehearsals, and the first if there are
+/// no replies yet.
+pub(super) async fn judge<F: Future<Output = StoreResult<Vec<Value>>>>(
+    server: &Server,
+    address: &str,
+    if_unproven: Trust,
+    mut replies: Option<Vec<Value>>,
+    send: impl Fn(Pipeline) -> F,
+) -> StoreResult<Verdict> {
+    let (mut has_passed, mut has_failed, mut was_misrouted) = (false, false, false);
+    loop {
+        let replies = match replies.take() {
+            Some(replies) => replies,
+            None => send(pipeline_of(questions(server))).await?,
+        };
+        let errors = || replies.iter().filter_map(error::in_reply);
+        let is_doubted = has_failed || server.trusts(Trust::Doubted);
+        if let Some(error) = errors().find(is_for_now) {
+            server.note_trust(if is_doubted { Trust::Doubted } else { Trust::Untried });
+            return Ok(Verdict::Postponed(error));
+        }
+        match trust_in(&replies) {
+            Ok(None) if is_doubted => return Ok(undecided(address, errors().next())),
+            Ok(Some(_)) if is_doubted && !has_passed => has_passed = true,
+            Ok(trust) => {
+                server.note_trust(trust.unwrap_or(if_unproven));
+                return Ok(Verdict::Admitted);
             }
-        },
-    };
-    server.note_trust(trust);
-    verdict
+            Err(fault) => {
+                server.note_trust(Trust::Doubted);
+                was_misrouted |= errors().any(|error| error::has_no_route(&error));
+                match (has_failed, was_misrouted) {
+                    (false, _) => (has_passed, has_failed) = (false, true),
+                    (true, false) => return Ok(refused(server, address, &fault)),
+                    (true, true) => return Ok(undecided(address, errors().next())),
+                }
+            }
+        }
+    }
+}
+
+fn pipeline_of(commands: Vec<Cmd>) -> Pipeline {
+    let mut pipeline = Pipeline::with_capacity(commands.len());
+    for command in commands {
+        pipeline.add_command(command);
+    }
+    pipeline
+}
+
+fn refused(server: &Server, address: &str, fault: &str) -> Verdict {
+    let hint = "; a proxy must keep requests in order, so twemproxy needs server_connections: 1";
+    let hint = if server.is(Fact::Proxied) { hint } else { "" };
+    let text = format!("redis at {address} cannot keep a lock: in a trial it {fault}{hint}");
+    Verdict::Refused(StoreError::permanent(text))
+}
+
+fn undecided(address: &str, error: Option<RedisError>) -> Verdict {
+    let words = error.map(|error| format!(" ({})", error::words(&error))).unwrap_or_default();
+    let text = format!("the trial of a lock on redis at {address} was disturbed{words}: try again");
+    Verdict::Undecided(StoreError::transient(text))
 }
 
 fn is_for_now(error: &RedisError) -> bool {
     error::code(error) == "OOM" || error::takes_no_writes(error) || error::ends_connection(error)
 }
 
-/// Fails with what the server did wrong.
-fn trust_in(replies: &[Value]) -> Result<Trust, String> {
-    let [sets @ .., first, second, renewed, released, deleted] = replies else {
-        return Ok(Trust::Unproven);
-    };
-    let takes_set = matches!(sets, [Value::Nil, holder] if names_first(holder));
-    let is_taken = takes_set || *first == Value::Nil || names_first(first);
+/// `None` if the replies prove nothing. Fails with what the server did wrong.
+fn trust_in(replies: &[Value]) -> Result<Option<Trust>, String> {
+    let [before @ .., first, second, renewed, released, deleted] = replies else { return Ok(None) };
+    let takes_set = matches!(before, [.., Value::Nil, holder] if names(holder, FIRST));
+    let is_taken = takes_set || *first == Value::Nil || names(first, FIRST);
+    let lacks_del = error::in_reply(deleted).is_some_and(|it| error::is_unknown_command(&it));
     // If even `DEL` fails, then the route or the shard is at fault, and not a script.
-    let is_reached = matches!(deleted, Value::Int(_));
+    let is_reached = lacks_del || matches!(deleted, Value::Int(_));
     let mut errors = replies.iter().filter_map(error::in_reply);
     let has_moved = errors.any(|it| error::redirect(&it).is_some() || error::is_split(&it));
-    if !is_taken || !is_reached || has_moved {
-        Ok(Trust::Unproven)
+    if !is_reached || has_moved {
+        Ok(None)
+    } else if names(first, SECOND) {
+        Err("served a later request first".to_owned())
+    } else if !is_taken {
+        Ok(None)
     } else if *second == Value::Nil {
         Err("granted a held lock to a second owner".to_owned())
     } else if renewed.as_sequence() != Some(&[Value::Int(1)]) {
         Err(format!("did not renew one, but answered: {}", words_of(renewed)))
     } else if *released != Value::Int(1) {
-        Err(format!("did not release one, but answered: {}", words_of(released)))
-    } else if *deleted != Value::Int(0) {
+        // The error of a script does not say which command is unknown.
+        let cause = if lacks_del { deleted } else { released };
+        Err(format!("did not release one, but answered: {}", words_of(cause)))
+    } else if matches!(deleted, Value::Int(1..)) {
         Err("kept one that it had released".to_owned())
     } else {
-        Ok(if takes_set { Trust::Command } else { Trust::Script })
+        Ok(Some(if takes_set { Trust::Command } else { Trust::Script }))
     }
 }
 
-/// Whether the reply to an acquire, in either format, names the first owner as the holder.
-fn names_first(reply: &Value) -> bool {
-    let holder = reply.as_sequence().and_then(<[_]>::first).unwrap_or(reply);
-    matches!(holder, Value::BulkString(owner) if owner == FIRST.as_bytes())
+/// Whether the reply to an acquire, in either format, names `owner` as the holder.
+fn names(reply: &Value, owner: &str) -> bool {
+    matches!(head_of(reply), Value::BulkString(holder) if holder == owner.as_bytes())
 }
 
+/// What the reply to a renewal or a release means. The codes are those of their scripts.
 fn words_of(reply: &Value) -> String {
-    let words = |error| format!("{} {}", error::code(&error), error::detail(&error));
-    error::in_reply(reply).map_or_else(|| format!("{reply:?}"), words)
+    let meaning = match head_of(reply) {
+        Value::Int(2) => "nobody holds it",
+        Value::Int(3) => "another owner holds it",
+        Value::Int(4) => "the key holds no lock",
+        _ => "something unexpected",
+    };
+    error::in_reply(reply).map_or_else(|| meaning.to_owned(), |error| error::words(&error))
+}
+
+fn head_of(reply: &Value) -> &Value {
+    reply.as_sequence().and_then(<[_]>::first).unwrap_or(reply)
 }
 
 /// These are no owner strings, so no listing shows the key.
