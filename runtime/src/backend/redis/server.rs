@@ -5,8 +5,11 @@ use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, Ordering};
 
+use redis::Cmd;
+
 use super::command::group::Admission;
 use super::command::request::AcquireMode;
+use super::command::script::Script;
 use super::config::RedisConfig;
 use super::connection::dial::Dialer;
 use super::connection::greeting::Greeting;
@@ -81,6 +84,8 @@ pub(crate) enum Fact {
     DeclaresKeys,
     /// A `HELLO` reply did not say whether it is a primary.
     HidesRole,
+    /// `EVAL` is disabled, so a script must be loaded and then called by its hash.
+    LacksEval,
     /// It may be a proxy: it has refused RESP3 or a script with two keys, or calls itself neither
     /// Redis nor Valkey.
     Proxied,
@@ -207,6 +212,15 @@ impl Server {
     /// The settings with which scripts grant shared holds to waiters.
     pub(crate) fn admission(&self) -> Admission {
         Admission { claim: self.config.claim, counts: !self.is(Fact::Clustered) }
+    }
+
+    /// The commands for a `call` of a `script` that may not be cached. The last gets its reply.
+    pub(crate) fn uncached(&self, script: &Script, call: Cmd) -> Vec<Cmd> {
+        if self.is(Fact::LacksEval) {
+            vec![script.load(), call]
+        } else {
+            vec![script.call_in_full(&call)]
+        }
     }
 
     /// Whether this client only reads, and may say so by `EVAL_RO`.

@@ -15,6 +15,7 @@ mod other_routes;
 mod proxies;
 mod real_products;
 mod rehearsal;
+mod renamed_commands;
 mod repeated_rehearsals;
 mod urls;
 

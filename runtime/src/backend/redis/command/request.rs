@@ -292,6 +292,14 @@ impl Request {
         }
     }
 
+    /// The command that loads the request's script, if it has one.
+    pub(crate) fn load(&self) -> Option<Cmd> {
+        match self.form {
+            Form::Script(script) => Some(script.load()),
+            Form::Plain | Form::SetGet => None,
+        }
+    }
+
     /// Whether the request only gives a lock that is held to another owner.
     pub(crate) fn transfers(&self) -> bool {
         self.runs_one_of(&[&script::REDISSON_REPLACE, &script::REPLACE])

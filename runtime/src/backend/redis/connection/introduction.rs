@@ -89,6 +89,15 @@ pub(super) async fn introduce(
         return Err(no_database(&refusal, found));
     }
 
+    // Without `EVAL` the rights have three replies, so this repeats only once.
+    if let [in_full, _] = to(&asked.rights)
+        && error::in_reply(in_full).is_some_and(|error| error::is_unknown_command(&error))
+        && dialect != Dialect::KeysOnly
+    {
+        server.learn(Fact::LacksEval);
+        return Box::pin(introduce(server, dialed, found)).await;
+    }
+
     server.greeted(&greeting);
     if !greeting.has_role {
         server.learn(Fact::HidesRole);
@@ -111,7 +120,7 @@ pub(super) async fn introduce(
     if let [memory] = to(&asked.eviction) {
         server.note_eviction(evicting_policy(memory));
     }
-    if let [in_full, by_hash] = to(&asked.rights) {
+    if let [.., in_full, by_hash] = to(&asked.rights) {
         let rights = if server.config.is_read_only {
             Rights::read_for_looking(in_full, address)?
         } else {
@@ -178,7 +187,7 @@ impl Questions {
             asked.add(script::loaded_for(server.config.format).iter().map(|script| script.load()));
         }
         if is_first {
-            asked.rights = asked.add(rights::questions(server.is(Fact::Clustered)));
+            asked.rights = asked.add(rights::questions(server));
         }
         if is_first && may_be_proxy {
             asked.sharding = asked.add(sharding::questions());

@@ -295,11 +295,21 @@ impl Connection {
     ) -> Result<Value, Failure> {
         let for_reader =
             || request.for_reader(&error).filter(|_| self.server.has_read_only_scripts());
-        let Some(command) = request.fallback(&error).or_else(for_reader) else {
+        let Some(mut command) = request.fallback(&error).or_else(for_reader) else {
             return self.finish(under_way, Err(error));
         };
         if error::is_syntax_error(&error) {
             self.server.note_trust(Trust::Script);
+        }
+        if self.server.is(Fact::LacksEval)
+            && error::is_unknown_script(&error)
+            && let Some(load) = request.load()
+        {
+            let loaded = under_way.wait(pin!(self.round_trip(&load, SendMode::Plain))).await?;
+            if loaded.is_err() {
+                return self.finish(under_way, loaded);
+            }
+            command.clone_from(&request.command);
         }
         let (in_flight, endings) = (&self.state.in_flight, under_way.sent.endings);
         let mut again = pin!(unconstrained(self.round_trip(&command, mode)));

@@ -30,8 +30,8 @@ pub(crate) enum Verdict {
     Refused(StoreError),
 }
 
-/// The commands, with one reply each. Scripts go in full, so that a server that objects to one says
-/// why.
+/// The commands, with one reply each. Scripts go in full if they can, so that a server that objects
+/// to one says why.
 pub(super) fn questions(server: &Server) -> Vec<Cmd> {
     let tag = server.slot().map(|slot| format!("{{{}}}:", NUMBERS[usize::from(slot)]));
     let key = format!("distlock:{}rehearsal:{:016x}", tag.unwrap_or_default(), random::draw());
@@ -50,7 +50,13 @@ pub(super) fn questions(server: &Server) -> Vec<Cmd> {
         ),
     };
     let renew = Request::renew(&[Renewal::new(first, 2 * LEASE)], format, Declared::All);
-    commands.extend(acquires.into_iter().chain([renew, release]).map(Request::in_full));
+    let calls: Vec<_> = acquires.into_iter().chain([renew, release]).collect();
+    if server.is(Fact::LacksEval) {
+        commands.splice(..0, calls.iter().filter_map(Request::load));
+        commands.extend(calls.into_iter().map(|call| call.command));
+    } else {
+        commands.extend(calls.into_iter().map(Request::in_full));
+    }
     // Whatever has failed, the key must not stay.
     commands.push(redis::cmd("DEL").arg(key).take());
     commands

@@ -7,6 +7,7 @@ use redis::{Cmd, Value};
 
 use crate::backend::redis::command::error;
 use crate::backend::redis::command::script;
+use crate::backend::redis::server::{Fact, Server};
 use crate::backend::{StoreError, StoreResult};
 
 /// The rights of a user. If the server does not tell them, everything counts as allowed.
@@ -21,7 +22,8 @@ pub(crate) struct Rights {
 }
 
 /// The commands that probe the rights, with one reply each. On a cluster node they declare no key.
-pub(crate) fn questions(is_node: bool) -> [Cmd; 2] {
+pub(crate) fn questions(server: &Server) -> Vec<Cmd> {
+    let is_node = server.is(Fact::Clustered);
     let call = |script: &script::Script| {
         let mut call = script.call(usize::from(!is_node));
         if !is_node {
@@ -30,11 +32,14 @@ pub(crate) fn questions(is_node: bool) -> [Cmd; 2] {
         call.arg(KEY);
         call
     };
-    [script::RIGHTS.call_in_full(&call(&script::RIGHTS)), call(&script::INSPECT)]
+    let mut commands = server.uncached(&script::RIGHTS, call(&script::RIGHTS));
+    commands.push(call(&script::INSPECT));
+    commands
 }
 
 impl Rights {
-    /// Reads the replies to the [`questions`]. Fails if the user lacks a right that every lock needs.
+    /// Reads the last two replies to the [`questions`]. Fails if the user lacks a right that every lock
+    /// needs.
     pub(crate) fn read(in_full: &Value, by_hash: &Value, address: &str) -> StoreResult<Self> {
         let rights = Self::found(in_full).unwrap_or_default();
         let missing = rights.denied.iter().filter(|name| !OPTIONAL.contains(&name.as_str()));

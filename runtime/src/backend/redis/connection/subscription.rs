@@ -77,8 +77,11 @@ fn probe(server: &Server, channel: &str) -> Pipeline {
     let is_node = server.is(Fact::Clustered) || server.is(Fact::Redirects);
     let mut call = script::PROBE.call(usize::from(!is_node));
     call.arg((!is_node).then_some("distlock:probe")).arg(channel.replace('*', "distlock"));
-    let call = script::PROBE.call_in_full(&call);
-    redis::pipe().add_command(call.clone()).add_command(call).clone()
+    let (commands, mut pipeline) = (server.uncached(&script::PROBE, call), redis::pipe());
+    for command in commands.iter().chain(commands.last()) {
+        pipeline.add_command(command.clone());
+    }
+    pipeline
 }
 
 /// How long after the replies a push may arrive, on a server that delivers from another thread.
