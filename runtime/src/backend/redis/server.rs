@@ -43,10 +43,6 @@ pub(crate) struct Server {
     facts: AtomicU16,
     /// The address at which the user's rights were last checked.
     rights_at: Mutex<Option<Arc<str>>>,
-    /// Whether the user may publish on ordinary and on sharded channels. Both are true until the
-    /// first connection has checked.
-    publishes: AtomicBool,
-    publishes_sharded: AtomicBool,
     /// What the user has not been told yet.
     warnings: Mutex<Vec<StoreWarning>>,
     /// Finds the primary and watches over it, if sentinels monitor the server.
@@ -71,13 +67,17 @@ pub(crate) enum Trust {
     Doubted,
 }
 
-/// What a client learns of a server once, and never forgets.
+/// What a client learns of a server. Only the facts about messages are ever revised.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Fact {
     /// It takes writes and replicates those of other servers.
     ActiveReplica,
     /// It was asked what it does when its memory is full.
     AskedForEviction,
+    /// A script's message on an ordinary channel is forbidden, or did not arrive.
+    CannotPublish,
+    /// The user may not publish on the channels of a shard.
+    CannotPublishSharded,
     /// It is a cluster node, or has refused keys of several slots: those of a script must share one.
     Clustered,
     /// It has refused a script that uses keys without declaring them, or would not isolate it.
@@ -129,8 +129,6 @@ impl Server {
             slot: AtomicU16::new(0),
             facts: AtomicU16::new(0),
             rights_at: Mutex::default(),
-            publishes: AtomicBool::new(true),
-            publishes_sharded: AtomicBool::new(true),
             warnings: Mutex::default(),
             #[cfg(feature = "sentinel")]
             primary,
@@ -237,6 +235,14 @@ impl Server {
         self.facts.fetch_or(1 << fact as u8, Ordering::Relaxed) & (1 << fact as u8) == 0
     }
 
+    pub(crate) fn revise(&self, fact: Fact, holds: bool) {
+        if holds {
+            self.learn(fact);
+        } else {
+            self.facts.fetch_and(!(1 << fact as u8), Ordering::Relaxed);
+        }
+    }
+
     /// Whether one script or transaction may declare the keys of any locks, as far as is known.
     pub(crate) fn takes_several_locks(&self) -> bool {
         !self.is(Fact::Clustered) && !self.may_be_sharded()
@@ -250,17 +256,6 @@ impl Server {
         self.is(Fact::Proxied) || self.is(Fact::Sharded)
     }
 
-    /// Whether a release can tell contenders of grants.
-    pub(crate) fn publishes(&self) -> bool {
-        self.publishes.load(Ordering::Relaxed)
-    }
-
-    /// As [`publishes`](Self::publishes), on the channels of a shard.
-    #[cfg(feature = "cluster")]
-    pub(crate) fn publishes_sharded(&self) -> bool {
-        self.publishes_sharded.load(Ordering::Relaxed)
-    }
-
     /// Whether a new connection to `address` must check the user's rights. Always true if the
     /// server hides its role, since the check also detects a replica.
     pub(crate) fn wants_rights(&self, address: &Arc<str>) -> bool {
@@ -269,15 +264,6 @@ impl Server {
 
     pub(crate) fn note_rights(&self, address: &Arc<str>) {
         *self.rights_at.lock() = Some(Arc::clone(address));
-    }
-
-    pub(crate) fn note_publishing(&self, ordinary: bool, sharded: bool) {
-        self.publishes.store(ordinary, Ordering::Relaxed);
-        self.publishes_sharded.store(sharded, Ordering::Relaxed);
-    }
-
-    pub(crate) fn note_publishing_fails(&self) {
-        self.publishes.store(false, Ordering::Relaxed);
     }
 
     /// Whether sentinels say where the server is.

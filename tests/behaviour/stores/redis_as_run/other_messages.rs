@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use testkit::{Imitation, Proxy, RedisServer, eventually, patient};
 
+use super::{in_front_of_node, serve_all_slots};
 use crate::common::{LONG, LockText, queued_at};
 
 /// Lets a client wait for a lock twice, with a reconnection in between.
@@ -12,7 +13,7 @@ async fn waiter_polls_without_a_subscription(server: &RedisServer, imitation: &I
     let proxy = Proxy::start(imitation.address());
     let holder = patient(server.url()).lease(LONG).build().unwrap();
     let locks = patient(proxy.url()).wait(LONG).connect().await.unwrap();
-    for _ in 0..2 {
+    for round in 0..2 {
         let guard = holder.on("stock").wait(LONG).acquire().await.unwrap();
         let waiter = tokio::spawn(locks.on("stock").acquire());
         queued_at(server, "stock", 1).await;
@@ -22,7 +23,7 @@ async fn waiter_polls_without_a_subscription(server: &RedisServer, imitation: &I
         waiter.await.unwrap().unwrap().release().await.unwrap();
         let requests = proxy.requests();
         let subscribed: Vec<_> = requests.iter().filter(|it| it.starts_with("SUBSCRIBE")).collect();
-        assert_eq!(subscribed.len(), 1, "the client remembers");
+        assert_eq!(subscribed.len(), round + 1, "each listening connection probes once");
         let channel = subscribed[0].split(' ').nth(1).unwrap();
         eventually("the subscription ends", LONG, async || {
             server.run::<Vec<String>>(&["PUBSUB", "CHANNELS", channel]).is_empty()
@@ -61,6 +62,82 @@ async fn waiter_polls_where_scripts_cannot_publish() {
     let body = "if ... == 'PUBLISH' then return real('ECHO') end return real(...)";
     let imitation = Imitation::of_calls_in_scripts(server.address(), body);
     waiter_polls_without_a_subscription(&server, &imitation).await;
+}
+
+/// Lets a client of `url` wait, calls `mend`, and ends all connections. Its waiter must then listen.
+async fn waiter_listens_after(mend: impl FnOnce(), url: &str, server: &RedisServer) {
+    let locks = patient(url).wait(2 * LONG).connect().await.unwrap();
+    server.run::<()>(&["SET", "stock", "another program", "PX", "600000"]);
+    let waiter = tokio::spawn(locks.on("stock").acquire());
+    let listens = async || {
+        let places: Vec<String> = server.run(&["HVALS", "distlock:{stock}:waiters"]);
+        places.iter().any(|place| !place.ends_with(' '))
+    };
+    queued_at(server, "stock", 1).await;
+    assert!(!listens().await);
+
+    mend();
+    end_connections(server);
+
+    eventually("the waiter names a channel", LONG, listens).await;
+    waiter.abort();
+}
+
+fn end_connections(server: &RedisServer) {
+    for kind in ["pubsub", "normal"] {
+        server.run::<()>(&["CLIENT", "KILL", "TYPE", kind]);
+    }
+}
+
+/// Answers the probes with `reply`, until the function is called that it returns.
+fn failing_probes(server: &RedisServer, reply: &'static str) -> (Imitation, impl FnOnce()) {
+    let is_mended = Arc::new(AtomicBool::new(false));
+    let passes = Arc::clone(&is_mended);
+    let imitation = Imitation::of_requests(server.address(), move |words| {
+        let is_probe = words[0] == "EVAL" && words[1].contains("'probe");
+        (is_probe && !passes.load(Ordering::SeqCst)).then(|| reply.to_owned())
+    });
+    (imitation, move || is_mended.store(true, Ordering::SeqCst))
+}
+
+#[tokio::test]
+async fn next_connection_probes_again() {
+    for reply in [":0", "-ERR Connection refused"] {
+        let server = RedisServer::start();
+        let (imitation, mend) = failing_probes(&server, reply);
+        waiter_listens_after(mend, &imitation.url(), &server).await;
+    }
+}
+
+#[tokio::test]
+async fn next_connection_to_a_cluster_probes_again() {
+    let node = RedisServer::with_arguments(&["--cluster-enabled", "yes"]);
+    serve_all_slots(&node).await;
+    let (imitation, mend) = failing_probes(&node, ":0");
+    let url = format!("redis-cluster://{}", in_front_of_node(&node, &imitation).address());
+    waiter_listens_after(mend, &url, &node).await;
+}
+
+#[tokio::test]
+async fn next_connection_uses_a_late_permission_to_publish() {
+    let server = RedisServer::start();
+    server.run::<()>(&["ACL", "SETUSER", "default", "-publish"]);
+    let mend = || server.run::<()>(&["ACL", "SETUSER", "default", "+publish"]);
+    waiter_listens_after(mend, &server.url(), &server).await;
+}
+
+#[tokio::test]
+async fn next_connection_uses_a_late_permission_for_patterns() {
+    let server = RedisServer::start();
+    server.run::<()>(&["ACL", "SETUSER", "default", "-psubscribe"]);
+    let locks = patient(format!("redisson+{}", server.url())).wait(LONG).connect().await.unwrap();
+    let guard = locks.on("stock").acquire().await.unwrap();
+
+    server.run::<()>(&["ACL", "SETUSER", "default", "+psubscribe"]);
+    end_connections(&server);
+
+    eventually("it subscribes", LONG, async || server.run(&["PUBSUB", "NUMPAT"])).await;
+    drop(guard);
 }
 
 /// A stray frame gives the null of a free lock to the next acquire, whose lock is held.

@@ -98,6 +98,9 @@ impl NodeConnections {
                 if purpose == Purpose::Requests {
                     hears.store(opened.is_subscribed, Ordering::Relaxed);
                 }
+                if opened.is_subscribed {
+                    cluster.note_heard();
+                }
                 Ok(opened.connection)
             }) as _
         };

@@ -61,16 +61,18 @@ pub(super) enum Messages {
     None,
 }
 
+impl Messages {
+    fn best(config: &ClusterConfig) -> Self {
+        if config.has_sharded_channels { Self::Sharded } else { Self::Ordinary }
+    }
+}
+
 impl ClusterState {
     pub(super) fn new(config: ClusterConfig, name: Arc<str>) -> Self {
         let known = Known {
             topology: None,
             servers: HashMap::new(),
-            messages: if config.has_sharded_channels {
-                Messages::Sharded
-            } else {
-                Messages::Ordinary
-            },
+            messages: Messages::best(&config),
             messages_tried: false,
         };
         let known = Mutex::new(known);
@@ -184,6 +186,14 @@ impl ClusterState {
 
     pub(super) fn note_subscribed(&self) {
         self.known.lock().messages_tried = true;
+    }
+
+    /// A node has delivered a message. If all kinds were given up, they are worth another try.
+    pub(super) fn note_heard(&self) {
+        let mut known = self.known.lock();
+        if known.messages == Messages::None {
+            known.messages = Messages::best(&self.config);
+        }
     }
 
     /// Falls back to the next kind of `Messages` after a node has refused this kind.

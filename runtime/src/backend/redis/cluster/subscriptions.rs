@@ -25,6 +25,7 @@ use crate::backend::redis::command::error::{self, Redirect};
 use crate::backend::redis::command::slot::shard_channel;
 use crate::backend::redis::connection::Connection;
 use crate::backend::redis::format::LockFormat;
+use crate::backend::redis::server::Fact;
 use crate::backend::{StoreError, StoreErrorKind, StoreResult};
 use crate::util::clock::{Clock, Timestamp};
 use crate::util::mutex::Mutex;
@@ -292,8 +293,8 @@ impl Node {
 /// Whether releases may publish this kind of message.
 fn publishes(connection: &Connection, messages: Messages) -> bool {
     match messages {
-        Messages::Sharded => connection.server.publishes_sharded(),
-        Messages::Ordinary | Messages::None => connection.server.publishes(),
+        Messages::Sharded => !connection.server.is(Fact::CannotPublishSharded),
+        Messages::Ordinary | Messages::None => !connection.server.is(Fact::CannotPublish),
     }
 }
 

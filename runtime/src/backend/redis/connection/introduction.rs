@@ -137,7 +137,8 @@ pub(super) async fn introduce(
         if replicas.as_ref().is_some_and(has_writable_replicas) {
             server.learn(Fact::WritableAsReplica);
         }
-        server.note_publishing(!rights.denies("publish"), !rights.denies("spublish"));
+        server.revise(Fact::CannotPublish, rights.denies("publish"));
+        server.revise(Fact::CannotPublishSharded, rights.denies("spublish"));
         server.note_rights(address);
     }
     // After the rights, whose error names all that is missing.

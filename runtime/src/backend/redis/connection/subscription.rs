@@ -28,15 +28,15 @@ pub(super) enum Subscription {
 }
 
 /// Subscribes to `channels`, and lets a script publish to the first, in one round trip. A name that
-/// ends in `*` is a pattern. If no push arrives, `server` remembers that.
+/// ends in `*` is a pattern. Each connection finds out for itself, since a probe may fail by
+/// chance, and permissions change.
 pub(super) async fn subscribe(
     server: &Server,
     redis: &mut MultiplexedConnection,
     state: &ConnectionState,
     channels: &[&str],
 ) -> RedisResult<Subscription> {
-    let can_hear = server.publishes() && !server.is(Fact::SendsNoPushes);
-    let Some(first) = channels.first().filter(|_| can_hear) else { return Ok(Subscription::None) };
+    let Some(first) = channels.first() else { return Ok(Subscription::None) };
     let (patterns, names): (Vec<&str>, Vec<&str>) =
         channels.iter().partition(|channel| channel.ends_with('*'));
     let (mut by_name, mut by_pattern, probe) = (redis.clone(), redis.clone(), probe(server, first));
@@ -59,16 +59,18 @@ pub(super) async fn subscribe(
     if !is_subscribed {
         return Ok(Subscription::None);
     }
-    match published?.iter().find_map(error::in_reply) {
+    let is_heard = match published?.iter().find_map(error::in_reply) {
         Some(error) if !error::is_permanent(&error) => return Err(error),
-        // A cluster may still have sharded channels.
-        Some(_) => server.note_publishing_fails(),
-        None if within(LATE_PUSH, pin!(state.pushed.notified())).await.is_some() => {
-            return Ok(Subscription::Heard);
+        // This says nothing about pushes, and a cluster may still have sharded channels.
+        Some(_) => false,
+        None => {
+            let is_heard = within(LATE_PUSH, pin!(state.pushed.notified())).await.is_some();
+            server.revise(Fact::SendsNoPushes, !is_heard);
+            is_heard
         }
-        None => _ = server.learn(Fact::SendsNoPushes),
-    }
-    Ok(Subscription::Unheard)
+    };
+    server.revise(Fact::CannotPublish, !is_heard);
+    Ok(if is_heard { Subscription::Heard } else { Subscription::Unheard })
 }
 
 /// Publishes twice. Redis sends the first message before the second reply, so there the outcome
