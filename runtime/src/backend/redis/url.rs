@@ -101,13 +101,19 @@ impl Reader<'_> {
             }
             self.url.take_encoded(&name);
         }
-        // Such as `ssl_cert_reqs=required`: who writes that believes that the line is encrypted.
+        // Who writes `ssl_cert_reqs=required` or `requireSSL=true` believes that the line is encrypted.
         let is_detail = |name: &str| {
-            (name.starts_with("ssl") || name.starts_with("tls")) && !SWITCHES.contains(&name)
+            (name.contains("ssl") || name.contains("tls"))
+                && !SWITCHES.contains(&name)
+                && !name.starts_with("sentin")
         };
-        let is_meant = self.untaken(is_detail).iter().any(|(_, value)| !OFF.contains(&&**value));
-        if is_meant && !has_tls && !is_declined {
-            return Err(self.unusable("it has parameters for TLS, which only rediss:// uses"));
+        let meant = self.untaken(is_detail).into_iter().find(|(_, value)| !OFF.contains(&&**value));
+        if let Some((name, _)) = meant.filter(|_| !has_tls && !is_declined) {
+            // A name that may be a piece of a password is not listed.
+            let name = if self.url.ignored().contains(&name) { &name } else { "a parameter" };
+            return Err(self.unusable(&format!(
+                "{name} is about TLS, which only rediss:// uses (ssl=false declines it)"
+            )));
         }
         if has_tls && self.url.fragment().is_some() {
             let reason = "it has a #, but the server's certificate is always checked (name its CA \

@@ -68,6 +68,32 @@ fn what_cannot_be_meant_is_refused_with_the_remedy() {
     }
 }
 
+#[test]
+fn wish_for_tls_under_any_name_is_refused_on_a_plain_line() {
+    for start in [
+        "redis://:sesame@h",
+        "redisson+redis://h",
+        "redlock://a,b,c",
+        "redis-cluster://a,b",
+        "redis-sentinel://a,b/orders",
+    ] {
+        for name in ["requireSSL", "enableTLS", "useTls"] {
+            let text = fault_in(&format!("{start}?{name}=true"));
+            assert!(text.contains(name) && text.contains("rediss://"), "{text}");
+            assert!(!text.contains("sesame"), "{text}");
+        }
+    }
+    for url in [
+        "rediss://h?requireSSL=true",
+        "redis://h?enableTLS=true&ssl=true",
+        "redis://h?enableTLS=true&ssl=false",
+        "redis://h?requireSSL=false",
+        "redis-sentinel://h/orders?sentinel_tls=yes",
+    ] {
+        LockClient::builder().url(url).build().expect(url);
+    }
+}
+
 /// The rest of the password makes a valid URL, of a server that is not there.
 #[tokio::test]
 async fn address_that_may_be_a_piece_of_a_password_is_not_shown() {
