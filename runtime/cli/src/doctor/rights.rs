@@ -13,7 +13,6 @@ const RIGHTS: &[(&str, &str)] = &[
     ("+hello", "HELLO"),
     ("+set", "SET K x XX PX 1"),
     ("+get", "GET K"),
-    ("+mget", "MGET K"),
     ("+exists", "EXISTS K"),
     ("+pttl", "PTTL K"),
     ("+time", "TIME"),
@@ -34,15 +33,16 @@ const RIGHTS: &[(&str, &str)] = &[
     ("+exec", "EXEC"),
     ("+eval", "EVAL return(1) 0"),
     ("+evalsha", "EVALSHA 0000000000000000000000000000000000000000 0"),
-    ("+script|load", "SCRIPT LOAD return(1)"),
     ("+publish", "PUBLISH K x"),
     ("+subscribe", "SUBSCRIBE K"),
 ];
 
 /// Rights that locks do without, a command that shows whether each is there, and what needs it.
-const OPTIONAL: [(&str, &str, &str); 2] = [
+const OPTIONAL: [(&str, &str, &str); 4] = [
     ("+info", "INFO server", "version, eviction and replicas are not checked without +info"),
     ("+scan", "SCAN 0 COUNT 1", "\"ls\" and \"watch\" need +scan as well"),
+    ("+mget", "MGET K", "batched renewals and releases are slower without +mget"),
+    ("+script|load", "SCRIPT LOAD return(1)", "scripts are sent in full without +script|load"),
 ];
 
 pub(super) async fn check(
@@ -74,6 +74,9 @@ pub(super) async fn check(
     }
     let mut notes = Vec::new();
     for (right, command, note) in OPTIONAL {
+        if right == "+mget" && scheme.ends_with("-cluster") {
+            continue;
+        }
         notes.extend(refusal(&attempt(connection, command, &key).await, right).map(|_| note));
     }
     if !notes.is_empty() {
@@ -97,7 +100,7 @@ fn needed(scheme: &str) -> Vec<(&'static str, &'static str)> {
     let (is_cluster, is_redisson) = (scheme.ends_with("-cluster"), scheme.starts_with("redisson+"));
     let mut rights = RIGHTS.to_vec();
     if is_cluster {
-        rights.retain(|(right, _)| !["+mget", "+multi", "+exec"].contains(right));
+        rights.retain(|(right, _)| !["+multi", "+exec"].contains(right));
         rights.extend([
             ("+asking", "ASKING"),
             ("+spublish", "SPUBLISH K x"),
@@ -147,7 +150,7 @@ mod tests {
         let line = page.lines().find(|line| line.starts_with("ACL SETUSER app ")).unwrap();
         let mut documented: Vec<_> = line.split(' ').filter(|word| word.starts_with('+')).collect();
         let mut tried: Vec<_> = RIGHTS.iter().map(|(right, _)| *right).collect();
-        tried.push("+info");
+        tried.extend(["+info", "+mget", "+script|load"]);
         documented.sort_unstable();
         tried.sort_unstable();
         assert_eq!(tried, documented);

@@ -107,11 +107,18 @@ fn missing_rights_are_named_and_mended() {
 }
 
 #[test]
-fn right_to_info_is_optional() {
+fn rights_that_locks_do_without_are_optional() {
     let place = Place::alone();
-    place.server.run::<()>(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "&*", "+@all", "-info"]);
-    let (said, is_well) = examine(&place, &format!("redis://app:pw@{}/", place.server.address()));
-    assert!(is_well && said.contains("note   rights") && said.contains("+info"), "{said}");
+    let url = format!("redis://app:pw@{}/", place.server.address());
+    for name in ["info", "mget", "script"] {
+        let denied = format!("-{name}");
+        place
+            .server
+            .run::<()>(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "&*", "+@all", &denied]);
+        let (said, is_well) = examine(&place, &url);
+        assert!(is_well && said.contains("note   rights"), "{said}");
+        assert!(said.contains(&format!("+{name}")), "{said}");
+    }
 }
 
 #[test]
