@@ -229,6 +229,9 @@ Examples:
   distlock run --min-hold 1h tidy:$(date -u +%F) -- ./tidy
       started on all machines at about the same time: one of them runs it
 
+The lock lasts until the command and its background processes have exited.
+A process in its own session, such as a daemon, does not count.
+
 The command finds the key in DISTLOCK_KEY, its owner in DISTLOCK_OWNER, and the
 fencing token in DISTLOCK_TOKEN. A \"distlock run\" of the same key inside of it
 re-enters the lock.

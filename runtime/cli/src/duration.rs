@@ -4,7 +4,13 @@ use std::time::Duration;
 
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     let seconds = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-    let text = if seconds && !text.is_empty() { &format!("{text}s") } else { text };
+    let text = if seconds && text.bytes().any(|byte| byte.is_ascii_digit()) {
+        // `flock` also takes `.5` and `5.`.
+        let zero_if = |is_missing| if is_missing { "0" } else { "" };
+        &format!("{}{text}{}s", zero_if(text.starts_with('.')), zero_if(text.ends_with('.')))
+    } else {
+        text
+    };
     distlock_template::duration(text).map_err(|error| error.to_string())
 }
 
@@ -30,6 +36,9 @@ mod tests {
     fn bare_number_means_seconds() {
         assert_eq!(parse("5"), Ok(Duration::from_secs(5)));
         assert_eq!(parse("0.5"), Ok(Duration::from_millis(500)));
+        assert_eq!(parse(".5"), Ok(Duration::from_millis(500)));
+        assert_eq!(parse("5."), Ok(Duration::from_secs(5)));
+        assert!(parse(".").is_err() && parse(".5.").is_err());
         assert_eq!(parse("1m30s"), Ok(Duration::from_secs(90)));
         assert!(parse("").is_err() && parse("soon").is_err() && parse("-1").is_err());
     }

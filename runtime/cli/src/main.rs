@@ -6,7 +6,7 @@ use distlock::LockClient;
 use distlock::settings::LockClientBuilder;
 use tokio::runtime::Builder;
 
-use crate::args::Command;
+use crate::args::{Command, StoreArguments};
 use crate::say::{say, written};
 
 mod args;
@@ -39,18 +39,20 @@ fn main() -> ExitCode {
     let reader = || writer().map(LockClientBuilder::read_only);
     let code = match &arguments.command {
         Command::Run(options) => run::run(store, options),
-        Command::Ls(options) => with_client(reader(), async |locks| ls::list(locks, options).await),
+        Command::Ls(options) => {
+            with_client(store, reader(), async |locks| ls::list(locks, options).await)
+        }
         Command::Inspect(options) => {
-            with_client(reader(), async |locks| inspect::inspect(locks, options).await)
+            with_client(store, reader(), async |locks| inspect::inspect(locks, options).await)
         }
         Command::Watch(options) => {
-            with_client(reader(), async |locks| watch::watch(locks, store, options).await)
+            with_client(store, reader(), async |locks| watch::watch(locks, store, options).await)
         }
         Command::Unlock(options) => {
-            with_client(writer(), async |locks| unlock::unlock(locks, options).await)
+            with_client(store, writer(), async |locks| unlock::unlock(locks, options).await)
         }
         Command::Doctor(options) => block_on(doctor::examine(store, options)),
-        Command::Migrate => with_client(writer(), async |locks| {
+        Command::Migrate => with_client(store, writer(), async |locks| {
             locks.migrate().await.map_err(|error| error.to_string())?;
             Ok(0)
         }),
@@ -66,10 +68,15 @@ fn main() -> ExitCode {
 
 /// Connects to the store and runs `action`. Returns the exit code.
 fn with_client(
+    store: &StoreArguments,
     builder: Result<LockClientBuilder, String>,
     action: impl AsyncFnOnce(&LockClient) -> Result<u8, String>,
 ) -> u8 {
-    block_on(async { action(&builder?.connect().await.map_err(|error| error.to_string())?).await })
+    block_on(async {
+        let connected = builder?.connect().await;
+        store::warn_of_ignored(store, connected.as_ref().ok());
+        action(&connected.map_err(|error| error.to_string())?).await
+    })
 }
 
 /// Runs `action` and prints its error, if any. Returns the exit code.

@@ -9,12 +9,25 @@ use distlock::LockClient;
 use distlock::settings::LockClientBuilder;
 
 use crate::args::StoreArguments;
+use crate::say::say;
 use crate::url_file::{VARIABLE as URL, read};
 
 /// A client builder for the configured store.
 pub(crate) fn builder(arguments: &StoreArguments) -> Result<LockClientBuilder, String> {
     // Services may allow longer keys than the default, and people must be able to free those, too.
     Ok(LockClient::builder().url(url(arguments)?).max_key_bytes(COMMAND_KEY_BYTES))
+}
+
+/// Warns of parameters that have no effect. The library only logs them, and the command has no log.
+pub(crate) fn warn_of_ignored(arguments: &StoreArguments, connected: Option<&LockClient>) {
+    // They may be why connecting has failed. If building fails too, the caller reports that error.
+    let locks = connected.cloned().or_else(|| builder(arguments).ok()?.build().ok());
+    if let Some(names @ [_, ..]) = locks.as_ref().map(LockClient::__ignored_parameters) {
+        say(format_args!(
+            "these parameters of the URL are ignored: {}; remove them",
+            names.join(", ")
+        ));
+    }
 }
 
 /// Rejects a URL that needs features missing from this build, and names them.

@@ -110,10 +110,13 @@ impl Keeper<'_> {
         tokio::select! {
             biased;
             signal = ending(&mut self.signals, self.front) => Err(Outcome::Interrupted(signal)),
-            connected = connecting => connected.map_err(|error| {
-                say(error);
-                Outcome::Failed
-            }),
+            connected = connecting => {
+                store::warn_of_ignored(store, connected.as_ref().ok());
+                connected.map_err(|error| {
+                    say(error);
+                    Outcome::Failed
+                })
+            }
         }
     }
 

@@ -61,6 +61,26 @@ fn url_file_may_be_a_pipe() {
 }
 
 #[test]
+fn ignored_parameters_are_named_once() {
+    let place = Place::shared();
+    // The server has no such database, so connecting fails.
+    for (words, database, code) in [("run K true", 0, 0), ("ls", 0, 0), ("run K true", 99, 125)] {
+        let url = format!("{}{database}?auth=secret", place.server.url());
+        let done = output(place.distlock(words).env("DISTLOCK_URL", url));
+        let said = text(&done.stderr);
+        assert_eq!(done.status.code(), Some(code), "{words}: {said}");
+        assert_eq!(said.matches("are ignored: auth").count(), 1, "{words}: {said}");
+        assert!(!said.contains("secret"), "{words}: {said}");
+    }
+}
+
+#[test]
+fn help_says_that_the_lock_waits_for_background_processes() {
+    let said = text(&output(&mut Place::shared().distlock("help run")).stdout);
+    assert!(said.contains("background processes"), "{said}");
+}
+
+#[test]
 fn options_of_flock_work() {
     let place = Place::shared();
     for (script, said) in [
@@ -68,6 +88,7 @@ fn options_of_flock_work() {
         ("distlock run -x --timeout 30 $K -c 'echo one | tr a-z A-Z'", "ONE\n"),
         ("distlock run $K -e -w 30 -- echo options after the key", "options after the key\n"),
         ("distlock run -s $K env -u DISTLOCK_OWNER distlock run -s -w 30 $K echo both", "both\n"),
+        ("distlock run -w 30. --min-hold .5 $K echo seconds", "seconds\n"),
     ] {
         let done = output(&mut place.shell(script));
         assert_eq!((done.status.code(), &*text(&done.stdout)), (Some(0), said), "{done:?}");
