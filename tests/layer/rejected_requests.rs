@@ -422,3 +422,18 @@ async fn retry_after_is_the_usual_hold_times_the_queue_unless_the_holder_only_ke
     sale(&other).min_hold(LONG).wait(LONG).run(|_| async {}).await.unwrap();
     assert_eq!(seconds().await, rest_of_lease().await, "resting");
 }
+
+#[tokio::test]
+async fn silent_store_is_not_called_another_request() {
+    let proxy = testkit::Proxy::start(RedisServer::shared().address());
+    let client = testkit::patient(proxy.url()).connect().await.unwrap();
+    let app = app(LockLayer::new(&client, "unanswered").wait(Duration::from_millis(50)));
+    proxy.stall();
+
+    let answer = ask(&app, post("/")).await;
+
+    assert_eq!(answer.status, StatusCode::LOCKED);
+    for text in ["urn:distlock:busy", "The lock service did not answer in time. Nothing was done"] {
+        assert!(answer.text().contains(text), "{}", answer.text());
+    }
+}

@@ -96,7 +96,12 @@ impl Description {
                 (DEADLINE_EXCEEDED, "deadline", "No time left", format!("{reason} {advice}"))
             }
             LockErrorKind::Timeout => {
-                (ABORTED, "busy", "Busy", format!("Another request is working on this. {advice}"))
+                let reason = if error.is_busy() {
+                    "Another request is working on this."
+                } else {
+                    "The lock service did not answer in time."
+                };
+                (ABORTED, "busy", "Busy", format!("{reason} {advice}"))
             }
             LockErrorKind::QueueFull => (
                 RESOURCE_EXHAUSTED,
