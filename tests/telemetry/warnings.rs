@@ -1,4 +1,4 @@
-//! The one-time warnings about the server that holds the locks.
+//! The one-time warnings about settings, and about the server that holds the locks.
 
 use std::time::Duration;
 
@@ -253,4 +253,25 @@ fn schema_in_a_postgres_url_is_told_to_separate_no_locks() {
     warnings().clear();
     builder("options=-c%20jit%3Doff&application_name=schema").build().unwrap();
     assert_eq!(about(""), [""; 0]);
+}
+
+#[tokio::test]
+async fn retry_errors_without_a_wait_is_told_once_for_each_name() {
+    if testkit::ran_in_own_process() {
+        return;
+    }
+    drop(warnings());
+    let (locks, time) = (LockClient::in_memory(), Duration::from_secs(30));
+    let one = |name| locks.lock(LockKey::literal(name)).name(name).retry_errors(time);
+    let cart = locks.lock_all(["a", "b"].map(LockKey::literal)).name("cart").retry_errors(time);
+
+    for request in
+        [one("mail"), one("mail"), cart, one("try").wait(Duration::ZERO), one("job").min_hold(time)]
+    {
+        request.run(|_| async {}).await.unwrap();
+    }
+
+    let told = about("set wait to zero");
+    assert_eq!(told.len(), 2, "{told:?}");
+    assert!(told[0].contains("lock=mail") && told[1].contains("lock=cart"), "{told:?}");
 }

@@ -90,6 +90,9 @@ impl Request {
 
 /// Acquires a lock that the calling code does not hold.
 fn acquire(client: &Arc<ClientState>, key: &NamedKey, settings: &Settings) -> Begun {
+    if settings.ignores_retry_errors() {
+        telemetry::retry_errors_ignored(&key.name);
+    }
     let attempt = Attempt::new(&key.name, &key.text, client.clock, settings);
     let settings = match client.adapt(*settings) {
         Ok(settings) => settings,
@@ -163,6 +166,9 @@ fn gather(
     settings: &Settings,
     may_run_unlocked: bool,
 ) -> Begun {
+    if let Some(key) = keys.first().filter(|_| settings.ignores_retry_errors()) {
+        telemetry::retry_errors_ignored(&key.name);
+    }
     let want = |(at, key): (_, &NamedKey)| {
         Wanted::new(client, &key.text, key.name.clone(), key.capacity, at)
     };

@@ -190,7 +190,7 @@ impl LockOptions {
 
     /// Sets how long a call with a [`wait`](Self::wait) of zero retries while the store is
     /// unavailable. Other calls retry for as long as they wait, so it is an error to set another
-    /// `wait` in the same place.
+    /// `wait` in the same place. A call that has the `wait` of its client logs a warning.
     ///
     /// Defaults to zero: it tries once.
     pub const fn retry_errors(mut self, retry_errors: Duration) -> Self {

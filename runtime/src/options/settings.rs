@@ -162,6 +162,11 @@ impl Settings {
         self.wait = self.wait.min(self.deadline);
     }
 
+    /// Whether `retry_errors` is overridden by a `wait` that nobody has chosen for this lock.
+    pub(crate) fn ignores_retry_errors(&self) -> bool {
+        self.retry_errors > 0 && self.wait > 0 && !self.sets_wait
+    }
+
     /// The lease with which the lock is taken.
     pub(crate) fn first_lease(&self) -> Duration {
         Duration::from_nanos(self.lease.max(self.min_hold))

@@ -181,7 +181,7 @@ pub(crate) fn cron_in_doubt(
 }
 
 /// Whether this process has not warned of `subject` yet. `run_once` meets it at each call.
-fn is_first(subject: String) -> bool {
+pub(super) fn is_first(subject: String) -> bool {
     static TOLD: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     TOLD.lock().insert(subject)
 }

@@ -302,6 +302,19 @@ pub(crate) fn unannounced() {
     );
 }
 
+/// A lock has `retry_errors`, and the `wait` of its client.
+#[cold]
+pub(crate) fn retry_errors_ignored(name: &Name) {
+    if is_first(format!("retry_errors {name}")) {
+        event!(
+            WARN,
+            "retry_errors is ignored, since the call waits, and retries only until its wait ends: \
+             set wait to zero, or replace retry_errors with wait",
+            "distlock.lock" = name
+        );
+    }
+}
+
 /// The store's URL has parameters that nothing uses.
 pub(crate) fn ignored_parameters(address: &str, names: &str) {
     event!(
