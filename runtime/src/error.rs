@@ -295,7 +295,7 @@ impl LockError {
     /// Whether the call failed only because somebody else holds the lock or queues for it, so that
     /// it is safe to skip the work. This is the case that the attribute's `if_busy` covers.
     ///
-    /// True for a `Timeout`, unless `wait` ended before the store answered, and for `QueueFull`,
+    /// True for a `Timeout`, unless `wait` was spent waiting for the store, and for `QueueFull`,
     /// unless the key's server is [unavailable](crate::guide::waiting#a-timeout-or-an-outage).
     ///
     /// ```

@@ -14,6 +14,8 @@ pub(crate) struct StoreError {
     pub(crate) message: Arc<str>,
     /// Whether the request is known not to have left this process, so that nothing needs undoing.
     pub(crate) is_unsent: bool,
+    /// Whether the nodes of a quorum have answered, and nobody has a majority. Nothing needs undoing.
+    pub(crate) is_split: bool,
     /// Whether the server has refused the user or the password.
     pub(super) is_about_login: bool,
 }
@@ -45,7 +47,8 @@ impl StoreError {
     pub(crate) fn new(kind: StoreErrorKind, message: impl Into<Arc<str>>) -> Self {
         let cause =
             if kind == StoreErrorKind::Unavailable { Cause::Connection } else { Cause::Request };
-        Self { kind, cause, message: message.into(), is_unsent: false, is_about_login: false }
+        let message = message.into();
+        Self { kind, cause, message, is_unsent: false, is_split: false, is_about_login: false }
     }
 
     pub(crate) fn permanent(message: impl Into<Arc<str>>) -> Self {

@@ -21,10 +21,10 @@ impl FailedCall {
             client.outages.call_failed(&error);
         }
         client.recent.refused(&error, caller.settings());
-        match error.kind() {
-            _ if !error.is_busy() => {}
-            LockErrorKind::QueueFull => caller.note_overload(Unserved::QueueFull),
-            _ => caller.note_overload(Unserved::TimedOut),
+        if let Some(key) = error.key().filter(|_| error.is_busy()) {
+            let is_full = error.kind() == LockErrorKind::QueueFull;
+            let why = if is_full { Unserved::QueueFull } else { Unserved::TimedOut };
+            caller.note_overload(key, why);
         }
         Self { error, attempt }
     }

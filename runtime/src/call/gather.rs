@@ -5,6 +5,7 @@
 //! one by one. It never waits for a key while it holds a later one, so no two calls can deadlock.
 
 use std::cmp::Reverse;
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,9 +16,11 @@ use tokio::time::timeout;
 use super::entries::{CONCURRENT_KEYS, Entered, Entries};
 use super::failed::FailedCall;
 use super::nested;
+use super::queued::Queued;
 use crate::error::LockError;
 use crate::hold::Hold;
 use crate::hold::caller::Caller;
+use crate::hold::obstacles::Obstacles;
 use crate::hold::refusal::Refusal;
 use crate::observe::attempt::Attempt;
 use crate::observe::name::Name;
@@ -49,6 +52,8 @@ pub(super) struct Wanted {
     taken: Option<Taken>,
     /// The holder that the last try has found, until the call gets the key.
     holder: Option<Arc<str>>,
+    /// What a try that missed has met, for the wait that follows.
+    met: Obstacles,
 }
 
 /// A lock that the call may yet give back, by dropping this.
@@ -71,6 +76,7 @@ impl Gathering {
         let mut rounds = if self.settings.wait().is_zero() { 0 } else { ROUNDS };
         // The call has exactly the keys before this one.
         let mut next = 0;
+        let mut queued = Queued::default();
         while next < keys.len() {
             let awaited = next + if rounds > 0 { self.longest_queue(&keys[next..]) } else { 0 };
             if awaited > next {
@@ -78,7 +84,8 @@ impl Gathering {
                 give_back(&mut keys);
                 next = 0;
             }
-            match self.wait_for(&keys[awaited], keys.len() - next - 1).await {
+            let further = keys.len() - next - 1;
+            match self.wait_for(&mut keys[awaited], further, &mut queued).await {
                 Ok(taken) => (keys[awaited].taken, keys[awaited].holder) = (Some(taken), None),
                 Err(mut failed) => {
                     if failed.error.is_outage() {
@@ -106,9 +113,16 @@ impl Gathering {
     }
 
     /// Waits for one key, for what is left of `wait`. The call lacks so many `further` keys.
-    async fn wait_for(&self, wanted: &Wanted, further: usize) -> Result<Taken, FailedCall> {
+    async fn wait_for(
+        &self,
+        wanted: &mut Wanted,
+        further: usize,
+        queued: &mut Queued,
+    ) -> Result<Taken, FailedCall> {
+        let asked_at = self.client.now();
         if let Some(around) = &wanted.around {
             let entered = nested::enter(around, &self.client, &self.settings(wanted)).await;
+            queued.add(&wanted.key, self.client.now().since(asked_at));
             return entered
                 .map(Taken::Nested)
                 .map_err(|error| FailedCall { error, attempt: self.attempt(wanted) });
@@ -119,13 +133,18 @@ impl Gathering {
             Err(error) => return Err(FailedCall { error, attempt }),
         };
         caller.lacks_other_keys = further > 0;
-        let spent = self.client.now().since(self.begun_at);
-        match caller.acquire().await {
+        caller.met = mem::take(&mut wanted.met);
+        let acquired = caller.acquire().await;
+        queued.add(&wanted.key, caller.queued_for());
+        match acquired {
             Ok(hold) => {
                 attempt.set_aside();
                 Ok(Taken::new(hold, attempt, &caller, wanted))
             }
-            Err(refusal) => Err(FailedCall::of(&caller, caller.error(refusal, spent), attempt)),
+            Err(refusal) => {
+                let error = caller.error(refusal, asked_at.since(self.begun_at));
+                Err(FailedCall::of(&caller, queued.explain(error, self.settings.wait()), attempt))
+            }
         }
     }
 
@@ -158,7 +177,7 @@ impl Gathering {
         match &tried {
             Ok(_) => wanted.holder = None,
             Err(Refusal::Held(holder)) => wanted.holder.clone_from(holder),
-            Err(_) => {}
+            Err(_) => wanted.met = mem::take(&mut caller.met),
         }
         Some(Taken::new(tried.ok()?, attempt, &caller, wanted))
     }
@@ -182,7 +201,8 @@ impl Gathering {
                 is_up && it.taken.is_none()
             });
             let tries = join_all(others.map(|key| async {
-                let mut miss = single.wait_for(key, 0).await.map(|_| key.holder = None).err()?;
+                let tried = single.wait_for(key, 0, &mut Queued::default()).await;
+                let mut miss = tried.map(|_| key.holder = None).err()?;
                 miss.attempt.set_aside();
                 Some(miss.error).filter(|error| !error.is_outage())
             }));
@@ -256,6 +276,7 @@ impl Wanted {
             around: scope::find(client, key),
             taken: None,
             holder: None,
+            met: Obstacles::default(),
         }
     }
 }

@@ -11,6 +11,7 @@ use super::entries::{Entered, Entries};
 use super::failed::FailedCall;
 use super::gather::{Gathering, Wanted};
 use super::nested;
+use super::queued::Queued;
 use crate::backend::BoxFuture;
 use crate::error::LockError;
 use crate::hold::caller::Caller;
@@ -111,7 +112,11 @@ fn acquire(client: &Arc<ClientState>, key: &NamedKey, settings: &Settings) -> Be
                 Ok(Entries::one(Entered::first(hold, caller.settings(), timer), caller.settings()))
             }
             Err(refusal) => {
-                Err(FailedCall::of(&caller, caller.error(refusal, Duration::ZERO), attempt))
+                let mut queued = Queued::default();
+                queued.add(caller.key(), caller.queued_for());
+                let error = caller.error(refusal, Duration::ZERO);
+                let error = queued.explain(error, caller.settings().wait());
+                Err(FailedCall::of(&caller, error, attempt))
             }
         }
     }))

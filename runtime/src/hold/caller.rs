@@ -15,6 +15,7 @@ use tokio::task::coop::consume_budget;
 use tokio::time::{sleep, timeout};
 
 use super::direct_try::DirectTry;
+use super::obstacles::Obstacles;
 use super::pending_grant::PendingGrant;
 use super::refusal::{Refusal, check_running, within};
 use super::{Grant, Hold};
@@ -49,6 +50,7 @@ pub(crate) struct Caller {
     place: QueuePlace,
     /// Why the last grant could not be used, if there was one.
     late_grant: Option<Box<Refusal>>,
+    pub(crate) met: Obstacles,
 }
 
 /// Where a caller is in the local queue of its key.
@@ -89,11 +91,16 @@ impl Caller {
             lacks_other_keys: false,
             place: QueuePlace::None,
             late_grant: None,
+            met: Obstacles::default(),
         }
     }
 
     pub(crate) fn client(&self) -> &ClientState {
         &self.client
+    }
+
+    pub(crate) fn key(&self) -> &Arc<str> {
+        &self.key
     }
 
     pub(crate) fn settings(&self) -> &Settings {
@@ -181,7 +188,7 @@ impl Caller {
     ) -> Result<Option<Arc<Hold>>, Refusal> {
         let Self { client, key, settings, until, .. } = self;
         let mut direct = DirectTry::new(client, key, settings, *until, now);
-        let confirmed = match direct.run().await {
+        let confirmed = match direct.run(&mut self.met).await {
             Ok(pending) => {
                 // From here on, the grant cleans up in the store and in the queue.
                 self.place = QueuePlace::None;
@@ -189,6 +196,8 @@ impl Caller {
                 if pending.is_ready(settings, now) {
                     return pending.begin(&self.settings, self.call(), now).map(Some);
                 }
+                // Only a caller that has had to give this grant back reads that.
+                self.met.add_leftover(&direct.lock.owner);
                 Box::pin(self.confirm(pending))
             }
             Err(refusal) if direct.is_worth_waiting(&refusal) => {
@@ -217,10 +226,6 @@ impl Caller {
                     report.owner.is_none()
                         && (report.trouble.is_some() || self.client.outages.of(&self.key).is_some())
                 }
-                // An earlier try took the lock, and its answer was lost.
-                Refusal::Held(Some(owner)) => {
-                    self.client.instance.made(owner) && self.client.table().releases.owes(owner)
-                }
                 _ => false,
             }
     }
@@ -245,7 +250,7 @@ impl Caller {
             Admission::Full => return Err(Refusal::QueueFull),
             Admission::Try(ticket) => QueuePlace::Trying(ticket),
             Admission::Wait(ticket, known) => {
-                self.key = known;
+                (self.key, self.met.has_rival) = (known, true);
                 QueuePlace::Joined(ticket)
             }
         };
@@ -269,6 +274,11 @@ impl Caller {
         WaitSettings { now, kind, lease, until: *until, need, max_waiters: settings.max_waiters }
     }
 
+    /// How long the caller was behind rivals, if its turn has come.
+    pub(crate) fn queued_for(&self) -> Duration {
+        self.met.served_at.map_or(Duration::ZERO, |at| at.since(self.begun_at))
+    }
+
     /// The time left of `wait`. `None` for a single try.
     fn left(&self) -> Option<Duration> {
         self.until.map(|until| until.since(self.client.now()))
@@ -281,6 +291,9 @@ impl Caller {
         let ticket = if let QueuePlace::Waiting(ticket) = self.place { Some(ticket) } else { None };
         let mut report = client.update(|table| {
             let mut report = table.waiters.report(key, self.begun_at, ticket);
+            if matches!(refusal, Refusal::TimedOut) {
+                self.met.correct(&mut report, client, table);
+            }
             let by_name = &mut table.stats;
             by_name.failed(&self.name);
             let name = by_name.id(&self.name);
@@ -304,17 +317,17 @@ impl Caller {
         refusal.error(client, key, self.settings.capacity.kind(), self.begun_at - spent, &report)
     }
 
-    /// Counts this caller if it was ready to wait for a busy lock, and logs a summary if one is due.
-    pub(crate) fn note_overload(&self, why: Unserved) {
+    /// Counts this caller if it was ready to wait for the busy `key`, and logs a summary if one is due.
+    pub(crate) fn note_overload(&self, key: &str, why: Unserved) {
         if self.settings.expects_a_holder() || self.settings.max_waiters == 0 {
             return;
         }
         let mut table = self.client.table();
         let name = table.stats.id(&self.name);
         if let Some(refusals) = table.stats.get_mut(name).refusals.add(why, self.client.now()) {
-            let waiting = table.waiters.waiting(&self.key);
+            let waiting = table.waiters.waiting(key);
             drop(table);
-            telemetry::overloaded(&self.name, &self.key, refusals, waiting);
+            telemetry::overloaded(&self.name, key, refusals, waiting);
         }
     }
 
@@ -399,7 +412,7 @@ impl Caller {
                 return Poll::Ready(Err(Refusal::TimedOut));
             }
         };
-        let (client, settings) = (&self.client, &self.settings);
+        let (client, settings, mut served_at) = (&self.client, &self.settings, None);
         // The lock is taken and its hold begins in one change, which costs less where many waiters
         // follow each other.
         let offered = client.update(|table| {
@@ -408,6 +421,7 @@ impl Caller {
             table.stats.waits_no_more(self.call());
             // No need to check for shutdown, which refuses every waiter.
             let (lock, granted) = taken?;
+            served_at = self.met.has_rival.then_some(now);
             let grant = Grant { lock, granted, token: None };
             Poll::Ready(Ok(if grant.is_ready(settings, now) {
                 Offered::Hold(Hold::begin(client, table, grant, settings, self.call(), now))
@@ -416,7 +430,7 @@ impl Caller {
             }))
         });
         if offered.is_ready() {
-            self.place = QueuePlace::None;
+            (self.place, self.met.served_at) = (QueuePlace::None, served_at);
         }
         offered
     }
@@ -427,7 +441,7 @@ impl Drop for Caller {
         let is_left_behind = self.is_left_behind();
         self.leave_queue();
         if is_left_behind {
-            self.note_overload(Unserved::Cancelled);
+            self.note_overload(&self.key, Unserved::Cancelled);
         }
     }
 }

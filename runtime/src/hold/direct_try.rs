@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use tokio::time::sleep;
 
 use super::Grant;
+use super::obstacles::Obstacles;
 use super::pending_grant::PendingGrant;
 use super::refusal::{Refusal, within};
 use crate::backend::{Acquired, Channel, Issued, Lock, StoreError, StoreErrorKind};
@@ -15,6 +17,7 @@ use crate::options::Settings;
 use crate::protocol::hold::Granted;
 use crate::protocol::releases::{Release, ReleaseProgress, SettledBy};
 use crate::state::{ClientState, LockTable, release};
+use crate::util::backoff::{self, Chance};
 use crate::util::clock::Timestamp;
 use crate::util::owner_id::{Mark, marked};
 use crate::util::{instance, task};
@@ -60,43 +63,101 @@ impl<'a> DirectTry<'a> {
     }
 
     /// Sends the request. A free lock needs no more than that; the rest is for refusals that may
-    /// mislead.
+    /// mislead: a caller that does not wait is told `Held` only if somebody else has the lock.
     ///
     /// If the future is dropped, whatever it may have taken is released in the background. Not so
     /// after a refusal that [is worth waiting](Self::is_worth_waiting): the caller must then pass
     /// `lock` to its queue before it awaits anything.
-    pub(super) async fn run(&mut self) -> Result<PendingGrant, Refusal> {
+    pub(super) async fn run(&mut self, met: &mut Obstacles) -> Result<PendingGrant, Refusal> {
         let client = self.client;
-        let (mut may_reconnect, mut may_await_release) = (true, true);
+        let (mut may_reconnect, mut may_await_release, mut retries) = (true, true, 0);
         loop {
             let refusal = match self.send().await {
                 Ok(pending) => return Ok(pending),
                 Err(refusal) => refusal,
             };
+            if self.failed_on.is_some() {
+                met.add_leftover(&self.lock.owner);
+            }
             // The connection may have closed long ago, while its runtime was not polled, or lead to
             // a former primary. The store itself may be fine, so retry on a new connection.
             if self.failed_on.as_ref().is_some_and(|channel| !channel.is_open())
                 && !self.is_worth_waiting(&refusal)
                 && mem::take(&mut may_reconnect)
             {
-                *self = Self::new(client, &self.lock.key, self.settings, self.until, client.now());
+                self.start_over();
                 continue;
             }
-            let Refusal::Held(Some(holder)) = refusal else { return Err(refusal) };
-            // The holder may be an earlier call of this client, whose release is on its way.
-            let progress = |table: &LockTable| table.releases.progress(&holder, self.sent_at);
-            if client.instance.made(&holder)
-                && progress(&client.table()) != ReleaseProgress::None
-                && mem::take(&mut may_await_release)
-            {
-                let is_over = |table: &LockTable| progress(table) != ReleaseProgress::UnderWay;
-                within(self.left(), pin!(client.wait_until(&client.release_answered, is_over)))
-                    .await?;
-                self.sent_at = client.now();
-                continue;
+            let reason = match refusal {
+                Refusal::Held(Some(value)) => {
+                    let holder = self.identify(value).await?;
+                    // Only once: a second holder of this client has had the lock during this call.
+                    if client.instance.made(&holder)
+                        && mem::take(&mut may_await_release)
+                        && self.await_release(&holder, met).await?
+                    {
+                        self.sent_at = client.now();
+                        continue;
+                    }
+                    if !met.is_leftover(&holder) {
+                        met.has_rival = true;
+                        return Err(Refusal::Held(Some(holder)));
+                    }
+                    "the store has yet to undo an earlier request of this client"
+                }
+                Refusal::Held(None) => "it was gone before its fencing token could be issued",
+                Refusal::Store(error) if error.is_split => {
+                    "those who asked for it have split the nodes of the quorum among them"
+                }
+                refusal => return Err(refusal),
+            };
+            if self.may_wait() {
+                return Err(Refusal::Held(None));
             }
-            return Err(Refusal::Held(Some(self.identify(holder).await?)));
+            // A call with several keys follows a miss with a wait, and may give up others for that.
+            let is_followed = self.until.is_none() && !self.settings.wait().is_zero();
+            if retries == RETRIES || is_followed {
+                let text = format!("nobody holds the lock, but {reason}; try again");
+                return Err(StoreError::transient(text).into());
+            }
+            // Nodes of a quorum may still have this owner.
+            met.add_leftover(&self.lock.owner);
+            Box::pin(self.pause(retries)).await?;
+            retries += 1;
+            self.start_over();
         }
+    }
+
+    /// Goes on under a new owner.
+    fn start_over(&mut self) {
+        *self =
+            Self::new(self.client, &self.lock.key, self.settings, self.until, self.client.now());
+    }
+
+    /// Waits for the release of `holder`, if that is on its way. Returns whether the lock may have
+    /// become free since the request was sent.
+    async fn await_release(&self, holder: &Arc<str>, met: &mut Obstacles) -> Result<bool, Refusal> {
+        let client = self.client;
+        if client.table().releases.gives_up(holder) {
+            met.add_leftover(holder);
+        }
+        let progress = |table: &LockTable| table.releases.progress(holder, self.sent_at);
+        if progress(&client.table()) == ReleaseProgress::None {
+            return Ok(false);
+        }
+        let is_over = |table: &LockTable| progress(table) != ReleaseProgress::UnderWay;
+        within(self.left(), pin!(client.wait_until(&client.release_answered, is_over))).await?;
+        Ok(true)
+    }
+
+    /// The pause grows with the round trip: of those who have split a quorum, one must get that far
+    /// ahead of the others.
+    async fn pause(&self, retries: u32) -> Result<(), Refusal> {
+        let first = FIRST_PAUSE.max(self.client.now().since(self.sent_at) * 2);
+        let pause = sleep(backoff::pause(retries, first, LONGEST_PAUSE, Chance::roll()));
+        within(self.left(), pin!(self.client.unless_shut_down(pause)))
+            .await?
+            .ok_or(Refusal::ShutDown)
     }
 
     /// Whether the caller becomes a waiter after this refusal, with the same owner.
@@ -137,7 +198,9 @@ impl<'a> DirectTry<'a> {
                 Err(error) => Err(error.into()),
             }
         };
-        if let Err(Refusal::Store(error)) = &outcome {
+        if let Err(Refusal::Store(error)) = &outcome
+            && !error.is_split
+        {
             let recorded =
                 client.outages.record_failure(&lock.key, self.sent_at, error, !channel.is_open());
             within(self.left(), Box::pin(recorded)).await?;
@@ -219,3 +282,8 @@ impl Drop for Unanswered<'_> {
         }
     }
 }
+
+/// How often a caller that does not wait asks again for a lock that nobody holds.
+const RETRIES: u32 = 5;
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);

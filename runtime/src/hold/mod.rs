@@ -21,6 +21,7 @@ use crate::util::clock::Timestamp;
 pub(crate) mod caller;
 mod direct_try;
 pub(crate) mod extension;
+pub(crate) mod obstacles;
 mod pending_grant;
 pub(crate) mod refusal;
 

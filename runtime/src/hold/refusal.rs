@@ -188,14 +188,18 @@ pub(crate) fn store(error: StoreError) -> LockError {
 
 /// The holder that a call has been told of, unless it has let go or its lease may have ended.
 fn live_holder(client: &ClientState, report: &ContentionReport) -> Option<Arc<str>> {
-    let is_ours =
-        |owner: &str| OwnerId::of(owner).map(OwnerId::client) == Some(client.instance.client());
     report.owner.clone().filter(|owner| match report.expected_end {
         _ if report.is_held => true,
         Some(end) => client.now() < end,
         // The store has not said how long the lease is. Of our own holds we know whether they are over.
-        None => !is_ours(owner) || outlasts_its_hold(owner),
+        None => !ends_with_own_hold(client, owner),
     })
+}
+
+/// Whether `owner` is of this client, and has no use for the key unless a call holds it.
+pub(super) fn ends_with_own_hold(client: &ClientState, owner: &str) -> bool {
+    OwnerId::of(owner).map(OwnerId::client) == Some(client.instance.client())
+        && !outlasts_its_hold(owner)
 }
 
 /// Whether `owner` keeps the key however short its work is.

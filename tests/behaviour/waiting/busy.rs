@@ -4,7 +4,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 use distlock::{LockClient, LockError, LockErrorKind, LockRequest};
+use testkit::scripts::{ISSUE_TOKEN, call_of};
 use testkit::{Proxy, RedisServer, Store, on_every_store, patient, unique_key};
+use tokio::time::sleep;
 
 use crate::common::{ANSWERED, LONG, LockText, calls_wait, connected, literal, ms, poll_once};
 
@@ -71,6 +73,53 @@ async fn one_of_several_keys_is_busy_if_its_try_was_answered() {
 
     assert_eq!(refusal(both).await, (LockErrorKind::Timeout, true));
     assert!(unanswered.is_reached());
+}
+
+/// The error of a call that waits for the key `hot` for so many `tenths` of its `wait`, and whose next
+/// `command` then gets no answer.
+async fn after_the_queue(
+    request: fn(&LockClient) -> LockRequest,
+    command: &str,
+    tenths: u32,
+    is_held_here: bool,
+) -> LockError {
+    let (server, wait) = (RedisServer::start(), ms(8_000));
+    let proxy = Proxy::start(server.address());
+    let client = behind(&proxy).await;
+    let holder = if is_held_here { client.clone() } else { behind(&proxy).await };
+    let held = holder.on("hot").acquire().await.unwrap();
+    let call = tokio::spawn(request(&client).wait(wait).acquire());
+    calls_wait(&client, "hot", 1).await;
+    let _unanswered = proxy.hold_next_request(command);
+    sleep(wait * tenths / 10).await;
+    drop(held);
+    call.await.unwrap().unwrap_err()
+}
+
+#[tokio::test]
+async fn wait_that_was_mostly_spent_behind_holders_is_busy() {
+    let cart = |client: &LockClient| client.lock_all(["hot", "idle"].map(literal));
+    let issue_token = call_of(ISSUE_TOKEN);
+
+    let errors = tokio::join!(
+        after_the_queue(cart, "SET idle", 6, false),
+        after_the_queue(cart, "SET idle", 6, true),
+        after_the_queue(|client| client.on("hot").fencing(), &issue_token, 6, false),
+    );
+
+    for error in <[_; 3]>::from(errors) {
+        assert_eq!((error.is_busy(), error.key()), (true, Some("hot")), "{error}");
+        assert!(!error.to_string().contains("store"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn wait_that_was_mostly_spent_on_the_store_is_not_busy() {
+    let cart = |client: &LockClient| client.lock_all(["hot", "idle"].map(literal));
+
+    let error = after_the_queue(cart, "SET idle", 0, true).await;
+
+    assert_eq!((error.is_busy(), error.key()), (false, Some("idle")), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

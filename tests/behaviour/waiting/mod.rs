@@ -10,6 +10,7 @@ mod order;
 pub(crate) mod outage;
 mod overload;
 mod passed_on;
+mod single_try;
 mod slow_store;
 mod unpolled;
 mod wake_up;

@@ -13,8 +13,8 @@ use super::take_request::{TakeReply, TakeRequest};
 use super::tally::{Verdict, Vote, Votes, had_by_majority};
 use super::token::raise_counters;
 use crate::backend::{
-    Acquired, BoxFuture, Contended, Freed, Holder, Issued, Lock, NodeChannel, StoreErrorKind,
-    StoreResult, contender_of,
+    Acquired, BoxFuture, Contended, Freed, Holder, Issued, Lock, NodeChannel, StoreError,
+    StoreErrorKind, StoreResult, contender_of,
 };
 use crate::util::backoff::{self, Chance};
 
@@ -29,10 +29,7 @@ pub(super) fn acquire(
         let outcome = match taking.verdict().await {
             Verdict::Granted => Ok(Acquired::Granted),
             Verdict::Mine => Ok(Acquired::HeldBy(lock.owner)),
-            Verdict::HeldBy { owner, .. } => {
-                taking.give_up();
-                Ok(Acquired::HeldBy(owner))
-            }
+            Verdict::HeldBy { .. } => taking.lose().await.map(Acquired::HeldBy),
             Verdict::Failed(kind) => {
                 taking.give_up();
                 Err(taking.failures.error(kind))
@@ -92,10 +89,7 @@ pub(super) fn with_token(
                 Some(token) => raise_counters(&round, &taking.ballot.lock, token).await,
                 None => Ok(Issued::Gone),
             },
-            Verdict::HeldBy { owner, .. } => {
-                taking.give_up();
-                Ok(Issued::HeldBy(owner))
-            }
+            Verdict::HeldBy { .. } => taking.lose().await.map(Issued::HeldBy),
             Verdict::Failed(kind) => {
                 taking.give_up();
                 Err(taking.failures.error(kind))
@@ -223,6 +217,22 @@ impl Taking {
             };
             self.count(node, ended);
         }
+    }
+
+    /// Gives up a lost round, and returns the holder. Fails if nobody has a majority: each of those
+    /// who have split the nodes would otherwise leave the work to another.
+    async fn lose(&mut self) -> StoreResult<Arc<str>> {
+        while self.votes.is_split().is_none()
+            && let Some((node, ended)) = self.requests.next().await
+        {
+            self.count(node, ended);
+        }
+        self.give_up();
+        let holder = self.votes.largest_holder().filter(|_| self.votes.is_split() != Some(true));
+        holder.map(|(owner, _)| owner).ok_or_else(|| StoreError {
+            is_split: true,
+            ..StoreError::transient("nobody has a majority of the nodes of the quorum")
+        })
     }
 
     fn count(&mut self, node: usize, Ended { guard, channel, reply }: Ended) {

@@ -78,6 +78,15 @@ impl Votes {
         (ours + pending < majority).then(|| self.refusal(pending))
     }
 
+    /// Whether the replies to a lost round prove that nobody has a majority, once that is certain.
+    /// A node that has failed may be the largest holder's.
+    pub(super) fn is_split(&self) -> Option<bool> {
+        let (majority, pending) = (majority(self.nodes), self.nodes - self.votes.len());
+        let failed = self.votes.iter().filter(|vote| matches!(vote, Vote::Failed(_))).count();
+        let most = self.largest_holder().map_or(0, |(_, count)| count) + failed;
+        (most >= majority || most + pending < majority).then_some(most < majority)
+    }
+
     /// The verdict for a lost round. If a majority of the nodes may still reply, the store counts
     /// as available, and the verdict names the holder if there is one.
     fn refusal(&self, pending: usize) -> Verdict {
@@ -100,7 +109,7 @@ impl Votes {
     }
 
     /// The other owner with the most nodes, and their number. On a tie, the first one reported.
-    fn largest_holder(&self) -> Option<(Arc<str>, usize)> {
+    pub(super) fn largest_holder(&self) -> Option<(Arc<str>, usize)> {
         let holders = self.votes.iter().filter_map(|vote| match vote {
             Vote::HeldBy(owner) => Some((owner, self.count(vote))),
             _ => None,
@@ -292,6 +301,23 @@ mod tests {
             ),
         ] {
             assert_eq!(verdict(3, &votes), expected, "{votes:?}");
+        }
+    }
+
+    #[test]
+    fn a_split_is_certain_only_if_no_missing_reply_could_make_a_majority() {
+        let held = |owner: &str| Vote::HeldBy(owner.into());
+        let down = || Vote::Failed(StoreErrorKind::Unavailable);
+        for (nodes, votes, expected) in [
+            (3, vec![held("b"), held("b")], Some(false)),
+            (3, vec![held("b"), down()], Some(false)),
+            (3, vec![held("b"), held("c")], None),
+            (3, vec![held("b"), held("c"), down()], Some(false)),
+            (3, vec![held("b"), held("c"), Vote::Granted], Some(true)),
+            (4, vec![Vote::Granted, Vote::Granted, held("b"), held("b")], Some(true)),
+            (5, vec![Vote::Granted, held("b"), held("c"), held("d")], Some(true)),
+        ] {
+            assert_eq!(Votes { nodes, votes: votes.clone() }.is_split(), expected, "{votes:?}");
         }
     }
 

@@ -159,8 +159,8 @@ impl Runner {
         if request.retry_errors(left).try_acquire().await?.is_some() {
             return Ok(());
         }
-        // All instances ask at the same moment. On a quorum they can split the nodes among them, and
-        // each is then told that another has the key.
+        // All instances ask at the same moment. On a quorum with a node down they can split the others
+        // among them, and each is then told that another has the key.
         // The holder may also be a request of this client that got no reply, and is being undone.
         let is_owed = |owner: &str| self.locks.state().table().releases.gives_up(owner);
         if self.locks.holder(key).await?.is_some_and(|(owner, _)| !is_owed(&owner)) {

@@ -276,6 +276,7 @@ impl<C: Clone> Releases<C> {
     }
 
     /// Whether a release of `owner` is owed.
+    #[cfg(test)]
     pub(crate) fn owes(&self, owner: &str) -> bool {
         self.pending.values().any(|pending| *pending.release.lock.owner == *owner)
     }

@@ -109,3 +109,23 @@ async fn split_votes_end() {
     // 60 holds, each of a few round trips and pauses.
     assert!(start.elapsed() < ms(60 * 100), "{:?}", start.elapsed());
 }
+
+/// Carts come far faster than their hot item is sold, so some get it when their `wait` is all but over.
+#[tokio::test(start_paused = true)]
+async fn carts_that_a_hot_key_refuses_are_busy() {
+    let nodes = nodes::<3>();
+    nodes.iter().for_each(|node| node.all(Fate { to_node: Some(ms(2)), back: Some(ms(2)) }));
+    let (client, mut carts) = (client(&nodes), tokio::task::JoinSet::new());
+    for number in 0..500 {
+        let free = LockKey::literal(format!("{}:{number}", ["a", "z"][number % 2]));
+        carts.spawn(client.lock_all([key(), free]).wait(ms(500)).run(|_| sleep(ms(20))));
+        sleep(ms(3)).await;
+    }
+
+    let errors: Vec<_> = carts.join_all().await.into_iter().filter_map(Result::err).collect();
+
+    assert!(errors.len() > 300, "{}", errors.len());
+    for error in errors {
+        assert_eq!((error.is_busy(), error.key()), (true, Some("stock:lock:7")), "{error}");
+    }
+}

@@ -159,7 +159,7 @@ async fn a_late_delete_does_not_hit_the_next_round() {
     });
     let (quorum, ours) = (quorum(&nodes), lock("k", "ours"));
     let first = channel(&quorum).await;
-    assert!(matches!(first.acquire(&ours, LEASE).await.unwrap(), Acquired::HeldBy(_)));
+    assert!(first.acquire(&ours, LEASE).await.unwrap_err().is_split);
     nodes[0].cut(false);
     nodes[0].all(Fate::PROMPT);
     nodes.iter().for_each(|node| node.store.remove("k"));
@@ -185,7 +185,7 @@ async fn left_overs_of_an_earlier_round_do_not_block_the_next() {
     });
     let (quorum, ours) = (quorum(&nodes), lock("k", "ours"));
     let channel = channel(&quorum).await;
-    assert!(matches!(channel.acquire(&ours, LEASE).await.unwrap(), Acquired::HeldBy(_)));
+    assert!(channel.acquire(&ours, LEASE).await.unwrap_err().is_split);
     nodes[1..].iter().for_each(|node| node.store.remove("k"));
 
     assert_eq!(channel.acquire(&ours, LEASE).await.unwrap(), Acquired::Granted);
