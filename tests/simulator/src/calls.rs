@@ -13,6 +13,7 @@ use distlock::{
 };
 
 use crate::bodies::{Chain, Local, Turn, expect_in_store};
+use crate::busy;
 use crate::judge::{Rule, limit_of, process_of};
 use crate::nesting::nest;
 use crate::plan::{Feature, ms};
@@ -125,6 +126,7 @@ impl Call {
             keys,
         };
         for key in &call.keys {
+            busy::see_call(key);
             let mut judge = sim.judge.borrow_mut();
             judge.key(key).wanted.push(limit);
             judge.key(key).has_had_max_hold |= call.max_hold.is_some();
@@ -310,6 +312,9 @@ impl Call {
 
     fn check_refusal(&self, error: &LockError) {
         let sim = sim();
+        if error.key().is_some_and(|key| sim.judge.borrow_mut().key(key).has_one_call) {
+            busy::expect_not_busy(error, self.wait, self.begun_at + self.lease);
+        }
         let may_wait = self.turns.borrow().iter().any(|turn| turn.may_wait());
         let blocks_itself = error.kind() == LockErrorKind::Timeout && !may_wait;
         sim.require(!blocks_itself, Rule::Wait, || format!("{self:?} does not enter: {error}"));

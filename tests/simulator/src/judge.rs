@@ -27,6 +27,8 @@ pub enum Rule {
     /// No body begins or goes on unless the store has its locks. Its locals are dropped in its scope,
     /// and before the release.
     Body,
+    /// A call is busy only if another call held, tried or awaited that key.
+    Busy,
     /// Without a fault, a detached lock can be attached in its time, and nothing else can.
     Detached,
     /// No hold lasts longer than its `max_hold`, and no key longer than the leases that were asked for.
@@ -97,6 +99,10 @@ pub(crate) struct Key {
     pub(crate) served: BTreeMap<usize, Duration>,
     /// When somebody last held or wanted it who does not share it with any number.
     pub(crate) strict_at: Duration,
+    /// When somebody last held, wanted or forced it.
+    pub(crate) in_use_at: Option<Duration>,
+    /// Whether nothing could be left of other calls when the last one came.
+    pub(crate) has_one_call: bool,
     /// Until then, `force_unlock` may replace its holders.
     pub(crate) forced_until: Duration,
     /// Until then, `min_hold` or `detach` keeps it without a hold.
@@ -289,6 +295,12 @@ impl Judge {
                 key.busy_until = Duration::MAX;
             }
             key.check_use(sim, name, &valid, &self.former);
+            let mut ends = key.holders.iter().map(|it| it.1).chain([key.forced_until]);
+            let was_held = ends.any(|end| end > key.in_use_at.unwrap_or_default());
+            if was_held || !key.wanted.is_empty() || !key.turns.is_empty() {
+                key.in_use_at = Some(now);
+            }
+            key.has_one_call &= key.forced_until <= now;
         }
     }
 

@@ -11,6 +11,7 @@ use std::fmt;
 use std::time::Duration;
 
 mod bodies;
+mod busy;
 mod calls;
 mod duties;
 mod faults;

@@ -40,6 +40,8 @@ pub(crate) enum Feature {
     Extend,
     Fencing,
     ForceUnlock,
+    /// Calls for keys that no other call uses.
+    FreeKeys,
     Jobs,
     Leaders,
     Limited,
@@ -71,6 +73,7 @@ impl Plan {
             Extend,
             Fencing,
             ForceUnlock,
+            FreeKeys,
             Jobs,
             Leaders,
             Limited,

@@ -11,6 +11,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
 use crate::bodies::{Chain, Turn};
+use crate::busy;
 use crate::calls::{Call, Guarded};
 use crate::duties::{self, JOB, LEADER, Ticks};
 use crate::judge::{Rule, limit_of};
@@ -95,6 +96,9 @@ async fn use_locks(process: usize, queue: Rc<Queue>) {
     let sim = sim();
     let (plan, dice, client) = (&sim.plan, &sim.dice, sim.client(process));
     for _ in 0..2 + dice.below(6) {
+        if plan.has(Feature::FreeKeys) {
+            busy::lock_free_keys(&client).await;
+        }
         // A message ends the pause of a worker.
         tokio::select! {
             biased;
