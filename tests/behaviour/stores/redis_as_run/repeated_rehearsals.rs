@@ -126,7 +126,7 @@ async fn callers_share_one_rehearsal_which_outlives_the_first_of_them() {
 }
 
 #[tokio::test]
-async fn node_that_redirects_the_rehearsal_is_not_tried_for_each_acquire() {
+async fn shard_that_redirects_the_rehearsal_is_not_tried_for_each_acquire() {
     let cluster = Cluster::planned(Plan { proxies: true, replicas: false });
     let mut keys = (0..1_000_000).map(|number| number.to_string());
     let in_lowest_slot = keys.find(|key| cluster.slot(key) == 0).unwrap();
