@@ -16,6 +16,8 @@ pub(crate) struct StoreError {
     pub(crate) is_unsent: bool,
     /// Whether the nodes of a quorum have answered, and nobody has a majority. Nothing needs undoing.
     pub(crate) is_split: bool,
+    /// Whether the connection had ended before the request, which so says nothing about the server.
+    pub(crate) is_inconclusive: bool,
     /// Whether the server has refused the user or the password.
     pub(super) is_about_login: bool,
 }
@@ -47,8 +49,15 @@ impl StoreError {
     pub(crate) fn new(kind: StoreErrorKind, message: impl Into<Arc<str>>) -> Self {
         let cause =
             if kind == StoreErrorKind::Unavailable { Cause::Connection } else { Cause::Request };
-        let message = message.into();
-        Self { kind, cause, message, is_unsent: false, is_split: false, is_about_login: false }
+        Self {
+            kind,
+            cause,
+            message: message.into(),
+            is_unsent: false,
+            is_split: false,
+            is_inconclusive: false,
+            is_about_login: false,
+        }
     }
 
     pub(crate) fn permanent(message: impl Into<Arc<str>>) -> Self {
@@ -78,6 +87,12 @@ impl StoreError {
     #[must_use]
     pub(crate) fn unsent(self) -> Self {
         Self { is_unsent: true, ..self }
+    }
+
+    /// This error, for a request whose connection had ended before it.
+    #[must_use]
+    pub(crate) fn inconclusive(self) -> Self {
+        Self { is_inconclusive: true, ..self }
     }
 
     /// The error for servers that have all failed. It is permanent only if it is so on each.

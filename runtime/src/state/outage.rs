@@ -5,7 +5,7 @@
 //! answers again. A server is one [shard](Backend::shard), and a quorum is one shard.
 //!
 //! * Of the requests that have ended, the one that was sent last decides.
-//! * One failed connection does not count while another answers.
+//! * One failed connection does not count while another answers, nor one that ended while idle.
 //! * A timeout is no outage, and closes no connection, while that connection keeps delivering
 //!   replies to earlier requests: the queue is then our own. So the stores count a timeout from the
 //!   last reply, and without the time in which our own side did not run.
@@ -103,7 +103,7 @@ impl Outages {
         sent_at: Timestamp,
         error: Option<&StoreError>,
     ) {
-        if error.is_some_and(StoreError::is_transient) {
+        if error.is_some_and(|error| error.is_transient() || error.is_inconclusive) {
             // It neither begins an outage nor ends one. A refusal, in contrast, is an answer.
             return;
         }

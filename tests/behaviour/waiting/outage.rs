@@ -25,6 +25,7 @@ pub(super) use on_servers;
 on_servers!(blocked_runtime_is_no_outage: redis quorum postgres mysql etcd zookeeper);
 on_servers!(release_by_the_driver_closes_no_connection_of_a_blocked_runtime: redis postgres mysql etcd);
 on_servers!(distance_is_no_outage: redis quorum postgres mysql etcd zookeeper);
+on_servers!(connections_that_ended_while_idle_are_no_outage: redis postgres mysql);
 on_servers!(short_waits_learn_of_a_silent_outage_and_of_its_end: redis quorum postgres mysql etcd zookeeper);
 on_servers!(short_waits_learn_that_connecting_times_out: redis quorum postgres mysql etcd zookeeper);
 on_servers!(refused_connection_is_no_outage_while_another_answers: redis postgres mysql);
@@ -45,7 +46,7 @@ pub(super) struct Scene {
     /// A client that bypasses the proxies.
     pub(super) direct: LockClient,
     pub(super) proxies: Vec<Proxy>,
-    server: StoreServer,
+    pub(super) server: StoreServer,
 }
 
 impl Scene {
@@ -132,6 +133,21 @@ async fn distance_is_no_outage(scene: Scene) {
             outcome => assert_kind(outcome, LockErrorKind::Timeout),
         }
     }
+}
+
+/// Connecting again takes longer than the call waits.
+async fn connections_that_ended_while_idle_are_no_outage(scene: Scene) {
+    let _held = scene.direct.on("held").lease(LONG).acquire().await.unwrap();
+    let client = scene.connected(LONG).await;
+    scene.proxies[0].cut();
+    scene.delay_replies(ms(300));
+    tokio::time::sleep(SOON).await;
+
+    assert_kind(runs_unlocked(&client, "held", ms(500)).await, LockErrorKind::Timeout);
+
+    scene.proxies[0].refuse();
+    scene.proxies[0].cut();
+    becomes_an_outage(&client).await;
 }
 
 /// Paced, since each call leaves a release to be retried. On a busy machine, hundreds of those would

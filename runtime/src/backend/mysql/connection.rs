@@ -28,7 +28,7 @@ use super::responder::{Reply, Responder};
 use super::row::TextRow;
 use super::step::{Step, Tables};
 use crate::backend::reporter::Reporter;
-use crate::backend::{BoxFuture, StoreError, StoreResult};
+use crate::backend::{BoxFuture, Cause, StoreError, StoreResult};
 use crate::util::mutex::Mutex;
 use crate::util::timeout::{MOST_TRIPS, SLICES, each_trip_within, stall};
 
@@ -134,13 +134,14 @@ impl Connection {
 
     /// Closes the connection, which fails all pending and future steps.
     pub(super) fn close(&self) {
-        let session = self.end_session();
+        let session = self.end_session(None);
         // Dropping a `Conn` disconnects gracefully, which needs its runtime.
         let _context = crate::util::task::can_enter_runtime().then(|| self.home.enter());
         drop(session);
     }
 
-    fn end_session(&self) -> Session {
+    /// Fails all pending steps, with `error` if it is given.
+    fn end_session(&self, error: Option<StoreError>) -> Session {
         let mut state = self.state.lock();
         let session = mem::replace(&mut state.session, Session::Closed);
         let unanswered = mem::take(&mut state.unanswered);
@@ -150,7 +151,7 @@ impl Connection {
         }
         drop(state);
         let text = format!("the connection to the database at {} is lost", self.config.name);
-        let lost = StoreError::unavailable(text);
+        let lost = error.unwrap_or_else(|| StoreError::unavailable(text));
         unanswered.iter().for_each(|(responder, _)| responder.respond(Err(lost.clone())));
         if !matches!(session, Session::Closed) {
             self.closed.notify_one();
@@ -316,7 +317,14 @@ impl Connection {
                 outcome => outcome,
             };
             if let Err(error) = outcome {
-                return self.fail(&batch, &explain(&error, &self.config));
+                let error = explain(&error, &self.config);
+                // `Conn` reads only during a query, so it is the next one that finds out, and at once,
+                // that the connection has ended while idle.
+                let idle_for = sent_at - self.state.lock().heard_at;
+                if error.cause == Cause::Connection && idle_for > sent_at.elapsed() {
+                    return drop(self.end_session(Some(error.inconclusive())));
+                }
+                return self.fail(&batch, &error);
             }
         }
     }
@@ -358,7 +366,7 @@ impl Connection {
 
     fn closed_error(&self) -> StoreError {
         let text = format!("the connection to the database at {} is closed", self.config.name);
-        StoreError::unavailable(text)
+        StoreError::unavailable(text).inconclusive()
     }
 }
 
@@ -388,7 +396,7 @@ struct RuntimeGuard(Weak<Connection>);
 
 impl Drop for RuntimeGuard {
     fn drop(&mut self) {
-        drop(self.0.upgrade().map(|connection| connection.end_session()));
+        drop(self.0.upgrade().map(|connection| connection.end_session(None)));
     }
 }
 
