@@ -22,8 +22,12 @@ const BURST: usize = 600;
 
 /// Slows the network down for two timeouts.
 async fn slow_spell(scene: &Scene) {
-    // MySQL answers only whole messages, which are large.
-    let bytes_per_second = if scene.store == "mysql" { 30_000 } else { 5_000 };
+    // The databases answer only whole batches, which are large.
+    let bytes_per_second = match scene.store {
+        "mysql" => 30_000,
+        "postgres" => 15_000,
+        _ => 5_000,
+    };
     scene.proxies.iter().for_each(|proxy| proxy.throttle(bytes_per_second));
     sleep(2 * TIMEOUT).await;
     scene.proxies.iter().for_each(Proxy::heal);

@@ -9,13 +9,14 @@
 //! nothing. On several threads the ready tasks are spread over them, and bringing their requests together
 //! wakes threads: that pays only for many requests.
 
+use std::fmt;
 use std::future::{Future, poll_fn, ready};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
@@ -45,6 +46,10 @@ pub(crate) trait Batched: Sized + Send + 'static {
     /// Whether the request is sent even if its caller was cancelled first.
     const OUTLIVES_ITS_CALLER: bool;
 
+    /// With this many batches unanswered, the next one waits and grows. That is for a server to which
+    /// a batch costs about as much as one request.
+    const BATCHES_IN_FLIGHT: Option<usize> = None;
+
     /// Whether the server is believed to accept this request in a batch.
     fn may_join(&self, _connection: &Self::Link) -> bool {
         true
@@ -69,7 +74,11 @@ pub(crate) trait Batched: Sized + Send + 'static {
 }
 
 /// The requests of one kind on one connection.
-pub(crate) struct Batcher<R: Batched>(Mutex<State<R>>);
+pub(crate) struct Batcher<R: Batched> {
+    state: Mutex<State<R>>,
+    /// See [`Batched::BATCHES_IN_FLIGHT`].
+    in_flight: Option<Arc<Semaphore>>,
+}
 
 /// Invariant: while `waiting` is not empty, a [`BatchSender`] is about to send it or to give it up, and a
 /// [`BackupSender`] runs, or ended with its runtime.
@@ -132,14 +141,21 @@ struct BackupSender<R: Batched> {
 
 impl<R: Batched> Default for Batcher<R> {
     fn default() -> Self {
-        Self(Mutex::new(State {
+        let state = Mutex::new(State {
             many: many_here(),
             under_way: 0,
             crowded_for: 0,
             batches_sent: 0,
             has_backup: false,
             waiting: Vec::new(),
-        }))
+        });
+        Self { state, in_flight: R::BATCHES_IN_FLIGHT.map(|most| Arc::new(Semaphore::new(most))) }
+    }
+}
+
+impl<R: Batched> fmt::Debug for Batcher<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Batcher").finish_non_exhaustive()
     }
 }
 
@@ -179,7 +195,7 @@ impl<R: Batched> Batcher<R> {
     }
 
     fn join(&self, request: R, may_join: bool) -> Joined<R> {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         let joins = match state.waiting.first() {
             None => may_join && (state.under_way >= state.many || state.crowded_for > 0),
             Some((first, _)) => may_join && first.fits(&request),
@@ -198,13 +214,13 @@ impl<R: Batched> Batcher<R> {
 
     /// Whether the next batch is small, while tasks on other workers may be about to join it.
     fn expects_more(&self) -> bool {
-        let state = self.0.lock();
+        let state = self.state.lock();
         state.many > 1 && state.waiting.len() < state.many
     }
 
     /// Returns a backup to spawn, unless one is running.
     fn backup(self: &Arc<Self>) -> Option<BackupSender<R>> {
-        let has_backup = std::mem::replace(&mut self.0.lock().has_backup, true);
+        let has_backup = std::mem::replace(&mut self.state.lock().has_backup, true);
         (!has_backup).then(|| BackupSender { batcher: Arc::clone(self), done: false })
     }
 }
@@ -218,6 +234,10 @@ impl<R: Batched> BatchSender<R> {
     }
 
     async fn run(mut self, connection: Arc<R::Link>, yields: usize) {
+        let _permit = match &self.batcher.in_flight {
+            Some(in_flight) => Arc::clone(in_flight).acquire_owned().await.ok(),
+            None => None,
+        };
         for _ in 0..yields {
             yield_now().await;
             if !self.batcher.expects_more() {
@@ -249,7 +269,7 @@ impl<R: Batched> BatchSender<R> {
         context: &mut Context<'_>,
     ) -> (Option<SentBatch<R>>, bool) {
         self.taken = true;
-        let mut state = self.batcher.0.lock();
+        let mut state = self.batcher.state.lock();
         let count = state.waiting.len();
         let is_idle = connection.is_idle();
         let share = if count >= 2 * SMALLEST_SHARE && is_idle { count / 2 } else { count };
@@ -281,10 +301,10 @@ impl<R: Batched> BatchSender<R> {
 
 impl<R: Batched> BackupSender<R> {
     async fn run(mut self, connection: Arc<R::Link>) {
-        let mut batches_sent = self.batcher.0.lock().batches_sent;
+        let mut batches_sent = self.batcher.state.lock().batches_sent;
         while !self.done {
             sleep(BLOCKED_AFTER).await;
-            let mut state = self.batcher.0.lock();
+            let mut state = self.batcher.state.lock();
             if std::mem::replace(&mut batches_sent, state.batches_sent) != batches_sent {
                 continue;
             }
@@ -303,7 +323,7 @@ impl<R: Batched> Drop for BatchSender<R> {
     fn drop(&mut self) {
         // Once this batch was sent, any waiting requests belong to another sender.
         if !self.taken {
-            let given_up = std::mem::take(&mut self.batcher.0.lock().waiting);
+            let given_up = std::mem::take(&mut self.batcher.state.lock().waiting);
             // Not under the mutex: it wakes the callers.
             drop(given_up);
         }
@@ -314,21 +334,21 @@ impl<R: Batched> Drop for BackupSender<R> {
     fn drop(&mut self) {
         // A finished backup may already have a successor.
         if !self.done {
-            self.batcher.0.lock().has_backup = false;
+            self.batcher.state.lock().has_backup = false;
         }
     }
 }
 
 impl<R: Batched> Drop for UnderWay<R> {
     fn drop(&mut self) {
-        self.0.0.lock().under_way -= self.1;
+        self.0.state.lock().under_way -= self.1;
     }
 }
 
 impl<R: Batched> Drop for Leaving<'_, R> {
     fn drop(&mut self) {
         // Waits for the mutex, under which batches are sent.
-        drop(self.0.0.lock());
+        drop(self.0.state.lock());
     }
 }
 

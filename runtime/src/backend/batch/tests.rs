@@ -42,7 +42,7 @@ fn what_is_sent_while_its_runtime_ends_holds_nothing_up() {
     let answers: Vec<_> = (0..3 * SMALLEST_SHARE)
         .map(|_| {
             let (caller, answer) = oneshot::channel();
-            batcher.0.lock().waiting.push((Silent, caller));
+            batcher.state.lock().waiting.push((Silent, caller));
             answer
         })
         .collect();
@@ -74,7 +74,7 @@ fn a_caller_that_is_given_up_by_an_ended_runtime_may_enter_one() {
     let ended = Builder::new_current_thread().build().unwrap().handle().clone();
     let batcher: Arc<Batcher<Silent>> = Arc::default();
     let (caller, reply) = oneshot::channel();
-    batcher.0.lock().waiting.push((Silent, caller));
+    batcher.state.lock().waiting.push((Silent, caller));
     let (entered, has_entered) = mpsc::channel();
     let waker = Waker::from(Arc::new(Enters(ended.clone(), entered)));
     let (mut reply, mut context) = (pin!(reply), Context::from_waker(&waker));

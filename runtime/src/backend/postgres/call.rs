@@ -23,6 +23,8 @@ pub(super) struct Call {
     /// The locks that the call changes, if they have one key.
     pub(super) locks: Vec<Lock>,
     pub(super) patience: Patience,
+    /// The calls that follow in the same transaction.
+    further: Vec<Self>,
 }
 
 /// How a call waits for a row or a table that another transaction has locked.
@@ -38,7 +40,13 @@ pub(super) enum Patience {
 
 impl Call {
     pub(super) const fn new(function: &'static str) -> Self {
-        Self { function, arguments: Vec::new(), locks: Vec::new(), patience: Patience::Repeated }
+        Self {
+            function,
+            arguments: Vec::new(),
+            locks: Vec::new(),
+            patience: Patience::Repeated,
+            further: Vec::new(),
+        }
     }
 
     /// Starts a call whose first two arguments are the key and the owner.
@@ -48,6 +56,12 @@ impl Call {
 
     pub(super) fn changing(mut self, lock: &Lock) -> Self {
         self.locks.push(lock.clone());
+        self
+    }
+
+    /// Adds a call to the transaction. Only for functions that return one row.
+    pub(super) fn then(mut self, next: Self) -> Self {
+        self.further.push(next);
         self
     }
 
@@ -104,18 +118,27 @@ impl Call {
 
     /// The message that runs `settings` first.
     pub(super) fn message(&self, settings: &str) -> String {
-        let (function, arguments) = (self.function, self.arguments.join(","));
-        format!("{MARK}{settings}; SELECT * FROM distlock.{function}({arguments})")
+        format!("{MARK}{settings}; {}", self.statements(&[]))
     }
 
     /// The message for a session that has its settings, and has run [`prepare`].
     pub(super) fn prepared_message(&self) -> String {
+        format!("{MARK}{}", self.statements(&PREPARED))
+    }
+
+    fn statements(&self, prepared: &[&str]) -> String {
         let (function, arguments) = (self.function, self.arguments.join(","));
-        if PREPARED.contains(&function) {
-            format!("{MARK}EXECUTE distlock_{function}({arguments})")
+        let first = if prepared.contains(&function) {
+            format!("EXECUTE distlock_{function}({arguments})")
         } else {
-            format!("{MARK}SELECT * FROM distlock.{function}({arguments})")
-        }
+            format!("SELECT * FROM distlock.{function}({arguments})")
+        };
+        self.further.iter().fold(first, |all, next| all + "; " + &next.statements(prepared))
+    }
+
+    /// The rows of the reply, without those of the settings.
+    pub(super) fn rows(&self, messages: Vec<SimpleQueryMessage>) -> Vec<SimpleQueryRow> {
+        rows_of_last(1 + self.further.len(), messages)
     }
 }
 
@@ -132,15 +155,20 @@ pub(super) type Rows = [SimpleQueryRow];
 
 /// The rows of the last statement of a message.
 pub(super) fn last_rows(messages: Vec<SimpleQueryMessage>) -> Vec<SimpleQueryRow> {
-    let (mut last, mut current) = (Vec::new(), Vec::new());
-    for message in messages {
+    rows_of_last(1, messages)
+}
+
+fn rows_of_last(statements: usize, messages: Vec<SimpleQueryMessage>) -> Vec<SimpleQueryRow> {
+    let (mut rows, mut seen) = (Vec::new(), 0);
+    for message in messages.into_iter().rev() {
         match message {
-            SimpleQueryMessage::Row(row) => current.push(row),
-            SimpleQueryMessage::CommandComplete(_) => last = std::mem::take(&mut current),
+            SimpleQueryMessage::Row(row) if seen <= statements => rows.push(row),
+            SimpleQueryMessage::CommandComplete(_) => seen += 1,
             _ => {}
         }
     }
-    last
+    rows.reverse();
+    rows
 }
 
 /// The text in a column of the first row.

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::acquires::{Acquire, drawn};
 use super::call::{Call, duration, millis, number, owner, text};
 use super::connection::Connection;
 use super::groups::{self, GroupBatches, contended};
 use super::renewals::{self, lease_millis, renewed};
+use crate::backend::batch::Batcher;
 use crate::backend::{
     Acquired, AdminChannel, BoxFuture, Channel, Contended, Holder, Issued, Lock, Released, Renewal,
     Renewed, StoreError, StoreResult,
@@ -17,12 +19,18 @@ pub(super) struct PostgresChannel {
     pub(super) connection: Arc<Connection>,
     /// Whether the channel came from `open_listening`, which `contend` requires.
     is_for_contenders: bool,
+    acquires: Arc<Batcher<Acquire>>,
     groups: Arc<GroupBatches>,
 }
 
 impl PostgresChannel {
     pub(super) fn new(connection: Connection, is_for_contenders: bool) -> Self {
-        Self { connection: Arc::new(connection), is_for_contenders, groups: Arc::default() }
+        Self {
+            connection: Arc::new(connection),
+            is_for_contenders,
+            acquires: Arc::default(),
+            groups: Arc::default(),
+        }
     }
 
     fn claim(&self) -> i64 {
@@ -55,12 +63,8 @@ impl Channel for PostgresChannel {
                 Ok(groups.enter(&connection, &lock, lease).await?.into_acquired(&lock))
             });
         }
-        self.connection.request(Call::of("acquire", lock).number(millis(lease)), |rows| {
-            Some(match rows.first()?.get(0) {
-                None => Acquired::Granted,
-                Some(holder) => Acquired::HeldBy(owner(holder).into()),
-            })
-        })
+        let acquire = Acquire { lock: lock.clone(), lease, is_fenced: false };
+        acquire.submit(&self.acquires, &self.connection)
     }
 
     fn contend(
@@ -80,15 +84,12 @@ impl Channel for PostgresChannel {
     }
 
     fn issue_token(&self, lock: &Lock, take: Option<Duration>) -> BoxFuture<StoreResult<Issued>> {
-        let call = Call::of("draw", lock).number(take.map_or(0, millis));
-        self.connection.request(call, |rows| {
-            let row = rows.first()?;
-            Some(match (row.get(0), row.get(1)) {
-                (Some(token), _) => Issued::Token(token.parse().ok()?),
-                (None, Some(holder)) => Issued::HeldBy(owner(holder).into()),
-                (None, None) => Issued::Gone,
-            })
-        })
+        if let Some(lease) = take {
+            let acquire = Acquire { lock: lock.clone(), lease, is_fenced: true };
+            return acquire.submit(&self.acquires, &self.connection);
+        }
+        let call = Call::of("draw", lock).number(0);
+        self.connection.request(call, |rows| drawn(rows).map(Issued::from))
     }
 
     fn renew(&self, batch: &[Renewal]) -> BoxFuture<StoreResult<Vec<Renewed>>> {

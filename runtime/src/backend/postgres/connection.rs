@@ -14,7 +14,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tokio_postgres::{AsyncMessage, Client, Error, SimpleQueryRow, SimpleQueryStream};
 
-use super::call::{Call, Patience, Rows, last_rows};
+use super::call::{Call, Patience, Rows};
 use super::config::PostgresConfig;
 use super::conflicts::{LatestCalls, Ticket};
 use super::error::{
@@ -231,7 +231,7 @@ impl Connection {
                 Err(error) if is_prepared && is_unprepared(&error) => {
                     self.is_prepared.store(false, Ordering::Relaxed);
                 }
-                result => return result.map(last_rows),
+                result => return result.map(|messages| call.rows(messages)),
             }
         }
     }
@@ -299,6 +299,7 @@ const STALL_LASTS: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
 mod tests {
+    use super::super::call::last_rows;
     use super::super::tests::Database;
     use super::*;
     use crate::backend::contract::{CLAIM, LEASE, lock};

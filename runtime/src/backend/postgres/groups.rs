@@ -10,7 +10,7 @@ use crate::backend::batch::{Batched, Batcher, Link, fail_all};
 use crate::backend::{BoxFuture, Contended, Lock, Released, StoreErrorKind, StoreResult};
 
 /// The pending batches of one connection.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct GroupBatches {
     enters: Arc<Batcher<Enter>>,
     leaves: Arc<Batcher<Leave>>,
@@ -111,6 +111,7 @@ impl Batched for Enter {
     type Reply = Option<Contended>;
 
     const OUTLIVES_ITS_CALLER: bool = false;
+    const BATCHES_IN_FLIGHT: Option<usize> = Some(COMMITS_IN_FLIGHT);
 
     fn may_join(&self, connection: &Connection) -> bool {
         may_join(&self.lock, connection)
@@ -177,7 +178,16 @@ async fn send_batch<T>(
     count: usize,
     read: fn(&Rows) -> Option<T>,
 ) -> Vec<StoreResult<Option<T>>> {
-    match connection.request_together(call, |rows| by_position(rows, count, read)).await {
+    let result = connection.request_together(call, |rows| by_position(rows, count, read)).await;
+    replies_of_batch(result, count)
+}
+
+/// What the `result` of a batch means for each of its `count` requests.
+pub(super) fn replies_of_batch<T>(
+    result: StoreResult<Option<Vec<T>>>,
+    count: usize,
+) -> Vec<StoreResult<Option<T>>> {
+    match result {
         Ok(Some(replies)) => replies.into_iter().map(|reply| Ok(Some(reply))).collect(),
         Err(error) if error.kind == StoreErrorKind::Unavailable => fail_all(&error, count),
         // The transaction was rolled back, perhaps for the sake of one key: each asks alone.
@@ -185,8 +195,6 @@ async fn send_batch<T>(
     }
 }
 
-impl std::fmt::Debug for GroupBatches {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("GroupBatches").finish_non_exhaustive()
-    }
-}
+/// With more batches of acquires in flight, each would wait for more commits. With fewer, they would
+/// wait for the round trip to a distant server.
+pub(super) const COMMITS_IN_FLIGHT: usize = 4;

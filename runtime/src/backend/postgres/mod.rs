@@ -19,6 +19,7 @@ use super::per_runtime::{PerRuntime, current_runtime};
 use super::reporter::Reporter;
 use super::{Backend, BoxFuture, Capabilities, Channel, Events, StoreResult, StoreWarning};
 
+mod acquires;
 mod admin;
 #[cfg(feature = "rustls")]
 mod binding;
