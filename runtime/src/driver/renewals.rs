@@ -5,7 +5,8 @@
 //! command to read the previous reply.
 //!
 //! Renewals go on the driver's own channel. One that has failed there is repeated on the channels of
-//! the callers too: the store may take no more connections, or only the driver's may be broken.
+//! the callers too: the store may take no more connections, or only the driver's may be broken. So is
+//! one that is running out of time behind the driver's other requests.
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::task::{JoinError, JoinSet};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::channel::DriverChannel;
 use crate::backend::{Channel, Renewed, StoreError};
@@ -88,10 +89,17 @@ async fn send(client: Arc<ClientState>, own: Arc<DriverChannel>, batch: Batch) {
     let parts = batch.split(|key| channel.shard(key));
     let requests = join_all(parts.map(|part| async move {
         let sent_at = client.now();
-        let outcome = if borrowed.is_empty() {
-            ask_own(client, &**channel, &part).await
-        } else {
-            ask_all(client, own, borrowed, &part).await
+        let asking = async {
+            if borrowed.is_empty() {
+                ask_own(client, &**channel, &part).await
+            } else {
+                ask_all(client, own, borrowed, &part).await
+            }
+        };
+        let (outcome, sent_at) = tokio::select! {
+            biased;
+            outcome = asking => (outcome, sent_at),
+            Some((replies, sent_at)) = overtake(client, &part) => (Ok(replies), sent_at),
         };
         renewed(client, &part, &outcome, sent_at);
     }));
@@ -129,6 +137,28 @@ async fn ask_all(
         }
     }
     outcome
+}
+
+/// Asks on the callers' channels once half of the time for `batch` is over. Returns the first reply,
+/// and when it was asked for. A silent channel has failed by then, so this is for a slow one.
+async fn overtake(client: &ClientState, batch: &Batch) -> Option<(Vec<Renewed>, Timestamp)> {
+    sleep(batch.patience(client.now()) * 3 / 2).await;
+    let (sent_at, key) = (client.now(), &batch.renewals[0].lock.key);
+    // Before the request's own timeout, which would close the channel of a runtime that is blocked.
+    let limit = client.tuning.response_timeout * 9 / 10;
+    let mut requests = FuturesUnordered::new();
+    for channel in client.channels.of_callers(&*client.backend) {
+        requests.push(async move {
+            let mut request = channel.renew(&batch.renewals);
+            until_silent(limit, || channel.silent_for(key), request.as_mut()).await
+        });
+    }
+    loop {
+        // After a failure, the request that is still under way decides.
+        if let Some(Ok(replies)) = requests.next().await? {
+            return Some((replies, sent_at));
+        }
+    }
 }
 
 /// The driver's channel, if it can be opened while there is time for `batch`.

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use distlock::{LockClient, LockError, LockGuard};
 use futures_util::future::join_all;
-use testkit::{PostgresServer, Proxy, StoreServer, patient};
+use testkit::{PostgresServer, Proxy, StoreServer, eventually, patient, postgres_query};
 use tokio::task::JoinSet;
 
 use super::{begin, client, new_database, value};
-use crate::common::{LONG, LockText, ms};
+use crate::common::{LONG, LockText, RENEWED, literal, ms, renews};
 
 /// A single try, which is fenced for odd keys.
 fn try_key(
@@ -104,4 +104,33 @@ async fn blocked_row_in_a_batch_costs_only_its_own_key() {
     assert!(!blocked.is_finished());
     other.batch_execute("COMMIT").await.unwrap();
     drop(blocked.await.unwrap().unwrap());
+}
+
+/// The waiters' requests keep the driver's connection busy for longer than the lease.
+#[tokio::test]
+async fn lock_is_renewed_while_slow_requests_of_waiters_are_ahead() {
+    let server = PostgresServer::start();
+    let url = server.url("postgres");
+    let keys = (0..100).map(|at| literal(&format!("k{at}")));
+    let theirs = client(&url).await.lock_all(keys.clone()).wait(LONG).lease(10 * LONG);
+    let _theirs = theirs.acquire().await.unwrap();
+    let slow = "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS \
+                $$ BEGIN PERFORM pg_sleep(0.3); RETURN NULL; END $$; \
+                CREATE TRIGGER slow AFTER INSERT ON distlock.places EXECUTE FUNCTION slow()";
+    postgres_query(&url, slow);
+    let client = connected(&format!("{url}?application_name=ours")).await;
+    let _waiters: JoinSet<_> = keys.map(|key| client.lock(key).acquire()).collect();
+    let has_queue = async || value(&url, "SELECT count(*) > 1 FROM distlock.places") == "t";
+    eventually("the waiters queue", LONG, has_queue).await;
+    let sessions = "SELECT array_agg(pid ORDER BY pid) FROM pg_stat_activity \
+                    WHERE application_name LIKE 'ours%'";
+    let before = value(&url, sessions);
+
+    let own = client.on("own").lease(4 * RENEWED).acquire().await.unwrap();
+
+    tokio::select! {
+        () = renews(&client, 1) => {}
+        () = own.lost() => panic!("the lock was lost"),
+    }
+    assert_eq!(value(&url, sessions), before, "a connection was replaced");
 }
